@@ -1,6 +1,9 @@
 //! Admission: decides whether the state machine applies a replicated change from its log.
 //!
 //! This final check does not rely on the inbox: two links may deliver the same change, and a proposal may be repeated.
+//!
+//! Invariant: each origin's changes are applied once, in sequence, on an unbroken hash chain, and only after their
+//! dependencies.
 
 use crate::{Change, Content, Digest};
 use model::VersionVector;

@@ -2,6 +2,8 @@
 //!
 //! `chain = BLAKE3(previous chain ‖ header ‖ BLAKE3(body))`. A region that must not store the tenant's data gets the
 //! header and the body's digest, so that the sequence has no gap and the chain can be verified without the content.
+//!
+//! Invariant: withholding the content of a change leaves its chain value unchanged, so all regions agree on the chain.
 
 use crate::Digest;
 use crate::merge::Writer;
@@ -74,13 +76,13 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// The change is longer than [`CHANGE_BYTES_MAX`].
-    #[error("a change of {size_bytes} bytes; {CHANGE_BYTES_MAX} are allowed")]
+    #[error("change too large: {size_bytes} bytes, at most {CHANGE_BYTES_MAX} are allowed")]
     TooLarge { size_bytes: usize },
     /// The bytes are not an encoded change.
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// The sequence is 0, or the dependencies contain the origin itself or more than [`DEPS_MAX`] origins.
-    #[error("the change's header breaks a rule")]
+    #[error("invalid change header: sequence 0, a dependency on its own origin, or too many dependencies")]
     Header,
     /// The request id is longer than [`limit::IDEMPOTENCY_KEY_BYTES_MAX`].
     #[error("the request id is too long")]

@@ -1,5 +1,8 @@
 //! Conflicts: a write that lost to another write that its writer had not seen. Each one is recorded, and a new write
 //! can restore the lost value.
+//!
+//! Invariant: a conflict's id depends only on the record, the field and the losing stamp, so every region gives a lost
+//! write the same id.
 
 use crate::Digest;
 use model::{FieldId, Stamp, TableId, TenantId, Value, codec};

@@ -1,7 +1,9 @@
 //! Verification that regions are equal: each partition has 2^12 buckets, each with the sum of its records' digests.
 //!
-//! The batch that changes a record also updates the sum: it subtracts the old digest and adds the new one. Data that
-//! readers cannot see (tombstones, hidden fields, history of counters) is not part of a digest.
+//! The batch that changes a record also updates the sum: it subtracts the old digest and adds the new one.
+//!
+//! Invariant: regions that have applied the same changes have the same sums. Data that readers cannot see (tombstones,
+//! hidden fields, history of counters) is therefore not part of a digest.
 
 use crate::Digest;
 use model::counter::Account;
@@ -22,7 +24,7 @@ impl Sum {
     pub fn of(digest: Digest) -> Self {
         let mut words = [0; 4];
         for (word, bytes) in words.iter_mut().zip(digest.bytes().chunks_exact(8)) {
-            *word = u64::from_le_bytes(bytes.try_into().expect("chunks of eight bytes"));
+            *word = u64::from_le_bytes(bytes.try_into().expect("chunks_exact yields eight bytes"));
         }
         Self(words)
     }

@@ -1,8 +1,8 @@
 //! Reads and writes of fields whose type or merge rule was changed.
 //!
-//! A field has one slot (a field id in the record) for each merge rule that it has had. Writes go to the newest slot that
-//! the writing region knows. Reads fold the slots from oldest to newest, and treat the value so far as one write under the
-//! next rule. The result depends only on the record and the table, so regions with equal records return equal values.
+//! A field has one slot (a field id in the record) for each merge rule that it has had. Writes go to the newest slot
+//! that the writing region knows. Reads fold the slots from oldest to newest, and treat the value so far as one write
+//! under the next rule.
 //!
 //! For example, `visits` (id 3, last write wins) becomes a counter, which gets slot 7:
 //!
@@ -11,6 +11,9 @@
 //! | `visits = 10`, before the change | 10 | | 10 |
 //! | `visits += 1`, after the change | 10 | +1 | 11 |
 //! | `visits = 20`, in a region that has not seen the change | 20 | +1 | 21 |
+//!
+//! Invariant: the value that readers see depends only on the record and the table, so regions with equal records return
+//! equal values.
 
 use crate::conflict::{Conflict, Side};
 use crate::join::Place;
@@ -21,7 +24,7 @@ use model::{Evolved, EvolvedFields, FieldId, FieldState, Merge, Record, Stamp, V
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-/// Returns a record as readers see it: each changed field has one value, of its present type, under its own id.
+/// Returns a record as readers see it: each changed field has one value, of its current type, under its own id.
 pub fn seen<'a>(record: &'a Record, evolved: &EvolvedFields) -> Cow<'a, Record> {
     if evolved.is_empty() {
         return Cow::Borrowed(record);
@@ -36,7 +39,7 @@ pub fn seen<'a>(record: &'a Record, evolved: &EvolvedFields) -> Cow<'a, Record> 
     Cow::Owned(seen)
 }
 
-/// Returns the fields that are null in `seen` only because their text in `stored` does not fit their present type.
+/// Returns the fields that are null in `resolved` only because their text in `stored` does not fit their current type.
 pub fn unconverted(stored: &Record, seen: &Record, evolved: &EvolvedFields) -> impl Iterator<Item = FieldId> {
     evolved.iter().filter_map(|(id, field)| {
         let FieldState::Register { value: Value::Null, stamp } = seen.fields.get(id)? else { return None };
@@ -45,7 +48,7 @@ pub fn unconverted(stored: &Record, seen: &Record, evolved: &EvolvedFields) -> i
     })
 }
 
-/// Returns the state that a field would have if its present rule had merged all of its values.
+/// Returns the state that a field would have if its current rule had merged all of its values.
 fn state(record: &Record, field: &Evolved) -> Option<FieldState> {
     let is_visible = |state: &FieldState| record.tombstone.is_none_or(|tombstone| state.stamp() > tombstone);
     let mut found: Option<FieldState> = None;
@@ -67,7 +70,7 @@ fn state(record: &Record, field: &Evolved) -> Option<FieldState> {
     })
 }
 
-/// Merges the value of the older slots into `own`, the state of the next slot, by the rule of that slot.
+/// Merges the value of the older slots into `slot_state`, the state of the next slot, by the rule of that slot.
 fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> FieldState {
     let has_no_value = value.is_absent() || value == Value::Null;
     match (merge, own) {
@@ -80,7 +83,7 @@ fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> Fi
             let id = FieldId::new(0);
             let mut fields: BTreeMap<FieldId, FieldState> = own.into_iter().map(|own| (id, own)).collect();
             add_candidate(&mut fields, stamp, id, &value, merge);
-            fields.remove(&id).expect("it was merged into")
+            fields.remove(&id).expect("adding a candidate leaves the field in the map")
         }
         (Merge::Counter, Some(own)) if value_set_after(&own, stamp).is_some() => own,
         (Merge::Counter, own) => {

@@ -1,7 +1,9 @@
 //! Merges the states that a record has in two regions, without the changes in between. Snapshots of a partition use it.
 //!
-//! The result equals that of merging the changes. Version vectors stand in for them: if a region lacks a value although
-//! it has seen the change that wrote it, the value was removed there; otherwise the value is new to that region.
+//! Version vectors stand in for the changes: if a region lacks a value although it has seen the change that wrote it,
+//! the value was removed there; otherwise the value is new to that region.
+//!
+//! Invariant: joining two copies gives the same record as merging all changes that led to them.
 
 use crate::conflict::{Conflict, Side};
 use crate::merge::{add_candidate, drop_hidden, raise};

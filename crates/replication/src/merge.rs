@@ -1,7 +1,7 @@
 //! Merges one operation into one record. Every change of a record, local or replicated, goes through this function.
 //!
-//! Merging is commutative, associative and idempotent for every delivery that keeps each origin's own order. The result
-//! depends only on stamps, dependencies and values, never on a clock, a schema or the order of arrival.
+//! Invariant: merging is commutative, associative and idempotent for every delivery that keeps each origin's own order.
+//! The result depends only on stamps, dependencies and values, never on a clock, a schema or the order of arrival.
 //!
 //! - `lww`: the greatest stamp (HLC, origin, sequence) wins.
 //! - `max`, `min`: the most extreme value that no deletion removed. Later, less extreme values are kept in case a
@@ -180,7 +180,7 @@ fn add_to_account(added: &mut Totals, account: Account, stamp: Stamp, amount: i6
     }
 }
 
-/// Merges `totals` into `known`, keeping the newer total of each account.
+/// Merges `totals` into `target`, keeping the newer total of each account.
 pub(crate) fn raise(known: &mut Totals, totals: &Totals) {
     for (account, running) in totals {
         known.entry(*account).or_default().raise(*running);
@@ -218,7 +218,7 @@ fn merge_delete(record: &mut Record, stamp: Stamp, observed: &BTreeMap<FieldId, 
         raise(removed, totals);
     }
     record.tombstone = record.tombstone.max(Some(stamp));
-    drop_hidden(&mut record.fields, record.tombstone.expect("it was just set"));
+    drop_hidden(&mut record.fields, record.tombstone.expect("the tombstone was just set"));
 }
 
 /// Drops the values that a deletion hides, except for counters, whose totals continue.
@@ -242,7 +242,7 @@ fn counter(fields: &mut BTreeMap<FieldId, FieldState>, id: FieldId) -> (&mut Tot
     }
     match state {
         FieldState::Counter { added, removed, stamp } => (added, removed, stamp),
-        _ => unreachable!("anything else was just replaced by a counter"),
+        _ => unreachable!("the field was just made a counter"),
     }
 }
 
@@ -287,7 +287,7 @@ fn is_concurrent(writer: Writer<'_>, stamp: Stamp) -> bool {
     stamp.origin != writer.stamp.origin && !writer.had_seen(stamp)
 }
 
-/// Returns whether `one` is at least as extreme as `other`. Null is the least extreme value under both rules.
+/// Returns whether `left` is at least as extreme as `right`. Null is the least extreme value under both rules.
 fn at_least(rule: Merge, one: &Value, other: &Value) -> bool {
     match (one, other) {
         (_, Value::Null) => true,

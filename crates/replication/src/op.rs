@@ -1,6 +1,7 @@
 //! The operations of a transaction in the form in which every region applies them.
 //!
-//! Each operation contains the merge rules of its fields, so a region can apply it without the table's schema.
+//! Invariant: each operation contains the merge rules of its fields, so a region can apply it without the table's
+//! schema.
 
 use model::counter::Totals;
 use model::{FieldId, Merge, RegionId, Stamp, TableId, Value, limit};
@@ -70,7 +71,7 @@ pub enum OpError {
     #[error("{count} operations; a transaction has at most {max}", max = limit::TRANSACTION_OPERATIONS_MAX)]
     Count { count: usize },
     /// A key is empty or longer than [`limit::KEY_BYTES_MAX`].
-    #[error("operation {index}: a key has 1 to {max} bytes", max = limit::KEY_BYTES_MAX)]
+    #[error("operation {index}: a key must have 1 to {max} bytes", max = limit::KEY_BYTES_MAX)]
     Key { index: usize },
     /// Two operations refer to one record.
     #[error("operation {index}: this record already has an operation in the transaction")]
@@ -82,7 +83,7 @@ pub enum OpError {
     #[error("operation {index}: a value has at most {max} bytes", max = limit::VALUE_BYTES_MAX)]
     Value { index: usize },
     /// The operation sets a counter, which can only be incremented.
-    #[error("operation {index}: a counter is incremented, never set")]
+    #[error("operation {index}: a counter cannot be set, only incremented")]
     SetOfCounter { index: usize },
 }
 

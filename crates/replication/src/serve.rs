@@ -1,7 +1,10 @@
 //! The source's side of a pull stream: selects the next changes to send within the receiver's credit.
 //!
 //! Partitions are served round-robin. Within a partition the earliest change of all requested origins goes first, so
-//! dependencies precede the changes that need them. Content is sent only to regions that may store the tenant's data.
+//! dependencies precede the changes that need them.
+//!
+//! Invariant: each origin's changes are sent in sequence without gaps, and their content only to regions that may store
+//! the tenant's data.
 
 use crate::wire::{Ask, Vectors};
 use crate::{Change, Content};
@@ -47,16 +50,16 @@ pub enum Supply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ServeError {
     /// The first message is not [`Ask::Pull`].
-    #[error("the stream does not begin with a pull")]
+    #[error("the stream must start with a pull")]
     NoPull,
     /// A later pull names another group.
-    #[error("a stream serves one group")]
+    #[error("the pull names a different group than the stream's first pull")]
     OtherGroup,
     /// The partitions are named after the first pull, or twice.
-    #[error("a stream names its partitions once, before its pull")]
+    #[error("partitions must be named only once, before the first pull")]
     OtherPartitions,
     /// The pull names another region than the receiver's certificate.
-    #[error("the receiver is of another region than its certificate says")]
+    #[error("the receiver's region does not match its certificate")]
     OtherRegion,
 }
 
@@ -170,7 +173,7 @@ impl Serve {
                 if self.credit <= 0 {
                     return changes_or(frame, Next::NoCredit);
                 }
-                let change = waiting.remove(&origin).expect("the earliest was just found there");
+                let change = waiting.remove(&origin).expect("the earliest origin is a key of the map");
                 let supply = supply(&change);
                 let Some(change) = for_peer(change, supply) else {
                     // The peer needs content that was withheld from this region. If the peer wrote it before it lost
@@ -231,8 +234,9 @@ fn for_peer(change: Change, supply: Supply) -> Option<Change> {
     }
 }
 
-/// Sends the selected changes first. The next call then stops for the same reason.
+/// Returns the changes selected so far, or `stop` if there are none. After a frame, the next call hits the same `stop`.
 fn changes_or(frame: Vec<Change>, stop: Next) -> Next {
+    assert!(frame.len() <= FRAME_CHANGES_MAX, "frame exceeds its limit of changes");
     if frame.is_empty() { stop } else { Next::Changes(frame) }
 }
 

@@ -1,7 +1,7 @@
-//! Time stamps of changes: a hybrid logical clock inside the state machine.
+//! Timestamps of changes: a hybrid logical clock inside the state machine.
 //!
-//! The leader reads its clock once and stores the reading in the command, so that every replica computes the same
-//! stamp. No function here reads a clock.
+//! Invariant: every replica computes the same stamp. The leader reads its clock once and stores the reading in the
+//! command, and no function here reads a clock.
 
 use model::Hlc;
 

@@ -6,6 +6,9 @@
 //!
 //! Uncommitted changes can always be pulled again. On any inconsistency the inbox therefore closes the stream and
 //! starts over. Start reading at [`Inbox::step`].
+//!
+//! Invariant: at most one proposal is in flight, its changes are in causal order, and only committed versions are
+//! acknowledged to the peer.
 
 mod interface;
 mod queue;
@@ -86,7 +89,7 @@ pub struct Inbox {
 impl Inbox {
     /// Creates an inbox with the committed positions. It opens its stream at the first step.
     pub fn new(config: Config, committed: impl IntoIterator<Item = (PartitionId, Origin, Position)>) -> Self {
-        assert!(!config.nodes.is_empty(), "a region has at least one node");
+        assert!(!config.nodes.is_empty(), "the peer region must have at least one node");
         let relay = config.absent.clone();
         let mut inbox = Self {
             config,
@@ -185,16 +188,14 @@ impl Inbox {
         self.propose(now, effects);
     }
 
+    /// Panics if the state is inconsistent. Tests call it after every step.
     pub fn check(&self) {
         self.queues.check();
-        assert!(self.in_flight.is_some() || self.in_flight_until.is_empty(), "only a proposal has an end");
-        assert!(
-            self.is_connected() || self.queues.is_empty(),
-            "what is not committed is forgotten with the stream, to be pulled again"
-        );
+        assert!(self.in_flight.is_some() || self.in_flight_until.is_empty(), "sequences in flight without a batch");
+        assert!(self.is_connected() || self.queues.is_empty(), "changes are queued although the stream is closed");
         for ((partition, origin), position) in &self.positions {
             let known = self.vectors.get(partition).map_or(0, |vector| vector.get(*origin));
-            assert_eq!(known, position.sequence, "vectors and positions say the same");
+            assert_eq!(known, position.sequence, "committed versions and positions differ");
         }
     }
 
@@ -419,8 +420,9 @@ impl Inbox {
         self.sources_down.remove(&region);
     }
 
-    /// Requests relays that are due, on a new stream. Changes in flight on the old stream do not include relayed ones.
-    /// Only a restart sends relayed changes before the changes that depend on them, even if the window is full.
+    /// Asks the peer to relay the changes of third regions whose links have been down for too long. This restarts the
+    /// stream: the old one may have filled the window with changes that depend on the relayed ones, and would block
+    /// them.
     fn start_relays(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let after = self.config.relay_after_ms;
         let due = |since: &u64| now.monotonic_ms >= since.saturating_add(after);
@@ -450,8 +452,9 @@ impl Inbox {
         }
     }
 
-    /// Notifies the operators when the peer's clock is ahead. Its changes are still accepted: a region that has seen
-    /// one writes with later stamps, and a region that has not would lose to it no matter how long it were held back.
+    /// Raises an alarm when the peer's clock is ahead. Its changes are still accepted, because holding them back would
+    /// not help: their stamps would still win against this region's writes, whereas writes made after applying them get
+    /// later stamps.
     fn check_clock_skew(&mut self, now: Now, changes: &[Change], effects: &mut Vec<Effect>) {
         let is_ahead = |hlc: Hlc| stamp::is_from_the_future(hlc, now.wall_ms, self.config.skew_ms_max);
         self.ahead = self.ahead.filter(|(hlc, came)| is_ahead(*hlc) && now.monotonic_ms < came + QUARANTINE_MS);

@@ -1,4 +1,6 @@
-//! Received but uncommitted changes: one queue per (partition, origin), without gaps and with a verified chain.
+//! Received but uncommitted changes, in one queue per (partition, origin).
+//!
+//! Invariant: each queue continues the committed position without a gap, and its hash chain is verified.
 
 use crate::wire::Vectors;
 use crate::{Change, Position};
@@ -80,7 +82,8 @@ impl Queues {
     /// Returns the changes that can follow `have`, in causal order: each dependency is committed or earlier among them.
     pub(super) fn ready(&self, have: &Vectors, changes_max: usize, weight_max: u64) -> Ready {
         let mut ready = Ready::default();
-        // For each queue, `until` is the last sequence taken and `next` the next index. `have` grows with the batch.
+        // The last sequence taken from each queue, and the index of its next change. `applied` grows with the batch, so
+        // that a change can depend on an earlier one in the same batch.
         let mut until: BTreeMap<(PartitionId, Origin), u64> = BTreeMap::new();
         let mut next = BTreeMap::<(PartitionId, Origin), usize>::new();
         let mut weight = 0;
@@ -106,6 +109,7 @@ impl Queues {
                 break;
             }
         }
+        assert!(ready.changes.len() <= changes_max, "batch exceeds its limit of changes");
         ready.until = until.into_iter().map(|((partition, origin), sequence)| (partition, origin, sequence)).collect();
         ready
     }
@@ -113,12 +117,12 @@ impl Queues {
     pub(super) fn check(&self) {
         let mut weight = 0;
         for queue in self.queues.values() {
-            assert!(!queue.is_empty(), "an empty queue is removed");
+            assert!(!queue.is_empty(), "an empty queue was not removed");
             for (one, next) in queue.iter().zip(queue.iter().skip(1)) {
-                assert_eq!(one.header.sequence + 1, next.header.sequence, "a queue has no holes");
+                assert_eq!(one.header.sequence + 1, next.header.sequence, "gap in a queue");
             }
             weight += queue.iter().map(Change::weight).sum::<u64>();
         }
-        assert_eq!(weight, self.weight, "the weight is that of the queues");
+        assert_eq!(weight, self.weight, "the total weight differs from that of the queued changes");
     }
 }

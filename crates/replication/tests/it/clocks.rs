@@ -7,7 +7,7 @@ use replication::stamp;
 fn the_clock_in_the_middle_counts_and_of_two_the_one_that_agrees_with_before() {
     let agreed = |clocks: &[u64], before| stamp::agreed_ms(clocks.to_vec(), before);
     assert_eq!(agreed(&[], None), None);
-    assert_eq!(agreed(&[7_200_000], None), Some(7_200_000), "alone every clock is right");
+    assert_eq!(agreed(&[7_200_000], None), Some(7_200_000), "a single clock is its own median");
     assert_eq!(agreed(&[7_200_000, 10, 12], None), Some(12));
     assert_eq!(agreed(&[0, 7_200_000, 7_200_012], None), Some(7_200_000));
     // The earlier clock wins, because a clock that is behind catches up: two clocks cannot show which of them is wrong.

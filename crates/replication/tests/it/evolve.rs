@@ -31,7 +31,7 @@ struct Write {
     write: FieldWrite,
 }
 
-/// Merges writes into a record. The time of each is its place in `writes`, whatever the order in which they arrive.
+/// Merges writes into a record in the given `order`. The timestamp of each write is its index in `writes`.
 fn record(writes: &[Write], rules: &[Merge], order: &[usize]) -> Record {
     let deps = VersionVector::new();
     order.iter().fold(Record::default(), |record, at| {

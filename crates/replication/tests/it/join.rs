@@ -1,4 +1,4 @@
-//! The laws of joining: a region that takes over records without their changes ends where the changes lead.
+//! The law of joining: a region that joins a snapshot of records ends in the same state as one that merges the changes.
 
 use crate::world::{JoinFn, Step, What, World, origin, replay, steps};
 use model::{FieldId, Record, TableId, VersionVector};
@@ -19,19 +19,19 @@ fn joined_records_are_those_that_the_changes_lead_to() {
     runner.run(&input, |input| leads_where_changes_lead(&input, join)).expect("the law holds");
 }
 
-/// The records are read after the vector that the receiver then continues from, as while the source takes writes. With
-/// `forgets`, the receiver got an early copy from a third region, and the source has removed records of which only the
-/// deletion was left, once all regions that write had it.
+/// Checks the law for one script. Unless `is_exact`, the snapshot's records are newer than the version from which the
+/// receiver continues, as when the source takes writes meanwhile. With `purges_tombstones`, the receiver has an early
+/// copy from a third region, and the writers have removed the tombstones that all of them had.
 fn leads_where_changes_lead(
     (before, meanwhile, after, [is_exact, forgets]): &(Vec<Step>, Vec<Step>, Vec<Step>, [bool; 2]),
     join: JoinFn,
 ) -> Result<(), TestCaseError> {
-    // Admission keeps out what a region has applied, and with it writes whose deletion is forgotten.
+    // Admission rejects redelivered changes. Without that, a write could return after its tombstone was purged.
     let once = |steps: &[Step]| steps.iter().filter(|step| !matches!(step, Step::Again { .. })).cloned().collect();
     let [before, meanwhile, after]: [Vec<Step>; 3] = [before, meanwhile, after].map(|steps| once(steps));
     let mut world = World::new(REGIONS + 1, merge);
     world.run(&before);
-    let mut reader = world.regions.pop().expect("there is one more region, which never writes");
+    let mut reader = world.regions.pop().expect("the last region is the read-only one");
     if *forgets {
         let first = &world.regions[2];
         reader.join(first, &first.have, join);
@@ -55,7 +55,7 @@ fn leads_where_changes_lead(
     world.heal();
     let all: VersionVector = (0..REGIONS).map(|at| (origin(at), world.changes[at].len() as u64)).collect();
     prop_assert_eq!(&world.regions[0].have, &all);
-    // A deletion that was forgotten may be left in some regions. It hides nothing any more.
+    // A purged tombstone may remain in some regions. It hides nothing any more, so the comparison ignores it.
     let left = |records: &std::collections::BTreeMap<String, Record>| -> Vec<(String, Record)> {
         let is_gone = |record: &Record| *forgets && record.fields.is_empty();
         let plain =

@@ -196,7 +196,8 @@ fn a_planted_silent_loss_is_found() {
     breaks(3_000, conflicts_are_exact(silent));
 }
 
-/// Regions purge at different times, and a restore undoes a purge, however long all have had the deletion.
+/// Shows why the totals of a deleted counter must never be purged: regions would purge at different times, and a
+/// restore would undo a purge.
 #[test]
 fn a_region_that_purged_the_totals_of_a_deleted_counter_would_count_wrongly() {
     let values = |purges: bool| {

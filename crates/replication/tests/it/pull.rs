@@ -125,18 +125,18 @@ impl Receiver {
                         inputs.push_back((1 - link, Input::SourceUp(origin(it.peer).region)));
                     }
                     Effect::Close => it.frames.clear(),
-                    Effect::Send(ask) => drop(it.serve.ask(ask).expect("the first ask is a pull")),
+                    Effect::Send(ask) => drop(it.serve.ask(ask).expect("the message is valid")),
                     Effect::Propose { batch, changes } => {
                         assert!(it.proposal.is_none(), "one proposal at a time");
                         let mut have = self.have.clone();
                         for change in &changes {
-                            assert!(have.covers(&change.header.deps), "causes come first");
+                            assert!(have.covers(&change.header.deps), "a change is proposed before its dependencies");
                             have.raise(change.header.origin, change.header.sequence);
                         }
                         it.proposal = Some((batch, changes));
                     }
                     Effect::Alarm(_) => {}
-                    Effect::FetchSnapshot(_) => panic!("everything is kept"),
+                    Effect::FetchSnapshot(_) => panic!("no snapshot is needed: the source truncates nothing"),
                 }
             }
         }
@@ -262,7 +262,7 @@ proptest! {
         for event in &events {
             receiver.run(event, &history);
         }
-        prop_assert!(receiver.heal(&history), "lacks {:?} of what is there", receiver.have);
+        prop_assert!(receiver.heal(&history), "changes are missing: the receiver has only {:?}", receiver.have);
         prop_assert!(each_once(&receiver));
         let mut seen: BTreeMap<Origin, u64> = BTreeMap::from([(origin(0), u64::MAX)]);
         for (origin, sequence) in &receiver.applied {
@@ -482,7 +482,7 @@ fn a_stream_has_only_the_partitions_that_were_named() {
         let mut serve = Serve::new(origin(1).region, origin(0).region);
         effects_of(&mut it, now, Input::Tick);
         for effect in effects_of(&mut it, now, Input::Connected) {
-            let Effect::Send(ask) = effect else { panic!("{effect:?} is no message") };
+            let Effect::Send(ask) = effect else { panic!("expected a message, got {effect:?}") };
             serve.ask(Ask::decode(&ask.encode()).expect("a message")).expect("partitions, then a pull");
         }
         assert_eq!(serve.ask(Ask::Partitions([PARTITION].into())), Err(ServeError::OtherPartitions));
