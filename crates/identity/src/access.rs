@@ -1,8 +1,8 @@
 //! The access workflow: a person requests membership of a group, approvers grant it, and it expires.
 //!
-//! An [`Access`] is one request and the grant that follows from it: it puts a person into a [`Group`] of the tenant's
-//! [`AccessPolicy`] until a given time. Read [`Stage`] first, its state machine. Only [`Access::act`] and
-//! [`Access::end`] change an access; they use no clock and no storage.
+//! An [`AccessGrant`] is one request and the grant that follows from it: it puts a person into a [`Group`] of the
+//! tenant's [`AccessPolicy`] until a given time. Read [`WorkflowStage`] first, its state machine. Only
+//! [`AccessGrant::perform`] and [`AccessGrant::end`] change a grant; they use no clock and no storage.
 
 mod decide;
 mod logs;
@@ -13,7 +13,7 @@ pub use logs::LogKind;
 pub use policy::{AccessPolicy, Attestation, Deputy, Document, Group, GroupRole, NamedRole, Office, Separation, Term};
 pub use request::{Access, AccessRequest, Act, Context, Refused, Stage, Step};
 
-/// The time between two reviews of an access: a quarter.
+/// The time between two reviews of a grant: a quarter.
 pub const REVIEW_MS: u64 = 91 * model::duration::DAY_MS;
-/// The time without a use after which reviews propose to end an access.
+/// The time without a use after which reviews propose to end a grant.
 pub const UNUSED_MS: u64 = 30 * model::duration::DAY_MS;

@@ -27,7 +27,7 @@ pub const SERVICE_ACCOUNT_PREFIX: &str = "HFP";
 /// The size of a secret. In base32 it has 40 characters, as those of AWS do.
 const SECRET_BYTES: usize = 25;
 
-/// The use of a secret. An id has another secret for each.
+/// The purpose of a secret. An id has a different secret for each purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// Requests of S3. The client gets the secret, so a person needs a second factor.
@@ -50,13 +50,13 @@ enum Origin {
 }
 
 impl AccessKeyId {
-    /// Returns `None` if the key that signed the session has ended.
+    /// Returns the id for a session, or `None` if the key that signed the session is retired.
     pub fn of(session: &Session, keys: &SessionKeys) -> Option<Self> {
         let Some(key) = session.key else { return Some(Self::plain(session)) };
         Some(Self(Origin::Session(key, encipher(keys.key(Kind::AccessKey, key)?, &session.claims))))
     }
 
-    /// Returns the id that nodes of earlier releases read too.
+    /// Returns the id with the address unencrypted, which nodes of earlier releases can read too.
     pub fn plain(session: &Session) -> Self {
         Self(match session.key {
             Some(key) => Origin::Plain(key, session.claims.clone()),
@@ -114,7 +114,7 @@ impl AccessKeyId {
     ) -> Result<Session, SessionError> {
         match &self.0 {
             Origin::Session(key, claims) | Origin::Plain(key, claims) => {
-                // A long request is checked again, and the key may have ended meanwhile.
+                // A long request is checked again, and the key may have been retired meanwhile.
                 let cipher = keys.key(Kind::AccessKey, *key).ok_or(SessionError::UnknownKey)?;
                 let claims =
                     if matches!(self.0, Origin::Plain(..)) { claims.clone() } else { encipher(cipher, claims) };
@@ -141,8 +141,8 @@ impl fmt::Display for AccessKeyId {
     }
 }
 
-/// Encrypts or decrypts the address, with the session's random id as the nonce. There is no room for a tag, and no need:
-/// a changed id has another secret.
+/// Encrypts or decrypts the address, with the session's random id as the nonce. There is no room for an authentication
+/// tag, and no need for one: a modified id has a different secret, so its signature fails.
 fn encipher(key: &MacKey, claims: &Claims) -> Claims {
     fn xor<const N: usize>(octets: [u8; N], stream: &[u8]) -> [u8; N] {
         std::array::from_fn(|index| octets[index] ^ stream[index])

@@ -174,7 +174,7 @@ impl Account {
     pub fn roles(&self) -> BTreeSet<Role> {
         self.grants.iter().map(|grant| grant.role).collect()
     }
-    /// Returns whether the name of its person says that several people use it.
+    /// Returns whether the person's name suggests that several people share the account.
     pub fn names_several(&self) -> bool {
         let several = ["shared", "shift", "agents", "everybody", "everyone", "helpdesk", "hotline"];
         self.person.to_lowercase().split(|letter: char| !letter.is_alphabetic()).any(|word| several.contains(&word))
@@ -257,7 +257,7 @@ mod tests {
         assert_eq!(check("Carol Ng", 0, &[Role::PlatformAdmin]), Ok(()));
         assert_eq!(check(" ", 5, &[Role::Agent]), Err(AccountError::Person));
         assert_eq!(check("Carol\nNg", 5, &[Role::Agent]), Err(AccountError::Person));
-        assert_eq!(check("Carol Ng", 5, &[]), Ok(()), "she asks for access");
+        assert_eq!(check("Carol Ng", 5, &[]), Ok(()), "an account may have no roles");
         assert_eq!(check("Carol Ng", 5, &[Role::Agent; 17]), Err(AccountError::GrantCount { count: 17 }));
         let role = Role::PlatformAdmin;
         assert_eq!(check("Carol Ng", 5, &[role]), Err(AccountError::RoleOfPlatform { role }));

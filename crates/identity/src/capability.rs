@@ -52,7 +52,8 @@ impl Capability {
         Self { policy: Arc::clone(policy), principal: subject.principal(), grants, cache: Arc::default() }
     }
 
-    /// Returns a capability of another subject that shares this one's cache, if no policy can tell the two apart.
+    /// Returns a capability for another subject that shares this one's cache, or `None` if a policy could treat the two
+    /// subjects differently.
     pub fn for_alike(&self, subject: Subject<'_>) -> Option<Self> {
         let own = &self.principal;
         let account = subject.account;

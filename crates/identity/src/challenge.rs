@@ -1,5 +1,5 @@
-//! Challenges: signed proof that a login or an enrolment began here a moment ago. No node stores them, so strangers who
-//! ask for many use no memory.
+//! Challenges: signed proof that a login or an enrolment recently started in this cluster. No node stores them, so
+//! unauthenticated clients cannot use up memory by requesting many.
 
 use crate::SessionKeys;
 use crate::token::Kind;
@@ -29,7 +29,7 @@ pub enum Purpose {
 /// The region, client address and time of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Occasion {
-    /// The region. Only there is it known at once that a challenge was used.
+    /// A challenge is valid only in its region, because other regions learn of its use with a delay.
     pub region: RegionId,
     pub address: IpAddr,
     /// The time, in Unix milliseconds.
@@ -58,7 +58,7 @@ impl SessionKeys {
     /// The reason why it is refused.
     pub fn verify_challenge(&self, text: &str, now: Occasion) -> Result<Challenge, &'static str> {
         let challenge: Challenge =
-            self.open(Kind::Challenge, text).map_err(|_| "the challenge is not one of this cluster's")?;
+            self.open(Kind::Challenge, text).map_err(|_| "the challenge was not issued by this cluster")?;
         if now.at_ms >= challenge.issued.at_ms.saturating_add(LIFETIME_MS) {
             return Err("the challenge has expired: begin again");
         }

@@ -1,7 +1,7 @@
 //! Lockout after failed logins, per account and per address.
 //!
 //! Each region counts its own failures, and the counts of all regions are added. A count never decreases: a second
-//! counter records how many failures were cleared by an unlocking or by time. Therefore regions agree in whatever order
+//! counter records how many failures were cleared by an unlock or by time. Therefore regions agree in whatever order
 //! they receive each other's counts.
 
 use model::RegionId;
@@ -43,7 +43,7 @@ pub fn subscriber(address: IpAddr) -> IpAddr {
 pub struct Count {
     /// The total number of failures. It never decreases.
     pub failed: u64,
-    /// The number of failures that an unlocking or the end of a window has cleared.
+    /// The number of failures that an unlock or the end of a window has cleared.
     pub cleared: u64,
     /// The time of the first failure in the current window, in Unix milliseconds.
     pub since_ms: u64,
@@ -167,7 +167,7 @@ mod tests {
         let both = failed(&[(EU, 10_000), (EU, 10_001), (US, 10_001)]);
         assert!(both.check(10_001, &POLICY).is_err());
         let apart = failed(&[(EU, 10_000), (EU, 10_001), (US, 11_500)]);
-        assert_eq!(apart.check(11_500, &POLICY), Ok(()), "those of one region were over before the other's began");
+        assert_eq!(apart.check(11_500, &POLICY), Ok(()), "the first region's window had ended");
     }
 
     #[test]
@@ -197,7 +197,7 @@ mod tests {
         let check = |count: Count| Failures::from_iter([(EU, count)]).check(10_003, &POLICY);
         assert_eq!(check(cleared), Ok(()));
         let unknown = Count { failed: cleared.failed + 3, ..cleared };
-        assert!(check(unknown).is_err(), "failures the unlocking did not know stand");
+        assert!(check(unknown).is_err(), "failures that the unlock had not seen still count");
     }
 
     #[test]

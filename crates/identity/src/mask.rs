@@ -1,7 +1,7 @@
 //! Field masks: a field that is not granted behaves exactly like one that does not exist.
 //!
-//! To guarantee this, names are resolved in the masked table, and every answer, filter and entity tag is built from the
-//! masked record: code that works on the masked data cannot leak anything.
+//! To guarantee this, names are resolved in the masked table, and every response, filter and entity tag is built from
+//! the masked record: code that works on the masked data cannot leak anything.
 
 use model::{FieldId, Record, Stamp, Table};
 use std::borrow::Cow;
@@ -84,8 +84,8 @@ mod tests {
         };
         let seen = record(&[(1, 10)]);
         assert_eq!(*mask.record(&record(&[(1, 10), (2, 20)])), seen);
-        assert_eq!(mask.version(&record(&[(1, 10), (2, 20)])), seen.version(), "the entity tag does not tell");
-        assert!(!mask.record(&record(&[(2, 20)])).exists(), "a record of masked fields only is not there");
+        assert_eq!(mask.version(&record(&[(1, 10), (2, 20)])), seen.version(), "the entity tag reveals no change");
+        assert!(!mask.record(&record(&[(2, 20)])).exists(), "a record with only masked fields is absent");
     }
 
     #[test]

@@ -73,8 +73,8 @@ impl Flow {
 }
 
 impl IdToken<'_> {
-    /// Returns whether the token says too little about the person. Providers such as Okta tell the rest at their
-    /// UserInfo endpoint.
+    /// Returns whether the token lacks the name or the e-mail verification claim. Providers such as Okta return those
+    /// only from their UserInfo endpoint.
     pub fn needs_user_info(&self) -> bool {
         !self.claims[self.claim].is_string() || self.claim == "email" && is_email_verified(&self.claims).is_none()
     }
@@ -124,10 +124,10 @@ pub fn verify<'a>(token: &str, keys: &Value, expected: Expected<'a>) -> Result<I
     let is_current = claims["exp"].as_f64().is_some_and(|end| now < end + SKEW_SECONDS)
         && claims["nbf"].as_f64().is_none_or(|begin| begin <= now + SKEW_SECONDS);
     let rules = [
-        (claims["iss"] == expected.issuer, "the ID token is of another issuer"),
+        (claims["iss"] == expected.issuer, "the ID token has the wrong issuer"),
         (is_for_us, "the ID token is for another client"),
         (is_current, "the ID token has expired, or is not valid yet"),
-        (claims["nonce"] == expected.nonce, "the ID token is of another login"),
+        (claims["nonce"] == expected.nonce, "the ID token belongs to another login"),
     ];
     if let Some((_, why)) = rules.into_iter().find(|(holds, _)| !holds) {
         return Err(why);
@@ -143,14 +143,14 @@ fn is_email_verified(claims: &Value) -> Option<bool> {
 
 /// Returns the claims of a token that one of the keys has signed.
 fn signed_claims(token: &str, keys: &Value) -> Result<Value, &'static str> {
-    const MALFORMED: &str = "the ID token is no JSON Web Token";
+    const MALFORMED: &str = "the ID token is not a valid JSON Web Token";
     let json = |part| decode(part).and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok()).ok_or(MALFORMED);
     let (signed, signature) = token.rsplit_once('.').ok_or(MALFORMED)?;
     let (header, claims) = signed.split_once('.').ok_or(MALFORMED)?;
     let header = json(header)?;
     let signature = decode(signature).ok_or(MALFORMED)?;
     if header.get("crit").is_some() {
-        return Err("the ID token needs an extension");
+        return Err("the ID token requires an unsupported extension (crit)");
     }
     // Try the keys with the token's key id, or all if it has none, unless they are for another use than signing.
     let is_named = |key: &&Value| {

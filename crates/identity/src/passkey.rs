@@ -110,7 +110,7 @@ impl Passkey {
 }
 
 impl Credential<Assertion> {
-    /// Returns the account that the credential claims to be of.
+    /// Returns the account that the credential claims to belong to.
     pub fn user(&self) -> Option<UserId> {
         self.response.user_handle.first_chunk().map(|id| UserId::new(u64::from_be_bytes(*id)))
     }
@@ -149,13 +149,13 @@ impl RelyingParty {
         let challenge = self.client_data(&response.client_data, "webauthn.create")?;
         let (counter, created) = self.authenticator_data(&response.authenticator_data)?;
         if created != Some(&id[..]) || !(1..=ID_BYTES_MAX).contains(&id.len()) {
-            return Err("the authenticator data are not those of this credential");
+            return Err("the authenticator data do not match the credential id");
         }
         let known = ALGORITHMS.into_iter().find(|(number, _)| *number == response.public_key_algorithm);
-        let (_, algorithm) = known.ok_or("the algorithm is none of EdDSA, ES256 and RS256")?;
+        let (_, algorithm) = known.ok_or("unsupported algorithm: use EdDSA, ES256 or RS256")?;
         let key = response.public_key;
         if key.len() > KEY_BYTES_MAX || PublicKey::parse(algorithm, &key).is_none() {
-            return Err("the public key is not one of its algorithm");
+            return Err("the public key is invalid for its algorithm");
         }
         let passkey = Passkey { name, created_ms: now_ms, credential: id, algorithm, key };
         Ok(Verified { passkey, challenge, counter })
@@ -197,7 +197,7 @@ impl RelyingParty {
             return Err("the authenticator data are too short");
         };
         if *domain != sha256(self.id.as_bytes()) {
-            return Err("the passkey is of another domain than sessions.passkey_domain");
+            return Err("the passkey belongs to another domain than sessions.passkey_domain");
         }
         if flags & USER_PRESENT == 0 || flags & USER_VERIFIED == 0 {
             return Err("the authenticator has not verified its user, by a PIN or a fingerprint for example");

@@ -124,7 +124,8 @@ pub fn check_policy(password: &str, login: &str) -> Result<(), Vec<Violation>> {
 
 /// Returns whether a new password is so similar to the one before that whoever knows that one can guess it.
 ///
-/// This is no [`Violation`]: the first release accepted such passwords, and scripts set them.
+/// This is not a [`PasswordViolation`], for compatibility: the first release accepts such passwords, and scripts set
+/// them.
 pub fn is_similar(new: &str, current: &str) -> bool {
     let plain = |text: &str| text.chars().take(BYTES_MAX).flat_map(char::to_lowercase).collect::<Vec<_>>();
     let new = plain(new);
@@ -205,7 +206,7 @@ impl Cost {
             Self::Standard => (19 * 1024, 2),
             Self::Cheap => (64, 1),
         };
-        let params = Params::new(memory_kib, passes, 1, None).expect("both sets are within Argon2's bounds");
+        let params = Params::new(memory_kib, passes, 1, None).expect("both costs are valid Argon2 parameters");
         Argon2::new(Algorithm::Argon2id, Version::V0x13, params)
     }
 }

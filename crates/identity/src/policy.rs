@@ -311,9 +311,9 @@ impl Policy {
 fn uid(kind: &str, id: &str) -> EntityUid {
     // Parsed once, because each request names several.
     static KINDS: LazyLock<[EntityTypeName; 5]> = LazyLock::new(|| {
-        ["Action", "Role", "Table", "Tenant", "User"].map(|kind| kind.parse().expect("these are names"))
+        ["Action", "Role", "Table", "Tenant", "User"].map(|kind| kind.parse().expect("valid type name"))
     });
-    let kind = KINDS.iter().find(|known| known.basename() == kind).expect("kinds are constants of this file");
+    let kind = KINDS.iter().find(|known| known.basename() == kind).expect("the entity type is listed in KINDS");
     EntityUid::from_type_name_and_id(kind.clone(), EntityId::new(id))
 }
 fn role_uid(role: Role) -> EntityUid {

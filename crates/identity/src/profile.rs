@@ -61,7 +61,8 @@ impl Profile {
         account.totp.is_some() || !self.passkeys.is_empty()
     }
 
-    /// Returns the words by which two enabled accounts of one person are found. A directory tells its own people apart.
+    /// Returns the words of the person's name, for detecting two enabled accounts of one person. Returns `None` for
+    /// disabled accounts, service accounts, and accounts from SCIM, whose directory prevents duplicates itself.
     pub fn identity(&self, account: &Account) -> Option<BTreeSet<String>> {
         let words = account.person.split(|letter: char| !letter.is_alphanumeric()).filter(|word| !word.is_empty());
         (!account.disabled && self.program.is_none() && self.scim.is_none())

@@ -13,7 +13,7 @@ pub struct Holder<'a> {
     /// The person who is responsible for a service account, unless that person is disabled or has left.
     pub owner: Option<&'a Profile>,
     pub policy: &'a AccessPolicy,
-    /// The active accesses, oldest first, each with the roles that its approvers signed.
+    /// The active grants, oldest first, each with the roles that its approvers signed.
     pub accesses: Vec<(&'a Access, &'a [GroupRole])>,
     pub is_strict: bool,
     /// Whether the direct roles and the policy are both from a release that demanded no attestations for such roles.
@@ -29,13 +29,13 @@ pub struct Held<'a> {
     /// The name of the role or of the custom role.
     pub name: &'a str,
     pub grant: Grant,
-    /// The access that grants it; `None` if it was assigned directly.
+    /// The grant that gives the role; `None` if it was assigned directly.
     pub access: Option<&'a Access>,
-    /// The reason why it does not count now.
+    /// The reason why the role is not in effect now.
     pub withheld: Option<Withheld>,
 }
 
-/// The reason why a role does not count.
+/// The reason why a role is not in effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Withheld {
     #[error("the attestation '{0}' is not on record, or has expired")]
@@ -58,7 +58,7 @@ pub enum Withheld {
     Unacknowledged(String),
     #[error("{0}")]
     Device(String),
-    /// More than one attestation or duty is missing.
+    /// More than one attestation or acknowledgement is missing.
     #[error("{}", Vec::from_iter(.0.iter().map(ToString::to_string)).join("; "))]
     Several(Vec<Self>),
 }
@@ -71,7 +71,7 @@ impl Withheld {
 }
 
 impl<'a> Held<'a> {
-    /// Returns whether the role counts, or will as soon as attestations, duties and instructions allow it.
+    /// Returns whether the role counts, or will as soon as attestations, acknowledgements and instructions allow it.
     pub const fn is_given(&self) -> bool {
         use Withheld::{Device, NotInstructed, Several, Unacknowledged, Unattested};
         matches!(
@@ -120,8 +120,8 @@ impl<'a> Holder<'a> {
         Held { name: grant.role.name(), grant: with_limit_enforced(grant.clone()), access: None, withheld }
     }
 
-    /// Returns the parts of a signed role that the group still has. An edit of the group so takes rights away at once,
-    /// and never adds any.
+    /// Returns the parts of a signed role that the group still has. Editing a group therefore takes rights away at
+    /// once, but never adds any.
     fn granted(&self, access: &'a Access, signed: &'a GroupRole) -> Vec<Held<'a>> {
         let held = |grant, withheld| Held { name: &signed.name, grant, access: Some(access), withheld };
         let current = self.policy.groups.get(&access.request.group).map_or(&[][..], |group| &group.roles[..]);

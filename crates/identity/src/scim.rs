@@ -1,6 +1,6 @@
 //! SCIM 2.0 (RFC 7643, RFC 7644): users as a directory describes them, with filters and patches.
 //!
-//! Attributes that are not kept are ignored, because directories send all that they have. Nothing here gives a role or
+//! Unsupported attributes are ignored, because directories send all that they have. Nothing here gives a role or
 //! sets a password.
 
 mod error;
@@ -31,7 +31,7 @@ impl User {
     pub fn parse(document: &Value) -> Result<Self, ScimError> {
         let user = Self(USER.read(document)?);
         if user.user_name().trim().is_empty() {
-            return Err(refuse("invalidValue", "userName is needed"));
+            return Err(refuse("invalidValue", "userName is required"));
         }
         Ok(user)
     }
@@ -39,7 +39,7 @@ impl User {
     /// Returns the user after all operations of a `PatchOp`.
     pub fn patched(&self, patch: &Value) -> Result<Self, ScimError> {
         let operations = member(patch, "Operations").as_array().filter(|all| (1..=OPERATIONS_MAX).contains(&all.len()));
-        let rule = || refuse("invalidSyntax", format!("Operations is a list of 1 to {OPERATIONS_MAX}"));
+        let rule = || refuse("invalidSyntax", format!("Operations must have 1 to {OPERATIONS_MAX} items"));
         let mut document = self.0.clone();
         for operation in operations.ok_or_else(rule)? {
             path::apply(&mut document, operation)?;

@@ -43,7 +43,7 @@ pub fn verify(
 ) -> Result<Session, SessionError> {
     let name = token.strip_prefix(PREFIX).and_then(|rest| rest.get(..rest.len().checked_sub(SECRET_CHARACTERS + 1)?));
     let (account, profile) = name.and_then(lookup).ok_or(SessionError::Malformed)?;
-    // Only a service account has `program`: its secrets, networks and expiry.
+    // A person's profile has no secrets, so the token cannot be valid for it.
     let program = profile.program.as_ref().ok_or(SessionError::Malformed)?;
     let hash = sha256(token.as_bytes());
     // Comparing MACs takes the same time for every wrong token.
@@ -53,7 +53,7 @@ pub fn verify(
     admit(account, program, secret.ok_or(SessionError::Malformed)?, peer, now_ms, revoked)
 }
 
-/// Checks a secret, which the client has proved to know, against the request and the present state of the account.
+/// Checks a secret, which the client has proved to know, against the request and the current state of the account.
 pub(crate) fn admit(
     account: Arc<Account>,
     program: &ServiceAccount,
@@ -91,7 +91,7 @@ pub(crate) fn admit(
     Ok(Session::from_verified(claims, account))
 }
 
-/// Returns whether a network is so large that it binds a secret to nothing.
+/// Returns whether a network is so large that it does not really restrict where a secret can be used.
 pub fn is_wide(network: &Network) -> bool {
     match network.parts() {
         (IpAddr::V4(_), prefix) => prefix < 8,

@@ -41,7 +41,7 @@ pub struct Issued {
 
 impl std::fmt::Debug for Issued {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Issued({}, until {})", self.session, self.expires_ms)
+        write!(f, "IssuedToken({}, until {})", self.session, self.expires_ms)
     }
 }
 
@@ -182,7 +182,7 @@ impl SessionKeys {
     }
 }
 
-/// Checks authentic claims against the request and the present state of the account.
+/// Checks authentic claims against the request and the current state of the account.
 pub(crate) fn admit(
     key: KeyId,
     claims: Claims,

@@ -1,4 +1,4 @@
-//! The stored state of strict mode: a tenant's switch, and the proposals by which a second person approves an act.
+//! The stored state of strict mode: a tenant's switch, and the proposals by which a second person approves an action.
 
 use model::duration::DAY_MS;
 use model::{TenantId, UserId};
@@ -40,8 +40,8 @@ pub enum StrictChange {
     Delegate(Scope, u32),
 }
 
-/// An act that waits for a second person. Once it is approved, its author repeats the request, which then succeeds
-/// once. So a proposal holds no password and no secret.
+/// An action that waits for a second person. After the approval, its author repeats the request, which then succeeds
+/// once. The request itself is not stored, so a proposal holds no password and no secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
     /// The number, never reused.
@@ -51,7 +51,7 @@ pub struct Proposal {
     pub by: UserId,
     /// The effects that need approval, in words.
     pub effects: Vec<String>,
-    /// The proposed access policy in JSON, while the proposal is open; empty for other acts.
+    /// The proposed access policy in JSON, while the proposal is open; empty for other actions.
     pub document: String,
     /// The hash of the effects, by which a repeated request is recognised.
     pub digest: [u8; 32],
@@ -70,7 +70,7 @@ pub enum ProposalStage {
     Waiting,
     Approved,
     Refused,
-    /// The act was carried out.
+    /// The action was carried out.
     Done,
 }
 

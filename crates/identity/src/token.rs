@@ -64,7 +64,7 @@ pub(crate) enum Kind {
     Session,
     Vector,
     Challenge,
-    /// No token: the key derives the secrets of access keys.
+    /// Not a token: the key derives the secrets of access keys.
     AccessKey,
 }
 
@@ -110,7 +110,7 @@ pub struct SessionKeys {
 
 /// The keys are unusable: there are none, too many, or two with the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("session keys must be 1 to {KEYS_MAX}, each with its own id")]
+#[error("there must be 1 to {KEYS_MAX} session keys, each with a unique id")]
 pub struct SessionKeysError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,7 +140,7 @@ impl SessionKeys {
         Ok(Self { keys: prepared, announced: None, ended: BTreeMap::new() })
     }
 
-    /// Adds the key that will sign next, and those whose sessions have ended.
+    /// Adds the key that will sign next, and the retired keys, whose sessions have all expired.
     #[must_use]
     pub fn with_others(self, announced: Option<&SessionKey>, ended: &[SessionKey]) -> Self {
         Self { announced: announced.map(Keys::derive), ended: ended.iter().map(Keys::derive).collect(), ..self }

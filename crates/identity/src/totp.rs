@@ -150,9 +150,9 @@ mod tests {
         assert_eq!(SECRET.check(&code, now_ms, Some(step)), Err(TotpError::Replayed));
         assert_eq!(SECRET.check(&code, now_ms + step_ms, None), Ok(step));
         assert_eq!(SECRET.check(&code, now_ms - step_ms, None), Ok(step));
-        assert_eq!(SECRET.check(&code, now_ms - 2 * step_ms, None), Err(TotpError::Wrong), "a code to come");
+        assert_eq!(SECRET.check(&code, now_ms - 2 * step_ms, None), Err(TotpError::Wrong), "a future code");
         let earlier = SECRET.code(now_ms - step_ms);
-        assert_eq!(SECRET.check(&earlier, now_ms, Some(step)), Err(TotpError::Replayed), "nor does an older one");
+        assert_eq!(SECRET.check(&earlier, now_ms, Some(step)), Err(TotpError::Replayed), "an older code");
         assert!(SECRET.check(&SECRET.code(now_ms + step_ms), now_ms, Some(step)).unwrap() > step);
     }
 

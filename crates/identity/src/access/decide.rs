@@ -1,10 +1,12 @@
-//! The transitions of the access workflow: who may perform each [`Act`], and the [`Stage`] that follows.
+//! The transitions of the access workflow: who may perform each [`WorkflowAction`], and the [`WorkflowStage`] that
+//! follows.
 //!
-//! Each act has one method, which returns the position in which the person acted (`superior`, `cio`, `cto`, `owner`,
-//! `administrator`), or `None` for the requester. `concept` is the tenant's access
-//! policy.
+//! Each action has one method, which returns the position in which the person acted (`superior`, `cio`, `cto`, `owner`,
+//! `administrator`), or `None` for the requester.
+//!
 //! The normal path is `Submitted`, `Signed` by the superior, `Approved` by an office (CIO or CTO), `Granted` by the
-//! group's owner. A request is open until it is granted or ends; an access is over once it has expired or is revoked.
+//! group's owner. A request is open until it is granted, refused or withdrawn; a grant ends when it expires or is
+//! revoked.
 
 use super::{Access, AccessPolicy, AccessRequest, Act, Context, Group, GroupRole, Office, Refused, Stage, Step};
 use model::UserId;
@@ -12,22 +14,23 @@ use model::duration::{DAY_MS, HOUR_MS};
 use std::collections::BTreeSet;
 
 impl Context<'_> {
-    /// Returns whether the acting person is `of`, or a deputy of `of`.
+    /// Returns whether the actor is `person`, or a deputy of `person`.
     fn acts_for(&self, of: Option<UserId>) -> bool {
         of.is_some_and(|of| self.concept.acts_for(self.by, of, self.now_ms))
     }
 
-    /// Returns the name of the office that the person who acts holds, or acts for.
+    /// Returns the name of the office that the actor holds, directly or as a deputy.
     fn office(&self) -> Option<&'static str> {
         self.concept.office_of(self.by, self.now_ms).map(Office::name)
     }
 }
 
 impl Access {
-    /// Performs an act and appends it to the steps. An approval must give the hash that the approver read as `seen`.
+    /// Performs an action and appends it to the steps. An approval must give the hash that the approver read as
+    /// `seen_hash`.
     ///
     /// # Errors
-    /// The reason why nothing was done.
+    /// The reason why the action is rejected.
     pub fn act(
         &mut self,
         act: Act,
@@ -70,7 +73,8 @@ impl Access {
         Ok(())
     }
 
-    /// Ends the access or the request, because its person or its group is gone. Returns the act, unless it had ended before.
+    /// Ends the grant or the request, because its person or its group is gone. Returns the recorded action, or `None`
+    /// if it had already ended.
     pub fn end(&mut self, concept: &AccessPolicy, why: &str, now_ms: u64) -> Option<Act> {
         let act;
         (self.stage, act) = match self.stage {
@@ -138,7 +142,7 @@ impl Access {
         let group = self.group(context)?;
         if is_emergency {
             if group.emergency_hours == 0 {
-                let message = "the group cannot be taken in an emergency".to_owned();
+                let message = "the group does not allow emergency access".to_owned();
                 return Err(Refused::Policy { at: "group", message });
             }
             self.check_eligible(context)?;
@@ -157,7 +161,7 @@ impl Access {
 
     fn submit(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
         if self.stage != Stage::Draft {
-            return Err(Refused::Stage("only a draft is submitted"));
+            return Err(Refused::Stage("only a draft can be submitted"));
         }
         self.begin(false, context)?;
         self.stage = Stage::Submitted;
@@ -200,8 +204,8 @@ impl Access {
                 self.stage = Stage::Approved;
                 Ok(Some(office))
             }
-            Stage::Approved => Err(Refused::Stage("it is approved: the owner of the group has to grant it")),
-            _ => Err(Refused::Stage("nothing is to be approved any more")),
+            Stage::Approved => Err(Refused::Stage("already approved: the owner of the group has to grant it")),
+            _ => Err(Refused::Stage("the request is not waiting for approval")),
         }
     }
 
@@ -232,13 +236,13 @@ impl Access {
 
     fn revoke(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
         if !matches!(self.stage, Stage::Granted(_) | Stage::Suspended(_)) || self.is_over(context.now_ms) {
-            return Err(Refused::Stage("there is no access to take away"));
+            return Err(Refused::Stage("there is no active or suspended grant to revoke"));
         }
         let position = self.position(context);
         if context.by != self.user && position.is_none() {
             return Err(Refused::NotYours("only its approvers can revoke it"));
         }
-        // Ending the access of somebody else is a decision about it, like keeping it.
+        // Revoking somebody else's grant counts as a review, just as confirming it does.
         self.reviewed_ms = position.map(|_| context.now_ms).or(self.reviewed_ms);
         self.stage = Stage::Revoked(context.now_ms);
         Ok(position)
@@ -246,7 +250,7 @@ impl Access {
 
     fn suspend(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
         let (Stage::Granted(from_ms), false) = (self.stage, self.is_over(context.now_ms)) else {
-            return Err(Refused::Stage("only active access is suspended"));
+            return Err(Refused::Stage("only an active grant can be suspended"));
         };
         let position = self.position(context).ok_or(Refused::NotYours("only its approvers can suspend it"))?;
         self.stage = Stage::Suspended(from_ms);
@@ -255,7 +259,7 @@ impl Access {
 
     fn resume(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
         let (Stage::Suspended(from_ms), false) = (self.stage, self.is_over(context.now_ms)) else {
-            return Err(Refused::Stage("only suspended access is resumed"));
+            return Err(Refused::Stage("only a suspended grant can be resumed"));
         };
         if !context.acts_for(self.owner(context)) {
             return Err(Refused::NotYours("the owner of the group has to resume it"));
@@ -267,7 +271,7 @@ impl Access {
 
     fn keep(&mut self, context: &Context<'_>) -> Result<Option<&'static str>, Refused> {
         if self.review_due_ms(context.now_ms).is_none() {
-            return Err(Refused::Stage("there is nothing to review"));
+            return Err(Refused::Stage("there is no grant to review"));
         }
         let position = self.position(context).ok_or(Refused::NotYours("only its approvers can review it"))?;
         self.reviewed_ms = Some(context.now_ms);
@@ -304,10 +308,10 @@ impl Access {
     }
 
     const fn must_be_open(&self) -> Result<(), Refused> {
-        if self.is_open() { Ok(()) } else { Err(Refused::Stage("it is decided already")) }
+        if self.is_open() { Ok(()) } else { Err(Refused::Stage("the request is decided already")) }
     }
 
-    /// Returns the position in which the acting person may decide on this access; the first that applies wins.
+    /// Returns the position in which the actor may decide on this grant; the first that applies wins.
     pub fn position(&self, context: &Context<'_>) -> Option<&'static str> {
         if context.by == self.user || self.stage == Stage::Draft {
             None

@@ -28,7 +28,7 @@ pub struct AccessPolicy {
 /// A separation of duties: roles that nobody may hold together, by name.
 pub type Separation = BTreeSet<String>;
 
-/// A role by its name, which may be that of a custom role, with the built-in role that it is a part of.
+/// The name of a built-in or custom role, with the built-in role on which it is based.
 pub type NamedRole<'a> = (&'a str, Role);
 
 /// An office that approves requests.
@@ -44,9 +44,9 @@ pub enum Office {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Term {
     pub holder: UserId,
-    /// The first moment.
+    /// The start, inclusive.
     pub from_ms: u64,
-    /// The moment after the last one; `None` for an open end.
+    /// The end, exclusive; `None` for an open end.
     pub until_ms: Option<u64>,
 }
 
@@ -67,11 +67,11 @@ pub struct Group {
     pub roles: Vec<GroupRole>,
     /// The purposes for which access can be granted; empty for any.
     pub purposes: BTreeSet<String>,
-    /// The longest time of an access, in days.
+    /// The longest duration of a grant, in days.
     pub days_max: u16,
     /// Whether requests are granted without approvals, because the risk is low.
     pub is_automatic: bool,
-    /// The hours for which people can take it themselves in an emergency; 0 if they cannot.
+    /// The hours for which people can join without approval in an emergency; 0 if they cannot.
     pub emergency_hours: u8,
 }
 
@@ -88,7 +88,7 @@ pub struct GroupRole {
 /// A verified fact about a person, such as a checked passport or a signed agreement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attestation {
-    /// The words of the person who has recorded it, and then its [`Document`] if it has one.
+    /// The description by the person who recorded it, and then its [`Document`] if it has one.
     pub how: String,
     /// The time at which it expires, in Unix milliseconds; `None` for never.
     pub until_ms: Option<u64>,
@@ -103,7 +103,8 @@ pub struct Document {
     pub dated_ms: u64,
 }
 
-/// The beginning of a document in [`Attestation::how`]. Profiles thus keep the form that all releases read.
+/// Separates the document from the description in [`Attestation::evidence`]. Both share one string, so that profiles
+/// keep the format that all releases read.
 const DOCUMENT: &str = "\ndocument ";
 
 impl Attestation {
@@ -113,7 +114,7 @@ impl Attestation {
         Self { how: text + &suffix, until_ms }
     }
 
-    /// Returns the words without the document.
+    /// Returns the description without the document.
     pub fn text(&self) -> &str {
         self.how.split_once(DOCUMENT).filter(|_| self.document().is_some()).map_or(&self.how, |(text, _)| text)
     }
@@ -159,13 +160,13 @@ impl GroupRole {
 }
 
 impl AccessPolicy {
-    /// Returns whether somebody acts for a person at a time: themselves, or as deputy.
+    /// Returns whether `actor` is `person`, or their deputy at this time.
     pub fn acts_for(&self, by: UserId, of: UserId, now_ms: u64) -> bool {
         let is_deputy = |deputy: &Deputy| deputy.of == of && deputy.term.holder == by && deputy.term.covers(now_ms);
         by == of || self.deputies.iter().any(is_deputy)
     }
 
-    /// Returns the people whom the policy names as owners, holders of offices or deputies, at a time or else at any.
+    /// Returns the group owners, office holders and deputies. With `now_ms`, only those whose term covers that time.
     pub fn approvers(&self, now_ms: Option<u64>) -> impl Iterator<Item = UserId> {
         let terms = self.offices.values().flatten().chain(self.deputies.iter().map(|deputy| &deputy.term));
         let holders = terms.filter(move |term| now_ms.is_none_or(|now_ms| term.covers(now_ms))).map(|term| term.holder);
@@ -181,8 +182,8 @@ impl AccessPolicy {
         })
     }
 
-    /// Returns the member of a separation that a role counts as: itself, else the role that it is a part of, else a
-    /// role that is a part of it. So neither a custom role nor a wider one gets around the separation.
+    /// Returns the entry of a separation of duties that a role counts as: the role itself, else the built-in role that
+    /// it narrows, else a role that it includes. So neither a custom role nor a wider one gets around the separation.
     fn member_of<'a>(&self, apart: &'a Separation, (name, role): NamedRole<'_>) -> Option<&'a String> {
         let is_part = |member: &&String| match Role::parse(member) {
             Some(other) => role.includes(other),

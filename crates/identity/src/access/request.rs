@@ -1,4 +1,4 @@
-//! The state of an access request, the acts that change it, and queries on it. `decide` has the transitions.
+//! The state of an access request, the actions that change it, and queries on it. `decide` has the transitions.
 
 use super::policy::{AccessPolicy, NamedRole};
 use keyring::mac::sha256;
@@ -106,16 +106,16 @@ pub struct Step {
     pub why: Option<String>,
 }
 
-/// The context of a decision, beside the request.
+/// Everything besides the request that a decision depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     /// The tenant's access policy.
     pub concept: &'a AccessPolicy,
-    /// The superior of the person who asked.
+    /// The requester's superior.
     pub superior: Option<UserId>,
-    /// The attestations of that person that are valid now.
+    /// The requester's attestations that are valid now.
     pub attested: &'a BTreeSet<&'a str>,
-    /// The roles that the person holds now.
+    /// The roles that the requester holds now.
     pub held: &'a [NamedRole<'a>],
     /// Whether the tenant is in strict mode: nothing is granted automatically, and nobody gives two approvals.
     pub is_strict: bool,
@@ -127,13 +127,13 @@ pub struct Context<'a> {
     pub now_ms: u64,
 }
 
-/// The reason why nothing was done.
+/// The reason why an action is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// Somebody else has to do this.
     #[error("{0}")]
     NotYours(&'static str),
-    /// The act is not allowed in the request's stage.
+    /// The action is not allowed in the request's stage.
     #[error("{0}")]
     Stage(&'static str),
     /// The request has changed since it was looked at.
@@ -142,9 +142,9 @@ pub enum Refused {
     /// The request is against the access policy.
     #[error("{message}")]
     Policy {
-        /// The part of the request.
+        /// The offending field of the request.
         at: &'static str,
-        /// The rule.
+        /// The violated rule.
         message: String,
     },
 }
@@ -217,7 +217,7 @@ impl Access {
         matches!(self.stage, Stage::Suspended(_)) && now_ms < self.request.until_ms
     }
 
-    /// Counts the suspensions and the end of this access. The count never falls, so sessions that it ended stay ended.
+    /// Counts the suspensions and the end of this grant. The count never falls, so sessions that it ended stay ended.
     pub fn losses(&self, now_ms: u64) -> u32 {
         let suspensions = self.steps.iter().filter(|step| step.act == Act::Suspend.name()).count();
         suspensions as u32 + u32::from(self.is_over(now_ms))
@@ -237,7 +237,7 @@ impl Access {
         }
     }
 
-    /// Returns whether active access should end: for long nobody has used it, or decided anything about it.
+    /// Returns whether an active grant has had neither a use nor a workflow step for [`super::UNUSED_AFTER_MS`].
     pub fn is_unused(&self, used_ms: Option<u64>, now_ms: u64) -> bool {
         let last_ms = self.steps.last().map(|step| step.at_ms).max(used_ms).unwrap_or(0);
         self.is_active(now_ms) && last_ms.saturating_add(super::UNUSED_MS) <= now_ms

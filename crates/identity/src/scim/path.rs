@@ -1,4 +1,4 @@
-//! The uses of paths to attributes: patches, and the choice of attributes in responses.
+//! Attribute paths, as used by patches and by the selection of attributes in responses.
 
 use super::error::{ScimError, refuse};
 use super::filter::Filter;
@@ -26,8 +26,8 @@ pub(super) fn apply(user: &mut Value, operation: &Value) -> Result<(), ScimError
         ("add" | "replace", None, Value::Object(members)) => {
             members.iter().try_for_each(|(path, value)| change_at(user, path, name == "add", value))
         }
-        ("add" | "replace", None, _) => Err(refuse("invalidValue", "without a path, the value is an object")),
-        _ => Err(refuse("invalidSyntax", "op is add, replace or remove")),
+        ("add" | "replace", None, _) => Err(refuse("invalidValue", "without a path, value must be an object")),
+        _ => Err(refuse("invalidSyntax", "op must be add, replace or remove")),
     }
 }
 
@@ -71,7 +71,7 @@ impl Change<'_> {
                 }
                 *target = attribute.read(&[values, new].concat().into())?;
             }
-            // The path goes on: descend. An attribute that is not kept is ignored.
+            // The path goes on: descend. An unsupported attribute is ignored.
             (_, [name, rest @ ..], _) => {
                 if let Some(part) = attribute.part(name) {
                     self.apply_to(part, &mut target[part.0], rest)?;

@@ -1,4 +1,4 @@
-//! The attributes that are kept of a user. The same table checks requests and describes the service.
+//! The supported attributes of a user. The same table checks requests and describes the service.
 
 use super::error::{ScimError, refuse};
 use crate::profile::{NAME_BYTES_MAX, is_name};
@@ -46,9 +46,9 @@ impl Attribute {
         parts.iter().find(|part| part.0.eq_ignore_ascii_case(name))
     }
 
-    /// Checks a value, and returns what is kept of it: null if that is nothing.
+    /// Validates a value, and returns its supported parts, or null if it has none.
     pub fn read(&self, value: &Value) -> Result<Value, ScimError> {
-        let expected = |what: &str| Err(refuse("invalidValue", format!("{} is {what}", self.0)));
+        let expected = |what: &str| Err(refuse("invalidValue", format!("{} must be {what}", self.0)));
         match (&self.1, value) {
             _ if value.is_null() || value == "" => Ok(Value::Null),
             (Kind::Text, Value::String(text)) if is_name(text) => Ok(value.clone()),
@@ -77,7 +77,7 @@ impl Attribute {
                 kept.retain(|value| !value.is_null());
                 Ok(if kept.is_empty() { Value::Null } else { kept.into() })
             }
-            (Kind::List(_), _) => expected(&format!("a list of at most {VALUES_MAX}")),
+            (Kind::List(_), _) => expected(&format!("a list of at most {VALUES_MAX} items")),
         }
     }
 
@@ -143,7 +143,7 @@ fn features() -> Value {
     })
 }
 
-/// Splits a path into its names, in small letters. An extension is an object under its URN.
+/// Splits a path into its names, in lower case. An extension is an object under its URN.
 pub(super) fn names(path: &str) -> Vec<String> {
     let path = path.trim().to_ascii_lowercase();
     let extension = ENTERPRISE.to_ascii_lowercase();

@@ -44,7 +44,7 @@ pub struct ServiceAccountSecret {
 
 impl fmt::Debug for ServiceAccountSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ProgramSecret(.., until {})", self.expires_ms)
+        write!(f, "ServiceAccountSecret(.., until {})", self.expires_ms)
     }
 }
 
@@ -73,8 +73,8 @@ impl ServiceAccount {
         !self.networks.is_empty() && self.networks.iter().all(|network| network.parts().1 > 0)
     }
 
-    /// Lets the newest secret work for as long as the account does. Returns it, or `None` if it has ended: nobody
-    /// guards such a secret any more, so it never works again.
+    /// Extends the newest secret until the account expires, and returns it. Returns `None` if it has already expired:
+    /// an expired secret may have been handled carelessly since, so it must never become valid again.
     pub fn extend_secret(&mut self, now_ms: u64) -> Option<&ServiceAccountSecret> {
         let newest = self.secrets.first_mut().filter(|secret| now_ms < secret.expires_ms)?;
         newest.expires_ms = newest.expires_ms.max(self.expires_ms);

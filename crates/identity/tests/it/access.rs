@@ -47,7 +47,7 @@ fn concept() -> AccessPolicy {
     }
 }
 
-/// Does something as a person at a time, and signs what is there.
+/// The context in which tests perform actions. Approvals always sign the request's current hash.
 struct Desk {
     concept: AccessPolicy,
     attested: BTreeSet<&'static str>,
@@ -168,7 +168,7 @@ fn the_concept_limits_what_can_be_asked_for() {
     assert_eq!(refusal(&desk, AccessRequest { until_ms: NOW_MS, ..request("readers") }), "until_ms");
     assert_eq!(refusal(&desk, AccessRequest { until_ms: NOW_MS + 91 * DAY_MS, ..request("readers") }), "until_ms");
     desk.held = vec![("agent", Role::Agent)];
-    assert_eq!(refusal(&desk, request("auditors")), "group", "nobody judges their own work");
+    assert_eq!(refusal(&desk, request("auditors")), "group", "separation of duties");
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn an_emergency_is_short_and_reviewed_by_somebody_else() {
     let mut access = Access::new(7, TenantId::new(5), JOINER, request("urgent"));
     desk.act(&mut access, JOINER, Act::Take).unwrap();
     assert!(access.is_active(NOW_MS) && access.is_over(NOW_MS + 4 * HOUR_MS));
-    assert_eq!(access.review_due_ms(NOW_MS + DAY_MS), Some(NOW_MS), "also when it is over");
+    assert_eq!(access.review_due_ms(NOW_MS + DAY_MS), Some(NOW_MS), "also after the grant has ended");
     assert!(desk.act(&mut access, JOINER, Act::Keep).is_err());
     desk.act(&mut access, OWNER, Act::Keep).unwrap();
     assert_eq!(access.review_due_ms(NOW_MS + DAY_MS), None);

@@ -50,9 +50,9 @@ fn a_passkey_is_of_its_site_and_verifies_its_user() {
     refused(&RelyingParty { id: "example.com".into(), ..party.clone() }, created, "another domain");
     refused(&RelyingParty { origins: vec!["https://localhost".into()], ..party.clone() }, created, "passkey_origins");
     refused(&party, &changed(created, "authenticatorData", |bytes| bytes[32] &= !4), "not verified its user");
-    refused(&party, &changed(created, "authenticatorData", |bytes| bytes.truncate(60)), "not those of this");
+    refused(&party, &changed(created, "authenticatorData", |bytes| bytes.truncate(60)), "do not match the");
     for (part, from, why) in
-        [("publicKey", "created", "not one of its algorithm"), ("clientDataJSON", "signed", "type")]
+        [("publicKey", "created", "invalid for its algorithm"), ("clientDataJSON", "signed", "type")]
     {
         let mut mixed = created.clone();
         mixed["response"][part] = other[from]["response"][part].clone();

@@ -92,7 +92,7 @@ fn grants_narrow_tables_and_fields_and_add_up() {
     let allows = |action, table| capability.allows(action, TableId::new(table)).ok();
     assert_eq!(allows(Action::RecordRead, 1), Some(FieldMask::only(fields(&[1, 2, 3]))));
     assert_eq!(allows(Action::RecordWrite, 1), Some(FieldMask::only(fields(&[3]))));
-    assert_eq!(allows(Action::RecordDelete, 1), None, "what is not seen whole is not deleted");
+    assert_eq!(allows(Action::RecordDelete, 1), None, "deleting needs all fields");
     assert_eq!(allows(Action::RecordDelete, 2), Some(FieldMask::whole()));
     assert_eq!(allows(Action::RecordRead, 3), None);
     assert!(capability.permits(Action::SelfManage, carol.tenant).is_ok());
@@ -269,7 +269,7 @@ fn subjects_share_verdicts_only_if_cedar_gives_them_the_same() {
     let subject = Subject::new(&alike, true);
     let second = first.for_alike(subject).unwrap();
     let questions = || Action::ALL.iter().flat_map(|action| every_resource().map(|resource| (*action, resource)));
-    // The first subject asks, so the second gets answers that were given about another tenant.
+    // The first subject fills the cache, so the second reads verdicts that were computed for another tenant.
     questions().for_each(|(action, resource)| drop(first.decide(action, resource)));
     for (action, resource) in questions() {
         assert_eq!(second.decide(action, resource), POLICY.decide(subject, action, resource), "{action} {resource:?}");

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 const NOW_MS: u64 = 1_000;
 const ACTIONS: [Action; 3] = [Action::RecordRead, Action::RecordWrite, Action::AuditValues];
 
-/// An account with everything that its rights depend on. It has one access, to the group `staff`.
+/// An account with everything that its rights depend on. It has one grant, for the group `staff`.
 struct Case {
     account: Account,
     profile: Profile,

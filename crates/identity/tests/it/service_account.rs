@@ -1,4 +1,4 @@
-//! Tests of programs: their secrets, networks and end.
+//! Tests of service accounts: their secrets, networks and expiry.
 
 use super::{Seed, account};
 use identity::service_account::{self, LIFETIME_MS_MAX, Network, OVERLAP_MS, SECRET_MS, ServiceAccount};
@@ -14,7 +14,7 @@ fn billing(networks: &[&str]) -> ServiceAccount {
     ServiceAccount { owner: UserId::new(3), expires_ms: NOW_MS + LIFETIME_MS_MAX, networks, secrets: Vec::new() }
 }
 
-/// Returns why a token is refused; nothing if it is accepted.
+/// Returns the error code for a token, or `None` if it is accepted.
 fn refusal(program: &ServiceAccount, account: &Account, token: &str, peer: &str, now_ms: u64) -> Option<&'static str> {
     let profile = Profile { program: Some(program.clone()), ..Profile::default() };
     let find = |name: &str| (name == account.login.as_str()).then(|| (Arc::new(account.clone()), Arc::new(profile)));
@@ -41,7 +41,7 @@ fn a_secret_works_until_a_while_after_the_next_one() {
     assert_eq!((check(&program, &first, NOW_MS), check(&program, &second, NOW_MS)), (None, None));
     assert_eq!(check(&program, &first, NOW_MS + OVERLAP_MS), Some("session-expired"));
     program.rotate(&carol.login, NOW_MS, &Seed(3));
-    assert_eq!(check(&program, &first, NOW_MS), Some("session-malformed"), "only the one before stays");
+    assert_eq!(check(&program, &first, NOW_MS), Some("session-malformed"), "only the previous secret is retained");
     for wrong in ["hfp_", "hfp_carol_", "hfp_carol_AAAA", &second[..second.len() - 1], &second.replace("carol", "dora")]
     {
         assert_eq!(check(&program, wrong, NOW_MS), Some("session-malformed"), "{wrong}");

@@ -49,7 +49,7 @@ fn a_token_becomes_a_session_at_its_address_until_it_expires() {
     for other in ["192.0.2.2", "127.0.0.1", "2001:db8::1", "::192.0.2.1"] {
         let refused = at(other, NOW_MS).unwrap_err();
         assert!(matches!(refused, SessionError::AddressMismatch(_)), "{other}");
-        assert_eq!(refused.holder().unwrap().user, carol.id, "the audit log learns whose token it was");
+        assert_eq!(refused.holder().unwrap().user, carol.id, "the error names the token's owner");
     }
     assert!(!format!("{issued:?}").contains(&issued.token));
 }
@@ -133,7 +133,7 @@ fn an_administrator_without_second_factor_or_with_a_given_password_gets_no_scope
     let fresh = Account { must_change: true, ..agent() };
     assert_eq!(scope(&fresh, true, 5), Err(ScopeError::MustChange));
     let platform = account(0, vec![Grant::whole(Role::PlatformAdmin)]);
-    assert_eq!(scope(&platform, true, 5), Err(ScopeError::OtherTenant), "running the platform opens no tenant");
+    assert_eq!(scope(&platform, true, 5), Err(ScopeError::OtherTenant), "platform staff get no tenant's scope");
 }
 
 proptest! {
