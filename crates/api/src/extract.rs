@@ -48,7 +48,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Who {
     }
 }
 
-/// The caller of a route of SCIM. The handler must limit a secret that other routes would refuse.
+/// The caller of a SCIM route. It may use a secret that a leaver knows, which other routes reject; the handler must
+/// restrict what such a secret can do.
 pub struct Directory(pub Who);
 
 impl<S: Send + Sync> FromRequestParts<S> for Directory {
@@ -353,7 +354,7 @@ pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     })
 }
 
-/// Returns the JSON path of the first fault. Parses the body a second time, which only refused requests need.
+/// Returns the JSON path of the first error. Parses the body a second time, which only refused requests need.
 fn fault_path<T: DeserializeOwned>(bytes: &[u8]) -> String {
     let read = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(bytes));
     match read.err().map(|error| error.path().to_string()) {

@@ -26,7 +26,7 @@ pub trait Gateway: Send + Sync + 'static {
     /// move to other nodes before the shutdown.
     fn is_leaving(&self) -> bool;
 
-    /// Takes note of a slow request that had a session.
+    /// Records a slow request that had a session.
     fn note_slow(&self, _slow: &Slow<'_>) {}
 
     /// Starts the span of a request as a child of `parent`. Returns its context, or `None` without a collector.
@@ -59,7 +59,7 @@ pub trait Gateway: Send + Sync + 'static {
         Place::Here { version: (0, 0, 0), may_move: false }
     }
 
-    /// Lets a request use the approval of a plan that has this step.
+    /// Lets a request run under the approval of a proposal, if the proposal's plan contains this step.
     async fn begin_step(&self, _caller: &Caller, _proposal: u64, _step: String) -> ApiResult<()> {
         Err(crate::Problem::not_found("proposal"))
     }
@@ -93,7 +93,7 @@ pub(crate) struct Arrival {
     pub(crate) gateway: Arc<dyn Gateway>,
 }
 
-/// A request that took long.
+/// The details of a slow request.
 pub struct Slow<'a> {
     /// The id of the request.
     pub id: u128,

@@ -114,7 +114,7 @@ impl Service<Request> for Guarded {
                 Ok(complete(&guard, info, response).await)
             });
         }
-        // The body of a restore may have gigabytes. Its route limits silence instead.
+        // The body of a restore may have gigabytes, so its route has an idle timeout instead of a total one.
         let limit = if request.uri().path().starts_with("/v1/restores/") { Duration::MAX } else { REQUEST_TIME_MAX };
         let work = match early {
             Some(response) => Either::Left(std::future::ready(response)),
@@ -176,7 +176,7 @@ async fn complete(guard: &Guard, info: RequestInfo, mut response: Response) -> R
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     let elapsed = guard.gateway.monotonic().saturating_sub(started);
     let route = route_name(route.as_ref());
-    // The node at which a request has arrived counts it.
+    // Only the node that received the request from the client counts it, so a relayed request counts once.
     if !is_relayed {
         guard.gateway.observe(method, route, response.status().as_u16(), elapsed);
     }
@@ -225,7 +225,8 @@ fn record_outcome(span: &Span, status: StatusCode, tenant: Option<String>) {
     }
 }
 
-/// Refuses writes in a region that is being removed, except those by which an operator goes on or cancels.
+/// Rejects writes in a region that is being removed, except those that an operator needs to continue or cancel the
+/// removal.
 fn refusal_while_closing(guard: &Guard, request: &Request) -> Option<Response> {
     let is_needed = || ["/v1/topology", "/v1/sessions"].iter().any(|route| request.uri().path().starts_with(route));
     (!request.method().is_safe() && guard.gateway.is_closing() && !is_needed()).then(|| {
@@ -241,7 +242,7 @@ fn attach_caller(guard: &Guard, request: &mut Request, info: &RequestInfo) -> Re
             Some(NoPeer::Unnamed(_)) => Ok(()),
             Some(NoPeer::Refused(problem)) => Err(problem.clone()),
             None => {
-                tracing::error!("a request without a connection");
+                tracing::error!("request has no client address extension");
                 Err(Problem::Internal)
             }
         };
@@ -315,7 +316,7 @@ fn recipient(headers: &HeaderMap, route: Option<&MatchedPath>) -> Result<Option<
     }
     match value.to_str() {
         Ok(id) if (1..=RECIPIENT_BYTES_MAX).contains(&id.len()) && values.next().is_none() => Ok(Some(id.to_owned())),
-        _ => Err(Problem::malformed("Holdfast-Recipient is the id of one recipient, in ASCII")),
+        _ => Err(Problem::malformed("Holdfast-Recipient must be the id of one recipient, in ASCII")),
     }
 }
 

@@ -197,7 +197,7 @@ pub fn consumer_token(headers: &HeaderMap) -> Result<Option<String>, Problem> {
 fn token_in(headers: &HeaderMap, name: &HeaderName) -> Result<Option<String>, Problem> {
     let Some(token) = single(headers, name)? else { return Ok(None) };
     if token.is_empty() || token.len() > TOKEN_BYTES_MAX {
-        return Err(Problem::invalid(name.as_str(), format!("a token has 1 to {TOKEN_BYTES_MAX} bytes")));
+        return Err(Problem::invalid(name.as_str(), format!("a token must have 1 to {TOKEN_BYTES_MAX} bytes")));
     }
     Ok(Some(token.to_owned()))
 }
@@ -240,7 +240,7 @@ impl Conditions {
         self.if_match.is_some() || self.if_none_match.is_some()
     }
 
-    /// For changes of an object with this tag, or of none: fails unless the conditions hold.
+    /// For writes: fails unless the conditions hold for the object's current tag, which is `None` if it does not exist.
     pub fn require(&self, etag: Option<&str>) -> Result<(), Problem> {
         let covers = |tags: &Tags| match tags {
             Tags::Any => etag.is_some(),
@@ -278,8 +278,9 @@ impl<S: Send + Sync> FromRequestParts<S> for Conditions {
     }
 }
 
-/// Refuses a change with a condition that its route would ignore. Conditions that hold anyway pass: a route finds no
-/// missing object, and a `POST` replaces none.
+/// Rejects a write with a condition that its route would silently ignore. Conditions that hold anyway are accepted:
+/// `If-Match: *`, because a missing object gives 404, and `If-None-Match: *` on a `POST`, which never replaces an
+/// object.
 pub(crate) fn refuse_ignored(method: &Method, route: &str, headers: &HeaderMap) -> Result<(), Problem> {
     let is_any = |value: &HeaderValue| value == "*";
     let has_condition = || {
@@ -289,7 +290,7 @@ pub(crate) fn refuse_ignored(method: &Method, route: &str, headers: &HeaderMap) 
     if method.is_safe() || !route.starts_with("/v1/") {
         return Ok(());
     }
-    // HTTP has If-Match take its place.
+    // RFC 9110 says to ignore If-Unmodified-Since if the request has If-Match.
     if headers.contains_key(IF_UNMODIFIED_SINCE) && !headers.contains_key(IF_MATCH) {
         return Err(Problem::malformed("If-Unmodified-Since is not checked, so nothing was changed: use If-Match"));
     }
@@ -319,7 +320,7 @@ fn reads_conditions(method: &Method, route: &str) -> bool {
 /// Reads `*` or a list of entity tags, which may be split over several header lines and have empty elements.
 fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem> {
     let at = if *name == IF_MATCH { "If-Match" } else { "If-None-Match" };
-    let wrong = || Problem::invalid(at, "'*', or entity tags in quotes, separated by commas");
+    let wrong = || Problem::invalid(at, "must be '*', or entity tags in quotes, separated by commas");
     // `count` includes `*` and the tags that can never match, which `tags` leaves out. `*` must stand alone.
     let mut count = 0;
     let mut is_any = false;
@@ -335,10 +336,10 @@ fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem>
                     count += 1;
                     let (tag, rest) = element(rest).ok_or_else(wrong)?;
                     match tag {
-                        None => is_any = true,
+                        Element::Any => is_any = true,
                         // A weak tag never matches in `If-Match`, but it does in `If-None-Match` (section 8.8.3.2).
-                        Some((is_weak, tag)) if !is_weak || *name == IF_NONE_MATCH => tags.extend(tag),
-                        Some(_) => {}
+                        Element::Tag { is_weak, etag } if !is_weak || *name == IF_NONE_MATCH => tags.extend(etag),
+                        Element::Tag { .. } => {}
                     }
                     rest
                 }
@@ -354,19 +355,24 @@ fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem>
     }
 }
 
-/// An element of a list: `None` for `*`; else whether the tag is weak, and the tag if this server could have issued it.
-type Element = Option<(bool, Option<Etag>)>;
+/// An element of the list in `If-Match` or `If-None-Match`.
+enum Element {
+    /// `*`.
+    Any,
+    /// An entity tag. `etag` is `None` if this server could not have issued it.
+    Tag { is_weak: bool, etag: Option<Etag> },
+}
 
 /// Returns the first element of a list and the rest, which is empty or starts with a comma.
 fn element(text: &[u8]) -> Option<(Element, &[u8])> {
     let (element, rest) = match text {
-        [b'*', rest @ ..] => (None, rest),
+        [b'*', rest @ ..] => (Element::Any, rest),
         _ => {
             let weak = text.strip_prefix(b"W/");
             let quoted = weak.unwrap_or(text).strip_prefix(b"\"")?;
             let end = quoted.iter().position(|byte| *byte == b'"')?;
-            let tag = std::str::from_utf8(&quoted[..end]).ok().and_then(Etag::new);
-            (Some((weak.is_some(), tag)), &quoted[end + 1..])
+            let etag = std::str::from_utf8(&quoted[..end]).ok().and_then(Etag::new);
+            (Element::Tag { is_weak: weak.is_some(), etag }, &quoted[end + 1..])
         }
     };
     let rest = rest.trim_ascii_start();
@@ -376,7 +382,7 @@ fn element(text: &[u8]) -> Option<(Element, &[u8])> {
 /// Reads `region` or `remote:K`.
 fn durability(text: &str) -> Result<Durability, Problem> {
     let wrong =
-        || Problem::invalid("Holdfast-Durability", format!("'region' or 'remote:K' with K of 1 to {REMOTES_MAX}"));
+        || Problem::invalid("Holdfast-Durability", format!("must be 'region', or 'remote:1' to 'remote:{REMOTES_MAX}'"));
     if text == "region" {
         return Ok(Durability::Region);
     }
@@ -394,7 +400,7 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     let Some(key) = single(headers, &IDEMPOTENCY_KEY)? else { return Ok(None) };
     let fits = !key.is_empty() && key.len() <= IDEMPOTENCY_KEY_BYTES_MAX;
     if !fits || !key.bytes().all(|b| b.is_ascii_graphic()) {
-        let message = format!("1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII characters");
+        let message = format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII characters");
         return Err(Problem::invalid("Idempotency-Key", message));
     }
     Ok(Some(key.to_owned()))

@@ -51,7 +51,7 @@ pub fn named(at: &'static str, name: Option<&str>) -> Result<(), Problem> {
     }
 }
 
-/// Refuses a period that can have nothing because its ends are not in milliseconds.
+/// Rejects a period that would match nothing because its ends look like seconds or microseconds, not milliseconds.
 pub fn period(from_ms: Option<u64>, to_ms: Option<u64>) -> Result<(), Problem> {
     let unit =
         |at, seems| Err(Problem::invalid(at, format!("this seems to be in {seems}: give milliseconds, or RFC 3339")));
@@ -62,7 +62,7 @@ pub fn period(from_ms: Option<u64>, to_ms: Option<u64>) -> Result<(), Problem> {
     }
 }
 
-/// Returns the note for a period that ends before or as it begins. That is no error: a poller's position may be ahead.
+/// Returns a note for the response if the period is empty. That is not an error: a poller's position may be ahead.
 pub fn reversed(from_ms: Option<u64>, to_ms: Option<u64>) -> Option<String> {
     (from_ms? >= to_ms?).then(|| "from_ms is not before to_ms".to_owned())
 }
@@ -73,8 +73,8 @@ pub fn check_name(at: &'static str, name: Option<&str>) -> Result<(), Problem> {
     name.map_or(Ok(()), model::schema::check_name).map_err(|_| Problem::invalid(at, advice))
 }
 
-/// Returns the note of an empty list whose filter names something that does not exist. That is no error, because
-/// entries outlive what they name. `exists` must know only what the session may see.
+/// Returns a note for an empty list whose filter names something that does not exist. That is not an error, because
+/// entries outlive the objects that they name. `exists` must know only what the session may see.
 pub fn unknown(kind: &str, name: Option<&str>, exists: impl Fn(&str) -> bool) -> Option<String> {
     let name = name.filter(|name| !exists(name))?;
     let lower = name.trim().to_lowercase();

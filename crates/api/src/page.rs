@@ -9,7 +9,7 @@ use keyring::{SealKey, Secret};
 
 /// Seals positions in one list, which is identified by user, route and parameters.
 pub struct Seal {
-    /// The first one seals, and each opens.
+    /// The first secret seals new tokens. All are tried for opening, so that tokens survive a key rotation.
     secrets: Vec<Secret>,
     context: Vec<u8>,
 }
@@ -37,7 +37,7 @@ impl Seal {
     /// Returns the position in a token. Refuses tokens of other lists.
     pub fn open(&self, token: Option<&str>) -> Result<Option<String>, Problem> {
         let Some(token) = token else { return Ok(None) };
-        let refused = || Problem::invalid("page_token", "not a token of this list with these parameters");
+        let refused = || Problem::invalid("page_token", "not a valid token for this list with these parameters");
         if token.len() > PAGE_TOKEN_BYTES_MAX {
             return Err(refused());
         }

@@ -20,12 +20,12 @@ pub fn step_text(method: &str, path: &str, mut body: Value) -> String {
     if body.is_null() { format!("{method} {path}") } else { format!("{method} {path} {body}") }
 }
 
-/// Ties a request to its step, or refuses it.
+/// Checks that a request is a step of the approved plan that it names, and returns it with its body buffered.
 pub(crate) async fn begin(gateway: &dyn Gateway, caller: &Caller, request: Request) -> ApiResult<Request> {
     let (parts, body) = request.into_parts();
     let proposal = parts.headers.get(HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
-    let proposal = proposal.ok_or_else(|| Problem::invalid(HEADER, "the number of a proposal"))?;
-    // Only those who have a session can make this node hold a body.
+    let proposal = proposal.ok_or_else(|| Problem::invalid(HEADER, "must be the number of a proposal"))?;
+    // Authenticate before buffering the body, so that anonymous clients cannot use up memory.
     gateway.verify(caller).await?;
     let bytes =
         to_bytes(body, BODY_BYTES_MAX).await.map_err(|_| Problem::TooLarge { max_bytes: BODY_BYTES_MAX as u64 })?;

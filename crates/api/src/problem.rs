@@ -81,7 +81,7 @@ pub enum Problem {
     /// 400: malformed HTTP or JSON.
     #[error("{detail}")]
     Malformed {
-        /// The exact fault.
+        /// The description of the error.
         detail: String,
     },
     /// 401.
@@ -175,7 +175,7 @@ pub enum Problem {
     /// 422: well-formed, but not acceptable.
     #[error("the request is not valid")]
     Invalid {
-        /// The faults of the request.
+        /// The invalid parts of the request.
         violations: Vec<Violation>,
     },
     /// 425: this region does not have everything yet that the consistency token covers.

@@ -1,6 +1,6 @@
 //! Trusted proxies: their configuration, and the client that they report.
 //!
-//! Each proxy is believed in one mechanism only. It passes the others on as the client sent them.
+//! Each proxy is trusted for one mechanism only. It passes the others on as the client sent them.
 
 pub(crate) mod header;
 pub(crate) mod protocol;
@@ -54,7 +54,8 @@ pub enum ClientError {
 }
 
 impl Proxies {
-    /// Returns whether a network is wider than /16, or /48 of IPv6, and so has clients that could name any address.
+    /// Returns whether a trusted network is wider than /16 (IPv6: /48), and so probably includes clients, which could
+    /// then claim any address.
     pub fn are_wide(&self) -> bool {
         self.0
             .iter()

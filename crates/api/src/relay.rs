@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use tower::Service;
 
-/// The place at which a tenant's requests are served.
+/// The node that serves a tenant's requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// This node.
@@ -23,7 +23,7 @@ pub enum Place {
         /// Whether a move of the tenant's partition is in progress.
         may_move: bool,
     },
-    /// Another node, or for a moment none.
+    /// Another node, or briefly none during a move.
     Elsewhere,
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn is_routed(path: &str) -> bool {
     path.starts_with("/v1/tenants/") || path.starts_with("/v1/subject-requests/") || reads_archive(path)
 }
 
-/// Takes the place of a tenant's name for the requests that need the archive of events.
+/// The pseudo tenant name by which requests that need the archive of events are routed.
 pub const ARCHIVE: &str = "/archive";
 
 pub(crate) fn reads_archive(target: &str) -> bool {

@@ -1,7 +1,9 @@
 //! Serves a tenant's request on a node that has the tenant: here, or else by relaying the whole request.
 //!
-//! The other node authenticates, authorises and audits it, with the client's address. A request is repeated only if it
-//! is a read, or if it is certain that nothing was done.
+//! The other node authenticates, authorises and audits it, with the client's address.
+//!
+//! Invariant: while a tenant moves, a request is retried only if it is a read or has certainly not been executed, so no
+//! write takes effect twice.
 
 use crate::gateway::Arrival;
 use crate::limit::BODY_BYTES_MAX;
@@ -16,7 +18,7 @@ use http::{Method, StatusCode};
 use std::time::Duration;
 use tower::Service;
 
-/// The time for which a request looks for its tenant.
+/// The time for which a request is retried while its tenant moves.
 const MOVE_WAIT: Duration = Duration::from_secs(5);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -30,7 +32,7 @@ fn tenant_of(path: &str) -> Option<String> {
     form_urlencoded::parse(name.as_bytes()).next().map(|(name, _)| name.into_owned())
 }
 
-/// A job stays on the node that began it, whichever one searches for the client later.
+/// Returns whether a path names a search job. A job stays on the node that started it, so it is routed separately.
 pub(crate) fn is_job(path: &str) -> bool {
     path.starts_with("/v1/events/jobs/")
 }
@@ -52,7 +54,7 @@ pub(crate) async fn serve(gateway: &dyn Gateway, mut route: Route, request: Requ
         if matches!(gateway.place(tenant), Place::Here { may_move: false, .. }) && !is_job(request.uri().path()) {
             return call(&mut route, request).await;
         }
-        // Only those who have a session can make this node hold a body.
+        // Authenticate before buffering the body, so that anonymous clients cannot use up memory.
         if let Err(problem) = gateway.verify(&caller).await {
             return problem.into_response();
         }
@@ -129,6 +131,6 @@ fn job_unreachable() -> Problem {
 }
 
 fn unknown() -> Problem {
-    let detail = "the node that has the tenant was lost: the outcome is unknown; retry with the same Idempotency-Key";
+    let detail = "lost contact with the tenant's node: the outcome is unknown; retry with the same Idempotency-Key";
     Problem::unavailable(Unavailable::Timeout, detail, Duration::from_secs(1))
 }

@@ -102,7 +102,7 @@ pub struct StreamListener {
     clients: Arc<Clients>,
 }
 
-/// The place of a connection within the limits of its [`StreamListener`], released when dropped.
+/// Counts a connection towards the limits of its [`StreamListener`] until it is dropped.
 pub struct Admission {
     peer: IpAddr,
     clients: Arc<Clients>,
@@ -154,7 +154,7 @@ async fn accept(listener: &TcpListener, clients: &Clients) -> (TcpStream, IpAddr
             Err(error) if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) => {
             }
             Err(error) => {
-                tracing::warn!(%error, "no connection can be accepted");
+                tracing::warn!(%error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -31,7 +31,8 @@ pub enum Preamble {
 pub fn parse_preamble(bytes: &[u8]) -> Result<Preamble, &'static str> {
     let begins = |signature: &[u8]| bytes.starts_with(signature) || signature.starts_with(bytes);
     if bytes.first() == Some(&TLS_HANDSHAKE) {
-        // Unlike a receiver that guesses, the server never takes such a connection's peer for the client.
+        // TLS without a header has no source. The server never falls back to the proxy's own address, so accepting it
+        // is safe.
         Ok(complete(None, 0))
     } else if begins(TEXT_SIGNATURE) {
         text(bytes)

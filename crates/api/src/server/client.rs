@@ -21,8 +21,8 @@ use tokio::net::TcpStream;
 /// The time after which to retry if a client has too many requests in flight.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The number of unlisted proxies that a listener warns of. Any client can send their headers, so further ones pass
-/// in silence.
+/// The maximum number of unlisted proxies that a listener warns of. Any client can send forwarding headers, so an
+/// unbounded number could flood the log.
 const UNLISTED_MAX: usize = 64;
 
 /// The trusted proxies and the limits of a listener.

@@ -54,20 +54,20 @@ macro_rules! drive {
         let mut connection = pin!($connection);
         let ended = tokio::select! {
             biased;
-            ended = connection.as_mut() => Ok(ended),
+            ended = connection.as_mut() => Some(ended),
             () = $closing => {
                 connection.as_mut().graceful_shutdown();
                 tokio::select! {
                     biased;
-                    ended = connection => Ok(ended),
-                    () = $deadline => Err(()),
+                    ended = connection => Some(ended),
+                    () = $deadline => None,
                 }
             }
         };
         match ended {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "a connection was lost"),
-            Err(_) => tracing::debug!("a client did not read its responses in time"),
+            Some(Ok(())) => {}
+            Some(Err(error)) => tracing::debug!(%error, "a connection was lost"),
+            None => tracing::debug!("a client did not read its responses in time"),
         }
     }};
 }

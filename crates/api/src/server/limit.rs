@@ -12,12 +12,12 @@ pub(crate) struct ConnectionLimit {
     by_address: Arc<Mutex<HashMap<IpAddr, usize>>>,
 }
 
-/// A place within the total limit, released when dropped.
+/// Counts a connection towards the total limit until it is dropped.
 pub(crate) struct Slot {
     _permit: OwnedSemaphorePermit,
 }
 
-/// A place within the limit of an address, released when dropped.
+/// Counts a connection towards the limit of an address until it is dropped.
 pub(crate) struct Permit {
     address: IpAddr,
     by_address: Arc<Mutex<HashMap<IpAddr, usize>>>,
@@ -78,7 +78,7 @@ mod tests {
         seats.pop();
         assert!(permit("2001:db8::ffff:1").await.is_some());
         drop(seats);
-        assert!(limit.by_address.lock().unwrap().is_empty(), "nobody is remembered");
+        assert!(limit.by_address.lock().unwrap().is_empty(), "released addresses are removed");
         assert_eq!(limit.all.available_permits(), CONNECTIONS_MAX);
     }
 }

@@ -72,7 +72,7 @@ struct Counted {
 }
 
 impl Traffic {
-    /// Names the tenant that has to bear it, once the session is verified.
+    /// Sets the tenant whose quota is charged, once the session is verified.
     pub fn bear(&self, tenant: TenantId) {
         // A request has one session.
         let _ = self.0.tenant.set(tenant);

@@ -4,7 +4,7 @@ use super::RecordView;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// The record at one moment; `None` if it did not exist.
+/// The record at one point in time; `None` if it did not exist.
 pub type Image = Option<RecordView>;
 
 /// A change of a record.

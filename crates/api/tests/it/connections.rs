@@ -12,16 +12,16 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-/// Reads one HTTP/1.1 answer: its header, and the body whose length the header gives.
+/// Reads one HTTP/1.1 response: its header, and the body whose length the header gives.
 async fn answer(stream: &mut TlsStream<TcpStream>) -> String {
     let mut read = Vec::new();
     while !read.ends_with(b"\r\n\r\n") {
-        read.push(stream.read_u8().await.expect("the head of an answer"));
+        read.push(stream.read_u8().await.expect("response head"));
     }
     let head = String::from_utf8(read).unwrap().to_lowercase();
     let length = head.split("content-length: ").nth(1).map_or(0, |rest| rest.lines().next().unwrap().parse().unwrap());
     let mut body = vec![0; length];
-    stream.read_exact(&mut body).await.expect("the body of an answer");
+    stream.read_exact(&mut body).await.expect("response body");
     head
 }
 
@@ -64,7 +64,7 @@ async fn a_client_that_sends_too_much_hears_so() {
     stream.write_all(&vec![b' '; length]).await.unwrap();
     let head = answer(&mut stream).await;
     assert!(head.starts_with("http/1.1 413") && head.contains("connection: close"), "{head}");
-    assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "and that is the end");
+    assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "the connection is closed");
 }
 
 #[tokio::test]
@@ -94,9 +94,9 @@ async fn a_refusal_over_http_2_resets_no_stream() {
             feed.send(Ok(Frame::data(Bytes::from_static(&[b' '; 1000])))).expect("the stream was not reset");
         }
         drop(feed);
-        let answer = answer.await.unwrap().expect("an answer");
+        let answer = answer.await.unwrap().expect("a response");
         assert_eq!(answer.status(), 401);
-        assert!(answer.into_body().collect().await.is_ok(), "whole");
+        assert!(answer.into_body().collect().await.is_ok(), "the body is complete");
     }
     driven.abort();
 }
@@ -118,9 +118,9 @@ async fn a_connection_of_http_2_that_nobody_uses_is_closed() {
     tokio::time::pause();
     tokio::time::advance(IDLE_TIME_MAX).await;
     tokio::time::resume();
-    driven.await.unwrap().expect("it ended in order");
+    driven.await.unwrap().expect("the connection closed gracefully");
     assert!(sender.send_request(running.request("k")).await.is_err());
-    // A client that never sent a request has no answers to wait for, so that its connection is closed soon.
+    // A client that never sent a request has no responses to wait for, so that its connection is closed soon.
     let _ = silent.read_to_end(&mut Vec::new()).await;
 }
 

@@ -24,7 +24,6 @@ async fn read(router: &api::Router, key: &str, status: u16, kind: &str) -> (Head
 }
 
 fn all() -> Vec<(Problem, u16, &'static str)> {
-    use Unauthenticated as Who;
     let after = Duration::from_millis(1500);
     let missing = vec![Missing { origin: "r1.0".into(), wanted: 5, known: 3 }];
     let violations = vec![Violation { at: "a".into(), message: "b".into() }];
@@ -32,15 +31,15 @@ fn all() -> Vec<(Problem, u16, &'static str)> {
     vec![
         (Problem::malformed("x"), 400, "malformed"),
         (Problem::unauthenticated(), 401, "session-missing"),
-        (Problem::Unauthenticated(Who::SessionInvalid), 401, "session-invalid"),
-        (Problem::Unauthenticated(Who::SessionExpired), 401, "session-expired"),
-        (Problem::Unauthenticated(Who::SessionIpMismatch), 401, "session-ip-mismatch"),
-        (Problem::Unauthenticated(Who::SessionRevoked), 401, "session-revoked"),
-        (Problem::Unauthenticated(Who::CredentialsRefused), 401, "credentials-refused"),
-        (Problem::Unauthenticated(Who::MfaRequired), 401, "mfa-required"),
-        (Problem::Unauthenticated(Who::CodeWrong { now_ms: 5 }), 401, "mfa-required"),
-        (Problem::Unauthenticated(Who::CodeLate { seconds: 30 }), 401, "mfa-required"),
-        (Problem::Unauthenticated(Who::CodeUsed), 401, "mfa-required"),
+        (Problem::Unauthenticated(Unauthenticated::SessionInvalid), 401, "session-invalid"),
+        (Problem::Unauthenticated(Unauthenticated::SessionExpired), 401, "session-expired"),
+        (Problem::Unauthenticated(Unauthenticated::SessionIpMismatch), 401, "session-ip-mismatch"),
+        (Problem::Unauthenticated(Unauthenticated::SessionRevoked), 401, "session-revoked"),
+        (Problem::Unauthenticated(Unauthenticated::CredentialsRefused), 401, "credentials-refused"),
+        (Problem::Unauthenticated(Unauthenticated::MfaRequired), 401, "mfa-required"),
+        (Problem::Unauthenticated(Unauthenticated::CodeWrong { now_ms: 5 }), 401, "mfa-required"),
+        (Problem::Unauthenticated(Unauthenticated::CodeLate { seconds: 30 }), 401, "mfa-required"),
+        (Problem::Unauthenticated(Unauthenticated::CodeUsed), 401, "mfa-required"),
         (Problem::forbidden("x"), 403, "forbidden"),
         (Problem::MustChangePassword, 403, "must-change-password"),
         (Problem::not_found("tenant"), 404, "not-found"),
@@ -97,7 +96,7 @@ async fn every_problem_of_the_core_keeps_its_status_type_and_members() {
 async fn a_panic_is_a_problem_and_the_next_request_is_served() {
     let router = router(&Arc::default());
     let (_, document) = read(&router, "panic", 500, "internal").await;
-    assert!(!document.to_string().contains("as the test asked"), "no detail leaves");
+    assert!(!document.to_string().contains("as the test asked"), "the panic message is not exposed");
     read(&router, "k", 404, "not-found").await;
 }
 

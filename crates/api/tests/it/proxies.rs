@@ -1,4 +1,4 @@
-//! Tests for trusted proxies on a real listener. Each proxy and each stranger has a loopback address of its own.
+//! Tests for trusted proxies on a real listener. Each proxy and each untrusted client has its own loopback address.
 
 use crate::server::Running;
 use api::limit::HANDSHAKE_TIME_MAX;

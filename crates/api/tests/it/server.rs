@@ -166,8 +166,8 @@ async fn a_stop_finishes_what_is_in_flight_and_takes_nothing_new() {
     running.stop.take().unwrap().send(()).unwrap();
     let mut idle_end = Vec::new();
     let (mut idle_read, _idle_write) = tokio::io::split(idle);
-    idle_read.read_to_end(&mut idle_end).await.expect("TLS says that it is over");
-    assert!(TcpStream::connect(running.address).await.is_err(), "nobody listens any more");
+    idle_read.read_to_end(&mut idle_end).await.expect("TLS closes cleanly");
+    assert!(TcpStream::connect(running.address).await.is_err(), "the listener is closed");
     assert!(!running.served.is_finished());
     running.probe.release.notify_one();
     assert_eq!(answer.await.unwrap().unwrap().status(), 404);
@@ -196,7 +196,7 @@ async fn before_a_stop_each_connection_ends_with_an_answer() {
     let answer = streams.send_request(running.request("k")).await.unwrap();
     assert_eq!(answer.status(), 404);
     answer.into_body().collect().await.unwrap();
-    two.await.unwrap().expect("the connection was ended in order");
+    two.await.unwrap().expect("the connection closed gracefully");
     // New connections are still served.
     let new = TokioIo::new(running.connect(&[b"http/1.1"]).await);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(new).await.unwrap();
@@ -218,6 +218,6 @@ async fn a_stop_does_not_wait_for_ever() {
     running.stop.take().unwrap().send(()).unwrap();
     tokio::time::advance(SHUTDOWN_TIME_MAX).await;
     running.served.await.unwrap();
-    assert!(answer.await.unwrap().is_err(), "cut off");
+    assert!(answer.await.unwrap().is_err(), "the request is aborted");
     let _ = driven.await;
 }
