@@ -1,5 +1,8 @@
 //! The backlog of the repair of recordings, whose bytes travel outside Raft. The topic of recordings serves these
 //! requests; changes of the topology and the cluster's status send them, and only if there is a bucket.
+//!
+//! Invariant: a region whose leader does not respond, or has not finished checking, never counts as having no missing
+//! files.
 
 use crate::Node;
 use crate::call::Call;
@@ -41,7 +44,7 @@ pub fn tenants(control: &Control, region: RegionId) -> BTreeSet<TenantId> {
     buckets(control, region).into_iter().map(|(tenant, _)| tenant).collect()
 }
 
-/// Names the blobs of one of these tenants, for messages.
+/// Describes the blobs of a tenant, or the platform's archive, for messages.
 pub fn describe(node: &Node, tenant: TenantId) -> String {
     match tenant {
         TenantId::PLATFORM => "the archive of events".into(),
@@ -109,7 +112,7 @@ impl Arrears {
     }
 }
 
-/// Asks a node for the arrears of the tenants whose groups it leads. A response has counts and times only.
+/// Asks a node for the repair backlog of the tenants whose groups it leads. A response has counts and times only.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Backlog {
     /// The epoch of the topology. A node that has not applied it refuses.
@@ -117,11 +120,12 @@ pub struct Backlog {
     pub scope: Scope,
 }
 
-/// The blobs that count. Under load there are always some that are on their way. New variants go last.
+/// The blobs that a request asks about. Under load some are always in transit, so waiting for all would never end. New
+/// variants go last.
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Scope {
     All,
-    /// Those that a pass over all rows has found.
+    /// Those that a scan of all rows has found.
     Passed,
     /// Those of one tenant up to these changes. The node waits briefly for them.
     Tenant(TenantId, VersionVector),

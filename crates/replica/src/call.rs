@@ -49,7 +49,7 @@ impl Calls {
             let work = handle(Arc::clone(&topic), peer, request);
             Some(Box::pin(async move { work.await.map(|response| encode(&response).into()) }))
         });
-        assert!(self.handlers.insert(C::NAME, handler).is_none(), "two calls are named {}", C::NAME);
+        assert!(self.handlers.insert(C::NAME, handler).is_none(), "duplicate call name '{}'", C::NAME);
     }
 
     /// Serves a request: its name, a zero byte, and its encoding.

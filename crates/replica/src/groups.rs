@@ -22,7 +22,7 @@ impl<T> Groups<T> {
     /// Adds the group with the next number.
     pub fn push(&self, id: GroupId, group: T) {
         let at = usize::from(id.get());
-        assert!(at == self.count() && self.slots[at].set((id, group)).is_ok(), "groups are added in order");
+        assert!(at == self.count() && self.slots[at].set((id, group)).is_ok(), "groups must be added in order");
         self.added.notify_waiters();
     }
 
@@ -50,7 +50,7 @@ impl<T> Groups<T> {
         self.collect(|(_, group)| group)
     }
 
-    /// Lists the present groups. A future that held an iterator with a closure would not be `Send`.
+    /// Lists the current groups. A future that held an iterator with a closure would not be `Send`.
     fn collect<'a, U>(&'a self, part: impl Fn(&'a (GroupId, T)) -> U) -> std::vec::IntoIter<U> {
         self.slots.iter().map_while(OnceLock::get).map(part).collect::<Vec<_>>().into_iter()
     }
@@ -66,7 +66,7 @@ impl<T> Groups<T> {
         }
     }
 
-    /// Runs a task for each present and future group. Never returns.
+    /// Runs a task for each current and future group. Never returns.
     pub async fn run_each<F: Future<Output = ()>>(&self, task: impl Fn(GroupId) -> F) {
         let mut tasks = FuturesUnordered::new();
         let mut next = 0;
@@ -87,6 +87,6 @@ impl<T> std::ops::Index<&GroupId> for Groups<T> {
     type Output = T;
 
     fn index(&self, id: &GroupId) -> &T {
-        self.get(id).expect("the id is that of an open group")
+        self.get(id).expect("no open group has this id")
     }
 }

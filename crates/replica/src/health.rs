@@ -59,7 +59,7 @@ impl Node {
             );
         }
         if self.held().any(|data| !self.past.is_clear(data.group.id())) {
-            return not_ready(Unavailable::Starting, "its past is not compared with the others' yet".into());
+            return not_ready(Unavailable::Starting, "the node's rollback check has not finished".into());
         }
         Ok(self.health_view())
     }

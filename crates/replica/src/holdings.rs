@@ -1,4 +1,4 @@
-//! The requests by which a change of the topology learns what it would delete for good. Other topics serve them.
+//! The requests by which a change of the topology learns which data it would delete for good. Other topics serve them.
 
 use crate::call::Call;
 use futures::future::join_all;
@@ -104,8 +104,8 @@ impl Call for Volume {
     type Response = Stored;
 }
 
-/// Asks the leader of a tenant's group to compare its copy with that of a region that leaves. Each request lets the
-/// comparison go on for a moment.
+/// Asks the leader of a tenant's group to compare its copy with that of a region that the tenant leaves. The comparison
+/// runs only while requests keep arriving.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prove {
     pub tenant: TenantId,
@@ -117,6 +117,6 @@ pub struct Prove {
 impl Call for Prove {
     const NAME: &'static str = "holdings.prove";
     const CROSSES_REGIONS: bool = true;
-    /// The error says how far it is, or what keeps it from ending.
+    /// The error describes the progress, or why the comparison cannot finish.
     type Response = Result<(), String>;
 }

@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use transport::{Link, LinkError};
 
-/// The time for which a result is used.
+/// The time for which a leader that was found stays cached.
 const FOUND_TTL: Duration = Duration::from_millis(300);
 
 /// The time that a leader has to respond after a follower has.
@@ -90,7 +90,8 @@ impl Locator {
         }
     }
 
-    /// Asks the wanted voters if one of them was found last time, and else all nodes: a group may be on its way.
+    /// Queries only the group's voters if the last search found a leader and the topology is stable. Otherwise queries
+    /// all nodes, because the group may be moving.
     async fn search(&self, group: GroupId, was_led: bool) -> Option<Holder> {
         let topology = self.topology.get();
         let is_calm = was_led && topology.running.is_none();

@@ -138,7 +138,8 @@ impl Node {
     }
 
     /// Returns the current time in Unix milliseconds, once this node has applied every change that the control plane
-    /// made before it; `None` if no majority confirms that. So it knows every legal hold on data that expired by then.
+    /// made before that time; `None` if no majority confirms that. A caller that deletes expired data thus knows every
+    /// legal hold that was placed before the expiry.
     pub async fn confirmed_now(&self) -> Option<u64> {
         // Before the first round of clock requests, this node has only its own clock, which may be wrong.
         self.clocks.asked().await;

@@ -61,7 +61,7 @@ impl Node {
         self.keep_json(OBSERVATIONS, key, Condition::Nothing, &observation, draft).await
     }
 
-    /// Returns whether a failure is older than a change of the registers that may have mended it.
+    /// Returns whether a failure is older than a change of the registers that may have fixed it.
     pub fn is_superseded(&self, observation: &Observation) -> bool {
         if observation.is_passed || !OF_RECIPIENTS.contains(&observation.name.as_str()) {
             return false;

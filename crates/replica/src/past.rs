@@ -1,13 +1,14 @@
-//! The knowledge of whether this node continues the past that the other nodes know.
+//! The rollback check: whether this node's data continues the history that the rest of the cluster knows. A disk may
+//! have been rolled back to a snapshot.
 //!
-//! A disk may have been rolled back to a snapshot. So a group takes no writes from this node until it has been compared
-//! with the other regions and the last backup, and never again once a comparison has failed.
+//! Invariant: as a leader, this node writes nothing to a data group while the comparison with the other regions or the
+//! last backup is pending, and never again once a comparison has failed.
 
 use model::GroupId;
 use std::collections::BTreeSet;
 use tokio::sync::watch;
 
-/// The proof that this node's data has another past than the cluster's.
+/// The proof that this node's data has diverged from the cluster's history.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Divergence {
     #[error(
@@ -30,7 +31,7 @@ struct State {
     /// The data groups that are not compared yet; all of them until the other regions have been asked.
     doubted: Option<BTreeSet<GroupId>>,
     awaits_backups: bool,
-    /// Whether the node serves although no other region has confirmed its past.
+    /// Whether the node serves although no other region has confirmed its history.
     is_unconfirmed: bool,
     divergence: Option<Divergence>,
 }
@@ -67,7 +68,7 @@ impl Past {
         self.0.borrow().divergence.clone()
     }
 
-    /// Names the groups that are not compared yet.
+    /// Sets the groups that are not compared yet.
     pub fn doubt(&self, groups: BTreeSet<GroupId>) {
         self.0.send_modify(|state| state.doubted = Some(groups));
     }
@@ -81,7 +82,7 @@ impl Past {
         self.0.send_modify(|state| state.is_unconfirmed = is_unconfirmed);
     }
 
-    /// Says whether the comparison with the last backup is still to come.
+    /// Sets whether the comparison with the last backup is still pending.
     pub fn await_backups(&self, is_to_come: bool) {
         self.0.send_modify(|state| state.awaits_backups = is_to_come);
     }

@@ -1,7 +1,9 @@
-//! The place of data, as this node knows it: the nodes and regions, the group of each partition, its own replicas.
+//! The location of data, as this node knows it: the nodes and regions, the group of each partition, its own replicas.
 //!
 //! A node has an object for every group of its region, but an empty state in those that it does not hold. Code that
 //! reads a group's state must therefore check [`Node::holds`], or run for a request that was routed to a holder.
+//!
+//! Invariant: a tenant counts as served here only while this node holds its group and that group owns its partition.
 
 use crate::{DataGroup, Node};
 use api::relay::Place;
@@ -19,7 +21,7 @@ impl Node {
         self.known.with(Topology::is_adopted)
     }
 
-    /// Returns the present regions and nodes, with the present incarnation of this node's region.
+    /// Returns the current regions and nodes, with the current incarnation of this node's region.
     pub fn cluster(&self) -> Arc<Cluster> {
         let topology = self.topology();
         let mut cached = self.described.lock();
@@ -32,7 +34,7 @@ impl Node {
         Arc::clone(&cached.insert((topology.epoch, Arc::new(cluster))).1)
     }
 
-    /// Returns the present nodes of this region, with this one.
+    /// Returns the current nodes of this region, including this one.
     pub fn region_nodes(&self) -> Vec<NodeConfig> {
         self.known
             .with(|topology| topology.cluster.region(self.region.id).map(|own| own.nodes.clone()))
@@ -80,7 +82,8 @@ impl Node {
         self.data.get(&group).is_some_and(|data| data.group.is_member() && (is_wanted() || data.group.is_led()))
     }
 
-    /// Returns the nodes that keep archives in the previous release: the voters of the home group, or all if healing was never set.
+    /// Returns the nodes that store archives of events in the previous release: the voters of the home group, or all
+    /// nodes if healing was never configured.
     pub fn archive_keepers(&self) -> Vec<NodeId> {
         let topology = self.topology();
         let voters = topology.voters(self.region.id, self.home_id());

@@ -104,9 +104,9 @@ impl Node {
         match self.propose_and_apply(self.home_id(), &command).await.map_err(failed)? {
             Outcome::Written(_) => Ok(()),
             Outcome::Refused(Refusal::PreconditionFailed(_)) => {
-                Err(Problem::conflict("it has changed in the meantime: look again, then decide"))
+                Err(Problem::conflict("the object has changed in the meantime: read it again, then retry"))
             }
-            other => Err(internal("records of the platform were refused", &format!("{other:?}"))),
+            other => Err(internal("a write of platform records was refused", &format!("{other:?}"))),
         }
     }
 }

@@ -18,7 +18,7 @@ impl OwnRegion {
     }
 }
 
-/// The numbers of partitions and of the first groups, which give each partition its first place.
+/// The numbers of partitions and of the first groups, which determine each partition's initial group.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub partitions: u16,

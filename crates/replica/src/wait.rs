@@ -57,8 +57,13 @@ pub async fn reach(data: &DataGroup, index: u64) -> ApiResult<()> {
 
 /// Waits until this node has applied all that a group has acknowledged. Returns whether it has in time.
 pub async fn is_current(group: &Group) -> bool {
+    wait_caught_up_within(group, CATCH_UP_TIMEOUT).await
+}
+
+/// Like [`wait_caught_up`], with another time limit.
+pub(crate) async fn wait_caught_up_within(group: &Group, timeout: Duration) -> bool {
     let applied = async { group.wait_applied(group.commit_index().await?).await.ok() };
-    tokio::time::timeout(CATCH_UP_TIMEOUT, applied).await.is_ok_and(|applied| applied.is_some())
+    tokio::time::timeout(timeout, applied).await.is_ok_and(|applied| applied.is_some())
 }
 
 /// Runs long work on a blocking thread. In the simulator it runs inline, to stay deterministic.
@@ -66,7 +71,7 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await.map_err(|error| internal("a long read ended", &error))
+    tokio::task::spawn_blocking(work).await.map_err(|error| internal("a blocking task failed", &error))
 }
 
 /// Waits for a condition that depends on the state machine. Checks it after every applied batch.

@@ -1,5 +1,6 @@
-//! Slows a tenant that grows faster than it is copied. Only a few writes serve their delay at once, so that further
-//! writers do not raise the rate.
+//! Slows the writes of a tenant that grows faster than a move can copy it.
+//!
+//! Invariant: at most [`SLOTS`] writes wait out their delay at once, so additional writers do not raise the write rate.
 
 use crate::raft::batch::ProposeFailed;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use super::scan::{Part, Scan, Scanned};
 use crate::call::{Call, Calls};
 use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, internal};
-use crate::wait::until;
+use crate::wait::{until, wait_caught_up_within};
 use api::problem::{Problem, Unavailable};
 use consensus::Group;
 use machine::state::log_writer::first_entry;
@@ -27,7 +27,7 @@ const LAG_WAIT: Duration = Duration::from_secs(1);
 /// The time for which a replica waits for everything that its group has committed.
 const COMMIT_WAIT: Duration = Duration::from_secs(3);
 
-/// The state of a log at one moment.
+/// The bounds and root hash of a log at one point in time.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Head {
     /// The index of the first entry that is not purged.
@@ -45,7 +45,7 @@ pub enum Freshness {
     Committed,
 }
 
-/// The entries from a position on.
+/// The new entries that a poll has found.
 #[derive(Serialize, Deserialize)]
 pub struct Polled {
     /// The index of the first entry that is not purged.
@@ -60,7 +60,8 @@ pub struct GroupLog {
     pub head: Head,
     node: Arc<Node>,
     group: GroupId,
-    /// The number of deletions of this node's replica, if the head is of that replica.
+    /// How often this node's replica had been deleted when the head was read from it; `None` if the head came from
+    /// another node. A different number later means that the head no longer describes the local replica.
     deletions: Option<u64>,
 }
 
@@ -105,7 +106,7 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 /// Returns the error for a log of which no replica can be read.
 pub fn unreached(group: GroupId) -> io::Error {
-    let text = format!("no node that has the audit log of group {} can be reached", group.get());
+    let text = format!("cannot reach any node that has the audit log of group {}", group.get());
     io::Error::new(io::ErrorKind::HostUnreachable, text)
 }
 
@@ -124,8 +125,7 @@ pub fn unreadable(error: io::Error) -> Problem {
 
 /// Waits until this node has applied all that a group has committed by now. Returns `false` if that takes too long.
 pub async fn catch_up(group: &Group) -> bool {
-    let applied = async { group.wait_applied(group.commit_index().await?).await.ok() };
-    timeout(COMMIT_WAIT, applied).await.ok().flatten().is_some()
+    wait_caught_up_within(group, COMMIT_WAIT).await
 }
 
 impl GroupLog {
@@ -143,12 +143,12 @@ impl GroupLog {
         Ok(Self { head, node: Arc::clone(node), group, deletions })
     }
 
-    /// Returns whether the head is of this node's replica.
+    /// Returns whether the head was read from this node's replica.
     pub const fn is_local(&self) -> bool {
         self.deletions.is_some()
     }
 
-    /// Reads from the replica that the head is of, or else from one with at least `size_min` entries.
+    /// Reads from the replica that the head came from, or else from one with at least `size_min` entries.
     pub async fn scan(&self, scan: Scan, size_min: u64) -> io::Result<Scanned> {
         let here = self.node.read_held(self.group, |data| {
             (self.deletions == Some(data.group.deletions())).then(|| scan.read(&*data.machine.read_space()))

@@ -283,7 +283,7 @@ mod tests {
         }
     }
 
-    /// The audit log, which takes batches as `machine::views` does.
+    /// A model of the audit log, which appends batches as `machine::views` does.
     #[derive(Default)]
     struct Log {
         next: (u64, u64),
@@ -317,7 +317,7 @@ mod tests {
                 match step {
                     0 => (queue, sent) = (start(&journals, number), None),
                     1 | 2 => {
-                        // An earlier batch was not answered, and this one may not arrive.
+                        // An earlier batch got no response, and this one may not arrive.
                         sent = queue.batch(NODE).filter(|_| choice > 0);
                         sent.iter().for_each(|batch| log.take(batch));
                     }

@@ -62,7 +62,7 @@ impl Node {
         }
     }
 
-    /// Returns the accesses that let a user read a table, each as `access/NUMBER:PURPOSE`.
+    /// Returns the grants that let a user read a table, each as `access/NUMBER:PURPOSE`.
     fn accesses_to(&self, table: TableId, login: &str) -> Vec<String> {
         let control = self.control();
         let Some(account) = control.user(login) else { return Vec::new() };
@@ -139,7 +139,7 @@ pub async fn settle(node: &Node, wait: Duration) {
 /// Like [`settle`], for one group and without a time limit.
 pub(super) async fn settle_group(node: &Node, data: &DataGroup) {
     data.reads.flushed().await;
-    // A follower applies an entry some time after the leader has answered.
+    // A follower applies an entry some time after the leader has responded.
     let committed = data.reads.unwritten.lock().committed;
     if let Some(committed) = committed.filter(|_| node.holds(data.group.id())) {
         let _ = data.group.wait_applied(committed).await;

@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// Audits that a response showed the platform's staff objects of these tenants, in addition to [`Node::viewed`].
-    /// Each tenant gets an entry about `tenants/NAME/{what}`, which says nothing of the others.
+    /// Each tenant gets an entry about `tenants/NAME/{subresource}`, which says nothing of the others.
     pub async fn viewed_tenants(&self, who: &Who, what: &str, tenants: BTreeSet<String>) -> ApiResult<()> {
         if who.session.tenant() != TenantId::PLATFORM {
             return Ok(());
@@ -104,8 +104,8 @@ impl Node {
         Ok(())
     }
 
-    /// Creates the draft of an act on a resource. An act of the platform's staff belongs to the tenant that it
-    /// concerns: `target`, or else the owner of the resource. Other acts stay with the actor's tenant, so that no
+    /// Creates the draft of an action on a resource. An action of the platform's staff is attributed to the affected
+    /// tenant: `target`, or else the owner of the resource. Other actions stay with the actor's tenant, so that no
     /// tenant learns the accounts of another.
     fn draft_about(&self, who: &Who, action: audit::Action, target: TenantId, resource: String) -> AuditDraft {
         let mut draft = self.draft(who, action);

@@ -1,7 +1,7 @@
 //! A cache of effective accounts, because computing their rights costs more than all other checks of a request.
 //!
 //! It never serves an outdated one: an entry holds for one version of the control plane, and until the next time at
-//! which an access, an attestation or the password expires.
+//! which a grant, an attestation or the password expires.
 
 use identity::Account;
 use machine::control::Control;

@@ -1,8 +1,8 @@
 //! Access control, for all access to data: resolves the names in a request to objects that the session may access.
 //!
-//! A *capability* is a session's permissions: cached decisions of the Cedar policy. `deny` audits a refusal and returns
-//! the problem. `uses.note` remembers a permission that was used, for access reviews. A field whose merge rule was
-//! changed stores its values under one id for each rule that it has had: its *slots*.
+//! A *capability* is a session's permissions: cached decisions of the Cedar policy. Every denial is audited, and every
+//! use of a permission is recorded for access reviews. A field whose merge rule was changed stores its values under one
+//! id for each rule that it has had: its *slots*.
 
 use super::POLICY;
 use crate::defects;
@@ -158,7 +158,7 @@ impl Node {
             || control.tenants.get(&tenant).is_some_and(|owner| owner.allows(here))
     }
 
-    /// Returns whether this node's copy of a moved tenant is complete. A node without one has no say.
+    /// Returns whether this node's copy of a moved tenant is complete. True on a node that has no copy to check.
     fn has_arrived(&self, tenant: TenantId) -> bool {
         let is_added =
             self.known.with(|topology| Some(topology.residences.get(&tenant)?.added.contains(&self.region.id)));
@@ -181,7 +181,7 @@ impl Node {
         }
         let detail = match control.is_missing(owner, table) {
             true => {
-                "this data went with the disks of its regions: it needs `holdfast restore tenant`, or `holdfast \
+                "this data was lost with the disks of its regions: it needs `holdfast restore tenant`, or `holdfast \
                      tenants accept-loss`"
             }
             false => "this region has lost its disks, and waits for this data from the tenant's other regions",

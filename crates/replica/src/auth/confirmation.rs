@@ -1,7 +1,8 @@
 //! Confirmation that this node's copy of the accounts is recent.
 //!
-//! A node that is cut off from the control group cannot learn that an account was disabled. So it stops honouring the
-//! sessions that its configuration excludes. `session::confirm` renews the confirmation; requests never wait for it.
+//! A node that is cut off from the control group cannot learn that an account was disabled. So it stops accepting the
+//! sessions that its configuration excludes. `session::run_confirmation` renews the confirmation; requests never wait
+//! for it.
 
 use serde::Deserialize;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +20,7 @@ pub enum Honoured {
     None,
 }
 
-/// The time of the last confirmation, and the sessions to honour once it is too old.
+/// The time of the last confirmation, and the sessions to accept once it is too old.
 pub struct Confirmation {
     pub(super) when_cut_off: Honoured,
     /// The monotonic time up to which every change is known. The start of the node counts as a confirmation.

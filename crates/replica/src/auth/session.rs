@@ -2,7 +2,7 @@
 //!
 //! A token is a user's signed session or a service account's secret. Both are checked against the *effective account*
 //! (its current roles and password expiry) and the revocations. If no majority of all nodes has confirmed this node's
-//! copy of the accounts for [`VALIDITY`], the node is *cut off*, and honours only the sessions configured for that.
+//! copy of the accounts for [`VALIDITY`], the node is *cut off*, and accepts only the sessions configured for that.
 //! An access key stands for the token that it was made from, and passes the same checks.
 
 use super::confirmation::{Confirmation, Honoured};
@@ -35,11 +35,11 @@ const CHECK_TTL: Duration = Duration::from_millis(100);
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(5);
 /// The time for which a confirmation is valid: less than the minute within which a disabled user must lose access.
 const VALIDITY: Duration = Duration::from_secs(50);
-/// The time after which a node that is cut off honours nothing, with the safeguard `baseline`.
+/// The time after which a node that is cut off accepts no session, with the safeguard `baseline`.
 const TRUST_MAX: Duration = Duration::from_secs(3_600);
 
 impl Node {
-    /// Checks a caller's token or access key against the present accounts and revocations.
+    /// Checks a caller's token or access key against the current accounts and revocations.
     fn session_of(&self, caller: &Caller, keys: &SessionKeys) -> Result<Session, SessionError> {
         let control = self.control();
         let now_ms = self.world.clock.wall_ms();
@@ -136,7 +136,7 @@ impl Node {
         }
     }
 
-    /// Returns the response to a valid session that this node does not honour, because it is cut off.
+    /// Returns the response to a valid session that this node does not accept, because it is cut off.
     fn unconfirmed_problem(&self, session: &Session) -> Option<Problem> {
         let is_local = || session.began_in(self.region.id) || owner_of(&self.control(), session.account()).is_some();
         match self.honoured() {
@@ -184,7 +184,7 @@ impl Node {
         }
     }
 
-    /// Returns the sessions that this node honours now. The only region of a cluster cannot be cut off.
+    /// Returns the sessions that this node accepts now. The only region of a cluster cannot be cut off.
     pub fn honoured(&self) -> Honoured {
         let Some(confirmation) =
             self.auth.confirmation.get().filter(|_| self.known.with(|topology| topology.cluster.regions.len() > 1))
@@ -245,13 +245,13 @@ impl Checked {
     }
 }
 
-/// Returns the problem of a node that honours no session.
+/// Returns the problem of a node that accepts no session.
 pub fn cut_off() -> Problem {
     let detail = "this region is cut off, and cannot confirm any account: use another; nothing was done";
     Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER)
 }
 
-/// Renews the confirmation until the node stops, and logs when the honoured sessions change. One region needs none.
+/// Renews the confirmation until the node stops, and logs when the accepted sessions change. One region needs none.
 pub async fn confirm(node: Arc<Node>) {
     let Some(confirmation) = node.auth.confirmation.get() else { return };
     // An adopted cluster may get a second region at any time.
@@ -266,7 +266,7 @@ pub async fn confirm(node: Arc<Node>) {
         let honoured = node.honoured();
         match honoured {
             _ if honoured == before => {}
-            Honoured::All => tracing::info!("accounts are confirmed again: all sessions are honoured"),
+            Honoured::All => tracing::info!("accounts are confirmed again: all sessions are accepted"),
             _ => tracing::warn!(?honoured, "no majority of all nodes confirms the accounts: sessions are refused"),
         }
         before = honoured;

@@ -1,8 +1,10 @@
 //! Assigns the region's leased tasks to its nodes, and runs those of this node.
 //!
 //! The leader of the home group assigns each task to a live node. A lease is a command in the log, so all nodes agree
-//! on it. A node claims a lease for its current boot, and works under it until it sees a newer one. Reports under an
-//! outdated lease are refused when their log entry is applied, so no result is stored twice.
+//! on it. A node claims a lease for its current boot, and works under it until it sees a newer one.
+//!
+//! Invariant: a task starts only under a lease that this process has claimed. Checkpoints under an outdated lease are
+//! rejected when their log entry is applied, so no result is stored twice.
 
 use super::handle::{self, Alert, LeaseHandle, LeasedTask, RETRY_AFTER};
 use crate::node::Node;
@@ -160,7 +162,7 @@ impl Job {
 
 fn exit_reason(joined: Result<(Id, ()), JoinError>) -> (Id, String) {
     match joined {
-        Ok((id, ())) => (id, "it gave up".to_owned()),
+        Ok((id, ())) => (id, "the task returned".to_owned()),
         Err(error) => (error.id(), error.to_string()),
     }
 }
@@ -174,10 +176,10 @@ async fn restart(node: Arc<Node>, task: String, (epoch, boot_id): (u64, u64), ex
     if leases.is_ok_and(|leases| leases.get(&task).is_none_or(|lease| lease.epoch != epoch)) {
         return;
     }
-    tracing::error!(task, why, "a leased task ended by itself and is restarted");
+    tracing::error!(task, why, "a leased task exited unexpectedly; restarting");
     node.metrics.duties.with_label_values(&[task.as_str(), "taken_up_again"]).inc();
     if should_alert {
-        let text = format!("{task} on {} ended and is taken up again: {why}", node.local.name);
+        let text = format!("{task} on {} exited and is restarted: {why}", node.local.name);
         handle::degraded(&node, alert, &task, text).await;
     }
     claim(node, task, epoch, boot_id).await;
@@ -249,7 +251,7 @@ fn candidates(
 
 /// The state of a leader that assigns tasks.
 struct Scheduler {
-    /// The time at which this node began to lead.
+    /// The time at which this node became the leader.
     since: Instant,
     live: BTreeSet<NodeId>,
     /// The time at which `live` last changed.
@@ -277,7 +279,7 @@ impl Scheduler {
             }
         }
         let idlest = |nodes: &BTreeSet<NodeId>| nodes.iter().copied().min_by_key(|id| (counts[id], *id));
-        // A newly elected leader may not have heard all live nodes yet.
+        // A newly elected leader may not have heard from all live nodes yet.
         let knows_liveness = now.duration_since(self.since) >= LIVENESS_TIMEOUT;
         let is_free = |(task, nodes): &(&String, &BTreeSet<NodeId>)| match holder(task) {
             None => true,
@@ -341,14 +343,14 @@ mod tests {
             let tasks = candidates(&ids(live), |_| true, (&tasks, &Offers::new()), &leases(held));
             state.next(at(ms), ids(live), &tasks, &leases(held)).map(|(task, to)| (task, to.get()))
         };
-        assert_eq!(next(&mut state(), 0, &[1], &[]), Some(("a".into(), 1)), "what nobody has is given at once");
+        assert_eq!(next(&mut state(), 0, &[1], &[]), Some(("a".into(), 1)), "an unassigned task is assigned at once");
         let held = [("a", 1), ("b", 2), ("c", 1), ("d", 2)];
         let mut new = state();
-        assert_eq!(next(&mut new, 100, &[1], &held), None, "a new leader has not heard the others yet");
+        assert_eq!(next(&mut new, 100, &[1], &held), None, "a new leader does not know yet who is alive");
         assert_eq!(next(&mut new, 1_600, &[1], &held), Some(("b".into(), 1)), "2 is dead");
-        assert_eq!(next(&mut new, 1_700, &[1, 2, 3], &held), None, "3 has just come");
+        assert_eq!(next(&mut new, 1_700, &[1, 2, 3], &held), None, "3 has just joined");
         assert_eq!(next(&mut new, 12_000, &[1, 2, 3], &held), Some(("b".into(), 3)));
         let even = [("a", 1), ("b", 2), ("c", 3), ("d", 2)];
-        assert_eq!(next(&mut new, 13_000, &[1, 2, 3], &even), None, "one more is even enough");
+        assert_eq!(next(&mut new, 13_000, &[1, 2, 3], &even), None, "a difference of one is balanced");
     }
 }

@@ -1,7 +1,10 @@
 //! A lease handle: reads the state of a leased task, and stores its results atomically.
 //!
-//! A *report* has rows of the task's own state and transactions on records. It is sent to the home group in numbered
-//! parts, each with the lease's epoch. The outcome `Fenced` means that a newer lease exists, and nothing was stored.
+//! A *checkpoint* has rows of the task's own state and transactions on records. It is sent to the home group in
+//! numbered parts, each with the lease's epoch. The outcome `Fenced` means that a newer lease exists, and nothing was
+//! stored.
+//!
+//! Invariant: a part is retried under the same number until its outcome is known, so it takes effect at most once.
 
 use crate::node::Node;
 use crate::raft::batch::ProposeFailed;
@@ -12,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The largest part of a report in bytes. Several parts fit into one log entry.
+/// The largest part of a checkpoint in bytes. Several parts fit into one log entry.
 const PART_BYTES_MAX: usize = 1024 * 1024;
 /// The largest row or transaction in bytes, since each must fit into one command. Larger ones are dropped.
 const ITEM_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -33,7 +36,7 @@ pub struct LeaseHandle {
     last_alert_ms: u64,
 }
 
-/// A part of a report: rows and transactions.
+/// A part of a checkpoint: rows and transactions.
 type Part = (Vec<Row>, Vec<Transact>);
 
 impl LeaseHandle {
@@ -90,13 +93,13 @@ impl LeaseHandle {
                 Ok(Outcome::Noted) => Refused::default(),
                 Ok(Outcome::Partly(refused)) => refused,
                 Ok(Outcome::Fenced) => return Err(LeaseLost),
-                // The report comes from this version of Holdfast, and its parts are bounded. Any other response is
+                // The checkpoint comes from this version of Holdfast, and its parts are bounded. Any other response is
                 // therefore a defect. The task restarts from the stored state.
                 outcome @ (Ok(_) | Err(ProposeFailed::TooLarge)) => {
-                    tracing::error!(task = self.task, ?outcome, "a report got an unexpected response");
+                    tracing::error!(task = self.task, ?outcome, "unexpected response to a checkpoint");
                     return Err(LeaseLost);
                 }
-                // The outcome is unknown. A report that is sent again under the same number takes effect only once.
+                // The outcome is unknown. A part that is sent again under the same number takes effect only once.
                 Err(_) => {
                     tokio::time::sleep(RETRY_AFTER).await;
                     continue;
@@ -115,14 +118,14 @@ impl LeaseHandle {
         metric("left_out", left_out.len() as u64);
         metric("refused", u64::from(refused.count));
         for what in &left_out {
-            tracing::error!(task = self.task, what, "a part of a report is too large to be stored");
+            tracing::error!(task = self.task, what, "a checkpoint item is too large to be stored");
         }
         for (resource, refusal) in &refused.first {
-            tracing::error!(task = self.task, resource, reason = refusal.reason(), "a write of a report was refused");
+            tracing::error!(task = self.task, resource, reason = refusal.reason(), "a checkpoint write was refused");
         }
         let lost = refused.first.first().map(|(resource, refusal)| format!("{resource}: {}", refusal.reason()));
         if let Some(what) = left_out.into_iter().next().or(lost) {
-            self.degraded(format!("{} could not store what it found: {what}", self.task)).await;
+            self.degraded(format!("{} could not store its results: {what}", self.task)).await;
         }
     }
 
@@ -153,7 +156,7 @@ pub async fn certainly(node: &Node, command: &Command) {
     }
 }
 
-/// Splits a report into one or more parts. Also describes the items that are too large for any part.
+/// Splits a checkpoint into one or more parts. Also describes the items that are too large for any part.
 fn split_report(rows: Vec<Row>, writes: Vec<Transact>) -> (Vec<Part>, Vec<String>) {
     let mut parts = Vec::new();
     let mut part = Part::default();
@@ -180,7 +183,7 @@ fn split_report(rows: Vec<Row>, writes: Vec<Transact>) -> (Vec<Part>, Vec<String
     for row in rows {
         let size = row.0.len() + row.1.as_ref().map_or(0, Vec::len);
         if size > ITEM_BYTES_MAX {
-            left_out.push(format!("a row of its state has {size} bytes"));
+            left_out.push(format!("a state row has {size} bytes"));
             continue;
         }
         reserve(size, &mut part);
@@ -221,7 +224,7 @@ pub trait LeasedTask: Send + Sync + 'static {
         false
     }
 
-    /// Works until the lease is lost. The future is dropped, with unreported results, when the node sees another lease.
+    /// Works until the lease is lost. The future is dropped, with unstored results, when the node sees another lease.
     async fn work(&self, lease: LeaseHandle) -> LeaseLost;
 }
 

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The way of exports. Those of sinks and backups begin with [`SINK`] and [`BACKUP`].
+/// The channel of exports. Those of sinks and backups begin with [`SINK`] and [`BACKUP`].
 pub const EXPORT: &str = "export";
 pub const SINK: &str = "sink:";
 pub const BACKUP: &str = "backup:";

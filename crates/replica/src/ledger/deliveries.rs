@@ -15,8 +15,8 @@ use model::limit::{PAGE_RECORDS_MAX, TRANSACTION_OPERATIONS_MAX};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Amounts that are being stored. If that fails or is cancelled they count again: too much in the log is better than too
-/// little.
+/// Amounts that are being stored. If that fails or is cancelled, dropping this guard puts them back. They may then be
+/// counted twice, which is better than not at all.
 struct Unstored<'a> {
     node: &'a Node,
     amounts: Vec<(Delivery, Amount)>,

@@ -18,7 +18,7 @@ const WARNING_PAUSE_MS: u64 = HOUR_MS;
 const FLUSH_WAIT: Duration = Duration::from_secs(5);
 
 impl Node {
-    /// Has the next flush audit that data was refused or masked on its way out, which raises an alert.
+    /// Queues a warning that outgoing data was refused or masked. The next flush audits it, which raises an alert.
     pub fn warn_of_transfer(&self, action: audit::Action, resource: String, reason: String) {
         let key = (action, resource);
         let at_ms = self.world.clock.wall_ms();

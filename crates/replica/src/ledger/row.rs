@@ -6,7 +6,8 @@ use machine::draft::AuditDraft;
 use model::TenantId;
 use model::limit::KEY_BYTES_MAX;
 
-/// Returns the draft of an entry of the platform. One of the tenant would be its next event for the sinks, without end.
+/// Returns the draft of an entry that belongs to the platform. An entry of the tenant would be delivered to its sinks,
+/// be counted, and cause another entry, without end.
 pub(super) fn system_draft(node: &Node, action: audit::Action, resource: String) -> AuditDraft {
     AuditDraft { user: None, ..draft(node, action, resource) }
 }

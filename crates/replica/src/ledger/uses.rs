@@ -20,7 +20,7 @@ use model::register::safeguard;
 use model::{Table, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The time that people have for the papers of a new cluster or tenant, before their lack raises an alert.
+/// The grace period in which a new cluster or tenant may lack its required documents without raising an alert.
 pub const SET_UP_MS: u64 = 7 * DAY_MS;
 
 /// The name and the purpose of a tenant's events in the record of processing. No table can have that name.
@@ -89,8 +89,8 @@ impl Node {
         matches!(self.first_json_record::<(Use, Days)>(PROCESSING, &key(tenant, &[EVENTS])), Ok(Some(_)))
     }
 
-    /// Returns whether a tenant holds no data yet: no account was ever let write any, and neither tables nor events were used. Uses are
-    /// complete only for a tenant that is younger than the probes.
+    /// Returns whether a tenant holds no data yet: no account has ever had permission to write, and no use of tables or
+    /// events is recorded. The recorded uses are complete only if the tenant was created after the probes were set up.
     pub fn is_being_set_up(&self, control: &Control, tenant: &Tenant) -> bool {
         control.has_had_no_writer(tenant.id)
             && matches!(self.first_json_record::<(Use, Days)>(PROCESSING, &prefix(tenant.id)), Ok(None))

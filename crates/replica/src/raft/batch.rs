@@ -1,4 +1,7 @@
 //! Batches of commands that share one log entry, and the errors of a proposal.
+//!
+//! Invariant: each submission gets at most one reply, and it contains only the results of that submission's own
+//! commands.
 
 use super::queue::Receiver;
 use bytes::Bytes;
@@ -67,7 +70,7 @@ impl Batch {
                 None => {
                     // The queue is empty. The batch is complete, unless it lingers and has fewer commands than wanted.
                     let (_, until) = linger.filter(|(count, _)| self.commands < *count)?;
-                    // A timer that is over already would still wait for the next millisecond.
+                    // A timer whose deadline has passed would still wait for the next millisecond.
                     if Instant::now() >= until {
                         return None;
                     }
@@ -197,7 +200,7 @@ mod tests {
             response
         });
         batch.respond(Executed { index: 7, results: vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")] });
-        assert_eq!(batch.all().len(), 1, "nothing is known of the last one, which is sent again");
+        assert_eq!(batch.all().len(), 1, "the last submission has no result and stays queued");
         let results = |response: &mut oneshot::Receiver<Response>| response.try_recv().unwrap().unwrap().results;
         assert_eq!(results(&mut responses[0]), ["a"]);
         assert_eq!(results(&mut responses[1]), ["b"], "its sender sends the other two again");

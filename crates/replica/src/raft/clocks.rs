@@ -1,8 +1,10 @@
 //! The agreed time: the median of up to nine nodes' clocks, so that one wrong clock does no harm.
 //!
-//! Nodes poll each other for their wall clock and their newest edition (feature version). The responses are stored
-//! relative to the monotonic clock, so they remain valid when this node's wall clock jumps, and while the others are
-//! unreachable. As the node's [`Clock`], [`Clocks`] returns the local time unless that is far from the agreed time.
+//! Nodes poll each other for their wall clock and their newest feature version. The responses are stored relative to
+//! the monotonic clock, so they remain valid when this node's wall clock jumps, and while the others are unreachable.
+//!
+//! Invariant: as the node's [`Clock`], [`ClusterClock`] returns a time within [`TOLERANCE_MS`] of the agreed time, once
+//! there is one: the local time if that is close enough, and otherwise the agreed time.
 
 use crate::call::{Call, Calls, send};
 use crate::world::World;
@@ -48,18 +50,18 @@ impl Call for Poll {
 struct Reading {
     /// The node's own wall clock, right or wrong.
     wall_ms: u64,
-    /// The time on which the node has agreed with others, if any have answered.
+    /// The time on which the node has agreed with others, if any have responded.
     agreed_ms: Option<u64>,
-    /// The newest edition that the node can read, counted from 0. It may be one that this program does not know.
+    /// The newest feature version that the node supports, counted from 0. This binary may not know it.
     edition: u8,
 }
 
 /// The clocks of all nodes.
 pub struct Clocks {
     own: Arc<dyn Clock>,
-    /// For each other node: the offset of its wall clock from this node's monotonic clock, and its newest edition.
+    /// For each peer: the offset of its wall clock from this node's monotonic clock, and its newest feature version.
     peers: Mutex<BTreeMap<NodeId, (i64, Edition)>>,
-    /// The offset of the agreed time from this node's monotonic clock, once another node has answered.
+    /// The offset of the agreed time from this node's monotonic clock, once another node has responded.
     agreed: Mutex<Option<i64>>,
     /// Whether the first round of polling has ended.
     asked: watch::Sender<bool>,
@@ -119,18 +121,19 @@ impl Clocks {
         let ahead_ms = self.ahead_ms().filter(|ahead_ms| ahead_ms.unsigned_abs() > SKEW_MS_MAX)?;
         let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
         let seconds = ahead_ms.unsigned_abs() as f64 / 1_000.0;
-        Some(format!("this node's clock is {seconds} s {direction} the other nodes'; theirs counts"))
+        Some(format!("this node's clock is {seconds} s {direction} the other nodes'; using their time"))
     }
 
-    /// Returns the newest edition that this node and all given ones support. One that never responded has the oldest
-    /// that can connect.
+    /// Returns the newest feature version that this node and all given ones support. A node that has never responded is
+    /// assumed to have the oldest version that can connect.
     pub fn edition(&self, nodes: impl IntoIterator<Item = NodeId>) -> Edition {
         let peers = self.peers.lock();
         let reads = |node| peers.get(&node).map_or(Edition::OLDEST_PEER, |(_, edition)| *edition);
         nodes.into_iter().map(reads).min().unwrap_or(Edition::NEWEST)
     }
 
-    /// Like [`Clocks::edition`], for all other nodes. No region goes ahead, so the way back ends at one moment.
+    /// Like [`ClusterClock::common_feature_version`], for all other nodes of all regions. No region upgrades ahead of
+    /// the others, so a downgrade stays possible until the whole cluster has upgraded.
     pub fn edition_in(&self, topology: &Topology, local: NodeId) -> Edition {
         self.edition(topology.cluster.nodes().map(|(_, node)| node.id).filter(|id| *id != local))
     }
@@ -185,8 +188,9 @@ impl Clocks {
 
     /// Returns the monotonic time at which a peer has read its clock: the middle of the round trip that ends now.
     ///
-    /// A slow one has usually waited on one way only, such as for its connection. That delay must not pass for a wrong
-    /// clock, or this node would date its writes wrongly, and a restore would leave them out.
+    /// A slow round trip was usually delayed in one direction only, for example by connecting. That delay must not be
+    /// mistaken for clock skew, or this node would give its writes wrong timestamps, and a restore would leave them
+    /// out.
     fn read_at_ms(&self, sent_ms: i64, wall_ms: u64) -> i64 {
         let now_ms = self.monotonic_ms();
         let middle_ms = i64::midpoint(sent_ms, now_ms);
@@ -200,7 +204,7 @@ impl Clocks {
         let mut rounds = 0;
         let mut fault = None;
         loop {
-            // An upgrade needs the edition of every node.
+            // An upgrade needs the feature version of every node.
             let is_upgrading = control.control().edition < Edition::NEWEST && !control.control().keys.is_empty();
             let others = sample(&known.get(), local, if is_upgrading { usize::MAX } else { PEERS_MAX });
             self.peers.lock().retain(|node, _| others.contains(node));
@@ -283,14 +287,15 @@ mod tests {
         let manual = Arc::new(ManualClock::default());
         manual.pass(NOON_MS);
         let clocks = Clocks::new(Arc::clone(&manual) as Arc<dyn Clock>);
-        assert_eq!((clocks.wall_ms(), clocks.fault()), (NOON_MS, None), "alone it is right");
+        assert_eq!((clocks.wall_ms(), clocks.fault()), (NOON_MS, None), "without peers the local clock is used");
         reading(&clocks, &[(2, NOON_MS + 30), (3, NOON_MS + 40)]);
         assert_eq!((clocks.wall_ms(), clocks.ahead_ms()), (NOON_MS, Some(-30)));
         // The clock jumps, and is read before the next round.
         *manual.wall_ms.lock() += 2 * HOUR_MS;
         manual.pass(1_000);
         assert_eq!(clocks.wall_ms(), NOON_MS + 1_030);
-        assert_eq!(clocks.fault().unwrap(), "this node's clock is 7199.97 s ahead of the other nodes'; theirs counts");
+        let expected = "this node's clock is 7199.97 s ahead of the other nodes'; using their time";
+        assert_eq!(clocks.fault().unwrap(), expected);
         // The last responses of unreachable nodes count for as long as necessary.
         manual.pass(HOUR_MS);
         clocks.update([]);

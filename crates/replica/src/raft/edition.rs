@@ -1,7 +1,9 @@
-//! Activates a new edition (feature version) for the whole cluster once every node supports it.
+//! Activates a new feature version for the whole cluster once every node supports it.
 //!
-//! A group adopts an edition with its next entry, and the control group may have none for weeks. Work that spans
-//! regions waits for the control group's edition, so its leader writes a `ClusterUpgrade` audit entry for this purpose.
+//! A group adopts a feature version with its next entry, and the control group may have none for weeks. Work that spans
+//! regions waits for the control group's version, so its leader writes a `ClusterUpgrade` audit entry for this purpose.
+//!
+//! Invariant: the entry is proposed only for a version that every node has reported, or that is active already.
 
 use crate::node::Node;
 use machine::compat::Edition;
@@ -12,7 +14,7 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns the names of the nodes for which an upgrade waits: those that have not reported the newest edition.
+/// Returns the names of the nodes for which an upgrade waits: those that have not reported the newest feature version.
 pub fn awaited(node: &Node) -> Vec<String> {
     let cluster = node.cluster();
     let is_upgrading = node.control().edition < Edition::NEWEST;
@@ -20,10 +22,10 @@ pub fn awaited(node: &Node) -> Vec<String> {
     others.filter(|other| node.clocks.edition([other.id]) < Edition::NEWEST).map(|other| other.name.clone()).collect()
 }
 
-/// Runs until the cluster has the newest edition. Acts only while this node leads the control group.
+/// Runs until the cluster has the newest feature version. Acts only while this node leads the control group.
 pub async fn run(node: Arc<Node>) {
-    // The edition from which the next upgrade entry leads: the cluster's, when this task first sees it after setup or
-    // after the last such entry. The loop ends at the newest edition, unless this node leads and still owes the entry.
+    // The cluster's feature version when this task first saw it, after setup or after the last upgrade entry. The loop
+    // ends at the newest version, unless this node leads and has yet to write the entry.
     let mut upgraded_from = None;
     while node.control().edition < Edition::NEWEST || upgraded_from.is_some() && node.control.group.is_leader() {
         let control = node.control();
@@ -31,8 +33,8 @@ pub async fn run(node: Arc<Node>) {
         if !control.keys.is_empty() {
             upgraded_from.get_or_insert(control.edition);
         }
-        // The newest edition that all nodes have reported to `clocks`, which polls them, or else the active one.
-        // Another entry may have activated the edition already. This one is written anyway: operators wait for it.
+        // The newest version that all nodes have reported, or else the active one. Another entry may have activated it
+        // already. This one is written anyway, because operators wait for it.
         let supported = node.clocks.edition_in(&node.topology(), node.local.id).max(control.edition);
         if node.control.group.is_leader() && upgraded_from.is_some_and(|upgraded_from| supported > upgraded_from) {
             let draft = AuditDraft {

@@ -3,6 +3,8 @@
 //! Each log entry contains the clock of the leader that proposed it. Between entries, this node's monotonic clock
 //! advances that time. A wall clock that is too far ahead of the log is capped. One that is behind is used as it is,
 //! since the leader's clock may be the wrong one, and a late page is better than none.
+//!
+//! Invariant: once an entry has been applied, the returned time is at most [`AHEAD_MS_MAX`] ahead of the log's.
 
 use model::time::Clock;
 use parking_lot::Mutex;
@@ -81,11 +83,11 @@ mod tests {
     fn a_clock_that_is_a_day_ahead_does_not_decide_what_time_it_is() {
         let log_clock = LogClock::default();
         let at = |wall_ms, monotonic_ms| FixedClock { wall_ms, monotonic_ms };
-        assert_eq!(log_clock.now_ms(&at(DAY_MS, 0)), DAY_MS, "nothing was heard yet");
+        assert_eq!(log_clock.now_ms(&at(DAY_MS, 0)), DAY_MS, "no entry was applied yet");
         log_clock.observe(&at(3 * DAY_MS, 100), 2 * DAY_MS);
         assert_eq!(log_clock.now_ms(&at(3 * DAY_MS, 1_100)), 2 * DAY_MS + 1_000 + AHEAD_MS_MAX);
         assert_eq!(log_clock.now_ms(&at(DAY_MS, 1_100)), DAY_MS, "it may be the leader that is wrong");
-        assert_eq!(log_clock.now_ms(&at(2 * DAY_MS + 1_200, 1_100)), 2 * DAY_MS + 1_200, "one that is right counts");
+        assert_eq!(log_clock.now_ms(&at(2 * DAY_MS + 1_200, 1_100)), 2 * DAY_MS + 1_200, "a correct clock is used");
         assert_eq!(log_clock.ahead_ms(&at(3 * DAY_MS, 1_100)), (DAY_MS - 1_000) as i64);
     }
 
@@ -98,6 +100,6 @@ mod tests {
         assert_eq!(log_clock.ahead_ms(&clock), 0);
         let later = FixedClock { wall_ms: 5 * DAY_MS + 700_000, monotonic_ms: 700_000 };
         log_clock.observe(&later, 4 * DAY_MS);
-        assert!(log_clock.ahead_ms(&later) > 0, "a leader that was ahead does not count for ever");
+        assert!(log_clock.ahead_ms(&later) > 0, "the sample of a fast leader expires");
     }
 }

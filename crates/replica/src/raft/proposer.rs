@@ -2,6 +2,9 @@
 //!
 //! Commands that arrive while a batch is being sent form the next one. Under load, hundreds of commands share one log
 //! entry, one round trip and one sync. The content of commands is opaque here.
+//!
+//! Invariant: a command is sent again only if it has certainly not been executed. If its outcome is unknown, the caller
+//! gets that error.
 
 use super::batch::{BATCH_COMMANDS_MAX, Batch, COMMAND_BYTES_MAX, Executed, PendingCommands, ProposeFailed, Response};
 use super::clocks::Clocks;
@@ -42,7 +45,7 @@ pub(crate) const LEADER_WAIT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that a former leader has for its response. It is shorter than the election after a crash.
 const HANDOVER_WAIT: Duration = Duration::from_millis(500);
-/// The wait of an entry for a copy that falls behind the writes. After the last pause it is proposed anyway.
+/// The pause of an entry while a background copy falls behind the writes. After the last pause it is proposed anyway.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(5);
 const CONGESTION_PAUSES_MAX: u32 = 120;
 /// The pause before the leader is looked up again. A change of leader ends it early.
@@ -148,7 +151,7 @@ pub struct BatchSender {
     pub id: GroupId,
     /// The group's state machine, which prepares log entries.
     pub machine: Arc<dyn Prepare>,
-    /// The control plane. A group of a new or restored region has no edition of its own yet, and takes the cluster's.
+    /// The control plane. A group of a new or restored region has no feature version yet, and takes the cluster's.
     pub control: Arc<ControlMachine>,
     pub local: NodeId,
     /// The region of a data group; `None` for the control group.
@@ -245,7 +248,7 @@ impl BatchSender {
                 Err(ProposeFailed::NoLeader) if Instant::now() < deadline => {
                     has_failed = true;
                     let leader_changed = changes.wait_for(|pulse| pulse.leader != leader);
-                    // A group that has stopped answers at once with an error, which must not end the pause.
+                    // A group that has stopped responds at once with an error, which must not end the pause.
                     tokio::select! {
                         biased;
                         Ok(_) = leader_changed => {}
@@ -307,8 +310,8 @@ impl BatchSender {
         }
     }
 
-    /// Returns the edition of the next entry: the newest that all nodes have reported, or the cluster's if that is
-    /// newer. The group must have applied its whole log.
+    /// Returns the feature version of the next entry: the newest that all nodes have reported, or the cluster's if that
+    /// is newer. The group must have applied its whole log.
     fn edition(&self) -> Edition {
         let control = self.control.control();
         // A cluster without session keys is being created, so it has no nodes of earlier releases. Waiting for all
@@ -321,6 +324,7 @@ impl BatchSender {
 
     /// Executes commands as the leader: all of them, or the first ones if their effects need several entries.
     async fn propose_here(&self, commands: Vec<Bytes>) -> Response {
+        // The entry carries this node's time, which may be wrong until the other nodes' clocks have been polled.
         self.clocks.asked().await;
         if !self.past.is_clear(self.id) {
             tokio::time::timeout(LEADER_WAIT, self.past.cleared(self.id)).await.map_err(|_| ProposeFailed::NoLeader)?;

@@ -1,4 +1,7 @@
 //! The queue in front of a group. Lanes are served round robin, so that a source of many commands delays only itself.
+//!
+//! Invariant: a lane is in the round robin exactly once while it has items, and items of one lane leave in their order
+//! of arrival.
 
 use model::TenantId;
 use parking_lot::Mutex;
@@ -86,6 +89,7 @@ impl<T> Receiver<T> {
         let from = state.round_robin.pop_front()?;
         let lane = state.lanes.get_mut(&from)?;
         let item = lane.pop_front();
+        assert!(item.is_some(), "an empty lane is in the round robin");
         if lane.is_empty() {
             state.lanes.remove(&from);
         } else {

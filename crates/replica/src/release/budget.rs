@@ -29,7 +29,7 @@ const PERSON_RECORDS_MAX: u32 = 10 * RECORDS;
 #[derive(Serialize, Deserialize)]
 struct Spend {
     account: (UserId, TenantId, TableId),
-    /// The time in which the records come back.
+    /// The time that the budget takes to refill by these records.
     cost: Duration,
 }
 
@@ -76,7 +76,7 @@ impl Node {
             Some(leader) => self.spend_at(leader, &request).await,
             None => None,
         };
-        // A leader of the previous release counts for nobody else.
+        // If the leader does not respond, for example because it runs the previous release, count locally.
         response.unwrap_or_else(|| self.spend_here(&request)).then_some(()).ok_or(budget)
     }
 
@@ -123,8 +123,8 @@ impl Node {
     }
 }
 
-/// Returns the budget for reading fields together. Each has that of its best grant, so a large budget for harmless
-/// fields is none for the others.
+/// Returns the budget for reading fields together: the smallest of the fields' budgets, where each field has that of
+/// its best grant. A large budget for harmless fields thus does not apply to the others.
 fn budget(
     control: &Control,
     user: UserId,

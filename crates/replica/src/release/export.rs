@@ -219,7 +219,7 @@ impl Node {
     }
 
     async fn refuse_export(&self, who: &Who, tenant: &Tenant, recipient: &str, detail: String) -> Problem {
-        // The caller chooses the name, so only those of the registers get a line.
+        // The caller chooses the name, so only registered recipients are counted in the ledger.
         let is_registered = self.control().recipient(tenant.id, recipient).is_some();
         if is_registered {
             self.count_delivery(tenant.id, EXPORT, Some(recipient), Amount { refused: 1, ..Amount::default() });

@@ -1,4 +1,4 @@
-//! The rights of a request at the moment of its response, and the consent of strict tenants to the platform's staff.
+//! The rights of a request at the time of its response, and the consent of strict tenants to the platform's staff.
 
 use crate::auth::authorize::ABSENT;
 use crate::auth::session::Checked;
@@ -21,7 +21,7 @@ pub struct Gate<'a> {
     checked: Checked,
 }
 
-/// The tenants that admit a session to their events and audit values at one moment. It only restricts the platform's
+/// The tenants that admit a session to their events and audit values at one time. It only restricts the platform's
 /// staff, and replaces no permission.
 pub struct Admission {
     control: Arc<Control>,
@@ -92,6 +92,6 @@ impl Admission {
 
 /// Returns the problem of a response that was built with rights which have changed since.
 pub fn rights_changed() -> Problem {
-    let detail = "the session's rights have changed while the response was made: retry";
+    let detail = "the session's rights changed while the response was built: retry";
     Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER)
 }

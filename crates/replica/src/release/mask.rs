@@ -1,4 +1,7 @@
 //! Applies a session's field mask, and the restrictions of data subjects, to stored records.
+//!
+//! Invariant: a masked record reveals neither hidden fields nor restricted records, and no negative stock that an
+//! erasure has caused.
 
 use crate::auth::authorize::Target;
 use model::codec::encode;

@@ -35,7 +35,7 @@ impl Observer for Watcher {
             group = group.name(),
             action,
             why = why.reason(),
-            "a report of a leased task was rejected as a whole, because a part of it was refused"
+            "a checkpoint of a leased task was rejected as a whole, because a part of it was refused"
         );
         self.metrics.reports_refused.with_label_values(&[action]).inc();
     }
