@@ -382,7 +382,7 @@ fn element(text: &[u8]) -> Option<(Element, &[u8])> {
 /// Reads `region` or `remote:K`.
 fn durability(text: &str) -> Result<Durability, Problem> {
     let wrong =
-        || Problem::invalid("Holdfast-Durability", format!("must be 'region', or 'remote:1' to 'remote:{REMOTES_MAX}'"));
+        || Problem::invalid("Holdfast-Durability", format!("must be 'region' or 'remote:1' to 'remote:{REMOTES_MAX}'"));
     if text == "region" {
         return Ok(Durability::Region);
     }
