@@ -13,7 +13,7 @@ use crate::merkle::Hash;
 /// Maximum number of extension lines in a checkpoint.
 pub const EXTENSIONS_MAX: usize = 16;
 
-/// The size and root of a log at one moment.
+/// The size and root hash of a log at one point in time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The unique name of the log, without a scheme, like `holdfast/<cluster>/<region>/<group>`.
@@ -32,13 +32,13 @@ const FIRST: &str = "first ";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointError {
     /// The note is malformed, or not signed by the key.
-    #[error("the note is refused: {0}")]
+    #[error("invalid note: {0}")]
     Note(#[from] NoteError),
     /// The note is signed, but its text is not a checkpoint.
     #[error("the signed text is not a checkpoint")]
     NotACheckpoint,
     /// The key signed the checkpoint for a log of another name.
-    #[error("the checkpoint is of another log")]
+    #[error("the checkpoint belongs to another log")]
     OtherOrigin,
 }
 

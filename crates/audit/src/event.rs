@@ -99,13 +99,13 @@ pub struct AuditEvent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LeafError {
     /// The bytes are longer than a leaf may be.
-    #[error("leaf of {size_bytes} bytes")]
+    #[error("leaf too long: {size_bytes} bytes")]
     TooLong { size_bytes: usize },
     /// The bytes are not the JSON of an audit event of a known version.
     #[error("not an audit event")]
     NotAnEvent,
     /// The bytes are an audit event, but not in its canonical form.
-    #[error("not the canonical form of its event")]
+    #[error("audit event is not in canonical form")]
     NotCanonical,
 }
 
@@ -144,8 +144,8 @@ impl AuditEvent {
     pub fn encode(&self) -> Vec<u8> {
         let bounded = if self.is_bounded() { Cow::Borrowed(self) } else { Cow::Owned(self.bounded()) };
         let mut leaf = Vec::with_capacity(LEAF_SIZE_BYTES_USUAL);
-        serde_json::to_writer(&mut leaf, &*bounded).expect("an event has text keys only, and memory does not fail");
-        assert!(leaf.len() <= LEAF_SIZE_BYTES_MAX, "the bounds of texts add up to less than a leaf");
+        serde_json::to_writer(&mut leaf, &*bounded).expect("an event always serializes to JSON");
+        assert!(leaf.len() <= LEAF_SIZE_BYTES_MAX, "truncated event exceeds the leaf size limit");
         leaf
     }
 
@@ -178,17 +178,17 @@ impl AuditEvent {
     }
 
     fn bounded(&self) -> Self {
-        let optional = |text: &Option<String>| text.as_deref().map(|text| cut(text, TEXT_SIZE_BYTES_MAX));
+        let optional = |text: &Option<String>| text.as_deref().map(|text| truncate(text, TEXT_SIZE_BYTES_MAX));
         Self {
-            region: cut(&self.region, TEXT_SIZE_BYTES_MAX),
-            node: cut(&self.node, TEXT_SIZE_BYTES_MAX),
+            region: truncate(&self.region, TEXT_SIZE_BYTES_MAX),
+            node: truncate(&self.node, TEXT_SIZE_BYTES_MAX),
             action: self.action.clone(),
             reason: optional(&self.reason),
             tenant: optional(&self.tenant),
             user: optional(&self.user),
             session: optional(&self.session),
             address: optional(&self.address),
-            resource: self.resource.as_deref().map(|text| cut(text, RESOURCE_SIZE_BYTES_MAX)),
+            resource: self.resource.as_deref().map(|text| truncate(text, RESOURCE_SIZE_BYTES_MAX)),
             fields: bounded_fields(&self.fields),
             request_id: optional(&self.request_id),
             ..*self
@@ -211,7 +211,7 @@ impl From<Version> for u8 {
 }
 
 /// Returns the text, truncated and marked if it is too long.
-fn cut(text: &str, size_bytes_max: usize) -> String {
+fn truncate(text: &str, size_bytes_max: usize) -> String {
     if text.len() <= size_bytes_max {
         return text.to_owned();
     }

@@ -48,11 +48,11 @@ pub struct Subject {
     pub tenant: Option<String>,
     pub from_ms: u64,
     pub until_ms: u64,
-    /// Whether it rests on entries of a sample company.
+    /// Whether the evidence is based on the data of a sample company.
     pub sample: bool,
 }
 
-/// The result of a verification. Nothing in it is proven unless there is no fault.
+/// The result of verifying a bundle. Nothing in it is proven unless `errors` is empty.
 #[derive(Debug, Default)]
 pub struct Verdict {
     pub subject: Option<Subject>,
@@ -95,9 +95,9 @@ pub fn commitment(content: &RawValue) -> String {
 }
 
 impl Bundle {
-    /// Returns the file.
+    /// Encodes the bundle as a file. Verification accepts only this exact layout.
     pub fn encode(&self) -> Vec<u8> {
-        let mut file = serde_json::to_vec_pretty(self).expect("a bundle has text keys only");
+        let mut file = serde_json::to_vec_pretty(self).expect("a bundle always serializes to JSON");
         file.push(b'\n');
         file
     }
@@ -139,7 +139,7 @@ pub fn verify(file: &[u8], keys: &[CosignerKey]) -> Verdict {
 }
 
 impl Verdict {
-    /// Checks the checkpoints, and notes the faults of their countersignatures.
+    /// Verifies the checkpoints, and adds an error for each missing or invalid countersignature.
     fn check_signatures(&mut self, bundle: &Bundle, keys: &[CosignerKey]) -> Result<(), Fault> {
         let region = self.origin.rsplit_once('/').map_or("", |(region, _)| region);
         let own = keys.iter().find(|key| key.name() == region).ok_or_else(|| Fault::NoKey(region.to_owned()))?;

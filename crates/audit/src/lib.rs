@@ -22,7 +22,7 @@ pub use event::{Action, AuditEvent, Detail, Outcome};
 pub use merkle::{Frontier, Hash, Node};
 pub use tile::Tile;
 
-/// Returns the SHA-256 of a stream, such as a program or a document that is evidence.
+/// Returns the SHA-256 of a stream, such as a binary or a document that serves as evidence.
 pub fn sha256_of(mut stream: impl std::io::Read) -> std::io::Result<[u8; 32]> {
     use sha2::Digest as _;
     let mut hash = sha2::Sha256::new();

@@ -38,7 +38,7 @@ pub struct Frontier {
 
 /// The error for stored bytes that are not a frontier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not the encoding of a Merkle frontier")]
+#[error("malformed Merkle frontier")]
 pub struct NotAFrontier;
 
 /// Returns the hash of a leaf: SHA-256 of 0x00 and its bytes.
@@ -64,7 +64,7 @@ pub fn empty_root() -> Hash {
 
 /// Returns the root of a complete subtree from its hashes on one level. Their number must be a power of two.
 pub(crate) fn fold(hashes: &[Hash]) -> Hash {
-    assert!(hashes.len().is_power_of_two(), "a complete subtree has a power of two of nodes on each level");
+    assert!(hashes.len().is_power_of_two(), "hash count is not a power of two");
     let mut level = hashes.to_vec();
     while level.len() > 1 {
         level = level.chunks_exact(2).map(|pair| node_hash(&pair[0], &pair[1])).collect();
@@ -116,7 +116,7 @@ impl Frontier {
     }
 
     /// Appends a leaf and returns its index. As in a binary counter, each trailing one bit of the index merges two
-    /// subtrees. Calls `keep` for each hash to store, the leaf's own first; no hash is passed twice.
+    /// subtrees. Calls `store` for each hash to store, the leaf's own first; no hash is passed twice.
     pub fn append(&mut self, leaf: Hash, mut keep: impl FnMut(Node, Hash)) -> u64 {
         let index = self.size;
         let mut hash = leaf;

@@ -23,10 +23,10 @@ pub struct Span {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError<E> {
     /// The index or the earlier size is outside the tree.
-    #[error("outside of the tree")]
+    #[error("index or size is outside the tree")]
     OutOfRange,
     /// Stored hashes are missing.
-    #[error("{} hashes of level {} from {} on are not stored", .0.count, .0.level, .0.first)]
+    #[error("{} hashes of level {} are missing, starting at index {}", .0.count, .0.level, .0.first)]
     Missing(Span),
     /// Reading failed.
     #[error("stored hashes could not be read")]
@@ -64,8 +64,8 @@ pub fn inclusion<E>(
     Ok(path)
 }
 
-/// Returns the proof that the tree of `size` leaves continues the one of `earlier` leaves. It is empty if the sizes are
-/// equal or the earlier tree has no leaves.
+/// Returns the proof that the tree of `size` leaves extends the one of `old_size` leaves. It is empty if the sizes are
+/// equal or the old tree has no leaves.
 pub fn consistency<E>(
     earlier: u64,
     size: u64,
@@ -80,7 +80,7 @@ pub fn consistency<E>(
     }
     let mut low = 0;
     let mut high = size;
-    // The verifier has the earlier root, so a subtree that equals the whole earlier tree is left out.
+    // The verifier has the old root, so a subtree that equals the whole old tree is omitted.
     let mut is_whole_earlier_tree = true;
     while earlier != high {
         let middle = low + split(high - low);
@@ -134,8 +134,8 @@ pub fn verify_inclusion(leaf: &Hash, index: u64, size: u64, proof: &[Hash], root
     if last == 0 && hash == *root { Ok(()) } else { Err(Unproven) }
 }
 
-/// Checks that the tree of `size` leaves with `root` continues the one of `earlier` leaves with `earlier_root`. Climbs
-/// from the earlier tree's last leaf and computes both roots, `before` and `after` (RFC 9162, 2.1.4.2).
+/// Checks that the tree of `size` leaves with `root` extends the one of `old_size` leaves with `old_root`. Climbs from
+/// the old tree's last leaf and computes both roots, `old_hash` and `new_hash` (RFC 9162, 2.1.4.2).
 pub fn verify_consistency(
     earlier: u64,
     earlier_root: &Hash,
@@ -153,7 +153,7 @@ pub fn verify_consistency(
         return if proof.is_empty() && *earlier_root == empty_root() { Ok(()) } else { Err(Unproven) };
     }
     let mut rest = proof.iter();
-    // Starts at the largest complete subtree that ends the earlier tree. The proof omits it if it is the whole tree.
+    // Starts at the largest complete subtree that ends the old tree. The proof omits it if it is the whole tree.
     let first = if earlier.is_power_of_two() { earlier_root } else { rest.next().ok_or(Unproven)? };
     let mut node = earlier - 1;
     let mut last = size - 1;
@@ -196,7 +196,7 @@ fn subtree<E>(low: u64, high: u64, read: &mut impl FnMut(Span) -> Result<Vec<Has
         let left = subtree(low, middle, read)?;
         return Ok(node_hash(&left, &subtree(middle, high, read)?));
     }
-    // Only every eighth (`HEIGHT`) level is stored, so the root is folded from the nearest stored level at or below it.
+    // Only every eighth level is stored, so the root is folded from the nearest stored level at or below it.
     let height = count.trailing_zeros();
     let level = (height / u32::from(HEIGHT)) as u8;
     let inside = height % u32::from(HEIGHT);

@@ -44,7 +44,7 @@ pub struct Tile {
 
 /// The error for a text that is not the path of a tile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not the path of a tile")]
+#[error("invalid tile path")]
 pub struct NotATile;
 
 /// The reason why a bundle could not be encoded or decoded.

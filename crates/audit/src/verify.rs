@@ -3,11 +3,11 @@
 //! Entries are stored in bundles of 256 (`WIDTH`), and hashes in tiles of 256. Level 0 has the leaf hashes; each hash
 //! of a higher level covers one tile of the level below. A detail holds the old and new values of an entry.
 //!
-//! Everything is recomputed from the entries: each leaf hash, each tile, the root, and each detail's digest. Faults do
-//! not stop the verification; they become findings with their position.
+//! Everything is recomputed from the entries: each leaf hash, each tile, the root, and each detail's digest. Damage
+//! does not stop the verification; it is reported as a finding with its position.
 //!
 //! The root is computed twice: from the entries, and from the stored leaf hashes. If the entries give the signed root,
-//! a stored hash that differs is forged. Otherwise the stored hashes show which entries are wrong (`fault`).
+//! a stored hash that differs is forged. Otherwise the stored hashes show which entries are wrong (`mismatch`).
 
 mod fault;
 mod report;
@@ -23,7 +23,7 @@ use crate::tile::{Kind, LEVEL_MAX, Tile, WIDTH, decode_entries, decode_hashes};
 
 /// The storage of a log: a directory, an API or a database.
 pub trait Source {
-    /// The error of a failed read. It ends the verification, because it is not a fault of the log.
+    /// The error of a failed read. It aborts the verification, because it says nothing about the log's integrity.
     type Error;
 
     /// Reads a file of the log, with exactly the width asked for. Returns `None` if it does not exist.
@@ -40,10 +40,10 @@ pub trait Source {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError<E> {
     /// The checkpoint is invalid or of another log.
-    #[error("the checkpoint is refused")]
+    #[error("invalid checkpoint")]
     Checkpoint(#[from] CheckpointError),
     /// The earlier checkpoint is of another log.
-    #[error("the earlier checkpoint is of another log")]
+    #[error("the earlier checkpoint belongs to another log")]
     OtherLog,
     /// Reading failed.
     #[error("the log could not be read")]
@@ -145,7 +145,7 @@ impl<S: Source> Verifier<'_, S> {
         for offset in 0..width {
             let stored = stored.as_ref().map(|hashes| hashes[offset]);
             let entry = if is_removed { stored } else { entries.get(offset).copied() };
-            // Notes an entry that is missing or differs from its stored hash; `finish` decides which side is wrong.
+            // Records an entry that is missing or differs from its stored hash; `finish` decides which side is wrong.
             if entry.is_none() || stored.is_some_and(|stored| entry != Some(stored)) {
                 self.faults.note(first + offset as u64, entry);
             }
@@ -155,7 +155,7 @@ impl<S: Source> Verifier<'_, S> {
         self.compare_upper(|hashes| hashes.len() == usize::from(WIDTH))
     }
 
-    /// Compares the computed hashes of upper levels that are `ready` with the stored ones.
+    /// Compares the computed hashes of each upper level with the stored ones, if `is_ready` accepts them.
     fn compare_upper(&mut self, ready: impl Fn(&[Hash]) -> bool) -> Result<(), S::Error> {
         for level in 1..=LEVEL_MAX {
             if !self.of_tiles.pending.get(&level).is_some_and(|hashes| ready(hashes)) {

@@ -17,7 +17,7 @@ const COSIGNATURE: u8 = 4;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CosignerKey(NoteKey);
 
-/// Adds a cosignature with a time in Unix seconds. `named` is the public part of `key`.
+/// Adds a cosignature with a time in Unix seconds. `public_key` must be the public half of `key`.
 pub fn cosign(note: Note, named: &CosignerKey, key: &SigningKey, time_seconds: u64) -> Note {
     let signature = key.sign(message(&note, time_seconds).as_bytes());
     let timed = [time_seconds.to_be_bytes().as_slice(), signature.as_bytes().as_slice()].concat();
@@ -76,7 +76,7 @@ mod tests {
 
     use super::*;
 
-    /// Made by the specification with Python's `cryptography`, from the seed of 32 bytes 7.
+    /// Test vectors, computed as the specification says with Python's `cryptography`. The seed is 32 bytes of value 7.
     const KEY: &str = "holdfast/c/us+5f5fc780+BOpKbGPinFIKvvVQexMuxfmVR3auvr57kkIe6mkURtIs";
     const LINE: &str =
         "X1/HgAAAAABkGFDLyImO/kkLKIZua7YPYkJItWFqp1+UZfqQEot7MQVhGDjMVFKD8HnSzdkSK9k+k0RhhPySCFP6osY2kqLbEBEqBw==";

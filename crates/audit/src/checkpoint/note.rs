@@ -52,7 +52,7 @@ pub struct NoteSigner {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NoteError {
     /// The text is not in the form of a signed note.
-    #[error("not in the form of a signed note")]
+    #[error("malformed signed note")]
     Malformed,
     /// The note has no signature by the key.
     #[error("not signed by the key")]
@@ -61,10 +61,10 @@ pub enum NoteError {
     #[error("the signature does not verify")]
     BadSignature,
     /// A name is empty or has a space, a plus or a control character.
-    #[error("not the name of a key")]
+    #[error("invalid key name")]
     BadName,
     /// A text is not the form of an Ed25519 key.
-    #[error("not the text form of an Ed25519 verifier key")]
+    #[error("invalid Ed25519 verifier key")]
     BadKey,
 }
 
@@ -82,7 +82,7 @@ impl Note {
         self.with_signature(&signer.key(), ED25519, signature)
     }
 
-    /// Adds the line of a signature of a type.
+    /// Adds a signature line. `kind` is the signature type of the format.
     pub(super) fn with_signature(mut self, key: &NoteKey, kind: u8, signature: Vec<u8>) -> Self {
         self.signatures.push(NoteSignature { name: key.name.clone(), id: key.id(kind), signature });
         self
@@ -119,7 +119,7 @@ impl Note {
         key.check(&self.text, self.signature_of(key, ED25519)?)
     }
 
-    /// Returns the only signature of a type by the key, which is not verified.
+    /// Returns the key's signature of type `kind`, without verifying it. More than one such signature is an error.
     pub(super) fn signature_of(&self, key: &NoteKey, kind: u8) -> Result<&[u8], NoteError> {
         let id = key.id(kind);
         let mut of_key = self.signatures.iter().filter(|line| line.name == key.name && line.id == id);

@@ -7,7 +7,7 @@ pub const NAME_SIZE_BYTES_MAX: usize = 64;
 
 /// The name of an action that this version does not know. Only [`Action::parse`] creates one.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct OtherName(String);
+pub struct UnknownActionName(String);
 
 macro_rules! actions {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
@@ -17,14 +17,14 @@ macro_rules! actions {
         pub enum Action {
             $($(#[$doc])* $variant,)*
             /// An action of another version, kept by its name.
-            Other(OtherName),
+            Other(UnknownActionName),
         }
 
         impl Action {
             /// A placeholder with an empty name in the draft of a transaction's event; each record gets the action of
             /// its own change instead. It reaches the audit log only for oversized transactions under the first feature
             /// version.
-            pub const OF_EACH_RECORD: Self = Self::Other(OtherName(String::new()));
+            pub const OF_EACH_RECORD: Self = Self::Other(UnknownActionName(String::new()));
             /// Every action that this version knows.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
@@ -40,7 +40,7 @@ macro_rules! actions {
             pub fn parse(name: &str) -> Self {
                 match name {
                     $($name => Self::$variant,)*
-                    other => Self::Other(OtherName(super::cut(other, NAME_SIZE_BYTES_MAX))),
+                    other => Self::Other(UnknownActionName(super::truncate(other, NAME_SIZE_BYTES_MAX))),
                 }
             }
         }
@@ -68,8 +68,8 @@ actions! {
     RecordView = "record.view",
     /// Records were read by a range of keys, or by their keys from a table that combines reads.
     RecordQuery = "record.query",
-    /// A session began to read records of a table at a node. Each read is in another entry, which may follow the answer
-    /// by a moment. If the node dies in that moment, this entry remains.
+    /// A session started to read records of a table on a node. Each read has another entry, which may be written
+    /// shortly after the response. If the node dies in between, this entry remains.
     TableOpen = "table.open",
     /// A record was written whole.
     RecordPut = "record.put",
@@ -213,11 +213,12 @@ actions! {
     AccessConcept = "access.concept",
     /// The superior or other profile data of a person was changed.
     AccessPerson = "access.person",
-    /// An act was done alone that strict mode refuses, or lets a second person approve. The fields name its kinds.
+    /// One person did something that strict mode refuses, or that needs a second person there. The fields name its
+    /// kinds.
     AccessBypass = "access.bypass",
-    /// An act was done alone in strict mode, because the tenant does not have two approvers yet.
+    /// One person acted alone in strict mode, because the tenant does not have two approvers yet.
     AccessSetup = "access.setup",
-    /// An act was put off until a second person approves it.
+    /// A request was deferred until a second person approves it.
     ProposalOpen = "proposal.open",
     /// A second person approved a proposal.
     ProposalApprove = "proposal.approve",
@@ -243,7 +244,7 @@ actions! {
     RegisterAcknowledge = "register.acknowledge",
     /// An entry of a register, or its evidence, expires soon or has expired.
     RegisterDue = "register.due",
-    /// Something that a service or a tenant depends on ends soon.
+    /// Something that a service or a tenant depends on expires soon.
     DeadlineNear = "deadline.near",
     /// The request of a data subject was registered, or a step was taken for it.
     SubjectRequest = "subject.request",
@@ -325,7 +326,7 @@ actions! {
     BlockSet = "block.set",
     /// The reason for a block was given, and is kept only in this region.
     BlockReason = "block.reason",
-    /// A block was ended early, by a person or because its address is spared.
+    /// A block was lifted early, by a person or because its address is exempt.
     BlockLift = "block.lift",
     /// Blocks that had ended, or those of an erased tenant, were deleted.
     BlockPurge = "block.purge",

@@ -20,23 +20,23 @@ pub struct Salt([u8; 16]);
 #[serde(deny_unknown_fields)]
 pub struct Detail {
     /// The values before, or none if there was no record.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "deserialize_some")]
     pub old: Option<serde_json::Value>,
     /// The values after, or none if the record was deleted.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "deserialize_some")]
     pub new: Option<serde_json::Value>,
     pub salt: Salt,
 }
 
 /// The error for bytes that are not an encoded detail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not the encoding of old and new values")]
+#[error("malformed audit detail")]
 pub struct NotADetail;
 
 impl Detail {
     /// Encodes the detail as JSON, in the form to store.
     pub fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("JSON values have text keys, and memory does not fail")
+        serde_json::to_vec(self).expect("a detail always serializes to JSON")
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, NotADetail> {
@@ -49,13 +49,15 @@ impl Detail {
     }
 }
 
-/// The beginning of the old value of a list from which erasures have removed keys. Their numbers follow.
+/// The prefix of `old` in a redacted list of keys. The numbers of the erasures that redacted it follow.
 const SHORTENED: &str = "without the keys of erasures";
 
 impl Detail {
-    /// Returns the records that a read has listed, without those of an erasure; `None` if no others are left.
+    /// Removes the keys of an erasure from the list of records that a read returned. Returns `None` if no key remains,
+    /// or if the detail is not such a list.
     ///
-    /// The digest no longer proves such a list. It has no salt, with which the removed keys could be guessed.
+    /// The result no longer matches the entry's digest. Its salt is zeroed, because the original salt would let an
+    /// attacker guess the removed keys from the digest.
     pub fn shortened(&self, erasure: u64, is_erased: impl Fn(&str) -> bool) -> Option<Self> {
         let listed = self.new.as_ref()?.as_array()?.iter().map(|item| item.as_str()?.rsplit_once('@').zip(Some(item)));
         let listed = listed.collect::<Option<Vec<_>>>()?;
@@ -67,13 +69,13 @@ impl Detail {
         (!left.is_empty()).then(|| Self { old: Some(old.into()), new: Some(left.into()), salt: Salt([0; 16]) })
     }
 
-    /// Returns the erasures that have shortened this list.
+    /// Returns the numbers of the erasures that have redacted this list.
     pub fn erasures(&self) -> impl Iterator<Item = u64> {
         let numbers = self.old.as_ref().and_then(|old| old.as_str()?.strip_prefix(SHORTENED));
         numbers.unwrap_or_default().split(' ').filter_map(|number| number.parse().ok())
     }
 
-    /// Returns whether stored bytes are a [shortened](Self::shortened) list of the entry with this action.
+    /// Returns whether `bytes`, the stored detail of an entry with this action, are a [redacted](Self::redact) list.
     pub fn is_shortened(bytes: &[u8], action: &Action) -> bool {
         let old = bytes.strip_prefix(br#"{"old":""#);
         matches!(action, Action::RecordQuery | Action::RecordingList | Action::RecordCheck)
@@ -104,7 +106,7 @@ impl Salt {
 }
 
 /// Deserializes a member that is present as `Some`, even if it is `null`.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<serde_json::Value>, D::Error> {
+fn deserialize_some<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<serde_json::Value>, D::Error> {
     serde_json::Value::deserialize(deserializer).map(Some)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The log stores the hash of each entry apart from the entry, so the hashes tell where an entry belongs. The *shift*
 //! of an entry is the index of its stored hash minus the index at which the entry is. A dropped entry shifts all that
-//! follow, so adjacent entries with the same shift are one fault, not many. Here, B was dropped:
+//! follow, so adjacent entries with the same shift are one finding, not many. Here, B was dropped:
 //!
 //! ```text
 //! index         0   1   2   3   4
@@ -156,7 +156,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Reports the cause of a new shift, whose first entry is at `index` and belongs at `stored_at`.
+    /// Reports the cause of a new shift, whose first entry is at `index` and belongs at `stored_index`.
     fn begin_shift(&mut self, index: u64, stored_at: u64) {
         let shift = shift_of(index, stored_at);
         if shift > self.shift {
@@ -177,7 +177,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Returns the shift of the entry at `index` whose hash is stored at `stored_at`: positive if it moved to the front.
+/// Returns the shift of the entry at `index` whose hash is at `stored_index`: positive if it moved to the front.
 fn shift_of(index: u64, stored_at: u64) -> i128 {
     i128::from(stored_at) - i128::from(index)
 }

@@ -1,4 +1,4 @@
-//! The result of a verification: counts, and each fault with its position.
+//! The result of a verification: counts, and each finding with its position.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use crate::tile::Tile;
 /// Maximum number of findings in a report. Further ones are only counted.
 pub const FINDINGS_MAX: usize = 1_000;
 
-/// A fault of a log.
+/// A violation of a log's integrity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
     /// Neither the entries nor the stored hashes give the signed root.
@@ -89,9 +89,9 @@ pub struct Report {
     pub details_proven: u64,
     /// The number of details that were erased or are not stored here.
     pub details_erased: u64,
-    /// The faults, at most [`FINDINGS_MAX`].
+    /// The findings, at most [`FINDINGS_MAX`].
     pub findings: Vec<Finding>,
-    /// The number of further faults.
+    /// The number of findings beyond that limit.
     pub findings_left_out: u64,
 }
 

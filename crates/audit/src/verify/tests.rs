@@ -116,7 +116,7 @@ fn only_entries_before_the_signed_one_may_be_missing() {
     let report = check(&stored, &truncated, None);
     assert!(report.is_proven(), "{:?}", report.findings);
     assert_eq!((report.entries, truncated.first()), (444, 256));
-    assert!(!findings(&stored, &checkpoint).is_empty(), "nobody signed that they were removed");
+    assert!(!findings(&stored, &checkpoint).is_empty(), "the checkpoint does not declare the purge");
     // The hashes of removed entries count as much as the entries did.
     stored.hashes.get_mut(&0).unwrap()[7] = leaf_hash(b"another");
     assert!(!findings(&stored, &truncated).is_empty());
