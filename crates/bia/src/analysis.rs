@@ -40,7 +40,7 @@ impl Asset {
     }
 }
 
-/// An analysis that contradicts itself nowhere. One of an earlier release has only classes and assets.
+/// A consistent business impact analysis. One in the format of an earlier release has only classes and assets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Bia {
     #[serde(skip)]
@@ -89,8 +89,8 @@ impl Bia {
         Some(strictest_ms)
     }
 
-    /// Returns for each class the recovery points in milliseconds from which the schedule of backups and the target of
-    /// replication follow.
+    /// Returns two RPOs in milliseconds for each class: that for logical corruption, which sets the backup schedule,
+    /// and that for a destroyed region, which sets the replication target.
     pub fn recovery_points(&self) -> [[u64; 2]; Class::COUNT] {
         let used = [Disruption::LogicalCorruption, Disruption::RegionDestroyed];
         Class::ALL.map(|class| used.map(|disruption| self.target(class, disruption).rpo_ms))

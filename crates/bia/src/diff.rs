@@ -13,7 +13,7 @@ pub struct Listener {
     pub port: Port,
 }
 
-/// The things that exist.
+/// The nodes, tables and listeners that exist in a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {
     pub nodes: BTreeSet<String>,
@@ -49,7 +49,7 @@ pub fn diff(bia: &Bia, real: &Inventory) -> Vec<Difference> {
     found
 }
 
-/// A pattern with `*` may match nothing: it speaks of whichever there is.
+/// Compares the assets' patterns with the actual names. A pattern with `*` need not match anything.
 fn assets(bia: &Bia, subject: Subject, of: fn(&Covers) -> &Vec<Name>, real: &BTreeSet<String>) -> Vec<Difference> {
     let mut found = Vec::new();
     let mut patterns = Vec::new();

@@ -9,7 +9,7 @@ use std::fmt;
 /// The service that nodes call on each other.
 pub(super) const LINK: &str = "link";
 
-/// A name with its place in the file.
+/// A name with its byte range in the file.
 pub type Name = toml::Spanned<String>;
 
 /// The part of the business that is analysed.
@@ -146,28 +146,28 @@ pub struct DerivedMeasure {
 }
 
 impl Flow {
-    /// Returns whether the nodes accept it.
+    /// Returns whether the nodes accept these connections.
     pub(super) fn is_inbound(&self) -> bool {
         self.to.get_ref() == PROTECTED_ZONE
     }
 
-    /// Returns whether the nodes open it.
+    /// Returns whether the nodes open these connections.
     pub(super) fn is_outbound(&self) -> bool {
         self.from.get_ref() == PROTECTED_ZONE
     }
 
-    /// Returns whether its port follows from the cluster's description.
+    /// Returns whether the flow's port follows from the cluster's description.
     pub(super) fn is_described(&self) -> bool {
         self.is_inbound() && [LINK, "api", "metrics", "s3"].contains(&self.service.as_str())
     }
 
-    /// Returns its port at a node: its own, or else the described one.
+    /// Returns the flow's port on a node: the explicit one, or else the default from the cluster's description.
     pub(super) fn port_at(&self, node: &Node) -> Option<Port> {
         self.port.or(match self.service.as_str() {
             LINK => Some(Port { protocol: Protocol::Udp, number: node.link.port }),
             "api" => Some(Port { protocol: Protocol::Tcp, number: node.api.port }),
             "metrics" => Some(Port { protocol: Protocol::Tcp, number: node.metrics.port }),
-            // Only the node's own configuration has it. This is its default on a machine with one node.
+            // The S3 port is only in the node's own configuration. This is its default on a machine with one node.
             "s3" => node.metrics.port.checked_add(1).map(|number| Port { protocol: Protocol::Tcp, number }),
             _ => None,
         })

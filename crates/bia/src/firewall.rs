@@ -8,7 +8,7 @@ use model::address::Host;
 use model::cluster::{Cluster, Node, PROTECTED_ZONE};
 use std::net::IpAddr;
 
-/// The rules that answers and the machine itself need. IPv6 does not work without the discovery of neighbours.
+/// The rules that every machine needs: replies on established connections, and IPv6 neighbour discovery.
 const ESSENTIALS: &str = "    ct state established,related accept\n    icmpv6 type { nd-router-solicit, \
     nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, mld-listener-report, \
     mld2-listener-report } accept\n";

@@ -2,8 +2,8 @@
 //! must be back, and the measures that follow.
 //!
 //! A [`Bia`] can only be created by [`Bia::parse`], so it is always consistent; [`lint()`] also demands that it is
-//! complete. [`diff()`] compares it with a cluster, and [`firewall()`] turns its flows into rules. The terms are those
-//! of ISO 22301 and ISO/TS 22317. [`recovery`] measures a drill against the targets.
+//! complete. [`diff()`] compares it with a cluster, and [`firewall_rules`] turns its flows into rules. The terms are
+//! those of ISO 22301 and ISO/TS 22317. [`recovery`] measures a drill against the targets.
 
 mod analysis;
 mod diff;

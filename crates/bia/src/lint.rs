@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 /// Parses an analysis that must be complete. `is_measure` returns whether an id is in the catalogue of measures.
 ///
 /// # Errors
-/// All faults, by line. A fault of syntax hides the others.
+/// Returns all violations, sorted by line. A syntax error hides the others.
 pub fn lint(text: &str, is_measure: impl Fn(&str) -> bool) -> Result<Bia, Vec<BiaError>> {
     let (bia, mut found) = read(text);
     if let Some(bia) = bia {

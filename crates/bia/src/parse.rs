@@ -68,17 +68,18 @@ struct RawAsset {
 type Targets = BTreeMap<(Class, Disruption), Target>;
 
 impl Bia {
-    /// Parses `bia.toml` and checks its rules. The error has the line and the reason of the first fault.
+    /// Parses `bia.toml` and checks its rules. The error has the line and the reason of the first violation.
     pub fn parse(text: &str) -> Result<Self, BiaError> {
         let (bia, found) = read(text);
         match located(text, found).into_iter().next() {
             Some(error) => Err(error),
-            None => Ok(bia.expect("only a fault leaves no analysis")),
+            None => Ok(bia.expect("parsing without violations yields an analysis")),
         }
     }
 }
 
-/// Returns as much of an analysis as can be read, and all broken rules. With any, it must not leave this module.
+/// Returns as much of an analysis as can be parsed, and all violations. An analysis with violations must not leave this
+/// crate.
 pub(super) fn read(text: &str) -> (Option<Bia>, Violations) {
     if text.len() > TEXT_SIZE_BYTES_MAX {
         return (None, vec![(0, Rule::Size)]);

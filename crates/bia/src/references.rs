@@ -11,7 +11,7 @@ pub(super) fn is_name(name: &str) -> bool {
     (1..=64).contains(&name.len()) && name.bytes().all(is_letter)
 }
 
-/// Returns a rule that is broken at a name.
+/// Returns a violation at the offset of `name`.
 pub(super) fn at(name: &Name, rule: impl FnOnce(Box<str>) -> Rule) -> (usize, Rule) {
     (name.span().start, rule(name.get_ref().as_str().into()))
 }

@@ -23,7 +23,7 @@ fn the_cluster_s_analysis_keeps_its_rules() {
     assert_eq!(bia.asset_target(audit, Disruption::ProcessKill), target(2_000, 0, 0));
 }
 
-/// Replaces the first `from` in the real analysis and expects an error at the line where `to` then stands.
+/// Replaces the first `from` in the shipped analysis with `to`, and expects an error at that line.
 fn refused(from: &str, to: &str, rule: impl Fn(&Rule) -> bool) {
     assert!(REAL.contains(from), "{from}");
     let text = REAL.replacen(from, to, 1);
@@ -81,7 +81,7 @@ fn an_oversized_file_is_refused_unread() {
     assert_eq!(Bia::parse(&"#".repeat(TEXT_SIZE_BYTES_MAX + 1)).unwrap_err().rule, Rule::Size);
 }
 
-/// Returns the faults of the real analysis after replacements, each as the start of its line and its rule.
+/// Lints the shipped analysis after replacements. Returns each violation with the start of its line.
 fn faults(edits: &[(&str, &str)]) -> Vec<(String, Rule)> {
     let text = edits.iter().fold(REAL.to_owned(), |text, (from, to)| text.replacen(from, to, 1));
     let errors = lint(&text, |id| id.starts_with("tom-")).err().unwrap_or_default();

@@ -92,23 +92,23 @@ pub struct Operation {
     pub act: Act,
     /// The region of the client.
     pub home: usize,
-    /// The region that answered.
+    /// The region that responded.
     pub served: Option<usize>,
     /// The start time.
     pub invoked_us: u64,
-    /// The time of the answer, or the time at which the client gave up.
+    /// The time of the response, or the time at which the client gave up.
     pub completed_us: u64,
     pub outcome: Outcome,
     /// The server's id of the successful request.
     pub request: Option<String>,
-    /// Whether the answer is the stored one of an earlier attempt.
+    /// Whether the response is the stored one of an earlier attempt.
     pub is_replayed: bool,
     /// The error of the last failed attempt.
     pub error: Option<String>,
 }
 
 impl Operation {
-    /// Returns an operation that has begun and has no end yet.
+    /// Returns an operation that has started and not completed.
     pub const fn in_flight(act: Act, home: usize, invoked_us: u64) -> Self {
         Self {
             act,
@@ -129,7 +129,7 @@ impl Operation {
     pub fn is_acknowledged_write(&self) -> bool {
         self.is_ok() && self.act.is_write()
     }
-    /// Returns the time from start to answer.
+    /// Returns the time from the start to the response.
     pub fn latency_us(&self) -> u64 {
         self.completed_us.saturating_sub(self.invoked_us)
     }

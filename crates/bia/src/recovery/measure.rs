@@ -29,7 +29,7 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    /// Returns the latency above which an answer is slow.
+    /// Returns the latency above which a response is slow.
     pub fn slow_us(&self) -> u64 {
         SLOW_FLOOR_US.max(self.p99_us * SLOWER_MAX)
     }
@@ -40,7 +40,7 @@ impl Baseline {
 pub struct Window {
     /// The time of the fault or of its healing, from which the recovery counts.
     pub event_us: u64,
-    /// The times at which the operations began that count. They may begin a little before the event.
+    /// The range of start times of the operations that count. It may start a little before the event.
     pub asked_us: Range<u64>,
     /// The time for which the service must have met its level when the window ends.
     pub clean_us: u64,
@@ -56,8 +56,9 @@ impl Window {
         operation.invoked_us.saturating_sub(self.event_us) / SECOND_US
     }
 
-    /// Returns the time until which an operation shows that the outage lasted: its end, but at most the end of the
-    /// second in which it began. Later operations show the state later, and one lost request that waited is no outage.
+    /// Returns the time until which a failed or slow operation proves an outage: its completion, but at most the end of
+    /// the second in which it started. Later operations cover the time after that, so one lost request with a long
+    /// timeout does not extend the outage.
     fn noticed_us(&self, operation: &Operation) -> u64 {
         operation.completed_us.min(self.event_us + (self.second(operation) + 1) * SECOND_US)
     }
@@ -77,9 +78,9 @@ pub struct Recovery {
     /// The numbers of operations that began after the fault.
     #[serde(rename = "tally")]
     pub counts: Counts,
-    /// The number of slow answers among them.
+    /// The number of slow responses among them.
     pub slow: u64,
-    /// The latency above which an answer is slow.
+    /// The latency above which a response is slow.
     pub slow_us: u64,
 }
 
@@ -93,8 +94,8 @@ fn quantile(sorted: &[u64], share: f64) -> u64 {
     sorted.get(index).copied().unwrap_or(0)
 }
 
-/// Measures the operations that began after `from_us` and ended before the fault. One that the fault held up would
-/// make its own delay the level to meet.
+/// Measures the operations that started after `from_us` and completed before the fault. Operations that the fault
+/// delayed are excluded, because they would lower the baseline.
 pub fn baseline(history: &[&Operation], from_us: u64, fault_us: u64) -> Baseline {
     let asked = || history.iter().copied().filter(|one| one.invoked_us >= from_us && one.completed_us < fault_us);
     let mut latencies: Vec<u64> = asked().filter(|one| one.is_ok()).map(Operation::latency_us).collect();

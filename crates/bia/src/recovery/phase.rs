@@ -1,23 +1,23 @@
 //! Measures a phase of a drill as some clients saw it, and decides when it may end. Does no I/O.
 //!
-//! A phase of fixed length would call a recovery unproven for which the target still allows time.
+//! The length of a phase is not fixed: it would otherwise end as unproven while the target still allows time.
 
 use crate::Target;
 use crate::recovery::history::Operation;
 use crate::recovery::measure::{self, Baseline, Recovery, Window};
 use crate::recovery::verdict::{Verdict, recovery_time};
 
-/// The most by which a phase lasts longer than planned. Some targets allow hours.
+/// Maximum time by which a phase outlasts its plan. Some targets allow hours.
 const OVERTIME_MAX_US: u64 = 60_000_000;
-/// The start of the baseline. Before it, clients still connect.
+/// The warm-up before the baseline starts, in which clients still connect.
 const WARM_US: u64 = 1_000_000;
 
-/// The clients of some regions around a fault.
+/// The clients inside, or those outside, the region in which a fault is injected.
 #[derive(Clone, Copy, Debug)]
 pub struct Clients {
-    /// The struck region.
+    /// The faulty region.
     pub region: usize,
-    /// Whether the clients are those of the struck region, or all others.
+    /// Whether the group has the clients of the faulty region, or all others.
     pub is_struck: bool,
     /// The time of the fault.
     pub fault_us: u64,
@@ -34,7 +34,7 @@ impl Clients {
     /// the planned one.
     pub fn close(&self, history: &[Operation], planned: &Window, target: Target, now_us: u64) -> Option<Window> {
         let (clients, baseline) = self.select(history);
-        // Younger operations may still be answered in time.
+        // More recent operations may still complete in time.
         let until_us = now_us.saturating_sub(baseline.slow_us());
         if until_us < planned.asked_us.end {
             return None;
@@ -62,7 +62,7 @@ mod tests {
     const MS: u64 = 1_000;
     const STRUCK: Clients = Clients { region: 0, is_struck: true, fault_us: 5_000 * MS };
 
-    /// Returns what a load knows at a time: a write every 10 ms, which takes 5 ms, or `slow_ms` if it begins in `bad_ms`.
+    /// Returns the history at `now_ms`: a write every 10 ms, which takes 5 ms, or `slow_ms` if it starts in `bad_ms`.
     fn history(bad_ms: &Range<u64>, slow_ms: u64, now_ms: u64) -> Vec<Operation> {
         let one = |at_ms: u64| {
             let act = Act::Create { key: at_ms.to_string() };
@@ -74,8 +74,8 @@ mod tests {
         (0..=now_ms).step_by(10).map(one).collect()
     }
 
-    /// Plays a phase that is planned from 5 s to 13 s and needs 5 clean seconds. Returns its end and its verdict,
-    /// judged after all operations have ended.
+    /// Runs a phase that is planned from 5 s to 13 s and needs 5 stable seconds. Returns its end, and its verdict after
+    /// all operations have completed.
     fn play(bad_ms: Range<u64>, slow_ms: u64, rto_ms: u64) -> (u64, Verdict) {
         let target = Target { rto_ms, rpo_ms: 0, rpo_remote_ms: 0 };
         let planned = Window::after(STRUCK.fault_us, 13_000 * MS, 5_000 * MS);
