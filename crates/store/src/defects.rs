@@ -26,13 +26,13 @@ pub const SEAL_ABANDONED: Defect = Defect::named("seal-abandoned");
 pub const CONDITION_IGNORED: Defect = Defect::named("condition-ignored");
 /// A record is deleted at its time without waiting for the regions that may have moved that time.
 pub const EXTENSION_IGNORED: Defect = Defect::named("extension-ignored");
-/// The search for a person leaves out the audit log, and so what was overwritten or deleted.
+/// The search for a person skips the audit log, and so misses overwritten and deleted values.
 pub const PAST_UNSEARCHED: Defect = Defect::named("past-unsearched");
 /// The search for a person follows neither references nor subjects.
 pub const REFERENCES_UNFOLLOWED: Defect = Defect::named("references-unfollowed");
 /// The search for the customer 4711 finds the amount 47.11.
 pub const TYPES_IGNORED: Defect = Defect::named("types-ignored");
-/// An erasure does not go on after a lock has ended, nor search again after a restore.
+/// An erasure does not resume after a lock has ended, and does not search again after a restore.
 pub const ERASURE_ABANDONED: Defect = Defect::named("erasure-abandoned");
 /// An erasure is verified while a node that is down still has the data.
 pub const VERIFIED_BY_MAJORITY: Defect = Defect::named("verified-by-majority");

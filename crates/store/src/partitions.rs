@@ -1,7 +1,10 @@
-//! Moves partitions between the groups of this region until each is where the topology wants it.
+//! Moves partitions between the groups of this region until each is in the group that the topology assigns it to.
 //!
-//! The leader of a partition's group copies and hands it over (`mover`), and any leader ends what another has left
-//! unfinished (`recover`). [`machine::partitions`] has the protocol, which is safe whatever these tasks do.
+//! The leader of a partition's group copies it and hands it over (`mover`), and any leader finishes a move that another
+//! has abandoned (`recover`).
+//!
+//! Invariant: these tasks only drive progress. The protocol in [`machine::partitions`] keeps a partition open in at
+//! most one group, whatever they do.
 
 mod durable;
 mod mover;

@@ -34,7 +34,7 @@ impl Patterns {
     }
 }
 
-/// Compiles a pattern as it is, so that its parentheses must be balanced.
+/// Compiles a pattern without wrapping it in a group, so that unbalanced parentheses are an error.
 pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
     regex::RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build().map_err(|error| {
         // The last line of the message says what is wrong; those before it point into the pattern.

@@ -26,7 +26,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time after which a check ends without being complete.
+/// The timeout of a check. Its result is then marked as incomplete.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(8);
 
 /// The checks of stored records that precede a change of their table.
@@ -35,9 +35,9 @@ pub enum Check {
     Nothing,
     /// Refuses the change if a text cannot be read as its field's new type.
     Conversions,
-    /// Refuses the change if any record is in its way.
+    /// Refuses the change if any record violates it.
     All,
-    /// Reports the records in the way, and changes nothing.
+    /// Reports the violating records, and changes nothing.
     DryRun,
 }
 
@@ -66,7 +66,7 @@ impl Catalog {
         let before = Schema { table: table.clone(), details };
         let mut after = before.clone();
         if let Err(reason) = after.details.change_all(&mut after.table, changes.to_vec()) {
-            // The control plane refuses it too, and audits that.
+            // The control plane will refuse the change too, and audits that refusal.
             return if check == Check::DryRun { Err(Problem::invalid("body", reason)) } else { Ok(None) };
         }
         let mut tests = Test::all(&before, &after, self.node.world.clock.wall_ms());
@@ -75,7 +75,7 @@ impl Catalog {
         if !is_asked && (check == Check::Nothing || parsed.is_empty()) {
             return Ok(None);
         }
-        // A recording need not exist.
+        // References to buckets are not checked: the recording may be uploaded later.
         let is_of_bucket = |test: &Test| matches!(test, Test::Refers(_, to) if control.is_bucket(owner.id, *to));
         tests.retain(|test| (is_asked || matches!(test, Test::Parses(_))) && !is_of_bucket(test));
         let found = Box::pin(self.apply_tests(who, owner, before, after, tests)).await?;
@@ -85,7 +85,7 @@ impl Catalog {
         Ok(Some(found))
     }
 
-    /// Applies the tests whose fields the session may read.
+    /// Checks the constraints whose fields the session may read, and reports the others as unchecked.
     async fn apply_tests(
         &self,
         who: &Who,
@@ -126,7 +126,7 @@ impl Catalog {
         Ok(TableCheck { unchecked, ..found })
     }
 
-    /// Returns the table and those that the tests refer to, as far as the session may read them in this region.
+    /// Returns the table and those that the constraints refer to, if the session may read them in this region.
     async fn readable(&self, who: &Who, owner: &Tenant, table: TableId, tests: &[Test]) -> ApiResult<Arc<Targets>> {
         let mut targets = Targets::new();
         let capability = self.node.capability(&who.session);
@@ -145,7 +145,7 @@ impl Catalog {
         Ok(Arc::new(targets))
     }
 
-    /// Runs a survey on a snapshot that has every write which this region has acknowledged.
+    /// Runs the checker on a snapshot that has every write which this region has acknowledged.
     async fn survey(
         &self,
         owner: &Tenant,
@@ -173,7 +173,7 @@ impl Catalog {
     }
 }
 
-/// Adds the records that the session may read to a survey, until the table ends or a limit is reached.
+/// Feeds the checker the records that the session may read, until the table ends or a limit is reached.
 fn scan(
     reader: &Reader,
     (table, targets): (TableId, &Targets),
@@ -205,8 +205,8 @@ fn scan(
     Ok(survey.found)
 }
 
-/// Refuses a change with records in its way, or whose check has gaps. Of the fields that were not checked, only those
-/// in `parsed` refuse it, because their values could be lost.
+/// Refuses a change if records violate it, or if the check is incomplete. An unchecked field is a reason only if it is
+/// in `converted_fields`, because its values could be lost.
 fn refuse(found: &TableCheck, parsed: &[String]) -> ApiResult<()> {
     let summary = if found.count > 0 {
         format!("{} of {} checked records are in the way: change them first", found.count, found.checked)

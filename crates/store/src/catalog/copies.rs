@@ -1,4 +1,4 @@
-//! Requests for copies of tables.
+//! Handles requests to copy a table.
 
 use super::Catalog;
 use crate::types::{NewCopy, TableCopy};

@@ -24,7 +24,7 @@ const REPLICATION_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 enum CopyError {
-    #[error("the state cannot be read: {0}")]
+    #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
     Refused(#[from] ProposeFailed),
@@ -51,7 +51,7 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-/// Works in one group only. If the tenant moves, that fails, and the leader of its new group continues.
+/// Copies a table within one group. If the tenant moves, this fails, and the leader of its new group continues.
 async fn copy(node: &Node, data: &DataGroup, owner: &Tenant, table: &Table, from: TableId) -> Result<(), CopyError> {
     let place = purge::TenantIn::new(node, data, owner.id);
     let is_complete = || -> io::Result<bool> {

@@ -21,7 +21,7 @@ const STEPS_MAX: usize = 16;
 
 #[derive(Debug, thiserror::Error)]
 enum IndexError {
-    #[error("the state cannot be read: {0}")]
+    #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
     Refused(#[from] ProposeFailed),
@@ -30,7 +30,7 @@ enum IndexError {
 /// Works on indexes until the node stops.
 pub async fn run(node: Arc<Node>) {
     let mut changes = node.control.machine.changes();
-    // The version of the control plane and the led partitions for which nothing was left to do.
+    // The control plane's version and the led partitions at the last round that left nothing to do.
     let mut done = None;
     loop {
         let current = ((node.control().version, node.control().topology.epoch), led(&node));
@@ -159,7 +159,7 @@ mod tests {
         };
         let next = |derived| next(tenant, table, &derived, &details);
         let build = Some(IndexCommand::Build { tenant, table });
-        assert_eq!(next(derived(Phase::Dropped)), build, "the outdated entries go first");
+        assert_eq!(next(derived(Phase::Dropped)), build, "outdated entries are removed first");
         assert!(matches!(next(Derived::default()), Some(IndexCommand::Define { .. })));
         assert_eq!(next(derived(Phase::Building(String::new()))), build);
         assert_eq!(next(derived(Phase::Ready)), None);

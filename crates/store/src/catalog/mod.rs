@@ -19,7 +19,7 @@ use replica::Node;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// The number of checks that run on a node. Further ones wait.
+/// Maximum number of table checks that run on a node at the same time. Further ones wait.
 const CHECKS_AT_ONCE: usize = 2;
 
 /// The handlers of requests for tenants and tables.

@@ -1,6 +1,7 @@
-//! Finds the records in the way of a change of their table: derives tests from the two definitions, and applies them.
+//! Finds the records that violate a change of their table: derives the new constraints from the old and the new
+//! definition, and checks records against them.
 //!
-//! It reads nothing itself, and knows no permissions: the caller gives it only tests and records that may be seen.
+//! It does no I/O and knows no permissions: the caller passes only constraints and records that the session may see.
 
 use crate::patterns::Patterns;
 use crate::types::TableCheck;
@@ -15,9 +16,9 @@ use std::io;
 
 /// The number of records that are listed. Further ones are only counted.
 const OBSTACLES_MAX: usize = 100;
-/// The memory for the values of new unique indexes, in bytes. At the limit the survey [`Survey::is_full`].
+/// The memory limit for the values of new unique indexes, in bytes. See [`RecordChecker::is_full`].
 const UNIQUE_BYTES_MAX: usize = 64 << 20;
-/// The memory of one such value beside its record's key, in bytes.
+/// The memory overhead of one such value, in addition to its record's key, in bytes.
 const UNIQUE_ENTRY_BYTES: usize = 80;
 
 /// The definition of a table before or after a change.
@@ -27,22 +28,22 @@ pub(super) struct Schema {
     pub details: TableDetails,
 }
 
-/// Something that a record must fulfil after a change, and need not before it.
+/// A condition that a record must meet after a change, and need not meet before it.
 pub(super) enum Test {
     /// The text in this field can be read as the field's new type.
     Parses(Field),
-    /// The value keeps these rules, of which `references` is ignored.
+    /// The value satisfies these rules, of which `references` is ignored.
     Keeps(FieldId, FieldRule),
     /// The value is a key of this table.
     Refers(FieldId, TableId),
     /// No earlier record has the same values.
     Unique(Index),
-    /// The time in this field is not before this one, in Unix milliseconds.
+    /// The expiry time in this field is not before the given time, in Unix milliseconds.
     Lasts(FieldId, i64),
 }
 
 impl Test {
-    /// Returns the tests of a change.
+    /// Returns the constraints that a change adds.
     pub fn all(before: &Schema, after: &Schema, now_ms: u64) -> Vec<Self> {
         let mut tests = Vec::new();
         let no_rule = FieldRule::default();
@@ -104,12 +105,12 @@ fn tighter(old: &FieldRule, new: &FieldRule) -> FieldRule {
     }
 }
 
-/// The reason why a record fails a test, and the record that has the same values.
+/// The reason why a record violates a constraint; for a unique index, also the key of the record with the same values.
 type Fault = (String, Option<String>);
 
-/// Applies tests to records, which are added in the order of their keys.
+/// Checks records against constraints. Records must be passed in the order of their keys.
 pub(super) struct Survey {
-    /// The changed fields before the change.
+    /// The fields whose type or merge rule had already changed before this change.
     evolved: EvolvedFields,
     after: Schema,
     tests: Vec<Test>,
@@ -129,7 +130,7 @@ impl Survey {
         self.unique.size_bytes >= UNIQUE_BYTES_MAX
     }
 
-    /// Tests a stored record. `exists` tells whether a table has a record with a key.
+    /// Checks a stored record. `exists` returns whether a table has a record with a key.
     pub fn add(
         &mut self,
         key: &str,
@@ -138,7 +139,7 @@ impl Survey {
     ) -> io::Result<()> {
         let record = seen(stored, &self.after.details.evolved);
         let mut first = None;
-        // All tests run, because later records are compared with the unique values of this one.
+        // Continues after a failure, because later records are compared with the unique values of this one.
         for test in &self.tests {
             let fault: Option<Fault> = match test {
                 Test::Parses(field) => {
@@ -195,7 +196,7 @@ impl UniqueValues {
     fn add(&mut self, index: &Index, key: &str, record: &Record) -> Option<String> {
         let mut bytes = index.id.to_be_bytes().to_vec();
         for value in index.values(record) {
-            // The encoding of an index has only the beginning of a long text.
+            // An index key has only a prefix of a long value, so the full bytes are hashed too.
             let whole: &[u8] = match &value {
                 Value::Null => return None,
                 Value::Text(text) => text.as_bytes(),

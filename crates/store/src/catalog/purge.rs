@@ -1,4 +1,5 @@
-//! Deletes all records of a table or tenant that clients cannot write to, by changes that reach every region.
+//! Deletes all records of a table or tenant that clients can no longer write to. The deletions are ordinary changes, so
+//! they replicate to every region.
 
 use machine::command::Command;
 use machine::draft::AuditDraft;
@@ -25,7 +26,8 @@ pub async fn delete_all<E: From<io::Error> + From<ProposeFailed>>(
     TenantIn::new(node, node.data_of(tenant), tenant).delete_all(rows, draft).await
 }
 
-/// A tenant in a group, for work in several steps that is void if the tenant or the replica moves meanwhile.
+/// A tenant's data in one replica of a group. Work in several steps uses it to detect that the tenant or the replica
+/// has moved in the meantime.
 pub(super) struct TenantIn<'a> {
     node: &'a Node,
     data: &'a DataGroup,
@@ -40,7 +42,8 @@ impl<'a> TenantIn<'a> {
         Self { node, data, tenant, version }
     }
 
-    /// Fails unless the reads since the start were of the tenant's data.
+    /// Fails if the partition or the replica has moved since [`Self::new`]. Earlier reads may then have seen an empty
+    /// state.
     pub(super) fn confirm(&self) -> Result<(), ProposeFailed> {
         let Self { node, data, tenant, version } = *self;
         let is_here = node.holds(data.group.id()) && data.machine.has_open(node.partition_of(tenant));

@@ -384,7 +384,8 @@ fn check_lengths<const COUNT: usize>(lists: [(&str, usize, usize); COUNT]) -> Ap
     }
 }
 
-/// Completes the audit draft of table changes. Detection rules see no values, so `fields` flags `combine_reads`.
+/// Completes the audit draft of table changes. Detection rules cannot see values, so `combine_reads` is listed in
+/// `fields`.
 fn change_draft(draft: AuditDraft, resource: String, changes: &TableChanges) -> AuditDraft {
     let fields = (changes.combine_reads == Some(true)).then(|| "combine_reads".to_owned()).into_iter().collect();
     AuditDraft { fields, ..described(draft, resource, &serde_json::json!(changes)) }

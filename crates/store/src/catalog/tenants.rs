@@ -1,4 +1,4 @@
-//! Requests on tenants and their quotas.
+//! Handlers for tenants and their quotas.
 
 use super::Catalog;
 use crate::types::{NewTenant, Quota as QuotaView, TenantChanges, TenantList, TenantView};

@@ -1,4 +1,6 @@
-//! Follows a partition that has moved while a write of it was waiting for other regions.
+//! Continues a write's wait for remote durability after its partition has moved to another group or node.
+//!
+//! Invariant: a region counts only if a holder of the partition reports a version vector of it that covers the write.
 
 use model::{PartitionId, RegionId, Stamp, VersionVector};
 use replica::Node;
@@ -28,7 +30,7 @@ pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
     );
 }
 
-/// A node without the partition finds no region.
+/// Returns the regions that are known to have a change. On a node without the partition, there are none.
 fn durable_in(node: &Node, partition: PartitionId, stamp: Stamp) -> BTreeSet<RegionId> {
     let machine = &node.data[&node.group_of_partition(partition)].machine;
     let has = |vector: &VersionVector| vector.get(stamp.origin) >= stamp.sequence;
@@ -36,7 +38,7 @@ fn durable_in(node: &Node, partition: PartitionId, stamp: Stamp) -> BTreeSet<Reg
     others.map(|(region, _)| region).chain(has(&machine.vector(partition)).then_some(node.region.id)).collect()
 }
 
-/// Returns whether a change becomes durable in `count` of some regions before a deadline.
+/// Waits until a change is durable in `count` of `regions`. Returns `false` if the deadline passes first.
 pub(crate) async fn is_durable(
     node: &Node,
     (partition, stamp): (PartitionId, Stamp),

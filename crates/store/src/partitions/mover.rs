@@ -1,8 +1,10 @@
-//! Moves the partitions that are in a group which this node leads, and are wanted in another. One at a time, so that
-//! the throttle holds for the node.
+//! Moves partitions out of the groups that this node leads, if the topology assigns them to another group. It moves one
+//! at a time, so that the throttle applies to the node as a whole.
 //!
-//! A copy outlasts an election, because a new leader would have to compare all rows first, and might not lead for that
-//! long. The former leader goes on as a follower, and asks for the leadership back to seal the partition.
+//! A copy survives an election, because a new leader would have to compare all rows first, and might not lead for that
+//! long. The former leader continues as a follower, and requests the leadership back to seal the partition.
+//!
+//! Invariant: the target opens a partition only after the source has sealed it and the last backlog has been imported.
 
 use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
 use futures::future::select_all;
@@ -22,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use transport::Peer;
 
-/// The number of batches after the scan in which the backlog may fail to shrink. The partition is then sealed anyway.
+/// Maximum number of consecutive batches in which the backlog does not shrink. The partition is then sealed anyway.
 const CATCH_UP_BATCHES: usize = 16;
 /// The number of times that a follower asks for the leadership. It then leaves the move to the leader.
 const LEAD_REQUESTS_MAX: usize = 40;
@@ -127,8 +129,8 @@ fn destination(node: &Node, data: &DataGroup, partition: PartitionId) -> Option<
     (to != from && data.machine.owns(partition) && is_routed()).then_some(to)
 }
 
-/// Fails while another node sends a partition of the group. Only a leader begins to, so once none does, that holds for
-/// the rest of the term.
+/// Fails while another node exports a partition of the group. Only a leader starts an export, so a negative result is
+/// valid for the rest of the term, and is cached in `exclusive_terms`.
 async fn require_sole(node: &Node, data: &DataGroup, sole_terms: &mut BTreeMap<GroupId, u64>) -> Result<(), MoveError> {
     let request = IsExporting(data.group.id());
     let term = data.group.changes().borrow().term;
@@ -178,7 +180,7 @@ async fn relocate(
     }
 }
 
-/// Decides how long the backlog is sent before the seal: while it shrinks.
+/// Tracks the size of the backlog. The mover delays the seal for as long as the backlog shrinks.
 struct CatchUp {
     least_bytes: usize,
     batches_since: usize,

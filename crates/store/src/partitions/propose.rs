@@ -1,4 +1,6 @@
-//! The proposals and the waiting that the mover and the recovery share.
+//! The Raft proposals and the wait for changes that `mover` and `recover` share.
+//!
+//! Invariant: the source releases a partition's rows only after the route to the target is committed.
 
 use machine::command::{Command, Outcome};
 use machine::partitions::{Move, MoveCommand, MoveOutcome};
@@ -10,7 +12,7 @@ use std::time::Duration;
 
 /// The pause before failed work is tried again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// The number of times that a command is sent. After them, the attempt to move fails.
+/// Maximum number of times that a command is proposed. After that, the attempt to move fails.
 const TRIES: usize = 4;
 const TRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -20,13 +22,13 @@ pub(super) enum MoveError {
     Read(#[from] io::Error),
     #[error(transparent)]
     Failed(#[from] ProposeFailed),
-    #[error("a group has answered {0:?}")]
+    #[error("unexpected outcome of a move command: {0:?}")]
     Unexpected(MoveOutcome),
     #[error("{0}")]
     Later(&'static str),
 }
 
-/// Commits a command. It is repeated after an unknown outcome, which is safe for each of them.
+/// Commits a command. Retries after an unknown outcome, which is safe for every move command.
 pub(super) async fn commit(node: &Node, group: GroupId, command: MoveCommand) -> Result<MoveOutcome, MoveError> {
     // No later step reads the target's state on this node, and the seal must not wait for it.
     let is_awaited = !matches!(command, MoveCommand::Import { .. } | MoveCommand::Open(..));

@@ -1,4 +1,7 @@
-//! Ends the moves that nobody continues, from a group's rows alone and without the control group.
+//! Finishes or aborts abandoned moves. It needs only the groups' own rows, and not the control group.
+//!
+//! Invariant: the source unseals a partition only after the target has committed the abort of that attempt, so the two
+//! never both open it.
 
 use super::propose::{MoveError, RETRY_PAUSE, commit, complete, expect, next_change};
 use crate::defects;
@@ -52,7 +55,7 @@ async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Resul
 
 /// Lets the target decide a sealed move, and follows its decision.
 async fn resolve(node: &Node, attempt: Move) -> Result<(), MoveError> {
-    // Asking would not do: an `Open` may still be on its way. The abort is ordered with it in the target's log.
+    // A read is not enough: an `Open` may still be in flight. The target's log orders the abort relative to it.
     match commit(node, attempt.to, MoveCommand::Abort(attempt)).await? {
         MoveOutcome::Opened => complete(node, attempt).await,
         // It is refused if another leader was faster.

@@ -41,7 +41,7 @@ pub(super) struct Converted {
 }
 
 impl Converted {
-    /// Gives the record the age that it had in its source.
+    /// Sets the record's write time, so that a restored or imported record keeps its original age.
     pub(super) fn set_written(&mut self, written_ms: u64) {
         if let OperationChange::Put(set)
         | OperationChange::Patch { set, .. }
@@ -80,7 +80,7 @@ impl Records {
         }
         if matches!(change, Some(Change::Put(_) | Change::Patch(_))) {
             for (id, erasure) in target.control.pending_erasures(target.tenant.id, target.table.id, key) {
-                // A region that erases later would take the new record along.
+                // A region that applies the erasure later would delete the new record too.
                 if let Some(region) = Box::pin(delete_at_once(&self.node, id, &erasure)).await.first() {
                     let detail =
                         format!("this key is being erased, and {region} has yet to do so: nothing was written");
@@ -174,7 +174,7 @@ impl Records {
             Some(Change::Patch(patch)) => parser.parse_patch(patch),
         };
         let Parser { mut violations, mut references, .. } = parser;
-        // A call ends before its recording is uploaded.
+        // References to buckets are not checked, because a phone call ends before its recording is uploaded.
         references.retain(|reference| !self.node.control().is_bucket(target.tenant.id, reference.table));
         let capability = self.node.capability(session);
         for reference in &mut references {
@@ -206,7 +206,7 @@ impl Records {
         Ok(Converted { operation, references, is_strong, table: known })
     }
 
-    /// Returns the ids of the fields that a mask leaves of another table of the target's tenant, or `None` for all.
+    /// Returns the ids of the fields that `mask` allows in another table of the target's tenant, or `None` for all.
     fn visible_in(&self, target: &Target, table: TableId, mask: FieldMask) -> Option<BTreeSet<FieldId>> {
         let found = target.tenant.tables.iter().find(|known| known.id == table && !mask.is_whole())?;
         let tenant = Arc::clone(&target.tenant);

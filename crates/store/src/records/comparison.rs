@@ -1,7 +1,7 @@
-//! Counts the records that a transaction creates, changes and leaves as they are.
+//! Counts the records that a transaction creates, changes and leaves unchanged.
 //!
-//! Whether a value is the same tells something about it. So only fields that the session may read are compared, the
-//! response has sums and no single results, and a dry run is audited as a read.
+//! That a value is unchanged reveals the value. So only fields that the session may read are compared, the response has
+//! totals and no per-record results, and a dry run is audited as a read.
 
 use super::Records;
 use crate::retention::search::{Identifiers, terms};
@@ -23,7 +23,7 @@ pub(super) enum Mode {
     Plain,
     /// The response has a [`Comparison`].
     Compared,
-    /// The same, and no record changes.
+    /// Like `Compare`, but no record changes.
     DryRun,
 }
 
@@ -42,7 +42,8 @@ impl Records {
         target.table.fields.iter().filter(is_written).map(compared).collect()
     }
 
-    /// Returns the entries of a dry run that the rules about bulk reads count. Like a sum in SQL, it returns one row.
+    /// Returns the audit drafts by which the detection rules for bulk reads count a dry run: one row for each table,
+    /// like an aggregate in SQL.
     pub(super) fn dry_run_drafts(&self, who: &Who, tenant: &str, operations: &[Operation]) -> Vec<AuditDraft> {
         let draft = |table| AuditDraft {
             resource: Some(format!("tenants/{tenant}/tables/{table}/dry-run")),
@@ -61,7 +62,7 @@ pub(super) fn of(
     differences: &[Vec<Difference>],
 ) -> Comparison {
     let mut comparison = Comparison::default();
-    // A result that came from another region lacks the checks.
+    // A result from another region has no items for operations that only check a precondition.
     let lacks_checks = done.operations.len() < operations.len();
     let mut results = done.operations.iter();
     for (index, operation) in operations.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! Lists concurrent overwrites. Those of fields that the session may not read take no place in its pages.
+//! Lists conflicts: writes that lost against concurrent ones. Conflicts in fields that the session may not read are
+//! skipped, and do not count towards the page size.
 
 use super::Records;
 use super::cursor::{Basis, bind, invalid_token, unbind};
@@ -16,7 +17,7 @@ use replication::{Conflict, Side};
 
 /// The number of stored conflicts that are read at once.
 const CONFLICTS_AT_ONCE: usize = 500;
-/// The number of such reads for one page. The page may be short then.
+/// Maximum number of batches that are read for one page. At the limit, the page may be short.
 const READS_MAX: usize = 10;
 
 impl Records {

@@ -45,7 +45,7 @@ impl Records {
         if self.node.has_seen(tenant, &wanted, SEEN_WAIT).await {
             return Ok(());
         }
-        // The wait ends early only if the partition is not here, perhaps just for a moment.
+        // The wait ends early only if the partition has left this node, perhaps briefly.
         if began.elapsed() < SEEN_WAIT || self.node.place(tenant) != place {
             return Err(replica::problems::failed(replica::raft::batch::ProposeFailed::Moved));
         }
@@ -100,7 +100,7 @@ impl Records {
             Durability::Remote(count) => count,
             Durability::Region => {
                 let Some(guard) = self.guard(tenant) else { return Durable::AsAsked };
-                // Only the region that has made a change knows its exposure. Elsewhere one more copy is waited for.
+                // Only the origin of a change knows how much is unreplicated. Other regions wait for one more copy.
                 if guard.limit_ms > 0
                     && stamp.origin == self.node.region.origin()
                     && let Some(durable) = Box::pin(self.confirm_guarded(tenant, stamp, guard.limit_ms)).await

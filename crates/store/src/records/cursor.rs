@@ -12,10 +12,10 @@ use replica::Node;
 use replica::auth::authorize::Target;
 use std::fmt;
 
-/// Separates the parts of a consistency token: signed ones, which have no point, and those of a position.
+/// Separates the parts of a consistency token: the signed ones, which contain no dot, and those of a feed position.
 pub(super) const SEPARATOR: char = '~';
 
-/// Returns the error for a page token that was valid when it was issued.
+/// Returns the error for a page token that was valid when it was issued, and no longer is.
 pub(super) fn outdated(why: &str) -> Problem {
     Problem::invalid("page_token", format!("{why}: begin the list again"))
 }
@@ -37,18 +37,18 @@ impl Basis {
         Self { id: target.table.id.get().to_string(), mismatch: "another table has this name now" }
     }
 
-    /// Creates the basis of a list that is ordered by the arrival of changes in this region.
+    /// Creates the scope of a list that is ordered by the arrival of changes in this region.
     pub fn region(node: &Node) -> Self {
         Self { id: node.region.origin().to_string(), mismatch: "each region has this list in an order of its own" }
     }
 }
 
-/// Prefixes a position with the ids of its bases, separated by spaces.
+/// Prefixes a position with the ids of its scopes, separated by spaces.
 pub(super) fn bind(bases: &[Basis], position: &str) -> String {
     bases.iter().flat_map(|basis| [basis.id.as_str(), " "]).chain([position]).collect()
 }
 
-/// Reverses [`bind`]. Fails if a basis has changed.
+/// Reverses [`encode_cursor`]. Fails if a scope has changed.
 pub(super) fn unbind<'a>(bases: &[Basis], bound: &'a str) -> ApiResult<&'a str> {
     bases.iter().try_fold(bound, |rest, basis| {
         let (id, rest) = rest.split_once(' ').ok_or_else(invalid_token)?;
@@ -71,12 +71,12 @@ pub(super) struct Position {
     pub(super) partial: Option<(Origin, u64, u16)>,
     /// The visibility with which it has read them; `None` in a token that is not from this table's lists or feed.
     pub(super) visibility: Option<Visibility>,
-    /// The proof of the token, until this region has got far enough to check it.
+    /// The token's anchor. It is carried along until this region has replicated far enough to verify it.
     pub(super) proof: Option<Proof>,
 }
 
-/// The last change that a consumer has from the region that issued its token, with the beginning of that change's hash.
-/// A region that was rolled back gives the same number to another change.
+/// The last change that a consumer has from the region that issued its token, with a prefix of that change's hash. It
+/// detects a rollback, after which the region gives the same sequence number to another change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Proof {
     origin: Origin,
@@ -111,7 +111,7 @@ impl Position {
 
 impl Records {
     /// Returns a consistency token that is also a position in this table's change feed: `TOKEN~NAME.ID`, then any
-    /// partial change, then `~VISIBILITY~PROOF`. The suffix is not signed: it selects among what the session may read.
+    /// partial change, then `~VISIBILITY~ANCHOR`. The suffix is not signed: it only selects among readable changes.
     pub(super) fn sign_position(&self, target: &Target, position: Position) -> ApiResult<String> {
         let Position { seen, partial, visibility, proof } = position;
         let own = self.node.region.origin();
@@ -125,7 +125,7 @@ impl Records {
         Ok(format!("{token}{SEPARATOR}{name}.{id}{}{visibility}", rest.unwrap_or_default()))
     }
 
-    /// Returns the proof of a change, or of the last one if this node has fewer; `None` if the change is purged.
+    /// Returns the anchor for a change, or for the last one if this node has fewer; `None` if the change is purged.
     fn proof_at(&self, target: &Target, origin: Origin, sequence: u64) -> Option<Proof> {
         let data = self.node.data_of(target.tenant.id);
         let partition = self.node.partition_of(target.tenant.id);
@@ -141,10 +141,10 @@ impl Records {
         if lacks() && replica::wait::is_current(group).await && lacks() { Err(Problem::ChangesGone) } else { Ok(()) }
     }
 
-    /// Checks and drops the proof of a position, once this node has the change with its number.
+    /// Verifies and drops the anchor of a position, once this node has the change with its sequence number.
     pub(super) fn check_proof(&self, target: &Target, at: &mut Position) -> ApiResult<()> {
         let Some(theirs) = at.proof else { return Ok(()) };
-        // A region that has begun anew makes no further changes under its earlier numbers.
+        // A region with a new incarnation makes no further changes under its old origin.
         let is_over = target.control.incarnations.get(&theirs.origin.region) > Some(&theirs.origin.incarnation);
         match self.proof_at(target, theirs.origin, theirs.sequence) {
             Some(own) if own.sequence < theirs.sequence && !is_over => {}
@@ -173,7 +173,7 @@ impl Records {
     }
 }
 
-/// The name of a bucket may have points, which end a name in a token.
+/// Returns the table's name without dots. A bucket's name may contain them, but in a token a dot ends the name.
 fn name_in_token(target: &Target) -> String {
     target.table.name.replace('.', "_")
 }

@@ -6,7 +6,7 @@ use model::{Hlc, Origin, RegionId, Stamp};
 pub(crate) fn of(stamp: Stamp) -> Etag {
     let Stamp { hlc, origin, sequence } = stamp;
     Etag::new(format!("{:x}-{}.{}-{sequence}", hlc.bits(), origin.region.get(), origin.incarnation))
-        .expect("hexadecimal, digits, points and dashes may stand between quotes")
+        .expect("hex digits, dots and dashes are valid in an ETag")
 }
 
 /// Returns the version in a tag, or `None` if the tag was not issued by this program.

@@ -20,13 +20,13 @@ use replica::release::reading::Reading;
 use replica::release::rights_changed;
 use std::sync::Arc;
 
-/// The number of steps without a match after which a page is sent empty.
+/// The number of scans without a match after which an empty page is returned.
 const STEPS_MAX: usize = 20;
 
-/// A page of an export.
+/// A request for a page of an export.
 pub struct Wanted<'a> {
     pub filter: Option<&'a str>,
-    /// The `more` of the previous page: the number of the pin, a space, and the position in hexadecimal.
+    /// The `next` of the previous page: the number of the pin, a space, and the position in hexadecimal.
     pub after: Option<&'a str>,
     pub limit: usize,
 }
@@ -81,7 +81,7 @@ impl Records {
             self.node.export_table(who, target, &fields, &mut records).await
         };
         self.node.audit_release(target, Some(draft), released.await).await?;
-        // The check below compares with the target that this has updated.
+        // `is_current` refreshes `reading.target`, so it must run before `check_export`.
         let is_current = reading.is_current().await?;
         self.check_export(pinned, &snapshot, &reading.target)?;
         if !is_current {
@@ -93,7 +93,8 @@ impl Records {
         Ok(Read { value: RecordPage { records, more }, token })
     }
 
-    /// Releases the snapshot of an export, if this node has it. It needs no rights: the position was sealed for its user.
+    /// Releases the snapshot of an export, if this node has it. It needs no permission check, because the page token is
+    /// valid only for the user who got it.
     pub fn end_export(&self, after: Option<&str>) -> ApiResult<()> {
         let after = after.ok_or_else(|| Problem::invalid("end", "needs the page_token of the export"))?;
         self.exports.remove(parse_position(after)?.0);

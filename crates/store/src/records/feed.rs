@@ -54,7 +54,7 @@ struct Step {
     rest: Rest,
 }
 
-/// The changes that remain on this node after a step.
+/// The changes that remain on this node after a batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rest {
     Nothing,
@@ -64,7 +64,7 @@ enum Rest {
 }
 
 impl Records {
-    /// Long-polls: takes steps until one has changes, or `follow.wait` is over and the log has been scanned.
+    /// Long-polls: reads batches until one has changes, or `follow.wait` is over and the log has been scanned.
     pub(super) async fn follow(
         &self,
         mut reading: Reading<'_>,
@@ -93,7 +93,7 @@ impl Records {
         }
         if follow.live == Some(true) {
             self.renew_visibility(&mut at, &reading, follow)?;
-            // Records of a region that lacks changes of the position would undo these in the view.
+            // A region that is behind the position would put outdated records into the live view.
             Box::pin(self.catch_up(tenant, options.token.as_deref())).await?;
         }
         // A consumer that does not wait has no other chance to see a write that was acknowledged just now.
@@ -110,7 +110,7 @@ impl Records {
             schema.mark_unchanged();
             let is_behind = !data.machine.vector(partition).covers(&at.seen);
             let step = self.audited_step(&reading, &at, follow, options).await;
-            // The table or the session's permissions have changed: the step is discarded, and taken with the new ones.
+            // If the table or the session's permissions have changed, the batch is discarded and read again.
             if !data.machine.has(defects::FEED_OUTDATED) && !reading.is_current().await? {
                 if reading.target.table.id != table {
                     return Err(Problem::ChangesGone);
@@ -118,7 +118,7 @@ impl Records {
                 continue;
             }
             let Step { changes, at: mut next, rest, .. } = step?;
-            // After the step, so that no change of another past can have got into it unnoticed.
+            // Verified after the read, so that the batch cannot contain changes of a rolled-back history unnoticed.
             self.check_proof(&reading.target, &mut next)?;
             looks_different |= self.renew_visibility(&mut next, &reading, follow)?;
             // An empty response needs the wait to be over, and the log to be scanned up to where it was at the start
@@ -163,7 +163,7 @@ impl Records {
         if self.has_copied_change(tenant, &found)? { Err(Problem::ChangesGone) } else { Ok(found) }
     }
 
-    /// Gives a position the present visibility, and returns whether records look different. That ends a live view.
+    /// Sets a position's visibility to the current one, and returns whether it has changed. A change ends a live view.
     fn renew_visibility(&self, at: &mut Position, reading: &Reading<'_>, follow: &Follow) -> ApiResult<bool> {
         let now = Visibility::of(&self.node, &reading.who, &reading.target);
         let now =
@@ -198,7 +198,7 @@ impl Records {
         Ok((requested, filter))
     }
 
-    /// Takes a step, and audits the changes that the consumer gets.
+    /// Reads the next batch, and audits the changes that the consumer gets.
     async fn audited_step(
         &self,
         reading: &Reading<'_>,
@@ -275,7 +275,7 @@ impl Records {
         Ok(headers.any(|header| header.tenant == tenant && header.sequence <= copied.get(header.origin)))
     }
 
-    /// Adds the operations of a transaction that the consumer may see, and advances the step's position.
+    /// Adds the operations of a transaction that the consumer may see, and advances the batch's position.
     fn add_change(
         &self,
         step: &mut Step,
@@ -357,7 +357,7 @@ struct Consumer<'a> {
     wants_images: bool,
     /// The ids of the fields that it may see; `None` for all.
     mask: Option<BTreeSet<FieldId>>,
-    /// The changes that it had before this step.
+    /// The changes that it had received before this batch.
     seen: &'a VersionVector,
 }
 

@@ -18,7 +18,7 @@ use syntax::Comparison;
 /// The number of words in one `words(FIELD):"…"`. More are refused.
 const WORDS_MAX: usize = 16;
 
-/// Parses a filter on the fields that the session may see. `at` names its place in the request, for errors.
+/// Parses a filter on the fields that the session may see. `path` is its location in the request, for errors.
 pub(crate) fn resolve(target: &Target, text: &str, at: &str) -> ApiResult<Filter> {
     convert(target, &parse(text, at)?, at)
 }

@@ -1,6 +1,6 @@
-//! Finds the way to the records of a query among the indexes of this region, or says why there is none.
+//! Chooses the indexes and the plan for a query among those of this region, or explains why there is none.
 //!
-//! A list keeps its plan from page to page: its positions name the indexes, and a hash of the plan.
+//! A list keeps its plan from page to page: its cursors contain the ids of the indexes, and a hash of the plan.
 
 mod bounds;
 mod keys;
@@ -31,7 +31,7 @@ use std::collections::BTreeSet;
 
 /// The number of hexadecimal digits of the hashes in positions.
 const HASH_DIGITS: usize = 16;
-/// The beginning of a position in a [`Plan`]. One in a single range begins with a digit.
+/// The first character of a cursor in a [`Plan`]. A cursor in a single index range starts with a digit.
 pub(super) const PLAN_MARK: char = '~';
 
 /// A query, and the indexes that the region has of its table.
@@ -42,8 +42,8 @@ pub(super) struct Finder<'a> {
 }
 
 impl Finder<'_> {
-    /// Returns the range of one plain index that serves the query, if there is one, with its index. `pinned` is the
-    /// index of earlier pages.
+    /// Returns the range of one plain index that serves the query, if there is one, with that index. `pinned_index` is
+    /// the index that earlier pages used.
     pub fn range(&self, pinned: Option<u16>) -> ApiResult<Option<(IndexRange, &Index)>> {
         let Some(tests) = self.query.simple_tests() else { return Ok(None) };
         let order = self.query.order.columns.first().copied();
@@ -74,7 +74,7 @@ impl Finder<'_> {
         Search { plan, filter, evolved, after, limit: u32::try_from(limit).unwrap_or(u32::MAX) }
     }
 
-    /// Returns the order of the query if it has texts, of which indexes hold only the beginning.
+    /// Returns the order of the query if it sorts by texts or bytes, of which indexes store only a prefix.
     pub fn text_order(&self, next: Option<&str>) -> Option<TextOrder> {
         let columns = self.planner().into_columns();
         let table = &self.target.table;
@@ -83,7 +83,7 @@ impl Finder<'_> {
         has_texts.then(|| TextOrder { columns, evolved: self.target.evolved().clone(), next: next.map(str::to_owned) })
     }
 
-    /// Returns the beginning of the positions in a plan: `~HASH,INDEX,… `.
+    /// Returns the prefix of the cursors in a plan: `~HASH,INDEX,… `.
     pub fn start(&self, plan: &Plan) -> String {
         let ids: BTreeSet<u16> = plan.spans().iter().map(|span| span.index).collect();
         // The order of entries depends on the number of visible columns too.
@@ -94,7 +94,7 @@ impl Finder<'_> {
         format!("{PLAN_MARK}{},{} ", hash(&encode(&(plan, visible))), ids.join(","))
     }
 
-    /// Returns the plan of a position, and the place in it.
+    /// Parses a cursor, and returns its plan and the position in that plan.
     pub fn resume(&self, position: &str) -> ApiResult<(Plan, Vec<u8>)> {
         let (start, after) = position.split_once(' ').ok_or_else(invalid_token)?;
         let ids: Result<Vec<u16>, _> = start.split(',').skip(1).filter(|id| !id.is_empty()).map(str::parse).collect();
@@ -110,7 +110,7 @@ impl Finder<'_> {
         Ok((plan.ok_or_else(|| outdated("the order of this list has changed"))?, after))
     }
 
-    /// Returns the error for a query without a plan, or, unless it `may_sort`, without one that needs no sort.
+    /// Returns the error for a query that has no plan. If `may_sort` is false, plans that sort do not count.
     pub fn refusal(&self, may_sort: bool) -> Problem {
         let planner = self.planner();
         let Target { tenant, table, .. } = self.target;
@@ -148,8 +148,8 @@ impl Finder<'_> {
     }
 }
 
-/// Returns the next matching records as they are stored, in some stable order, and the `after` of the next step.
-/// A step may have no records before the last one. It blocks, and neither audits nor leaves out restricted records.
+/// Returns the next matching records as they are stored, in a stable order, and the `after` for the next call. A call
+/// may return no records although more follow. It blocks, does not audit, and includes restricted records.
 pub(crate) fn scan(
     reader: &Reader,
     target: &Target,
@@ -182,7 +182,8 @@ pub(super) fn with_mask(select: Select, fields: Option<BTreeSet<FieldId>>) -> Se
     }
 }
 
-/// Refuses to continue a list whose index was dropped. An id from `next_index` on is only unknown here so far.
+/// Refuses to continue a list whose index was dropped. An id from `next_index` on was not dropped: this node just does
+/// not know it yet.
 pub(super) fn check_pinned(target: &Target, pinned: u16) -> ApiResult<()> {
     let is_gone =
         |details: &TableDetails| pinned < details.next_index && details.indexes.iter().all(|one| one.id != pinned);
@@ -192,7 +193,7 @@ pub(super) fn check_pinned(target: &Target, pinned: u16) -> ApiResult<()> {
     }
 }
 
-/// Returns the basis of a list that names fields: a hash of their ids and types.
+/// Returns the cursor scope of a list that names fields: a hash of their ids and types.
 pub(super) fn fields_basis(target: &Target, names: &[&str]) -> Basis {
     let fields: Vec<_> =
         names.iter().map(|name| target.table.field(name).map(|field| (field.id, field.kind))).collect();
@@ -212,7 +213,7 @@ fn building() -> Problem {
     Problem::conflict("the required index is being built: retry when it is ready")
 }
 
-/// Returns the range of an index that a filter on nothing but its first field selects.
+/// Returns the index range for a filter that tests only the first field of that index.
 pub(crate) fn plain_range(reader: &Reader, target: &Target, filter: &Filter) -> Option<IndexRange> {
     let mut states = reader.indexes(target.tenant.id, target.table.id).ok()?;
     let is_plain = |column: &Column| {

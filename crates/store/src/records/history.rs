@@ -1,6 +1,6 @@
-//! Counts, and reads of earlier versions of records.
+//! Counts records, and reads their earlier versions.
 //!
-//! Each commits its audit entry first. Once this node has applied that entry, its own state is recent enough to read.
+//! Both commit their audit entry first. Once this node has applied that entry, its own state is recent enough to read.
 
 use super::cursor::{Basis, bind, invalid_token, unbind};
 use super::find::{Asked, Finder, Query};
@@ -46,7 +46,7 @@ impl Records {
         let reader = self.node.data_of(tenant).machine.reader(self.node.partition_of(tenant));
         reader.map_err(|error| match error.kind() {
             machine::partitions::MOVED => replica::problems::failed(replica::raft::batch::ProposeFailed::Moved),
-            _ => internal("the state cannot be read", &error),
+            _ => internal("cannot read the group's state", &error),
         })
     }
 
@@ -180,7 +180,7 @@ fn range_of(
     let states = states.map_err(|error| internal("the indexes cannot be read", &error))?;
     let fields = visible_ids(target);
     if query.filter == Filter::EVERYTHING {
-        // Such an index has each record once, in fewer bytes than the record, but does not say which fields it has.
+        // A single-valued index has each record once, and is smaller than the table. It cannot apply a field mask.
         let is_complete = |state: &&IndexState| state.phase == Phase::Ready && !state.index.is_multi_valued();
         let any = states.iter().find(is_complete).filter(|_| fields.is_none());
         let range = any.map(|state| IndexRange { index: state.index.id, ..IndexRange::default() });

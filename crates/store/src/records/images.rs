@@ -1,6 +1,6 @@
 //! Filters and images of the change feed: the record before and after a change, as a consumer may see it.
 //!
-//! A filter drops a change only if that is certain to be safe. In every doubt the change is delivered.
+//! A filter drops a change only if that is certain to be safe. When in doubt, the change is delivered.
 
 use machine::history::images::Images;
 use machine::reads::reader::Reader;
@@ -12,7 +12,7 @@ use replication::Change;
 use std::collections::BTreeMap;
 use std::io;
 
-/// The number of an origin's earlier changes that one step searches. Beyond it, every change counts as overtaken.
+/// Maximum number of an origin's earlier changes that one batch searches. Beyond it, every change counts as overtaken.
 const EARLIER_MAX: u64 = 1_000;
 
 /// Returns whether a record exists for the session, and passes the filter.
@@ -25,14 +25,14 @@ pub(super) fn matches_around(target: &Target, filter: &Filter, key: &str, images
     [&images.old, &images.new].map(|image| matches(target, filter, key, image.as_ref().map(|(_, record)| record)))
 }
 
-/// The latest changes of each record that a consumer has passed.
+/// The latest changes of each record that a consumer has already received or skipped.
 ///
 /// Concurrent changes come in the order of their stamps, or from another region before a failover, and may have taken
 /// effect here in the opposite order. The images of such an overtaken change are older than the consumer's knowledge.
 pub(super) struct Passed {
     /// The sequence number of each origin after which `latest` has all changes.
     floors: BTreeMap<Origin, u64>,
-    /// The position at the start of the step.
+    /// The position at the start of the batch.
     start: VersionVector,
     latest: BTreeMap<String, VersionVector>,
     /// Whether earlier changes could not be read, which is not tried again.
@@ -49,7 +49,7 @@ impl Passed {
     }
 
     /// Returns whether the consumer may have passed a change of this record that is not among those `applied` here.
-    /// `keys` lists the records of a change that the consumer sees.
+    /// `changed_keys` lists the records of a change that the consumer sees.
     pub(super) fn is_overtaken(
         &mut self,
         reader: &Reader,

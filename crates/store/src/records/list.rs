@@ -27,9 +27,9 @@ use tracing::Instrument as _;
 struct Request<'a> {
     target: &'a Target,
     range: &'a KeyRange,
-    /// The position after which the list continues, without its bases.
+    /// The position after which the list continues, without its scopes.
     after: Option<&'a str>,
-    /// The record with which it continues, if the previous page ended among long texts that begin alike.
+    /// The key of the record to continue with, if the previous page ended among long texts with a common prefix.
     next: Option<&'a str>,
     options: &'a ReadOptions,
     /// The field mask of the session.
@@ -102,7 +102,7 @@ impl Records {
         Ok(Read { value, token: self.sign_position(target, Position::new(found.vector, visibility))? })
     }
 
-    /// Reads a page by a filter or an order. Also returns the beginning of positions in the list.
+    /// Reads a page by a filter or an order. Also returns the prefix of the list's cursors.
     async fn find(&self, request: &Request<'_>, asked: &Asked<'_>, entry: ReadEntry) -> ApiResult<(Fetched, String)> {
         let Request { target, range, .. } = *request;
         let query = asked.resolve(target)?;
@@ -126,7 +126,7 @@ impl Records {
         select: Select,
         entry: ReadEntry,
     ) -> ApiResult<Fetched> {
-        // A node that is behind the one of the previous page may not know the edition yet.
+        // A node that is behind the one of the previous page may not know the feature version yet.
         let is_supported = request.next.is_some() || self.node.control().edition >= since::WHOLE_TEXTS;
         let select = match finder.text_order(request.next).filter(|_| is_supported) {
             Some(order) => Select::Ordered(Box::new(select), order),
@@ -139,8 +139,8 @@ impl Records {
         })
     }
 
-    /// Returns the range of one index in which a list begins or continues, if it has one, and the beginning of
-    /// positions in it: `INDEX `, or `COUNT/INDEX ` if the mask leaves only so many leading fields.
+    /// Returns the single index range that serves a list, if there is one, and the prefix of its cursors: `INDEX `, or
+    /// `COUNT/INDEX ` if the field mask allows only COUNT leading fields of the index.
     fn select_index(&self, request: &Request<'_>, finder: &Finder<'_>) -> ApiResult<Option<(IndexRange, String)>> {
         if request.after.is_some_and(|after| after.starts_with(PLAN_MARK)) {
             return Ok(None);
@@ -159,7 +159,7 @@ impl Records {
         Ok(Some((IndexRange { after, limit: limit_of(request.range), ..found }, format!("{count}{} ", index.id))))
     }
 
-    /// Reads a page by the plan of the earlier ones, or by the best plan that is no sort of too many records.
+    /// Reads a page with the plan of the earlier pages, or else with the best plan that does not sort too many records.
     async fn search(
         &self,
         request: &Request<'_>,

@@ -40,7 +40,7 @@ use std::sync::{Arc, OnceLock};
 /// The handlers of requests for records.
 pub struct Records {
     exports: pins::Pins<pins::Snapshot>,
-    /// Finds the program for queries in SQL, which may be installed while the node runs.
+    /// Finds the binary that runs SQL queries. It may be installed while the node runs.
     locate_engine: OnceLock<fn() -> Option<PathBuf>>,
     spare_engine: Arc<spare::Spare>,
     query_slots: slots::Slots,

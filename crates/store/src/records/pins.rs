@@ -18,10 +18,11 @@ use tokio::time::Instant;
 
 const TENANT_EXPORTS_MAX: usize = 4;
 const NODE_EXPORTS_MAX: usize = 32;
-/// An export ends this long after its latest page, and this long after its first.
+/// An export expires this long after its latest page.
 const IDLE_TIME: Duration = Duration::from_secs(60);
+/// An export expires this long after its first page.
 const LIFETIME: Duration = Duration::from_secs(15 * 60);
-/// The time after which a client that was refused for other exports tries again.
+/// The time after which a client should retry if too many exports are unfinished.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// The state that all pages of an export read.
@@ -40,7 +41,7 @@ struct Pin<T> {
     used: Instant,
 }
 
-/// Values that are kept for a limited time.
+/// Values by id, limited in number, which expire when idle or too old.
 pub(super) struct Pins<T> {
     pins: Arc<Mutex<BTreeMap<u64, Pin<T>>>>,
     timers: Mutex<JoinSet<()>>,

@@ -36,13 +36,14 @@ pub(super) struct ReadEntry {
 }
 
 impl ReadEntry {
-    /// Returns the entry that a command writes as it reads, when nobody knows yet whether the records are released.
+    /// Returns the draft for a read that goes through the Raft log. At that point, it is not yet known whether the
+    /// records will be released.
     pub(super) fn for_command(&self) -> AuditDraft {
         let action = if self.is_guarded { audit::Action::RecordCheck } else { self.draft.action.clone() };
         AuditDraft { action, ..self.draft.clone() }
     }
 
-    /// Returns the entry that is still due after that one.
+    /// Returns the draft that must still be written after [`Self::command_draft`], if any.
     pub(super) fn after_command(&self) -> Option<AuditDraft> {
         self.is_guarded.then(|| self.draft.clone())
     }

@@ -1,4 +1,4 @@
-//! The state with which a node follows recovery points: the applied analysis, and the changes passed over.
+//! A node's state for enforcing recovery point objectives: the applied analysis, and the changes that it can skip.
 
 use bia::{Bia, Disruption};
 use machine::control::platform::CONTINUITY;
@@ -24,8 +24,8 @@ pub(super) struct RecoveryPoints {
 /// The applied analysis.
 pub struct Analysis {
     pub bia: Bia,
-    /// Whether its assets limit writes, and backups follow it. One that an earlier release has applied does neither, so
-    /// that an upgrade stops no writes and makes no backups rarer.
+    /// Whether its assets limit writes, and backups follow it. This is false if an earlier release applied it, so that
+    /// an upgrade neither stops writes nor makes backups less frequent.
     pub is_binding: bool,
 }
 
@@ -81,7 +81,7 @@ impl Known {
         match node.json_record::<Applied>(CONTINUITY, ANALYSIS) {
             Ok(Some((_, applied))) if self.stored.as_ref() != Some(&applied) => {
                 let bia = Bia::parse(&applied.text);
-                let bia = bia.inspect_err(|error| tracing::error!(%error, "the analysis cannot be read"));
+                let bia = bia.inspect_err(|error| tracing::error!(%error, "cannot parse the applied analysis"));
                 self.parsed = bia.ok().map(|bia| Arc::new(Analysis { bia, is_binding: applied.is_binding }));
                 self.stored = Some(applied);
             }

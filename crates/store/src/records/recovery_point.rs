@@ -3,6 +3,8 @@
 //! The *exposure* is the age of the tenant's oldest change of this region that none of its other regions has made
 //! durable. A write is checked before its proposal, so that a refusal has done nothing, and again before its response,
 //! because this node's state may have been stale and the commit slow. Both checks read only this region's state.
+//!
+//! Invariant: the computed exposure is never too low. A change that is purged or unreadable counts as infinitely old.
 
 pub use super::recovery_limits::{ANALYSIS, Analysis, AnalysisCache};
 
@@ -22,20 +24,21 @@ use std::time::Duration;
 pub(super) const REMOTE_WAIT_MS: u64 = 5_000;
 /// The delay of a write just below the limit, in milliseconds. It is also at most a quarter of the limit.
 const DELAY_MS_MAX: u64 = 250;
-/// The number of other tenants' changes that one check passes over. Beyond it, theirs count until the next check.
+/// Maximum number of other tenants' changes that one check skips. Further ones count as the tenant's until the next
+/// check.
 const SKIPS_MAX: usize = 256;
 
 const LAGGING: &str = "no other region of the tenant has confirmed its changes within the recovery point objective";
 const ALONE: &str = "the tenant enforces its recovery point, and has no other region that serves";
 
-/// A tenant's choice, with its present limit.
+/// A tenant's enforcement mode, with its current RPO.
 #[derive(Clone, Copy)]
 pub(super) struct Guard {
     pub limit_ms: u64,
     should_wait: bool,
 }
 
-/// Returns the delay of a write. It grows from nothing at half of the limit.
+/// Returns the delay of a write. It is zero up to half of the limit, and then grows linearly.
 fn delay(exposure_ms: u64, limit_ms: u64) -> Duration {
     let half_ms = limit_ms.div_ceil(2);
     let most_ms = DELAY_MS_MAX.min(limit_ms / 4);
@@ -53,7 +56,7 @@ impl Records {
 
     /// Delays or refuses an authorised write that is about to be proposed in this region.
     pub(super) async fn admit(&self, who: &Who, tenant: &Tenant, guard: Guard) -> ApiResult<()> {
-        // With an RPO of 0 each write waits afterwards. Once one has waited in vain, further ones would only pile up.
+        // With an RPO of 0, each write waits after its commit. Once one has timed out, further ones would only pile up.
         let limit_ms = if guard.limit_ms == 0 { REMOTE_WAIT_MS } else { guard.limit_ms };
         let machine = &self.node.data_of(tenant.id).machine;
         let half_ms = limit_ms / 2;
@@ -81,8 +84,8 @@ impl Records {
         Err(Problem::unavailable(Unavailable::RpoGuard, detail, RETRY_AFTER))
     }
 
-    /// Waits until the loss of this region would take less than the limit's worth of changes, up to a committed one.
-    /// Returns `None` if the partition has left this node meanwhile.
+    /// Waits until the exposure of the changes up to a committed one is below the limit. Returns `None` if the
+    /// partition has left this node meanwhile.
     pub(super) async fn confirm_guarded(&self, tenant: &Tenant, stamp: Stamp, limit_ms: u64) -> Option<Durable> {
         let machine = &self.node.data_of(tenant.id).machine;
         let group = self.node.group_of(tenant.id);
@@ -121,14 +124,14 @@ impl Records {
         self.node.other_regions(tenant).into_iter().filter(|region| topology.is_serving(*region)).map(durable).max()
     }
 
-    /// Returns the exposure of the changes up to the sequence number `last`, or `None` if no other region serves the
-    /// tenant. It is never too low. A result below `harmless_ms` may be the age of another tenant's change.
+    /// Returns the exposure of the changes up to `last_sequence`, or `None` if no other region serves the tenant. A
+    /// result below `tolerance_ms` may be the age of another tenant's change.
     fn exposure_ms(&self, tenant: &Tenant, last: u64, harmless_ms: u64) -> Option<u64> {
         let machine = &self.node.data_of(tenant.id).machine;
         let partition = self.node.partition_of(tenant.id);
         let origin = self.node.region.origin();
         let durable = self.durable_elsewhere(tenant)?;
-        // The group's own time counts too, so that a node whose clock is behind does not take changes for younger.
+        // Uses the group's time if that is later, so that a node with a slow clock does not underestimate the age.
         let now_ms = self.node.world.clock.wall_ms().max(machine.hlc().wall_ms());
         let known = self.recovery_points.skipped.lock().get(&tenant.id).cloned();
         let mut after = known.filter(|known| known.start <= durable).map_or(durable, |known| known.end.max(durable));

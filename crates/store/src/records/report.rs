@@ -1,4 +1,4 @@
-//! The common parts of queries in SQL and exports: long reads of one snapshot, at a low priority.
+//! The common parts of SQL queries and exports: long reads of one snapshot, at a low priority.
 
 use super::Records;
 use api::ApiResult;
@@ -35,8 +35,8 @@ impl Records {
         Ok(reader)
     }
 
-    /// Runs blocking work on a thread of low priority, which a program that it starts inherits. In the simulator it
-    /// runs inline, to stay deterministic.
+    /// Runs blocking work on a thread of low priority; a child process that it starts inherits the priority. In the
+    /// simulator it runs inline, to stay deterministic.
     pub(super) async fn in_background<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -44,7 +44,7 @@ impl Records {
         if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
             return Ok(work());
         }
-        self.node.world.background.spawn_blocking(work).await.map_err(|error| internal("a report ended", &error))
+        self.node.world.background.spawn_blocking(work).await.map_err(|error| internal("a bulk read failed", &error))
     }
 }
 

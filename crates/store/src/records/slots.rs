@@ -1,4 +1,4 @@
-//! Limits the queries that run at once, so that no tenant takes the node from another.
+//! Limits the SQL queries that run at the same time, so that no tenant can starve another.
 
 use api::ApiResult;
 use api::problem::Problem;
@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 const TENANT_QUERIES_MAX: usize = 2;
 const NODE_QUERIES_MAX: usize = 4;
-/// The time that a query waits for a slot, before it gets `429`.
+/// The time that a query waits for a permit, before it gets `429`.
 const WAIT: Duration = Duration::from_secs(2);
 
 pub(super) struct Slots {

@@ -1,4 +1,5 @@
-//! A `holdfast-search` that waits for the next query in SQL. Like any other, it serves one and exits.
+//! Keeps one `holdfast-search` process started, so that the next SQL query does not wait for its start-up. Like any
+//! other, it serves one query and exits.
 
 use model::sql;
 use parking_lot::Mutex;
@@ -10,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 pub(super) struct Spare(Mutex<Option<Child>>);
 
 impl Spare {
-    /// Returns the waiting program, or a new one.
+    /// Returns the spare process, or starts a new one.
     pub(super) fn get(&self, path: &Path) -> io::Result<Child> {
         self.take().map_or_else(|| spawn(path), Ok)
     }
@@ -20,7 +21,7 @@ impl Spare {
         matches!(child.try_wait(), Ok(None)).then_some(child)
     }
 
-    /// A failure is left to the next query to report.
+    /// Starts a spare process if there is none. A failure is ignored: the next query reports it.
     pub(super) fn refill(&self, path: &Path) {
         let mut spare = self.0.lock();
         *spare = spare.take().or_else(|| spawn(path).ok());

@@ -1,7 +1,7 @@
-//! Queries in SQL over a tenant's tables, all at one snapshot. The program `holdfast-search` runs them.
+//! SQL queries over a tenant's tables, all on one snapshot. A `holdfast-search` process runs each of them.
 //!
-//! The program names the tables of a query, and gets only the fields and records that the session may see. The audit
-//! log gets the tables, fields and numbers of records, but never the text: no erasure could find a person in it.
+//! The process names the tables of a query, and gets only the fields and records that the session may see. The audit
+//! log gets the tables, fields and numbers of records, but never the SQL text: no erasure could find a person in it.
 
 mod parallel;
 mod port;
@@ -32,8 +32,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time of a query that names none, and the longest one, which leaves a margin to the limit of all requests.
-const TIME_MS: (u64, u64) = (20_000, 25_000);
+/// The timeout of a query that specifies none.
+const TIMEOUT_MS_DEFAULT: u64 = 20_000;
+/// The longest timeout of a query. It leaves a margin to the time limit of all requests.
+const TIMEOUT_MS_MAX: u64 = 25_000;
 const MEMORY_BYTES: usize = 256 << 20;
 /// The rows of a result, and the size of their values. Further rows are left out.
 const ROWS_MAX: usize = 10_000;
@@ -56,7 +58,7 @@ impl Exported for Row {
 }
 
 impl Records {
-    /// Sets the function that finds the program for queries in SQL.
+    /// Sets the function that finds the `holdfast-search` binary.
     pub fn locate_engine_with(&self, locate: fn() -> Option<PathBuf>) {
         self.locate_engine.get_or_init(|| locate);
     }
@@ -83,8 +85,8 @@ impl Records {
         self.run_query(who, tenant, with_limits(query, dialect)?, options.token.as_deref(), release).await
     }
 
-    /// Runs a query, and passes its result through `release`. Its reads are audited also if it fails, because that
-    /// tells something about the values.
+    /// Runs a query, and passes its result through `release`. Its reads are audited even if it fails, because an error
+    /// can reveal something about the values.
     async fn run_query<T, F: Future<Output = ApiResult<T>>>(
         &self,
         who: &Who,
@@ -108,9 +110,11 @@ impl Records {
         let token = self.sign(tenant.id, reader.vector())?;
         let source = |reading: &Reading<'_>| Source::new(copy_target(&reading.target));
         let mut sources: Vec<Source> = readings.iter().map(source).collect();
-        // The snapshot and the program end with this work.
+        // The snapshot and the process are dropped when this closure returns.
         let (answer, sources) = self.in_background(move || (program.serve(&reader, &mut sources), sources)).await?;
         let returned = returned(&answer);
+        // The outer error is a refusal to release anything; the inner one is the query's own error, which is released
+        // like a result.
         let released = async {
             for Source { target, fields, count } in &sources {
                 self.node.require_fields(target, false).await?;
@@ -181,8 +185,8 @@ impl Records {
         Ok(readings)
     }
 
-    /// Returns the entry of a table. Its old value is the number of records read, and its new one that of those
-    /// returned, which the rules about bulk reads count.
+    /// Returns the audit draft for one table of a query. Its old value is the number of records read. Its new value is
+    /// the number returned, which the detection rules for bulk reads count.
     fn sql_draft(&self, who: &Who, source: &Source, returned: u64) -> AuditDraft {
         let Source { target, fields, count, .. } = source;
         AuditDraft {
@@ -243,9 +247,9 @@ fn with_limits(query: &SqlQuery, dialect: Dialect) -> ApiResult<Query> {
     if !(1..=NAME_BYTES_MAX).contains(&time_zone.len()) {
         return Err(program::unknown_zone());
     }
-    let time_ms = query.timeout_ms.unwrap_or(TIME_MS.0);
-    if !(1..=TIME_MS.1).contains(&time_ms) {
-        return Err(Problem::invalid("timeout_ms", format!("1 to {}, not {time_ms}", TIME_MS.1)));
+    let time_ms = query.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
+    if !(1..=TIMEOUT_MS_MAX).contains(&time_ms) {
+        return Err(Problem::invalid("timeout_ms", format!("1 to {TIMEOUT_MS_MAX}, not {time_ms}")));
     }
     Ok(Query {
         sql: query.sql.clone(),

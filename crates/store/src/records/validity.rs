@@ -1,4 +1,4 @@
-//! Tells whether a snapshot may still be read.
+//! Detects that a snapshot may no longer be read, because records were erased or the tenant has moved.
 
 use api::relay::Place;
 use machine::control::erasure::Subject;

@@ -1,4 +1,4 @@
-//! Selects the versions of a record that a session sees. A change of hidden fields begins no version for it.
+//! Selects the versions of a record that a session sees. A change of only hidden fields is no version for it.
 
 use machine::history::Version;
 use machine::reads::reader::Reader;

@@ -1,5 +1,6 @@
-//! The facts besides changes that decide how a session sees a table's records. The change feed cannot deliver them, so
-//! a position carries their digests, and a live view is refused once they differ.
+//! The state, other than changes, that decides how a session sees a table's records: its field mask, restrictions, and
+//! lost regions. The change feed cannot deliver it, so a position carries its digests, and a live view is refused once
+//! they differ.
 //!
 //! No digest depends on a record's key, or on a field that the session may not see.
 
@@ -36,8 +37,8 @@ impl Visibility {
         Self { restrictions_ms, ..self }
     }
 
-    /// Returns whether records that were read with `self` still look the same. The fields of a position that another
-    /// user has handed over say nothing about this one's.
+    /// Returns whether records that were read with `self` still look the same. The field digest is ignored if the
+    /// position was handed over by another user.
     pub(super) fn holds(self, now: Self, target: &Target) -> bool {
         self.records == now.records && (self.user != now.user || self.fields == fields_digest(target, self.last_field))
     }

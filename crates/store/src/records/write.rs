@@ -2,11 +2,11 @@
 //!
 //! A handler converts the request and commits it. If the state machine knows a newer schema than this node, the handler
 //! waits for that schema and starts again. A request that cannot be converted may be a retry from before a change of
-//! the table, so `replayed_or` looks for its stored result. *Strong* tables are written in the tenant's home region.
+//! the table, so `replay_or_fail` looks for its stored result. *Strong* tables are written in the tenant's home region.
 
 use super::change::{Converted, Reference};
 use super::comparison::{self, Mode};
-use super::read::view as view_of;
+use super::read::view;
 use super::replay::idempotency;
 use super::{Records, etag};
 use crate::defects;
@@ -18,7 +18,7 @@ use api::types::{Precondition, RecordAt, Who, WriteOptions};
 use identity::Action;
 use machine::command::{
     Command, Compare, Condition, Deferral, Difference, KnownTables, OperationChange, Outcome, RecordOperation, Refusal,
-    Transact, Write, Written as Done,
+    Transact, Write, Written as CommittedWrite,
 };
 use machine::compat::since;
 use machine::control::table::names;
@@ -38,7 +38,7 @@ const SCHEMA_WAIT: Duration = Duration::from_secs(2);
 /// The time to wait until a write in the home region has replicated to this one, so that local reads see it.
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);
 
-/// The report that a caller wants with the result of a transaction.
+/// The additional data that a caller wants with the result of a transaction.
 enum Report {
     Nothing,
     /// The resulting records. The audit draft is that of their read.
@@ -48,7 +48,7 @@ enum Report {
 }
 
 /// A durable transaction, with the records or the differences of its [`Report`].
-type Committed = (Done, Vec<Option<Record>>, Vec<Vec<Difference>>);
+type Committed = (CommittedWrite, Vec<Option<Record>>, Vec<Vec<Difference>>);
 
 impl Records {
     /// Changes one record. See [`Precondition`] for how each precondition applies to each [`Change`].
@@ -77,9 +77,8 @@ impl Records {
                 match self.convert(who, &target, &at.key, Some(&change), &precondition, "").await {
                     Ok(operation) => operations.push(operation),
                     Err(problem) => {
-                        let by = who;
                         let count = operations.len() + 1;
-                        let done = Box::pin(self.replayed_or(problem, by, target.tenant.id, write, count)).await?;
+                        let done = Box::pin(self.replayed_or(problem, who, target.tenant.id, write, count)).await?;
                         break (target, None, (done, Vec::new(), Vec::new()));
                     }
                 }
@@ -101,13 +100,7 @@ impl Records {
             let key = matches!(change, Change::Insert(_)).then(|| generated::key(done.stamp, 0));
             let record =
                 records.last().and_then(Option::as_ref).zip(readable.as_ref()).and_then(|(record, readable)| {
-                    view_of(
-                        readable,
-                        &readable.table.fields,
-                        ValueForm::Number,
-                        key.as_ref().unwrap_or(&at.key),
-                        record,
-                    )
+                    view(readable, &readable.table.fields, ValueForm::Number, key.as_ref().unwrap_or(&at.key), record)
                 });
             let record = self.node.export_written(who, readable.as_ref(), record).await;
             let durable = self.wait_durable(&target.tenant, done.stamp, write.durability).await;
@@ -185,9 +178,8 @@ impl Records {
                             let is_restricted =
                                 matches!(problem, Problem::NotInstructed { .. }) && target.restricted.has(&request.key);
                             let problem = problem.of_operation(is_restricted.then_some(index));
-                            let by = who;
                             let count = requested.len();
-                            let done = Box::pin(self.replayed_or(problem, by, owner.id, write, count)).await?;
+                            let done = Box::pin(self.replayed_or(problem, who, owner.id, write, count)).await?;
                             break 'attempts (owner, (done, Vec::new(), Vec::new()));
                         }
                     }
@@ -244,7 +236,7 @@ impl Records {
         let home = home::of(&self.node, tenant);
         let machine = &self.node.data_of(tenant.id).machine;
         let is_strong = changes.iter().any(|change| change.is_strong) && !machine.has(defects::HOME_IGNORED);
-        let Some(residence) = home::known_residence(&self.node, tenant, is_strong) else { return Ok(None) };
+        let Ok(residence) = home::known_residence(&self.node, tenant, is_strong) else { return Ok(None) };
         let tables: KnownTables =
             changes.iter_mut().map(|one| (one.operation.table, std::mem::take(&mut one.table))).collect();
         let (operations, references) = with_references(tenant, changes);
@@ -261,7 +253,7 @@ impl Records {
                 .draft(who, if is_dry { audit::Action::RecordCheck } else { audit::Action::OF_EACH_RECORD }),
             trace: trace::current(),
         };
-        // With one region there is nobody to ask for stock, so a lack of it is final.
+        // With one region, no other can supply stock, so a shortage is final.
         let has_asked = tenant.allowed_regions.len() == 1;
         // 1. Proposes the command here or in the home region.
         let built = Write { transact, tables, home, has_asked, view: None, residence };
@@ -295,7 +287,7 @@ impl Records {
         let (Command::Write(Write { transact, .. }) | Command::Compare(Compare { write: Write { transact, .. }, .. })) =
             command
         else {
-            unreachable!("it was made above")
+            unreachable!("the command was built above as a write or a comparison")
         };
         let (mut done, mut records, differences) = match outcome {
             Outcome::Written(done) => (done, Vec::new(), Vec::new()),
@@ -312,7 +304,7 @@ impl Records {
         Ok(Some((done, records, differences)))
     }
 
-    /// Waits until this node's copy of the control plane is newer than the version `known`.
+    /// Waits until this node's copy of the control plane is newer than `control_version`.
     async fn wait_for_control(&self, known: u64) -> ApiResult<()> {
         let mut changes = self.node.control.machine.changes();
         let learned = tokio::time::timeout(SCHEMA_WAIT, changes.wait_for(|_| self.node.control().version > known));
@@ -393,9 +385,9 @@ const fn is_insert(operation: &Operation) -> bool {
     matches!(operation.change, Some(Change::Insert(_)))
 }
 
-fn results(requested: &[Operation], done: &Done) -> Vec<OperationResult> {
+fn results(requested: &[Operation], done: &CommittedWrite) -> Vec<OperationResult> {
     let mut etags = done.operations.iter().map(|(_, version)| version.map(etag::of));
-    // A result that came from another region lacks the checks, and each result must be at the index of its operation.
+    // A result from another region has no items for checks, but each result must be at the index of its operation.
     let lacks_checks = done.operations.len() < requested.len();
     let result = |(index, operation): (usize, &Operation)| OperationResult {
         etag: if lacks_checks && operation.change.is_none() { None } else { etags.next().flatten() },

@@ -1,5 +1,8 @@
 //! Raises a fence in all regions of a tenant, in two steps: each region commits the fence and returns the changes that
 //! preceded it; then each confirms that it has those changes of all the others.
+//!
+//! Invariant: a region counts as confirmed only once it has committed the fence, and has applied every change that the
+//! other responding regions made before theirs.
 
 use super::home::{self, HomeFailed};
 use futures::future::join_all;
@@ -40,7 +43,7 @@ async fn serve(node: Arc<Node>, _: Peer, Raise { fence, seen }: Raise) -> Option
     Some(home::execute(&node, fence, &seen).await)
 }
 
-/// Returns the regions that have not confirmed the fence.
+/// Raises a fence in all regions of a tenant. Returns the regions that have not confirmed it in time.
 pub async fn raise(node: &Node, owner: &Tenant, fence: Fence) -> Vec<RegionId> {
     let is_expiry = matches!(fence, Fence::Expiry(..));
     let mut pending = owner.allowed_regions.clone();
@@ -58,8 +61,8 @@ pub async fn raise(node: &Node, owner: &Tenant, fence: Fence) -> Vec<RegionId> {
     pending
 }
 
-/// Adds the regions that a tenant has by now. Those that still copy it need only the fences of expiry: the control
-/// plane has told them of all other decisions by the time they take writes.
+/// Adds the tenant's current regions to `regions`. Those that are still copying the tenant need only expiry fences:
+/// they learn all other decisions from the control plane before they take writes.
 fn add_new_regions(node: &Node, tenant: TenantId, is_expiry: bool, regions: &mut Vec<RegionId>) {
     let control = node.control();
     let Some((owner, residence)) = control.tenants.get(&tenant).zip(control.topology.residences.get(&tenant)) else {

@@ -1,7 +1,9 @@
 //! Executes commands in another region, and retries deferred transactions, fetching the stock that they lack.
 //!
-//! Both regions must be allowed to hold the tenant's data, unless the command is a fence. Stock moves to the
-//! transaction, never the reverse: another region would check unique values and versions against a different state.
+//! Stock moves to the transaction, never the reverse: another region would check unique values and versions against a
+//! different state.
+//!
+//! Invariant: a forwarded command other than a fence is executed only if both regions may hold the tenant's data.
 
 use crate::defects;
 use api::problem::{Problem, Unavailable};
@@ -26,7 +28,7 @@ use transport::{LinkError, Peer, Service};
 
 /// The time for which a deferred transaction is tried again. After it, the caller gets the deferral.
 const DEFERRED_WAIT: Duration = Duration::from_secs(3);
-/// The first pause between two attempts. Each further one is twice as long.
+/// The backoff before the first retry. It doubles with each further one.
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 /// The time that a region waits for the changes that the caller has seen.
 const SEEN_WAIT: Duration = Duration::from_secs(2);
@@ -35,11 +37,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The result of asking the other regions for stock.
 #[derive(PartialEq)]
 enum Fetched {
-    /// A region has handed over all that was asked for.
+    /// A region has handed over all that was requested.
     Enough,
     /// Every region has handed over what it could.
     Everything,
-    /// This region did not respond in time.
+    /// The given region did not respond in time.
     Unanswered(RegionId),
 }
 
@@ -136,7 +138,7 @@ pub async fn forward(
     command: Command,
     seen: VersionVector,
 ) -> Result<(Command, Outcome), HomeFailed> {
-    // A node that does not have the tenant refuses, so the order only saves time.
+    // A node that does not hold the tenant refuses, so the order of the candidates affects only latency.
     let group = node.topology().group_of(node.partition_of(command.tenant()));
     let request = Request { command, seen };
     let bytes = bytes::Bytes::from(encode(&request));
@@ -172,7 +174,7 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
     if !is_allowed {
         return None;
     }
-    // A region confirms its copy a moment after it has become one of the tenant's.
+    // A region confirms its copy shortly after it has been added to the tenant.
     if control.topology.residences.contains_key(&tenant) && !matches!(command, Command::Fence(..)) {
         until(&node.data_of(tenant).machine, SEEN_WAIT, || node.resident(owner).is_ok()).await;
     }
@@ -219,14 +221,23 @@ fn residence_epoch(control: &Control, tenant: &Tenant) -> Option<u64> {
     is_same.then(|| control.topology.residences.get(&tenant.id).map_or(0, |residence| residence.epoch))
 }
 
-/// Returns the value of [`Write::residence`]. The outer `None` means that `tenant` is outdated.
-pub fn known_residence(node: &Node, tenant: &Tenant, is_strong: bool) -> Option<Option<KnownResidence>> {
+/// The error for a [`Tenant`] whose regions have changed since the caller read it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the tenant's regions have changed")]
+pub struct StaleTenantError;
+
+/// Returns the value of [`Write::residence`], which is `None` before the cluster's adoption.
+pub fn known_residence(
+    node: &Node,
+    tenant: &Tenant,
+    is_strong: bool,
+) -> Result<Option<KnownResidence>, StaleTenantError> {
     let control = node.control();
     if !control.topology.is_adopted() {
-        return Some(None);
+        return Ok(None);
     }
-    let epoch = residence_epoch(&control, tenant)?;
-    Some(Some(KnownResidence { epoch, regions: tenant.allowed_regions.clone(), is_strong }))
+    let epoch = residence_epoch(&control, tenant).ok_or(StaleTenantError)?;
+    Ok(Some(KnownResidence { epoch, regions: tenant.allowed_regions.clone(), is_strong }))
 }
 
 /// Executes a command in this region, once it has the changes `seen`.

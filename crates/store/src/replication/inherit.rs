@@ -3,7 +3,9 @@
 //! No more such changes are made, so each other region has them up to a fixed version vector, its *end*. A region that
 //! may not hold a tenant gets only the headers of its changes, so it may know a sequence number whose content reached
 //! nobody. Later changes depend on that number, so the restored region has to skip the content, and the others follow
-//! it with a snapshot. It does so only after every region that could have the content has reported its end.
+//! it with a snapshot.
+//!
+//! Invariant: content is skipped only after every region that could have it has reported its end.
 
 use super::links::Links;
 use bytes::Bytes;
@@ -33,7 +35,7 @@ pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, par
     if link.incarnation < requester.incarnation {
         return None;
     }
-    // This changes nothing, and is applied after all that earlier streams have proposed.
+    // A no-op that is applied after everything that earlier streams have proposed.
     let barrier = Command::Progress { region: requester.region, vectors: Vectors::new() };
     node.propose_and_apply(group, &barrier).await.ok()?;
     let machine = &node.data[&group].machine;
@@ -41,7 +43,7 @@ pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, par
     machine.owns(partition).then(|| encode(&end).into())
 }
 
-/// Returns whether `other` has changes of this region's earlier incarnations that `own` has not.
+/// Returns whether `remote` has changes of this region's earlier incarnations that are missing in `local`.
 pub(super) fn lacks(node: &Node, own: &VersionVector, other: &VersionVector) -> bool {
     let is_earlier = |origin: Origin| origin.region == node.region.id && origin != node.region.origin();
     other.iter().any(|(origin, last)| is_earlier(origin) && last > own.get(origin))

@@ -1,7 +1,10 @@
-//! Proves that this region continues the changes that other regions have from it.
+//! Verifies that this region's history extends the changes that other regions have received from it.
 //!
-//! A region whose disks were rolled back to a snapshot gives its new changes numbers that it has used before. So it
-//! compares hash chains, not numbers: when a node starts, and before it believes the acknowledgements on a stream.
+//! A region whose disks were rolled back to a snapshot gives its new changes sequence numbers that it has used before.
+//! So it compares hash chains, not numbers: when a node starts, and before it trusts the acknowledgements on a stream.
+//!
+//! Invariant: a node that finds a fork, or that an up-to-date replica is missing changes which a peer has from it,
+//! stops accepting writes.
 
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -33,7 +36,7 @@ struct ReadHeads(BTreeSet<PartitionId>);
 #[derive(Default, Serialize, Deserialize)]
 struct Heads {
     positions: Vec<(PartitionId, Origin, Position)>,
-    /// The partitions whose replicas on that node are level with a leader.
+    /// The partitions whose replicas on that node have caught up with a leader.
     current: Vec<PartitionId>,
     /// The number of that region's changes which the sender's region has confirmed to have.
     confirmed: Vec<(PartitionId, Origin, u64)>,
@@ -71,7 +74,7 @@ pub async fn compare_at_start(node: Arc<Node>) {
     let heard = ask_regions(&node).await;
     node.past.set_unconfirmed(!has_witness(&node, &heard));
     let mut doubted: BTreeSet<GroupId> = node.data.keys().copied().collect();
-    // A replica without a quorum stays in doubt: it may only lag.
+    // A replica without a quorum stays unverified: it may just be lagging.
     while !doubted.is_empty() && node.divergence().is_none() {
         let proofs = doubted.iter().map(|group| continues_all(&node, *group, &heard));
         let mut proofs = join_all(proofs).await.into_iter();
@@ -81,7 +84,7 @@ pub async fn compare_at_start(node: Arc<Node>) {
     }
 }
 
-/// Repeats the comparison of a node that started while it was cut off, until another region confirms its past.
+/// Repeats the comparison of a node that started while it was cut off, until another region confirms its history.
 pub async fn confirm_later(node: &Node) -> Infallible {
     loop {
         if node.past.is_unconfirmed() {
@@ -144,7 +147,7 @@ async fn continues_all(node: &Node, group: GroupId, heard: &[(RegionId, Heads)])
     true
 }
 
-/// Returns whether a group is known to continue all that a peer has of its changes in these partitions.
+/// Returns whether a group is known to extend all of its changes that a peer has in these partitions.
 pub(super) async fn is_continued(node: &Node, group: GroupId, peer: &Peer, partitions: &BTreeSet<PartitionId>) -> bool {
     match node.call(peer.node, &ReadHeads(partitions.clone())).await {
         Ok(heads) => continues(node, group, peer.region, &heads).await,
@@ -152,7 +155,7 @@ pub(super) async fn is_continued(node: &Node, group: GroupId, peer: &Peer, parti
     }
 }
 
-/// Returns whether a group is known to continue the heads of another region. Ends this node's writes if it does not.
+/// Returns whether a group is known to extend the heads of another region. Stops this node's writes if it diverges.
 async fn continues(node: &Node, group: GroupId, region: RegionId, heads: &Heads) -> bool {
     let compare = || node.read_held(group, |data| compare(node, data, heads)).unwrap_or(Continuation::Continues);
     let mut result = compare();
@@ -175,7 +178,7 @@ fn compare(node: &Node, data: &DataGroup, heads: &Heads) -> Continuation {
     let own = node.region.origin();
     let owned = heads.positions.iter().filter(|(partition, ..)| data.machine.owns(*partition));
     let results = owned.filter_map(|(partition, origin, position)| {
-        // The region has begun anew since this data was written.
+        // The region has got a new incarnation since this data was written.
         if origin.incarnation > own.incarnation {
             return Some(Continuation::Forks);
         }
@@ -184,8 +187,8 @@ fn compare(node: &Node, data: &DataGroup, heads: &Heads) -> Continuation {
         // Changes of earlier incarnations are pulled like those of another region.
         (*origin == own || result == Continuation::Forks).then_some(result)
     });
-    // A region that has written nothing since its snapshot may have forgotten others' changes, and its fences with them.
-    // One that has begun anew may lack what it had confirmed before.
+    // A rolled-back region that had no changes of its own may still have lost others' changes, and its fences with
+    // them. One with a new incarnation is expected to miss what it had confirmed before.
     let lacks = |(partition, origin, sequence): &(PartitionId, Origin, u64)| {
         own.incarnation == 0
             && !data.machine.has(machine::defects::CHAINS_UNCOMPARED)

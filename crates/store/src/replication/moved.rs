@@ -2,13 +2,16 @@
 //!
 //! A snapshot has the tenants that both regions store. It proves nothing about a tenant that one of them has gained or
 //! left since it began, and its source's own changes may concern a tenant that the source has left.
+//!
+//! Invariant: a transfer is used only while the tenants have the regions with which it started. For an origin that a
+//! moved tenant has left, no position is adopted beyond a complete snapshot from one of the tenant's current regions.
 
 use machine::snapshots::{Positions, Transfer};
 use model::{Origin, RegionId, Tenant, Topology, VersionVector};
 use std::collections::BTreeMap;
 
-/// The entry of [`Transfer::known`] that has the transfer's [`mark`]. No region has this origin, and the stored format
-/// of a transfer has no other room.
+/// The pseudo-origin under which [`Transfer::known`] stores the transfer's [`residence_epoch`]. No region has this
+/// origin, and the stored format of a transfer has no other field for it.
 const MARK: Origin = Origin::new(RegionId::new(u16::MAX), u16::MAX);
 
 /// Returns the epoch in which the last of a partition's tenants got its regions, or 0 if none has moved.
@@ -16,7 +19,7 @@ fn mark(topology: &Topology, tenants: &[&Tenant]) -> u64 {
     tenants.iter().filter_map(|tenant| topology.residences.get(&tenant.id)).map(|one| one.epoch).max().unwrap_or(0)
 }
 
-/// Begins a transfer in a region that has applied the changes `known`.
+/// Starts a transfer in a region that has the changes `applied`.
 pub(super) fn begin(topology: &Topology, tenants: &[&Tenant], mut known: VersionVector) -> Transfer {
     known.raise(MARK, mark(topology, tenants));
     Transfer::begin(known)
@@ -27,14 +30,14 @@ pub(super) fn is_current(topology: &Topology, tenants: &[&Tenant], transfer: &Tr
     transfer.known.get(MARK) == mark(topology, tenants)
 }
 
-/// Returns the tenants that have moved, and whose changes region `here` gets from others.
+/// Returns the tenants that have moved, and whose changes `local_region` gets from other regions.
 fn shared<'a>(topology: &Topology, tenants: &[&'a Tenant], here: RegionId) -> Vec<&'a Tenant> {
     let has_moved = |tenant: &&Tenant| topology.residences.contains_key(&tenant.id);
     let is_shared = |tenant: &&Tenant| tenant.allows(here) && tenant.allowed_regions.len() > 1;
     tenants.iter().copied().filter(has_moved).filter(is_shared).collect()
 }
 
-/// Lowers adoptable positions to those that the snapshots of moved tenants' present regions cover.
+/// Lowers adoptable positions to those that the snapshots of moved tenants' current regions cover.
 pub(super) fn limit(
     topology: &Topology,
     tenants: &[&Tenant],

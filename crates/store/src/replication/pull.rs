@@ -2,6 +2,8 @@
 //!
 //! A link is one group's pull from one region. It has a `Puller` for the same group there, and one for each other
 //! group in which that region may have a partition while it moves. They all restart when their `Route` changes.
+//!
+//! Invariant: a link's view is removed only after its pullers have stopped, so a link without a view proposes nothing.
 
 use super::inherit;
 use super::links::Links;
@@ -126,7 +128,7 @@ impl Route {
             // The nodes are tried round robin. Leaders of different groups begin with different nodes.
             let mut nodes = topology.candidates(peer, from, from.get().into());
             let voters = topology.voters(peer, from);
-            // Other nodes have the group only while it moves, and each refusal lengthens the pause.
+            // Other nodes have the group only while it moves, and each refusal increases the backoff.
             if topology.running.is_none() && !voters.is_empty() {
                 nodes.truncate(voters.len());
             }

@@ -3,6 +3,9 @@
 //! The protocol is the state machine [`Inbox`]. A [`Puller`] feeds it inputs (responses, commits, ticks) and executes
 //! its effects (open a stream, send, propose, fetch a snapshot). A *position* is the last applied change of one origin
 //! in one partition. A region's *incarnation* rises when it is restored without its disks; the link then starts anew.
+//!
+//! Invariant: the inbox learns a position only from the group's applied state, never from a proposal that may still
+//! fail.
 
 use super::links::{LinkView, Links};
 use super::{inherit, receive, snapshot};
@@ -37,7 +40,7 @@ const FETCH_RETRY_PAUSE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The events that a link's tasks send to its [`Puller`]. Streams are numbered, so that late events of old streams are
-/// ignored. A `response` of `None` ends a stream, `Settled` a proposal, and `Fetched` a snapshot attempt.
+/// ignored. A `response` of `None` ends a stream.
 enum Event {
     Opened { stream: u64, opened: Result<Box<dyn FrameStream>, LinkError> },
     Received { stream: u64, response: Option<Answer> },
@@ -162,7 +165,7 @@ impl Puller {
         }
     }
 
-    /// Ends its tasks. Whatever they have proposed is in the queue of the group then.
+    /// Stops the puller's tasks. Everything that they have proposed is then in the group's queue.
     pub(super) async fn stop(&mut self) {
         self.streams.abort_all();
         self.tasks.shutdown().await;
@@ -270,7 +273,7 @@ impl Puller {
         // A partition that has moved to another group takes its positions along.
         let is_owned = |partition| self.node.data[&self.group].machine.owns(partition);
         let lacks = self.peer_heads.iter().any(|(partition, head)| has(*partition) < *head && is_owned(*partition));
-        // Only a leader with a quorum can tell. After the grace period, setting `forgotten` stops the node.
+        // Only a leader with a quorum can tell. After the grace period, `loss_detected_by` stops the node.
         if !lacks || !self.node.data[&self.group].group.is_led() {
             self.behind_since = None;
         } else if self.behind_since.get_or_insert_with(Instant::now).elapsed() >= LOSS_GRACE {
@@ -341,7 +344,7 @@ impl Puller {
     fn alarm(&mut self, alarm: Alarm) {
         let group = self.group.name();
         let from = self.node.region_name(self.peer);
-        let Some((action, origin, why)) = audit_fields(&alarm) else {
+        let Some((action, origin, reason)) = audit_fields(&alarm) else {
             tracing::debug!(group, from, ?alarm, "the stream restarts");
             return;
         };
@@ -351,10 +354,10 @@ impl Puller {
             self.recorded.insert((action, origin), last);
             return;
         }
-        let fault = if action == audit::Action::ClockQuarantine { "stamped in the future" } else { "rejected" };
-        tracing::warn!(group, from, why, "changes of {} are {fault}", self.node.region_name(origin.region));
+        let description = if action == audit::Action::ClockQuarantine { "stamped in the future" } else { "rejected" };
+        tracing::warn!(group, from, reason, "changes of {} are {description}", self.node.region_name(origin.region));
         let draft = AuditDraft {
-            refused: Some(why),
+            refused: Some(reason),
             resource: Some(format!("regions/{}", self.node.region_name(origin.region))),
             node: self.node.local.id,
             ..AuditDraft::new(action)
@@ -362,9 +365,9 @@ impl Puller {
         let node = Arc::clone(&self.node);
         let group = self.group;
         self.tasks.spawn(async move {
-            if let Err(failed) = node.propose(group, &Command::Audit(draft)).await {
+            if let Err(error) = node.propose(group, &Command::Audit(draft)).await {
                 let group = group.name();
-                tracing::error!(group, %failed, "an alarm of replication could not be recorded");
+                tracing::error!(group, %error, "cannot audit a replication alarm");
             }
         });
     }
@@ -391,10 +394,10 @@ impl Puller {
             // While catching up, pauses after a batch if clients were served meanwhile: the audit log has grown.
             let served = || node.data[&group].machine.audit_head().0;
             let proposing = node.propose(group, &command);
-            if let Err(failed) =
+            if let Err(error) =
                 if is_lagging { replica::wait::throttled(served, proposing).await } else { proposing.await }
             {
-                tracing::debug!(%group, %failed, "foreign changes were not proposed");
+                tracing::debug!(%group, %error, "foreign changes were not proposed");
             }
             let _ = events.send(Event::Settled { batch }).await;
         });

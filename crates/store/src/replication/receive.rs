@@ -1,4 +1,7 @@
 //! Enforces data residency on the changes that a region has pulled, before it proposes them.
+//!
+//! Invariant: the content of another region's change is dropped or skipped only after this node has confirmed that its
+//! copy of the control plane is current.
 
 use super::residency::{self, Intake};
 use machine::control::Control;
@@ -12,7 +15,7 @@ pub(super) async fn checked(
     mut control: Arc<Control>,
     changes: Vec<Change>,
 ) -> Option<Vec<(Change, bool)>> {
-    // Content that is passed over never comes again, so an outdated list of the tenant's regions must not decide that.
+    // Skipped content is never sent again, so an outdated list of the tenant's regions must not decide that.
     if passes_over(node, &control, &changes) {
         node.confirmed_now().await?;
         control = node.control();
@@ -25,7 +28,8 @@ pub(super) async fn checked(
     Some(paired.collect())
 }
 
-/// Returns whether this region would go on without content that was sent, or that another region has written for it.
+/// Returns whether this region would drop content that was sent, or skip content that another region has written for
+/// it.
 fn passes_over(node: &Node, control: &Control, changes: &[Change]) -> bool {
     let mut foreign = changes.iter().filter(|change| change.header.origin.region != node.region.id);
     foreign.any(|change| matches!(intake(node, control, change), Intake::Dropped | Intake::Skipped))

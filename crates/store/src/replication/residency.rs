@@ -1,5 +1,7 @@
 //! Decides which changes travel with their content. Sender and receiver each apply these rules, to their own copy of
 //! the control plane.
+//!
+//! Invariant: a region that does not receive a tenant is sent only the headers of its changes, and drops any content.
 
 use model::{RegionId, Tenant, TenantId, Topology};
 use replication::serve::Supply;
@@ -23,7 +25,7 @@ fn receives(topology: &Topology, tenant: &Tenant, region: RegionId) -> bool {
     tenant.id == TenantId::PLATFORM || topology.receives(tenant, region)
 }
 
-/// Returns whether a region goes on without a change's content, if the sender does not have it.
+/// Returns whether a region may continue without a change's content, if the sender does not have it.
 fn does_without(topology: &Topology, tenant: &Tenant, header: &Header, region: RegionId) -> bool {
     // The only region of a tenant has lost its disks: it became the only one when it had all changes of the others.
     tenant.allowed_regions == [region]
@@ -32,7 +34,7 @@ fn does_without(topology: &Topology, tenant: &Tenant, header: &Header, region: R
         || !tenant.allows(region) && topology.precedes_move(tenant.id, header.origin, header.sequence)
 }
 
-/// Decides how region `here` sends a change to `peer`.
+/// Decides how `local_region` sends a change to `peer`.
 pub(super) fn supply(topology: &Topology, tenant: &Tenant, change: &Change, here: RegionId, peer: RegionId) -> Supply {
     if !receives(topology, tenant, peer) {
         return Supply::Header;
@@ -49,7 +51,7 @@ pub(super) fn supply(topology: &Topology, tenant: &Tenant, change: &Change, here
     if has_moved && was_expected_here && tenant.allows(peer) { Supply::Snapshot } else { Supply::Content }
 }
 
-/// Decides how region `here` takes a change. If it does not know the tenant yet, the sender's decision counts.
+/// Decides how `local_region` takes a change. If it does not know the tenant yet, the sender's decision counts.
 pub(super) fn intake(topology: &Topology, tenant: Option<&Tenant>, change: &Change, here: RegionId) -> Intake {
     let has_content = change.body().is_some();
     match tenant {

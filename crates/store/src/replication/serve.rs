@@ -1,4 +1,7 @@
 //! Serves another region's pull: sends the missing changes within the receiver's credit, and stores acknowledgements.
+//!
+//! Invariant: an acknowledgement is stored only after `lineage` has verified that the peer's sequence numbers refer to
+//! this region's history.
 
 use super::{lineage, residency};
 use machine::command::Command;
@@ -29,7 +32,7 @@ pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
     // The pull names the group. Any message may carry `durable`: an acknowledgement of stored changes.
     let (group, durable) = loop {
         let Ok(Some(frame)) = source.receive().await else { return };
-        let Some(durable) = handle_request(&mut serving, &frame) else { return };
+        let Ok(durable) = handle_request(&mut serving, &frame) else { return };
         if let Some(group) = serving.group() {
             break (group, durable);
         }
@@ -88,8 +91,8 @@ impl Sending<'_> {
         let mut is_truncated = false;
         let mut heads_due = tokio::time::Instant::now();
         self.acknowledge(durable).await?;
-        // Each pass sends one response and the heads, if they are new and due. It then waits for a message, a commit, a
-        // change of tenants or the heads' turn, but not if it has just sent a response: there may be more.
+        // Each pass sends one response, and the heads if they are new and due. It then waits for a message, a commit, a
+        // change of tenants or the heads' deadline, but not if it has just sent a response: there may be more.
         loop {
             let heads = self.heads();
             let next = if is_truncated { None } else { next(node, group, &mut self.serving, &heads) };
@@ -119,7 +122,7 @@ impl Sending<'_> {
                 // Messages are read even while there are changes to send, so that acknowledgements do not have to wait.
                 frame = source.receive() => {
                     let frame = frame.ok().flatten()?;
-                    let durable = handle_request(&mut self.serving, &frame)?;
+                    let durable = handle_request(&mut self.serving, &frame).ok()?;
                     is_truncated = false;
                     self.acknowledge(durable).await?;
                 }
@@ -153,12 +156,19 @@ impl Sending<'_> {
     }
 }
 
-/// Handles a message. Returns the versions that are durable at the receiver, if the message contains any. The outer
-/// `None` means that the stream breaks the protocol and must end.
-fn handle_request(serving: &mut Serve, frame: &[u8]) -> Option<Option<Vectors>> {
-    let request =
-        Ask::decode(frame).inspect_err(|error| tracing::warn!(%error, "a region sent an invalid request")).ok()?;
-    serving.ask(request).inspect_err(|error| tracing::warn!(%error, "a region broke the protocol")).ok()
+/// The receiver has violated the protocol, so the stream must end. The cause is already logged.
+struct BrokenStreamError;
+
+/// Handles a message. Returns the versions that are durable at the receiver, if the message contains any.
+fn handle_request(serving: &mut Serve, frame: &[u8]) -> Result<Option<Vectors>, BrokenStreamError> {
+    let request = Ask::decode(frame).map_err(|error| {
+        tracing::warn!(%error, "a region sent an invalid request");
+        BrokenStreamError
+    })?;
+    serving.ask(request).map_err(|error| {
+        tracing::warn!(%error, "a region broke the protocol");
+        BrokenStreamError
+    })
 }
 
 /// Returns the next response, or `None` while a tenant is unknown here: its allowed regions are then unknown too.
@@ -230,9 +240,9 @@ async fn store_acks(
                 break;
             }
             let command = Command::Progress { region, vectors: vectors.clone() };
-            let Err(failed) = node.propose(group, &command).await else { break };
+            let Err(error) = node.propose(group, &command).await else { break };
             // Must be retried: without further changes the receiver sends no other acknowledgement.
-            tracing::debug!(%group, %failed, "an acknowledgement of a region is not stored yet");
+            tracing::debug!(%group, %error, "an acknowledgement of a region is not stored yet");
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }

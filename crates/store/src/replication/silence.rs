@@ -1,4 +1,6 @@
 //! Writes an audit log entry if another region has been silent for a while, so that detection rules can act on it.
+//!
+//! Invariant: a leader audits each period of silence once, and retries until that entry is committed.
 
 use super::links::Links;
 use machine::command::Command;

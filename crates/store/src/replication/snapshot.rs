@@ -10,14 +10,17 @@
 //! - To *adopt* positions is to advance the receiver's version vector to them, as if it had applied those changes.
 //! - A region's *end* is its version vector once it can get no more changes of the receiver's earlier incarnations.
 //!
-//! 1. The receiver requests the piece at its cursor ([`pull`]), starting with the default cursor.
-//! 2. The source responds ([`answer`]) if it has reached the positions. It sends only tenants that both regions may
-//!    hold ([`scope`]).
-//! 3. The receiver verifies the piece and commits it through its own Raft log together with the next cursor ([`join`]).
-//!    A new leader therefore resumes there, with any source of the same region.
-//! 4. Steps 1 to 3 repeat up to the last piece ([`transfer`]).
-//! 5. The receiver adopts the positions ([`adopt`]). If the source may not hold some of the receiver's tenants, this
-//!    waits for snapshots of regions that do. Replication then continues from the change log.
+//! 1. The receiver requests the piece at its cursor ([`request_piece`]), starting with the default cursor.
+//! 2. The source responds ([`handle_request`]) if it has reached the positions. It sends only tenants that both regions
+//!    may hold ([`snapshot_scope`]).
+//! 3. The receiver verifies the piece and commits it through its own Raft log together with the next cursor
+//!    ([`join_piece`]). A new leader therefore resumes there, with any source of the same region.
+//! 4. Steps 1 to 3 repeat up to the last piece ([`run_transfer`]).
+//! 5. The receiver adopts the positions ([`adopt_positions`]). If the source may not hold some of the receiver's
+//!    tenants, this waits for snapshots of regions that do. Replication then continues from the change log.
+//!
+//! Invariant: the version vector advances only to positions up to which every tenant's data has been joined. The one
+//! exception is content that no region has any more, and that loss is audited first.
 
 use super::links::Links;
 use super::{inherit, moved};
@@ -50,7 +53,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The reason why a snapshot was not joined completely. The next attempt continues where this one ended.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotFailed {
-    #[error("the state cannot be read: {0}")]
+    #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     /// A piece could not be committed.
     #[error(transparent)]
@@ -58,11 +61,11 @@ pub enum SnapshotFailed {
     /// No node of the other region has sent the next piece.
     #[error("no node of the other region sent the next piece")]
     Silent,
-    /// The nodes that answered sent pieces that failed verification.
+    /// The nodes that responded sent pieces that failed verification.
     #[error("a piece failed verification: {0}")]
     Unsound(#[from] Unsound),
     /// The snapshot lacks tenants whose data is in other regions only.
-    #[error("the rest is in regions that have sent no snapshot yet")]
+    #[error("some tenants are only in regions that have sent no snapshot yet")]
     Incomplete,
     /// The next attempt begins a new transfer.
     #[error("the regions of a tenant have changed meanwhile")]
@@ -166,7 +169,7 @@ fn tenants_of<'a>(node: &Node, control: &'a Control, partition: PartitionId) -> 
         .collect()
 }
 
-/// Returns the stored transfers, without those that began before a tenant of the partition got its present regions.
+/// Returns the stored transfers, without those that began before a tenant of the partition got its current regions.
 fn transfers(
     node: &Node,
     control: &Control,
@@ -246,7 +249,7 @@ async fn adopt(node: &Node, group: GroupId, from: RegionId, partition: Partition
     let here = node.region.id;
     let machine = &node.data[&group].machine;
     let until = Instant::now() + OTHERS_WAIT;
-    // `before` is the last seen state of transfers and version vector, and `changed` the time at which it changed.
+    // `last_state` has the transfers and the version vector as last seen, and `last_progress` the time they changed.
     let mut ends = Ends::new();
     let mut before = (BTreeMap::new(), VersionVector::new());
     let mut changed = Instant::now();

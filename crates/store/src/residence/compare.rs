@@ -1,4 +1,6 @@
 //! Checks that this region has every record of a tenant that another one has, before that one erases them.
+//!
+//! Invariant: a range is compared only after this region has applied all changes that the peer's hashes reflect.
 
 use machine::control::destroy::Discarded;
 use machine::regions::residence::Hashes;
@@ -12,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use transport::Peer;
 
-/// The number of attempts at a range, and the pause between them. A purge or a concurrent write can make one differ.
+/// Maximum number of retries for a range. A purge or a concurrent write can make it differ for a short time.
 const ATTEMPTS_MAX: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -35,7 +37,8 @@ pub(super) async fn serve(node: Arc<Node>, peer: Peer, Hash(tenant, after): Hash
     (node.serves(tenant) && node.place(tenant) == place && node.resident(owner).is_ok()).then_some(hashes)
 }
 
-/// Compares all records, and counts them. The error completes a sentence about this region.
+/// Compares all records of a tenant with `peer_region`, and adds their number to `count`. The error is the predicate of
+/// a sentence whose subject is this region, such as "cannot read its copy".
 pub async fn compare(node: &Node, tenant: TenantId, with: RegionId, count: &AtomicU64) -> Result<(), String> {
     let mut request = Hash(tenant, Vec::new());
     let mut attempts = 0;

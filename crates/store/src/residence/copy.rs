@@ -1,4 +1,6 @@
-//! Carries the pieces of a tenant from a region that serves it to one that copies it. Both check that it may go there.
+//! Transfers the pieces of a tenant from a region that serves it to one that copies it.
+//!
+//! Invariant: the source checks before and after reading that it holds the tenant, and that the peer may receive it.
 
 use machine::data::DataMachine;
 use machine::regions::residence::{Cursor, Piece};
@@ -67,7 +69,7 @@ async fn read(
     }
     let machine = Arc::clone(&node.data_of(tenant).machine);
     let pieces = aside(move || read_pieces(&machine, tenant, at)).await.ok()?;
-    let pieces = pieces.inspect_err(|error| tracing::error!(%error, %tenant, "a tenant cannot be read")).ok()?;
+    let pieces = pieces.inspect_err(|error| tracing::error!(%error, %tenant, "cannot read tenant data")).ok()?;
     let are_recent = !pieces.is_empty() && pieces.iter().all(|piece| piece.seen.covers(&floor));
     (are_recent && node.place(tenant) == place && may_send()).then_some(pieces)
 }

@@ -1,7 +1,7 @@
 //! A region's part in a change of a tenant's regions: it copies the tenant, serves it, or erases it.
 //!
-//! The leader of the tenant's group compares the topology with the region's [`Presence`], and takes
-//! the next step ([`run`]). The coordinator of the change only raises barriers and asks for progress ([`Inspect`]).
+//! The leader of the tenant's group compares the topology with the region's [`Presence`], and takes the next step
+//! ([`run`]). The coordinator of the change only raises barriers and polls the progress ([`InspectTenant`]).
 
 mod compare;
 mod copy;

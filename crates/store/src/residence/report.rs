@@ -1,4 +1,6 @@
-//! Tells any node how far this region is with a tenant. A report has nothing of the tenant's data, not even a key.
+//! Reports this region's progress in a tenant's move to any node.
+//!
+//! Invariant: a report contains none of the tenant's data, not even a key, so it may go to any region.
 
 use machine::command::{Command, Outcome};
 use machine::records::index::Phase;
@@ -53,7 +55,7 @@ pub struct Report {
 /// New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
-    /// No move has told the region anything. It has the tenant if it is one of its regions.
+    /// No move has involved the region yet. It has the tenant if it is one of the tenant's regions.
     Unmoved,
     Filling {
         copied_bytes: u64,
@@ -86,7 +88,7 @@ pub(super) async fn serve(node: Arc<Node>, _: Peer, Inspect { tenant, wanted, or
         }
     }
     let report = report(&node, tenant, ordered);
-    let report = report.inspect_err(|error| tracing::error!(%error, %tenant, "a tenant cannot be read")).ok();
+    let report = report.inspect_err(|error| tracing::error!(%error, %tenant, "cannot read residence state")).ok();
     report.filter(|_| node.serves(tenant))
 }
 
@@ -130,7 +132,7 @@ pub(super) fn has_indexes(node: &Node, tenant: TenantId) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Asks for the estimated size of all that a copy of a tenant has, in bytes.
+/// Requests the estimated size of a copy of a tenant, in bytes.
 #[derive(Serialize, Deserialize)]
 pub struct Measure(pub TenantId);
 

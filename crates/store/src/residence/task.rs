@@ -1,6 +1,9 @@
 //! Brings this region's state of each moved tenant in line with the topology, one command at a time.
 //!
 //! It keeps only fetched pieces in memory, so a new leader continues where the last one stopped.
+//!
+//! Invariant: a region starts to erase its copy only once the topology lists it as a former region of the tenant. Every
+//! action carries an epoch, so that the state machine can refuse an outdated one.
 
 use super::copy;
 use super::report::{Inspect, State, has_indexes};
@@ -32,7 +35,7 @@ enum Step {
     Copy(Fill),
 }
 
-/// A step with the epoch that asks for it.
+/// A step with the epoch that requires it.
 type Next = Option<(u64, Step)>;
 
 /// Runs until the node stops.
@@ -47,7 +50,7 @@ pub async fn run(node: Arc<Node>) {
                 Ok(Some((epoch, Step::Commit(action)))) => has_progressed |= take(&node, *tenant, epoch, action).await,
                 Ok(Some((epoch, Step::Copy(fill)))) => has_progressed |= copy_pieces(&node, owner, epoch, fill).await,
                 Ok(None) => {}
-                Err(error) => tracing::error!(%error, %tenant, "a tenant cannot be read"),
+                Err(error) => tracing::error!(%error, %tenant, "cannot read residence state"),
             }
         }
         if control.topology.residences.is_empty() {
@@ -104,20 +107,20 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
     Ok((!is_done).then_some((residence.epoch, Step::Commit(Action::Erase))))
 }
 
-/// Returns whether the backup after a hand-over is pending. It needs the tenant's last changes, or else no time since
-/// the backup before can be restored.
+/// Returns whether the backup after a hand-over is still pending. It needs the tenant's last changes, or else no point
+/// in time since the previous backup can be restored.
 async fn is_backing_up(node: &Node, tenant: TenantId, residence: &Residence) -> bool {
     let request = BackUp { epoch: node.topology().epoch.max(residence.epoch), tenant };
     let members: Vec<_> = node.region_nodes().iter().map(|member| member.id).collect();
     request.is_pending(node, &members).await
 }
 
-/// Returns whether a residence is the present one. A node that has rejoined passes through the earlier ones.
+/// Returns whether a residence is the current one. A node that has rejoined replays the earlier ones.
 async fn is_confirmed(node: &Node, tenant: TenantId, residence: &Residence) -> bool {
     node.confirmed_now().await.is_some() && node.control().topology.residences.get(&tenant) == Some(residence)
 }
 
-/// Returns the next action of one of the tenant's present regions.
+/// Returns the next action of one of the tenant's current regions.
 async fn next_of_member(node: &Node, owner: &Tenant, residence: &Residence, own: Option<Presence>) -> io::Result<Next> {
     let Some(own) = own else {
         // Every region of a move has got a row, so this one was restored or has lost its disks.
@@ -176,14 +179,14 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
     have_all_responded.then_some((epoch, Step::Commit(Action::Open)))
 }
 
-/// Copies for one turn, and fetches each response while the pieces of the one before are committed. Returns whether
-/// any piece took effect.
+/// Copies for one time slice, and fetches the next pieces while the previous ones are committed. Returns whether any
+/// piece took effect.
 async fn copy_pieces(node: &Node, owner: &Tenant, epoch: u64, Fill { next, floor, .. }: Fill) -> bool {
     let Some(at) = next else { return false };
     // Pieces are dropped if anything is decided meanwhile, such as an erasure or the end of the move.
     let version = node.control().version;
     let turn_end = Instant::now() + COPY_TURN;
-    // A turn begins with one piece, so that a link which is too slow for more still makes progress.
+    // Starts with a single piece, so that a link which is too slow for more still makes progress.
     let mut pieces = Vec::from_iter(copy::fetch_one(node, owner, at, &floor).await);
     let mut has_progressed = false;
     while let Some(last) = pieces.last() {
@@ -213,8 +216,8 @@ async fn copy_pieces(node: &Node, owner: &Tenant, epoch: u64, Fill { next, floor
     has_progressed
 }
 
-/// Waits for the changes that a piece has. A region that lags would wait in vain for each newer piece, so it keeps this
-/// one for as long as it catches up.
+/// Waits for the changes that a piece reflects. A lagging region would time out on each newer piece too, so it keeps
+/// waiting for this one for as long as it makes progress.
 async fn catch_up(node: &Node, tenant: TenantId, seen: &VersionVector) -> bool {
     let applied = || node.data_of(tenant).machine.vector(node.partition_of(tenant)).meet(seen);
     loop {

@@ -1,4 +1,5 @@
-//! The interface to the topic of recordings. Their locks can forbid an erasure or a destruction, so it decides first.
+//! The interface to the `recordings` topic. Locks on recordings can forbid an erasure or a destruction, so that topic
+//! is consulted first.
 
 use super::search::Described;
 use api::ApiResult;
@@ -32,7 +33,7 @@ pub struct Located {
     pub lock: Option<(&'static str, Option<u64>)>,
 }
 
-/// The versions that no request sees any more, and those that stay.
+/// The result of hiding versions for an erasure: those that are hidden, and those that locks retain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Withdrawn {
     /// The keys of the rows that the erasure has to delete.

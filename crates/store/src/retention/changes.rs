@@ -1,5 +1,8 @@
 //! Truncates the change log. Changes are purged after `Kept::Changes` (the period for change-feed consumers) if all
 //! regions have them, else after `Kept::MissingChanges`. A region that lacks them then gets a snapshot.
+//!
+//! Invariant: a change that another region is missing is purged only after the longer period, and only if that region
+//! has stopped making progress.
 
 use super::Consumers;
 use super::lagging::Lagging;
@@ -29,14 +32,14 @@ struct Age {
 }
 
 impl Ages {
-    /// Returns a sequence number that has been here for longer than `time`, or 0. It lags by `time` at most.
+    /// Returns a sequence number that has been here for longer than `period`, or 0. It lags by at most `period`.
     fn last_expired(&mut self, key: (PartitionId, Origin, Kept), head: u64, time: Duration) -> u64 {
         let now = Instant::now();
         let age = self.0.entry(key).or_insert(Age { cutoff: (0, now), next: (head, now) });
         if now - age.next.1 > time {
             *age = Age { cutoff: age.next, next: (head, now) };
         }
-        // An administrator may have made the time longer.
+        // An administrator may have extended the period.
         if now - age.cutoff.1 > time { age.cutoff.0 } else { 0 }
     }
 }

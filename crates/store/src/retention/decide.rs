@@ -1,4 +1,7 @@
 //! Marks deleted tenants and dropped tables as destroyed in the control plane, after their grace period.
+//!
+//! Invariant: data is destroyed only after the control plane has committed that decision, and none is proposed while
+//! one of its recordings is locked.
 
 use super::round::RetentionError;
 use super::{Retention, buckets};
@@ -10,9 +13,9 @@ use model::duration::{HOUR_MS, MINUTE_MS};
 use replica::Node;
 use std::collections::BTreeMap;
 
-/// The pause before locked recordings are looked for again. That reads all rows of a bucket.
+/// The time after which locked recordings are checked again. That check reads all rows of a bucket.
 const LOCKED_PAUSE_MS: u64 = HOUR_MS;
-/// The pause after a search that has failed.
+/// The time after which a failed check is retried.
 const FAILED_PAUSE_MS: u64 = MINUTE_MS;
 
 /// The data that waits for its recordings' locks, each with the time of the next search, in Unix milliseconds.

@@ -3,6 +3,8 @@
 //!
 //! Another region may have extended a record without this one knowing. So a fence first stops all regions from writing
 //! to records that are due, and waits for their earlier writes; the state machine then looks at each record again.
+//!
+//! Invariant: no record is deleted unless every region of the tenant has confirmed the fence.
 
 use super::expiry::{deletable, expired};
 use super::round::{RetentionError, purge};
@@ -24,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The pause between two rounds. It is shorter than the time for which a write of a record that is due waits.
+/// The interval between two rounds. It is shorter than the time for which a write to a due record waits.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The number of tables that are worked on together, so that one whose region is away delays few others.
 const TABLES_AT_ONCE: usize = 64;
@@ -121,7 +123,7 @@ impl Expiring {
         }
     }
 
-    /// Returns the keys of records that are due, and the place in the index after which more may follow.
+    /// Returns the keys of records that are due, and the position in the index after which more may follow.
     fn page(&self, node: &Node, before: Hlc, after: Option<Vec<u8>>) -> io::Result<(Vec<String>, Option<Vec<u8>>)> {
         let time = Value::Time(before.wall_ms().cast_signed());
         let mut from = Vec::new();
@@ -137,14 +139,15 @@ impl Expiring {
 
     /// Raises the fence in all regions. Returns the changes that each had before it did, or `None` if one is away.
     async fn fence(&self, node: &Node, before: Hlc) -> Option<VersionVector> {
-        // The clock may have been corrected since `before` was read.
+        // The clock may have been corrected since `cutoff` was read.
         node.confirmed_now().await.filter(|now_ms| *now_ms >= before.wall_ms())?;
         let known = node.data_of(self.owner.id).machine.vector(node.partition_of(self.owner.id));
         // Planted bug: deletes without a fence.
         if node.home().machine.has(defects::EXTENSION_IGNORED) {
             return Some(known);
         }
-        // The first fence stops no write. It brings `known` to every region, and keeps records writable if one is away.
+        // The first fence stops no write. It brings `applied` to every region, and records stay writable if one is
+        // away.
         let due = Fence::Due { table: self.table, version: self.version, field: self.field, before };
         for step in [Fence::Expiry(self.table, Hlc::ZERO), due] {
             if !fence::raise(node, &self.owner, step).await.is_empty() {

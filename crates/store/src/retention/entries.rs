@@ -1,4 +1,7 @@
-//! Truncates audit logs: purges expired entries with their old and new values. Their hashes stay.
+//! Truncates audit logs: purges expired entries with their old and new values.
+//!
+//! Invariant: the hashes of purged entries stay, so proofs still verify. No log is truncated that may have entries of a
+//! tenant under a legal hold.
 
 use super::round::{RetentionError, cutoff_at};
 use audit::AuditEvent;

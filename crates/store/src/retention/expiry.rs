@@ -2,6 +2,8 @@
 //!
 //! Another region may have changed a record without this one knowing. So a fence first stops all regions from writing
 //! to the expired records, and waits for their earlier writes.
+//!
+//! Invariant: unless its table is destroyed, a record is deleted only after all regions have confirmed that fence.
 
 use super::decide::is_destroyed;
 use super::round::{RetentionError, purge};
@@ -70,7 +72,7 @@ impl<'a> Expiry<'a> {
         Ok(())
     }
 
-    /// Raises a fence for records last changed before `before`. Returns whether all regions have confirmed it.
+    /// Raises a fence for records last changed before `cutoff`. Returns whether all regions have confirmed it.
     async fn fence(&mut self, tenant: TenantId, table: TableId, before: Hlc) -> bool {
         if self.fenced.get(&(tenant, table)) == Some(&before) {
             return true;

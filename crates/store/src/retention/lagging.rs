@@ -1,5 +1,6 @@
-//! Tells a region that catches up from one that is away. The changes that the first lacks are kept beyond their period,
-//! or a snapshot that outlasts it would be followed by another one, for ever.
+//! Distinguishes a region that is catching up from one that is away. The changes that the former is missing are
+//! retained beyond their period; otherwise a snapshot that takes longer than the period would be followed by another,
+//! forever.
 
 use futures::future::join_all;
 use model::codec::encode;
@@ -20,7 +21,7 @@ const PATIENCE_MAX: Duration = Duration::from_secs(600);
 /// A hash that changes when a region gets changes of a partition, or a piece of any snapshot of its group.
 type Mark = [u8; 32];
 
-/// Asks for the marks of the partitions that a node leads.
+/// Requests the progress hashes of the partitions that a node leads.
 #[derive(Serialize, Deserialize)]
 struct Marks;
 
@@ -50,9 +51,9 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
 
 #[derive(Default)]
 pub(super) struct Lagging {
-    /// The last marks, each with the time at which it was first seen.
+    /// The latest hashes, each with the time at which it was first seen.
     marks: BTreeMap<(RegionId, PartitionId), (Mark, Instant)>,
-    /// The regions that were asked in this round.
+    /// The regions that were polled in this round.
     pub(super) asked: BTreeSet<RegionId>,
 }
 

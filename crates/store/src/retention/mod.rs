@@ -68,11 +68,11 @@ pub trait Consumers: Send + Sync {
     /// Returns the time at which a stored event was received, unless it cannot be decoded.
     fn received_ms(&self, event: &[u8]) -> Option<u64>;
 
-    /// Returns the node that searches events in the place of this one.
+    /// Returns the node that searches events on behalf of this one.
     async fn archive_keeper(&self) -> Option<model::NodeId>;
 
-    /// Counts the tenant's events of this region that name a person, from a position on. Returns the next one, or
-    /// nothing at all if another node has to be asked.
+    /// Counts the tenant's events in this region that name a person, from a position on. Returns the result with the
+    /// next position, or `None` if another node must do the search.
     async fn search_events(
         &self,
         owner: &Tenant,

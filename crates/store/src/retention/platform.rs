@@ -1,5 +1,5 @@
-//! Purges the platform's own data that is over: ended accesses, and the records that sessions, logins, reviews and
-//! detection leave behind. Alerts, incidents and tickets are evidence, and stay.
+//! Purges the platform's own expired data: ended grants, and the records that sessions, logins, reviews and detection
+//! leave behind. Alerts, incidents and tickets are evidence, and stay.
 
 use api::ApiResult;
 use identity::service_account::ServiceAccountSecret;
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause between two looks at the clock. A pass follows when its hour has changed.
+/// The interval at which the clock is checked. A purge runs when the hour or this node's leadership has changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The time for which a notification may wait for its sink, and a match record for the same one of another region.
 const SENT_KEPT_MS: u64 = 30 * DAY_MS;
@@ -33,7 +33,8 @@ const TABLES: [(TableId, &str); 7] = [
     (platform::TUPLES, "match_records"),
 ];
 
-/// Runs until the node stops. The leader of the control group purges accesses, and that of each home group records.
+/// Runs until the node stops. The leader of the control group purges grants, and that of each home group purges
+/// records.
 pub async fn run(node: Arc<Node>) {
     let mut passed = None;
     loop {
@@ -115,12 +116,13 @@ fn draft(node: &Node, action: audit::Action, tenant: TenantId, resource: String)
     AuditDraft { tenant, resource, node: node.local.id, ..AuditDraft::new(action) }
 }
 
-/// Decides which records of a table are over.
+/// Decides which records of one of the platform's tables have expired.
 struct Judge<'a> {
     control: &'a Control,
     table: TableId,
     now_ms: u64,
-    /// The keys that revoke the present secrets of service accounts, whose end can be put off.
+    /// The revocation keys of the current secrets of service accounts. They stay, because a secret's expiry can be
+    /// extended.
     secrets: BTreeSet<String>,
 }
 
@@ -132,7 +134,7 @@ impl<'a> Judge<'a> {
         Self { control, table, now_ms, secrets }
     }
 
-    /// Every record stays for a day, which covers clocks and copies of the control plane that differ.
+    /// Every record stays for at least a day, which covers clock skew and lagging copies of the control plane.
     fn is_over(&self, key: &str, record: &Record) -> bool {
         let Self { control, table, now_ms, .. } = *self;
         let age_ms = now_ms.saturating_sub(record.version().hlc.wall_ms());
@@ -175,7 +177,7 @@ mod tests {
     use model::Stamp;
     use replica::world::SystemEntropy;
 
-    /// Returns the first day on which a record of day 0 is over, with the number 5 days as its value.
+    /// Returns the first day on which a record written on day 0 has expired. Its value is the timestamp of day 5.
     fn last_day(control: &Control, table: TableId, key: &str) -> Option<u64> {
         let state = FieldState::Register { value: Value::Int(5 * DAY_MS as i64), stamp: Stamp::default() };
         let record = Record { fields: [(platform::ONLY, state)].into(), tombstone: None };

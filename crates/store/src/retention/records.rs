@@ -1,4 +1,7 @@
 //! Sweeps the records of a group cyclically: deletes expired ones, and purges tombstones that no region needs any more.
+//!
+//! Invariant: a tombstone is purged only once every region has the deletion, and all writes that are concurrent with it
+//! have arrived here.
 
 use super::decide::is_destroyed;
 use super::expiry::{self, END_OF_TIME, Expiry};
@@ -28,7 +31,7 @@ type Vectors = BTreeMap<PartitionId, VersionVector>;
 pub(super) struct Sweep {
     /// The group's partitions with their generations, and the regions. The other members are valid only for these.
     scope: (Vec<(PartitionId, u64)>, Vec<RegionId>),
-    /// The keys after which the scans of stored responses (`request`) and of records (`record`) resume.
+    /// The keys after which the scans of stored responses and of records resume.
     pub(super) request: Vec<u8>,
     record: Vec<u8>,
     pub(super) versions: versions::Pass,
@@ -73,7 +76,8 @@ pub(super) async fn sweep(
 type Keys = BTreeMap<(TenantId, TableId), Vec<String>>;
 
 impl Sweep {
-    /// Begins again if a partition or a region has come or gone. `candidate` could wait for its changes for ever.
+    /// Starts over if a partition or a region has come or gone. Otherwise `candidate` could wait for its changes
+    /// forever.
     pub(super) fn follow(&mut self, node: &Node, data: &DataGroup) {
         let owned = (0..node.shape.partitions).map(PartitionId::new).filter(|partition| data.machine.owns(*partition));
         let partitions = owned.map(|partition| (partition, data.machine.generation(partition))).collect();
@@ -158,14 +162,14 @@ impl Sweep {
                 record.fields.values().all(|state| matches!(state, FieldState::Counter { .. }))
                     && is_destroyed(node, Discarded::Table(tenant, table))
             };
-            // Forgettable: only a tombstone is left, which `stable` covers and which is older than `before`.
+            // Forgettable: only a tombstone is left, which `stable` covers and which is older than `cutoff`.
             if is_forgettable(&record, stable, before) && !is_erased(tenant, table, key) {
                 deletions.entry(partition).or_default().push(row.clone());
             } else if record.exists() && expiry.cutoff(tenant, table).is_some_and(|cutoff| record.written() < cutoff) {
                 expired.entry((tenant, table)).or_default().push(key.to_owned());
             } else if is_deleted_everywhere(&record, stable, before) && is_leftover() && !is_erased(tenant, table, key)
             {
-                // Nobody counts in a destroyed table again.
+                // No counter of a destroyed table is incremented again, so its totals can go.
                 totals.entry(partition).or_default().push(row.clone());
             } else if record.exists() && is_leftover() {
                 // A restored region keeps the counters that a snapshot lacks, and the home has nothing left to delete.

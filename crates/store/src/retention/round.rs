@@ -13,7 +13,7 @@ use std::io;
 /// The reason why something was not removed. The next round tries it again.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RetentionError {
-    #[error("the state cannot be read: {0}")]
+    #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
     Refused(#[from] ProposeFailed),

@@ -27,7 +27,7 @@ pub(super) fn rows(
     data.machine.read_space().scan_within(keyspace, Bound::Excluded(after), to, false, ROWS, ROWS_BYTES)
 }
 
-/// Returns whether no rows come after these.
+/// Returns whether a scan has reached the end of its range, rather than one of its limits.
 pub(super) fn is_end(rows: &Rows) -> bool {
     rows.len() < ROWS && rows.iter().map(|(_, row)| row.len()).sum::<usize>() < ROWS_BYTES
 }

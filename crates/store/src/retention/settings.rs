@@ -1,7 +1,7 @@
 //! Handlers that read and change retention periods and legal holds.
 
 use super::Retention;
-use crate::types::{LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention as TableView};
+use crate::types::{LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::Who;
@@ -60,7 +60,7 @@ impl Retention {
             let ms = control.imposed_ms(tenant.id, table.id)?;
             let days = Some(ms.div_ceil(DAY_MS));
             let seconds = (ms % DAY_MS > 0).then_some(ms / 1_000);
-            Some(TableView {
+            Some(TableRetention {
                 tenant: tenant.name.clone(),
                 table: table.name.clone(),
                 days,
@@ -105,7 +105,7 @@ impl Retention {
             });
             add(format!("logs.{name}"), change);
         }
-        for (index, TableView { tenant, table, days, seconds, .. }) in request.tables.into_iter().enumerate() {
+        for (index, TableRetention { tenant, table, days, seconds, .. }) in request.tables.into_iter().enumerate() {
             let owner = control.tenant(&tenant).filter(|owner| owner.id != TenantId::PLATFORM);
             let found: Option<(TenantId, &Table)> =
                 owner.and_then(|owner| Some((owner.id, owner.table_or_bucket(&table)?)));

@@ -1,7 +1,9 @@
 //! Finds the partitions from which a group may purge.
 //!
-//! A group also stores hidden rows of partitions that come or go. And a copy, to another group or of a tenant to
-//! another region, follows the change log, and would keep rows that are purged at its source meanwhile.
+//! A group also stores hidden rows of partitions that move in or out. And a copy, to another group or of a tenant to
+//! another region, follows the change log, so it would keep rows that are purged at its source meanwhile.
+//!
+//! Invariant: a partition counts as settled only while the group owns it and no copy of it is being made.
 
 use model::{PartitionId, TenantId};
 use replica::{DataGroup, Node};

@@ -3,9 +3,9 @@
 //! Records are deleted by changes like any other, in the tenant's home region. Everything else is removed in each
 //! region once nothing there needs it any more.
 //!
-//! A node's copy of the control plane may lack a restore or a legal hold. So tenants and tables are destroyed only
-//! after a decision there, and other data of tenants only if it had expired at a time up to which the copy is confirmed
-//! to be complete (`now_ms`).
+//! Invariant: tenants and tables are destroyed only after a decision of the control plane, and other data of tenants
+//! only if it had expired at a time up to which this node's copy of it is confirmed to be complete (`now_ms`). An
+//! outdated copy could be missing a restore or a legal hold.
 
 use super::records::{self, Sweep};
 use super::round::RetentionError;
@@ -22,11 +22,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// The longest pause between two rounds.
+/// The longest interval between two rounds.
 const ROUND_MAX: Duration = Duration::from_secs(600);
-/// The longest pause after a round that left expired data. Otherwise data could expire faster than it is purged.
+/// The longest interval after a round that left expired data. Otherwise data could expire faster than it is purged.
 const ROUND_BEHIND: Duration = Duration::from_secs(10);
-/// The shortest pause between two rounds.
+/// The shortest interval between two rounds.
 const ROUND_MIN: Duration = Duration::from_millis(500);
 /// The number of rounds per shortest retention period.
 const ROUNDS: u32 = 8;
@@ -58,7 +58,7 @@ async fn run_rounds(topic: &Retention, is_due_needed: &Notify) {
     loop {
         let ended = Instant::now();
         let longest = std::mem::replace(&mut pause_max, ROUND_MAX);
-        // An administrator may shorten a period meanwhile, and with it the pause.
+        // An administrator may shorten a period meanwhile, and with it the interval.
         loop {
             if due::is_needed(&node.control()) {
                 is_due_needed.notify_one();

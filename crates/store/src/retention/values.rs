@@ -28,7 +28,7 @@ pub(super) type Passes = BTreeMap<u64, Pass>;
 pub(super) struct Pass {
     tenants: BTreeSet<TenantId>,
     next: u64,
-    /// The first entry that a restriction or its date has kept, and the time at which to go back to it.
+    /// The first entry that was skipped because of a restriction or its timestamp, and the time at which to revisit it.
     kept: Option<(u64, u64)>,
 }
 
@@ -86,7 +86,7 @@ impl Pass {
         for (number, values) in rows {
             let Some(leaf) = space.get(keys::AUDIT_LEAF, &number)? else { break };
             let event = AuditEvent::decode(&leaf).map_err(io::Error::other)?;
-            // An entry that a wrong clock has dated must not stop the pass for years.
+            // Stops at the first unexpired entry, unless a wrong clock has dated it far into the future.
             if (before_ms..now_ms + DAY_MS).contains(&event.time_ms) {
                 break;
             }

@@ -103,6 +103,6 @@ mod tests {
         };
         assert_eq!(outdated(vec![row(10), row(5), row(4)], Some(1)), [row(4).0]);
         assert!(outdated(vec![row(10), row(5)], Some(1)).is_empty());
-        assert!(outdated(vec![row(10), row(5), row(4)], None).is_empty(), "a hold keeps all");
+        assert!(outdated(vec![row(10), row(5), row(4)], None).is_empty(), "a legal hold retains all versions");
     }
 }

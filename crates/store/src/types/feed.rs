@@ -18,8 +18,8 @@ pub struct Follow {
     pub images: bool,
     /// Whether the beginnings and ends of restrictions come as changes.
     pub restrictions: bool,
-    /// Whether the consumer keeps a copy of the records, and is refused if that would become wrong. If it does
-    /// not say, it is told with [`ChangeList::stale`].
+    /// Whether the consumer keeps a copy of the records, and is refused if that would become wrong. With `None`, it
+    /// gets [`ChangeList::stale`] instead.
     pub live: Option<bool>,
 }
 

@@ -139,7 +139,7 @@ pub struct DuplicateList {
 pub struct VersionPage {
     /// The versions, newest first.
     pub versions: Vec<VersionView>,
-    /// The place at which the next page starts, if there may be one. The API seals it into the page token.
+    /// The position at which the next page starts, if there may be one. The API seals it into the page token.
     pub next: Option<String>,
 }
 
@@ -169,7 +169,7 @@ pub struct Written {
     pub token: String,
     /// Whether this is the stored response to an earlier request with the same idempotency key.
     pub replayed: bool,
-    /// The record as the write left it, if it was asked for.
+    /// The record as the write left it, if it was requested.
     pub record: Option<RecordView>,
 }
 
@@ -186,7 +186,7 @@ pub struct KeyRange {
     pub to: Option<String>,
     /// A prefix that all keys must have.
     pub prefix: Option<String>,
-    /// The `more` of the previous page.
+    /// The `next` of the previous page.
     pub after: Option<String>,
     /// The highest number of records to return, 1 to `model::limit::PAGE_RECORDS_MAX`.
     pub limit: usize,
@@ -197,7 +197,7 @@ pub struct KeyRange {
 pub struct RecordPage {
     /// The records.
     pub records: Vec<RecordView>,
-    /// The place at which the next page starts, if there may be one. The API seals it into the page token.
+    /// The position at which the next page starts, if there may be one. The API seals it into the page token.
     pub more: Option<String>,
 }
 
@@ -223,7 +223,7 @@ pub struct Transacted {
     pub durable: Durable,
     /// The result of each operation, in order.
     pub results: Vec<OperationResult>,
-    /// The comparison, if it was asked for.
+    /// The comparison, if it was requested.
     pub comparison: Option<Comparison>,
     /// The consistency token for `Holdfast-Session`.
     pub token: String,

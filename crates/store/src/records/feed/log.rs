@@ -1,4 +1,4 @@
-//! The change log of a table as it is written, with the positions of the feed. The feed of a bucket is built on it.
+//! Reads the raw change log of a table, with the same positions as the feed. The feed of a bucket is built on it.
 
 use super::{POLL_INTERVAL, SCAN_WAIT};
 use crate::records::Records;
@@ -14,19 +14,19 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The news after a position.
+/// The changes after a position.
 pub struct News<T> {
     pub changes: Vec<T>,
     /// The keys whose restrictions have begun or ended, each with the time. They come in a response of their own.
     pub restrictions: Vec<(u64, String)>,
-    /// Whether the node has further news.
+    /// Whether the node has further changes.
     pub has_more: bool,
 }
 
 impl Records {
-    /// Waits for changes after the position `token` of whose operations on the table `select` makes something, and
-    /// returns at most `limit` of those.
-    /// The caller checks the session afterwards, and audits.
+    /// Waits for changes after the position in `token`, and returns at most `limit`. `select` maps the operations of a
+    /// change on the table to an item, or skips the change. The caller must check the session afterwards, and audit the
+    /// read.
     pub async fn follow_log<T: Send>(
         &self,
         (who, target): (&Who, &Target),
@@ -53,7 +53,7 @@ impl Records {
         if known_ms < visibility.restrictions_ms && machine.vector(partition).covers(&at.seen) {
             let later = target.restricted.changes().filter(|(at_ms, _)| *at_ms > known_ms);
             let later: BTreeSet<_> = later.map(|(at_ms, key)| (at_ms, key.to_owned())).collect();
-            // No position points between the restrictions of one moment.
+            // Restrictions with the same timestamp are sent together, because no position lies between them.
             let last_ms = later.iter().take(limit).next_back().map_or(known_ms, |(at_ms, _)| *at_ms);
             at.visibility = Some(visibility.knowing(last_ms));
             return respond(Vec::new(), later.into_iter().filter(|(at_ms, _)| *at_ms <= last_ms).collect(), true, at);

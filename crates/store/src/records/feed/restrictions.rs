@@ -1,5 +1,5 @@
-//! The beginnings and ends of restrictions, as changes of their records. They come from the control plane, so a position
-//! has the time of the last one beside its place in the change log.
+//! Reports the start and the end of a restriction as a change of its record. Restrictions come from the control plane,
+//! so a feed position has the timestamp of the last one in addition to its offset in the change log.
 
 use super::{CHANGE_BYTES, Consumer, Rest, Step, TRANSACTION_BYTES};
 use crate::records::Records;
@@ -23,8 +23,8 @@ impl Records {
         Ok(())
     }
 
-    /// Returns a step with the next restrictions that have begun or ended, if there are any. The filter selects none of
-    /// them, or a consumer could search the values of a restricted record with it.
+    /// Returns a batch with the next restrictions that have started or ended, if there are any. The filter is not
+    /// applied to them, because a consumer could otherwise use it to search the values of a restricted record.
     pub(super) fn next_restrictions(
         &self,
         consumer: &Consumer<'_>,
@@ -55,7 +55,7 @@ impl Records {
                 let change = self.restriction_view(consumer, at_ms, key, &record);
                 step.size_bytes += CHANGE_BYTES + key.len() + change.record.as_ref().map_or(0, |_| size_bytes);
                 step.changes.push(change);
-                // No position points between the records of one request.
+                // The batch cannot be split here, because no position lies between the records of one request.
                 if step.size_bytes > TRANSACTION_BYTES {
                     return Err(Problem::ChangesGone);
                 }

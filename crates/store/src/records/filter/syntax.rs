@@ -217,14 +217,14 @@ impl<'a> Parser<'a> {
         &rest[..rest.find(|letter| !is_name(letter)).unwrap_or(rest.len())]
     }
 
-    /// Reads a keyword if it comes next.
+    /// Consumes a keyword if it comes next.
     fn keyword(&mut self, keyword: &str) -> bool {
         let is_next = self.word().eq_ignore_ascii_case(keyword);
         self.skip(if is_next { keyword.len() } else { 0 });
         is_next
     }
 
-    /// Reads a sign if it comes next.
+    /// Consumes an operator or punctuation symbol if it comes next.
     fn sign(&mut self, sign: &str) -> bool {
         let is_next = self.rest.starts_with(sign);
         self.skip(if is_next { sign.len() } else { 0 });

@@ -1,4 +1,4 @@
-//! The range of an index that has all records which fulfil some tests.
+//! Computes the range of an index that contains all records which pass some tests.
 //!
 //! An index key is its columns' values in order. So equalities on the leading columns fix a prefix, and comparisons on
 //! the next column narrow the range. `after_all` returns the first key after all with a prefix.
@@ -51,7 +51,7 @@ fn ranges<'a>(column: Column, tests: &[&'a Test]) -> Vec<&'a Test> {
 }
 
 /// Returns index keys `from..to` that include all matching records, and maybe others; `None` is unbounded. In a
-/// multi-valued index, `of_overflow` selects between the records that have [`OVERFLOW_TAG`] and all others.
+/// multi-valued index, `for_overflow` selects between the records that have [`OVERFLOW_TAG`] and all others.
 pub(super) fn bounds(columns: &[Column], tests: &[&Test], of_overflow: bool) -> (Vec<u8>, Option<Vec<u8>>) {
     let mut start = Vec::new();
     let equal = equal_prefix(columns, tests);
@@ -78,7 +78,7 @@ pub(super) fn bounds(columns: &[Column], tests: &[&Test], of_overflow: bool) -> 
     (from, to)
 }
 
-/// Returns the beginnings of the first and of the last value in a column that may fulfil a comparison.
+/// Returns the key prefixes of the first and the last value in a column that may satisfy a comparison.
 fn ends(column: Column, test: &Test) -> [Vec<u8>; 2] {
     // `kind` is the prefix of all values of this type. It bounds the open side of a comparison.
     let mut kind = Vec::new();

@@ -3,7 +3,7 @@
 use model::filter::Filter;
 use model::index::Compare;
 
-/// The first key, and the end of the keys if there is one.
+/// The inclusive first key, and the exclusive end; `None` is unbounded.
 type Range = (String, Option<String>);
 
 /// Returns a range with the keys of all records that match a filter.

@@ -1,7 +1,8 @@
-//! Plans any query, and names the indexes that one lacks.
+//! Plans any query, or names the indexes that are missing for it.
 //!
-//! A filter is expanded into branches: lists of tests of which every matching record fulfils at least one whole list.
-//! Each branch gets a span of the index that fits it best. Branches only narrow the search; the filter itself decides.
+//! A filter is expanded into branches, as in disjunctive normal form: every matching record passes all tests of at
+//! least one branch. Each branch gets a span of the index that fits it best. Branches only narrow the search; the
+//! filter itself decides which records match.
 
 use super::bounds::{Fit, bounds, is_range};
 use super::keys;
@@ -21,7 +22,7 @@ pub(super) struct Planner<'a> {
     /// The table, with its visible fields.
     table: &'a Table,
     branches: Vec<Branch<'a>>,
-    /// If the filter compares the key: the first one that can match, and the end of those.
+    /// The range of keys that can match, if the filter compares the key.
     keys: Option<(String, Option<String>)>,
     /// The order, without the columns that have one value in all matching records.
     order: Order,
@@ -125,7 +126,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns the direction in which an index is read whose keys, or else whose first column, ascend.
+    /// Returns whether an ascending index must be read backwards. The direction of the key decides, or else that of the
+    /// first column.
     fn is_backwards(&self) -> bool {
         self.order.key.or(self.order.columns.first().map(|column| column.descending)).unwrap_or(false)
     }

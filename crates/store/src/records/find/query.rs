@@ -13,11 +13,13 @@ use replica::auth::authorize::Target;
 /// The number of columns of an order. An index has twice as many, so that equalities fit in front of them.
 const ORDER_COLUMNS_MAX: usize = 4;
 
+/// The filter and order of a request, with fields still as names.
 pub(in crate::records) struct Asked<'a> {
     filter: Option<Expression<'a>>,
     order: Vec<ColumnName<'a>>,
 }
 
+/// The filter and order of a request, with the ids of visible fields.
 pub(in crate::records) struct Query {
     pub filter: Filter,
     pub order: Order,

@@ -83,9 +83,9 @@ mod tests {
         assert_eq!(fit(&[age, city], &both, None), some(0, true));
         assert_eq!(fit(&[name, city], &both, None), None, "all names would be read");
         assert_eq!(fit(&[city, name], &[&basel], Some(name)), some(1, false));
-        assert_eq!(fit(&[city, age], &both, Some(name)), None, "it is not in this order");
+        assert_eq!(fit(&[city, age], &both, Some(name)), None, "the index has another order");
         assert_eq!(fit(&[name], &[], Some(name)), some(0, false));
-        assert_eq!(fit(&[name], &[&old], Some(name)), some(0, false), "it is the best that there can be");
+        assert_eq!(fit(&[name], &[&old], Some(name)), some(0, false), "no index can serve this order better");
         assert_eq!(fit(&[name], &[&named], None), None);
     }
 }

@@ -25,7 +25,7 @@ use utoipa_axum::routes;
 const WAIT_S_MAX: u64 = 20;
 /// The media type of server-sent events.
 const EVENT_STREAM: &str = "text/event-stream";
-/// The pause of a client before it connects again, in milliseconds.
+/// The time that a client waits before it reconnects, in milliseconds.
 const RETRY_MS: u32 = 100;
 
 pub(super) fn router() -> OpenApiRouter<Arc<Records>> {

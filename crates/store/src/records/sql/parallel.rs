@@ -1,8 +1,8 @@
-//! Reads a large table on several threads, each a part of its keys. Storage caches a part until one of its records is
-//! written.
+//! Reads a large table on several threads, each a range of its keys. Storage caches such a part until one of its
+//! records is written.
 //!
-//! The parts depend on the files and the cache, and thus on hidden data. So their rows are cut into batches again, at the
-//! places where one thread would end them: those decide how sums are rounded, and how many rows count as read.
+//! The parts depend on the files and the cache, and thus on hidden data. So their rows are regrouped into the batches
+//! that a single thread would produce: batch boundaries decide how sums are rounded, and how many rows count as read.
 
 use super::rows::{BATCH_RECORDS_MAX, Source, is_full, remaining_keys, successor};
 use crate::records::report::copy_target;
@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::thread::{self, Scope, ScopedJoinHandle};
 
-/// The program aggregates on one thread, which more readers than this only keep waiting.
+/// The search process aggregates on one thread, so more readers than this would only wait for it.
 const THREADS_MAX: usize = 4;
 /// The estimated size of stored records above which a part is halved.
 const PART_BYTES: u64 = 2 << 20;
@@ -56,7 +56,7 @@ impl Part {
 
 enum Pending<'scope> {
     Cached(Arc<Part>),
-    /// The thread also returns the keys that it has left.
+    /// The thread also returns the range of keys that it did not read.
     Reading(ScopedJoinHandle<'scope, ApiResult<(Arc<Part>, Option<Keys>)>>),
 }
 
@@ -65,10 +65,10 @@ pub(super) struct ParallelScan<'scope, 'env> {
     reader: &'env Reader,
     source: Arc<Source>,
     first: Arc<Scan>,
-    /// The name of the parts in the cache.
+    /// The cache key of the parts.
     projection: [u8; 32],
     threads: usize,
-    /// The ranges that no thread has got, the last one first.
+    /// The ranges that are not yet assigned to a thread, in reverse order.
     unassigned: Vec<Keys>,
     pending: VecDeque<Pending<'scope>>,
     current: Arc<Part>,
@@ -119,7 +119,7 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
                 None => break None,
                 Some(Pending::Cached(part)) => (part, None),
                 Some(Pending::Reading(thread)) => {
-                    thread.join().map_err(|_| internal("a scan ended", &"its thread panicked"))??
+                    thread.join().map_err(|_| internal("a scan failed", &"its thread panicked"))??
                 }
             };
             records += part.records;

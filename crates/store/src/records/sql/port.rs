@@ -1,4 +1,4 @@
-//! The queries of PostgreSQL's port. They differ from the route's only in their limits and in the form of the result.
+//! SQL queries from the PostgreSQL port. They differ from those of the HTTP API only in their limits and result format.
 
 use super::{Fields, MEMORY_BYTES, program, rows};
 use crate::records::Records;
@@ -134,7 +134,7 @@ impl Exported for Row<'_> {
     }
 }
 
-/// Keeps a value valid in its type. A number has no place for the mask's text, and becomes null.
+/// Masks a cell so that it stays valid for its type. A number cannot hold the mask's text, and becomes null.
 fn mask(text: String, oid: u32, inspection: &mut Inspection) -> Option<String> {
     let mut masked = text.clone();
     if !inspection.text(&mut masked) {

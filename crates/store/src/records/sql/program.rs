@@ -17,13 +17,13 @@ use std::process::{Child, ChildStdin, ChildStdout};
 use std::sync::Arc;
 use std::thread;
 
-/// The rows that are read before the program asks for them.
+/// The rows that are read before the process requests them.
 enum Ahead<'scope, 'env> {
     Batch(ApiResult<(Batch, Vec<u8>)>),
     Parallel(Box<ParallelScan<'scope, 'env>>),
 }
 
-/// Dropping this kills the program.
+/// A running `holdfast-search`. Dropping it kills the process.
 pub(super) struct Program {
     child: Arc<Mutex<Child>>,
     input: ChildStdin,
@@ -32,12 +32,12 @@ pub(super) struct Program {
     _slot: Slot,
 }
 
-/// Kills the program when a request is dropped, so that the thread which serves it ends too.
+/// Kills the process when a request is dropped, so that the thread which serves it ends too.
 pub(super) struct Stop(Arc<Mutex<Child>>);
 
 impl Drop for Stop {
     fn drop(&mut self) {
-        // The lock is held only to end the program.
+        // If the lock is held, another thread is already killing the process.
         if let Some(mut child) = self.0.try_lock() {
             let _ = child.kill();
         }
@@ -53,7 +53,7 @@ impl Drop for Program {
 impl Program {
     pub(super) fn start(spare: &Spare, path: &Path, query: Query, slot: Slot) -> ApiResult<Self> {
         let mut child = spare.get(path).map_err(|error| internal("holdfast-search cannot be started", &error))?;
-        let (input, output) = child.stdin.take().zip(child.stdout.take()).expect("both pipes were asked for");
+        let (input, output) = child.stdin.take().zip(child.stdout.take()).expect("stdin and stdout are piped");
         Ok(Self { child: Arc::new(Mutex::new(child)), input, output, query, _slot: slot })
     }
 
@@ -61,7 +61,7 @@ impl Program {
         Stop(Arc::clone(&self.child))
     }
 
-    /// Sends the query. Returns the names of its tables, or `None` if the program needs the catalog first.
+    /// Sends the query. Returns the names of its tables, or `None` if the process needs the catalog first.
     pub(super) fn begin(&mut self) -> ApiResult<Option<Vec<String>>> {
         sql::send(&mut self.input, &self.query).map_err(|error| self.lost(&error))?;
         self.tables()
@@ -81,7 +81,7 @@ impl Program {
         }
     }
 
-    /// Sends the schemas of these tables, and then rows until the program has the result.
+    /// Sends the schemas of these tables, and then rows until the process has the result.
     pub(super) fn serve(&mut self, reader: &Reader, sources: &mut [Source]) -> ApiResult<Answer> {
         let schemas = rows::schemas(reader, sources)?;
         sql::send(&mut self.input, &schemas).map_err(|error| self.lost(&error))?;
@@ -104,7 +104,7 @@ impl Program {
                 source.note_sent(&scan, &batch);
                 let sent = sql::send(&mut self.input, &batch).and_then(|()| sql::write_frame(&mut self.input, &cells));
                 sent.map_err(|error| self.lost(&error))?;
-                // Reads on while the program works.
+                // Reads ahead while the process works on this batch.
                 let Some(next) = batch.more.map(|after| scan.next(after)) else { continue };
                 let rows = match parallel {
                     Some(parallel) => Ahead::Parallel(parallel),
@@ -129,7 +129,7 @@ impl Program {
         sql::receive(&mut self.output).map_err(|error| self.lost(&error))
     }
 
-    /// Kills the program unless it has ended. Returns its exit status, or `None` if a signal has ended it.
+    /// Kills the process unless it has exited. Returns its exit status, or `None` if a signal has ended it.
     fn end(&self) -> io::Result<Option<i32>> {
         let mut child = self.child.lock();
         let _ = child.kill();
@@ -146,7 +146,7 @@ impl Program {
                 let time_ms = self.query.time.as_millis();
                 Problem::invalid("sql", format!("the query takes longer than its {time_ms} ms: {ADVICE}"))
             }
-            // The program aborts when an allocation fails, and is the first one that the system kills.
+            // The process aborts when an allocation fails, and the kernel's OOM killer picks it first.
             Ok(None) => self.problem(Failure::Memory),
             other => internal("holdfast-search ended without a result", &format!("{other:?}")),
         }
@@ -171,5 +171,5 @@ pub(super) fn unknown_zone() -> Problem {
 }
 
 pub(super) fn unexpected() -> Problem {
-    internal("holdfast-search does not speak as this node does", &"install both of one version")
+    internal("protocol mismatch with holdfast-search", &"install the same version as holdfast")
 }

@@ -1,7 +1,7 @@
-//! Reads the rows that a query asks for: only fields and records that its session may see.
+//! Reads the rows that a query requests: only fields and records that its session may see.
 //!
 //! If an index helps with the conditions, its records are read. Otherwise the values are copied out of the stored
-//! records, and the program alone applies the conditions.
+//! records, and the search process alone applies the conditions.
 
 use crate::records::{filter, find};
 use api::ApiResult;
@@ -22,12 +22,14 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// A batch ends at this size of its cells, or after this many stored records or steps through an index. The node
-/// notices between batches that the program has ended.
+/// notices between batches that the search process has exited.
 const BATCH_BYTES: usize = 1 << 20;
 pub(super) const BATCH_RECORDS_MAX: usize = 65_536;
 const BATCH_STEPS_MAX: usize = 16;
-/// The number of records up to which a table is counted for a join, and the size that is assumed of larger ones.
-const SIZE_ROWS: (usize, usize) = (10_000, 100_000_000);
+/// The number of records up to which a table is counted for a join.
+const COUNTED_ROWS_MAX: usize = 10_000;
+/// The size that is assumed of a table that was not counted to its end.
+const LARGE_TABLE_ROWS: usize = 100_000_000;
 
 /// A table of a query, and its reads so far.
 pub(super) struct Source {
@@ -39,7 +41,7 @@ pub(super) struct Source {
 pub(super) fn schemas(reader: &Reader, sources: &[Source]) -> ApiResult<Vec<Schema>> {
     let schema = |source: &Source| -> ApiResult<Schema> {
         // The stored size is known, but hidden data must not decide the plan, and with it the order of rows.
-        let size_rows = if sources.len() > 1 { source.size_rows(reader)? } else { SIZE_ROWS.1 };
+        let size_rows = if sources.len() > 1 { source.size_rows(reader)? } else { LARGE_TABLE_ROWS };
         Ok(Schema { columns: columns(&source.target.table), size_rows })
     };
     sources.iter().map(schema).collect()
@@ -94,8 +96,8 @@ impl Source {
 
     fn size_rows(&self, reader: &Reader) -> ApiResult<usize> {
         let mut rows = Rows::new(Vec::new(), visible_ids(&self.target));
-        let more = self.by_key(reader, &Scan { rows_max: SIZE_ROWS.0, ..Scan::default() }, &mut rows)?;
-        Ok(if more.is_some() { SIZE_ROWS.1 } else { rows.count })
+        let more = self.by_key(reader, &Scan { rows_max: COUNTED_ROWS_MAX, ..Scan::default() }, &mut rows)?;
+        Ok(if more.is_some() { LARGE_TABLE_ROWS } else { rows.count })
     }
 
     /// Returns whether a scan is long, and reads in the order of keys.
@@ -119,8 +121,8 @@ impl Source {
         Ok(more)
     }
 
-    /// Adds the records of a scan's range to `rows`, up to the key `until`. Calls `each` after every stored record, also
-    /// a hidden one. The size of the whole range decides whether the records are cached.
+    /// Adds the records of a scan's range to `rows`, up to the key `until`. Calls `on_record` after every stored
+    /// record, even a hidden one. The size of the whole range decides whether the records are cached.
     pub(super) fn visit(
         &self,
         reader: &Reader,
@@ -195,7 +197,7 @@ impl Source {
             let is_visible = state.index.fields.iter().all(|one| self.target.table.field_by_id(one.field).is_some());
             state.phase == Phase::Ready && is_visible && first.is_some_and(|first| fields.contains(&first.field))
         };
-        // A filter that is refused, as for its length, only costs the index.
+        // If the filter is rejected, for example as too long, the scan just runs without the index.
         let resolve = || filter::resolve(&self.target, &texts.join(" AND "), "sql").ok();
         Ok(indexes.iter().any(helps).then(resolve).flatten())
     }

@@ -1,11 +1,13 @@
 //! Extends an erasure to the writes of regions that have left the tenant. They raise no fence, so `Erasure::deleted`
 //! does not cover their changes, whose values are still in versions, conflicts and the change log of the others.
+//!
+//! Invariant: if a former region has raised a fence for the erasure, none of its later changes count as erased.
 
 use model::topology::Residence;
 use model::{Origin, RegionId, VersionVector};
 
-/// Returns the erased changes of a tenant's former regions, for the origins in `applied`. `fence_of` gives a region's
-/// fence in this erasure, and `is_gone` says whether it has left the cluster.
+/// Returns the erased changes of a tenant's former regions, for the origins in `applied`. `region_fence` returns a
+/// region's fence in this erasure.
 pub(super) fn erased_changes<'a>(
     residence: &Residence,
     applied: &VersionVector,

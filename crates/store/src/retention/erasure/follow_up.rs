@@ -1,7 +1,11 @@
-//! Searches for the person of an erasure again: when it has begun, when it has ended, when a lock or restriction has
-//! ended, and after a restore. What may go gets an erasure of its own, and the rest is listed in the certificate.
+//! Repeats the search for the person of an erasure: when it has started, when it has ended, when a lock or restriction
+//! has ended, and after a restore. Matches that may be erased get an erasure of their own, and the rest is listed in
+//! the certificate.
 //!
 //! The leader of the tenant's group in its home region does this. Each step is safe to repeat.
+//!
+//! Invariant: a verification is final only once the erasure and all its continuations have ended, and a search has
+//! found nothing more that can be erased.
 
 use super::parse::Order;
 use super::replicas::lagging;
@@ -23,12 +27,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The interval at which locks are read, and the shortest pause before a search is repeated.
+/// The interval at which locks are read, and the minimum backoff before a search is repeated.
 const POLL_INTERVAL: Duration = Duration::from_secs(15);
-/// The length of that pause, in durations of the search.
+/// The backoff, as a multiple of the duration of the last search.
 const PAUSE_FACTOR: u32 = 4;
 
-/// Returns the searches of a tenant's erasures that would have found a record of this time, for restores to leave it out.
+/// Returns the searches of a tenant's erasures that would have found a record written at this time. Restores use them
+/// to leave such a record out.
 pub fn covering<'a>(
     control: &'a Control,
     tenant: TenantId,
@@ -105,7 +110,8 @@ impl Work<'_> {
         later.filter(|(id, erasure)| *id == self.id || continues(erasure)).collect()
     }
 
-    /// Searches if that is due. Returns whether to pause, because the rest depends on more than the control plane.
+    /// Runs a search if one is due. Returns whether to back off, because further progress does not depend on the
+    /// control plane alone.
     async fn advance(&self) -> ApiResult<bool> {
         let node = &*self.topic.node;
         let family = self.family();
@@ -154,7 +160,7 @@ impl Work<'_> {
         Ok(waits)
     }
 
-    /// Returns all that the erasures have named or retained.
+    /// Returns the keys that the erasures have named or retained.
     fn known(&self, family: &[(u64, &Erasure)]) -> Keys {
         let mut known = Keys::new();
         for (_, erasure) in family {
@@ -206,7 +212,8 @@ impl Work<'_> {
         due
     }
 
-    /// Nobody reviews these matches, so only those go that the first search has seen, or could not see.
+    /// Returns whether a match may be erased. Nobody reviews these matches, so they are limited to those that the first
+    /// search has seen, or could not see.
     fn may_erase(&self, table: TableId, hit: &Hit, is_known: bool, is_complete: bool) -> bool {
         let is_certain = !hit.evidence.is_doubtful && !hit.evidence.is_later;
         let is_earlier = is_certain && hit.evidence.at_ms + SKEW_MS_MAX <= self.follow_up.searched_ms;
@@ -220,7 +227,7 @@ impl Work<'_> {
         is_known || is_certain && is_complete && !hit.exists || is_earlier && (is_restored || was_partial)
     }
 
-    /// Returns those of these records and recordings that a restriction or a lock keeps.
+    /// Returns the records and recordings among `keys` that a restriction or a lock protects.
     async fn obstacles(&self, keys: &Keys) -> ApiResult<Vec<(TableId, String, Remains)>> {
         let mut kept = Vec::new();
         let own = self.follow_up.request.as_deref();

@@ -1,4 +1,6 @@
 //! Erases old and new values from the audit logs of the groups that a partition has left. Its entries stay there.
+//!
+//! Invariant: a scan counts only if the replica had applied the group's commit index, and was not deleted meanwhile.
 
 use super::task::{ErasureError, Work};
 use super::values::{Matcher, find, removal};
@@ -14,7 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use transport::Peer;
 
-/// The time after which a request begins no further batch. The next request continues.
+/// The time after which a request starts no further batch. The next request continues.
 const STEP_TIME: Duration = Duration::from_secs(1);
 /// The highest number of batches of one request.
 const STEP_BATCHES: usize = 64;
@@ -64,7 +66,7 @@ impl Work<'_> {
             while let Some(next) = position {
                 let response = node.call_holder(group, &PurgeValues { erasure: self.id, group, next }).await;
                 let purged = response.ok().flatten().ok_or(ErasureError::Former(group))?;
-                count = count + purged.count;
+                count += purged.count;
                 position = purged.next;
             }
         }

@@ -1,4 +1,6 @@
 //! Validates a request to erase, and divides it into the keys of records and the recordings to look for.
+//!
+//! Invariant: a plan's follow-up contains names and subjects only as keyed hashes.
 
 use crate::retention::search::terms;
 use crate::retention::{Wanted, buckets};
@@ -16,7 +18,7 @@ const RECORDS_MAX: usize = 1_000;
 /// The size limit of the name of a recording, and here of an id or a subject, in bytes.
 const NAME_BYTES_MAX: usize = 1_024;
 
-/// An erasure that is about to begin.
+/// The validated content of an erasure that is about to start.
 pub struct Order {
     pub(super) records: Keys,
     /// The search in each bucket; `None` if the request is not about recordings.
@@ -25,7 +27,7 @@ pub struct Order {
 }
 
 impl Order {
-    /// Orders the erasure of records and recordings that a search has found.
+    /// Plans the erasure of the records and recordings that a search has found.
     pub fn of(control: &Control, owner: &Tenant, keys: Keys, follow_up: FollowUp) -> Self {
         let has_locks = |id| control.is_bucket(owner.id, id) && !control.is_destroyed(Discarded::Table(owner.id, id));
         let (buckets, records): (Keys, Keys) = keys.into_iter().partition(|(id, _)| has_locks(*id));
@@ -33,8 +35,8 @@ impl Order {
         Self { records, recordings: Some(BTreeMap::from_iter(wanted)).filter(|all| !all.is_empty()), follow_up }
     }
 
-    /// Adds each key in the tables that were made from its own. A copy that is not complete would get the record after
-    /// its erasure, so the certificate names that one instead.
+    /// Adds each key to the copies and restores of its table. An unfinished copy would get the record after its
+    /// erasure, so it is skipped, and the certificate names it instead.
     pub(super) fn add_copies(&mut self, control: &Control, tenant: TenantId) {
         let named = self.records.clone();
         let erasures = |table, key: &str| control.erasures_of(tenant, table).filter(|one| one.2.contains(key)).count();
@@ -75,7 +77,7 @@ impl Parser {
         self.violations.push(Violation { at, message });
     }
 
-    /// Counts and returns the different items of a list. `what` names one in an error.
+    /// Validates, deduplicates and counts the items of a list. `item_name` describes an item in an error.
     fn items(&mut self, at: &str, items: Vec<String>, what: &str, bytes_max: usize) -> BTreeSet<String> {
         for (index, _) in items.iter().enumerate().filter(|(_, item)| !(1..=bytes_max).contains(&item.len())) {
             self.reject(format!("{at}[{index}]"), format!("{what} has 1 to {bytes_max} bytes"));

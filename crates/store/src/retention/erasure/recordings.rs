@@ -1,6 +1,6 @@
 //! The recordings of a person: finds them, and turns them into keys of rows, which are erased as records are.
 //!
-//! Names and subjects stay in the tenant's regions. The control plane gets only ids and keyed hashes.
+//! Invariant: names and subjects stay in the tenant's regions. The control plane gets only ids and keyed hashes.
 
 use crate::retention::{Located, Retention, Wanted};
 use crate::types::{ErasedRecordings as RecordingsView, RetainedVersion};
@@ -79,8 +79,8 @@ impl Retention {
             all.unreached.extend(done.unreached);
             all.has_more |= done.has_more || count >= KEYS_MAX && !done.keys.is_empty();
             if count < KEYS_MAX && !done.keys.is_empty() {
-                count = count + done.keys.len();
-                all.versions = all.versions + done.versions;
+                count += done.keys.len();
+                all.versions += done.versions;
                 records.insert(*table, done.keys);
             }
         }

@@ -1,4 +1,6 @@
 //! Purges the rows that remain after an erasure's deletions: tombstones, versions, conflicts and stored responses.
+//!
+//! Invariant: a version of an erased key survives only if all its values are plain ones, written after the erasure.
 
 use super::task::{ErasureError, Work};
 use machine::command::Command;

@@ -1,4 +1,7 @@
-//! Asks all nodes whether they have applied an erasure. It ends with a majority, and the others keep the data meanwhile.
+//! Checks that all nodes have applied an erasure. An erasure ends once a majority has, and the other nodes still have
+//! the data until they catch up.
+//!
+//! Invariant: a node that does not respond counts as lagging.
 
 use futures::future::join_all;
 use machine::control::erasure::Erasure;

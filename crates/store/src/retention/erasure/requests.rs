@@ -1,4 +1,7 @@
 //! Handlers for deleting and restoring tenants, and for erasing records. [`super::task`] does the erasing.
+//!
+//! Invariant: legal holds and restrictions are checked on an up-to-date control plane before any recording is hidden.
+//! The audit entry of an erasure request has counts, never keys.
 
 use super::parse::{Order, parse};
 use super::task::delete_at_once;
@@ -96,7 +99,8 @@ impl Retention {
         absent
     }
 
-    /// Returns the time once this node knows all earlier decisions. Like a proposal, it waits for an election.
+    /// Waits until this node has all earlier decisions of the control plane, and returns the confirmed time. Like a
+    /// proposal, it waits for an election.
     pub async fn catch_up(&self) -> ApiResult<u64> {
         let until = Instant::now() + ELECTION_WAIT;
         while Instant::now() < until {
@@ -108,7 +112,7 @@ impl Retention {
         Err(failed_in_control(ProposeFailed::NoLeader))
     }
 
-    /// Begins an erasure. The caller has checked the permission of the actor that `draft` names.
+    /// Starts an erasure. The caller has checked the permission of the actor that `draft` names.
     pub async fn carry_out(&self, owner: &Arc<Tenant>, order: Order, draft: AuditDraft) -> ApiResult<ErasureView> {
         // A node that lags would miss a restriction.
         let now_ms = self.catch_up().await?;
@@ -242,7 +246,7 @@ pub(super) fn table_name(control: &Control, tenant: TenantId, id: TableId) -> St
         .map_or_else(|| "a table that a restore has undone".into(), |table| table.name.clone())
 }
 
-/// Returns a request that restricts a record, other than `own`.
+/// Returns a data subject's request that restricts a record, other than `own_request`.
 pub(super) fn restricted_by<'a>(
     control: &'a Control,
     tenant: TenantId,
@@ -282,7 +286,8 @@ fn verification(erasure: &Erasure) -> Option<VerificationView> {
     })
 }
 
-/// Returns the open verification of an erasure from before the fourth release, if it should search again but cannot.
+/// Returns an unfinished verification for an erasure from before the fourth release, if it would need another search.
+/// Such an erasure has no values to search for.
 fn unverifiable(control: &Control, id: u64, erasure: &Erasure) -> Option<VerificationView> {
     let is_erased = |(table, key, _): &(TableId, String, String)| {
         let mut own = control.erasures.values().filter(|one| one.tenant == erasure.tenant);

@@ -4,6 +4,8 @@
 //! erases the units, and the decrement stays. New units can hide that until a cut-off region's decrement of them
 //! arrives, however late, so the check goes on after the erasure has ended. It stops once all such decrements are here,
 //! and no key has a record.
+//!
+//! Invariant: stock is written off only after this region has applied the fences of all regions.
 
 use super::task::{ErasureError, Work, draft};
 use super::watch::Watch;
@@ -19,8 +21,8 @@ impl Work<'_> {
         Ok(())
     }
 
-    /// Sets negative stock under the erased keys to zero, once all fences have arrived. Until then, one may mend it.
-    /// Returns whether the keys of tables with stock are known to have no record.
+    /// Sets negative stock under the erased keys to zero, once all fences have arrived; until then, a fence may still
+    /// correct it. Returns whether the keys of tables with stock are known to have no record.
     pub(super) async fn write_off_stock(&self) -> Result<bool, ErasureError> {
         let control = self.node.control();
         let tenant = self.owner.id;

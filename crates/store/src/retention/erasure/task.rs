@@ -8,9 +8,9 @@
 //!    old and new values in the audit log. It waits until retention has truncated the change log past the deletions.
 //! 4. Once a backup knows the erasure, it reports to the control plane, which keeps the erasure as a certificate.
 //!
-//! Every node runs this task, which polls the unfinished erasures; `Work::advance` has the steps. An [`Erasure`] holds
-//! the reports: `deleted` covers the deletions of step 2, and `regions` are those that have done step 4. Changes are
-//! named by version vectors: a vector *covers* the changes up to its position in each region's sequence.
+//! Every node runs this task, which polls the unfinished erasures; `ErasureJob::advance` has the steps. An [`Erasure`]
+//! holds the reports: `deleted` covers the deletions of step 2, and `regions` are those that have done step 4. Changes
+//! are named by version vectors: a vector *covers* the changes up to its position in each region's sequence.
 //!
 //! For example, a tenant in `eu` (its home) and `us` is erased. `eu` reports its fence at its change 40, `us` at its
 //! change 7. Once `eu` has both, it deletes the records in changes 41 and 42, and reports `deleted = {eu: 42, us: 7}`.
@@ -21,6 +21,9 @@
 //!
 //! A restore from backups brings erased data back, and so restarts the erasure. `control.cuts` then keeps the fences of
 //! the first run, which tell erased records from new ones with the same keys.
+//!
+//! Invariant: a region reports an erasure as done only after it has purged the rows and audit values, and its change
+//! log has none of the erased changes.
 
 use super::departed;
 use super::watch::Watch;
@@ -49,15 +52,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The pause while an erasure is unfinished, and before a fence is proposed again.
+/// The polling interval while an erasure is unfinished, and the backoff before a fence is proposed again.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause while there is nothing to erase, and between two checks of the stock of ended erasures.
+/// The polling interval while there is nothing to erase, and for checks of the stock of ended erasures.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The reason why an erasure is delayed. It is retried.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ErasureError {
-    #[error("the state cannot be read: {0}")]
+    #[error("cannot read the group's state: {0}")]
     Disk(#[from] io::Error),
     #[error(transparent)]
     Refused(#[from] ProposeFailed),
@@ -71,13 +74,13 @@ type Place = (GroupId, u64, Option<Residence>);
 /// The progress of the leader of a tenant's group with one erasure. Another leader begins again.
 #[derive(Default)]
 struct Progress {
-    /// The place of the data to which the other members refer.
+    /// The location of the data to which the other fields refer.
     place: Place,
     /// The changes of this region before its fence, until they are reported.
     fenced: Option<VersionVector>,
     /// The changes up to the deletion of a tenant's last record, until they are reported.
     deleting: Option<VersionVector>,
-    /// The erased changes for which `values` was counted. If that changes, the purge starts again.
+    /// The erased changes for which `purged_value_count` was counted. If they change, the purge starts again.
     deleted: Option<VersionVector>,
     /// The number of removed old and new values, once all are removed.
     values: Option<u64>,
@@ -365,7 +368,7 @@ impl Work<'_> {
     /// Returns whether this region may store the tenant's data, and has yet to report its fence.
     fn needs_fence(&self) -> bool {
         let here = self.node.region.id;
-        // Records that are deleted already need no fence. Earlier editions delete them without one.
+        // Records that are deleted already need no fence. Earlier feature versions delete them without one.
         let are_records_deleted = !self.is_of_tenant() && self.erasure.deleted.is_some();
         !are_records_deleted && self.owner.allows(here) && !self.node.control().is_fenced(self.id, here)
     }
@@ -510,7 +513,7 @@ impl Work<'_> {
 
     /// Returns whether a restore from the region's last backup would repeat the erasure, or the region has no backups.
     fn is_backed_up(&self) -> bool {
-        // No backup can be as late as the time of a clock that was ahead.
+        // If the request was stamped by a clock that was far ahead, no backup would ever be later.
         let is_misdated = self.erasure.at_ms > self.node.world.clock.wall_ms() + SKEW_MS_MAX;
         let has_backups = self.topic.backups_kept_ms.lock().is_some();
         !has_backups || is_misdated || (self.topic.last_backup_ms)(self.node) >= self.erasure.at_ms

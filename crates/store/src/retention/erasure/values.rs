@@ -1,4 +1,6 @@
-//! Erases old and new values from the audit log. The entries keep the values' hashes, so proofs still verify.
+//! Erases old and new values from the audit log.
+//!
+//! Invariant: the entries themselves never change. They keep the digests of the values, so proofs still verify.
 
 use super::task::{ErasureError, Work};
 use audit::{AuditEvent, Detail};
@@ -18,6 +20,7 @@ use storage::StateStore;
 const ENTRIES: usize = 1_000;
 /// The maximum size of the values that one command removes, in bytes. Each replica reads them to find their chunks.
 const VALUES_BYTES: usize = 4 << 20;
+/// The factor by which a redacted list counts towards that size. Unlike a removed value, it is part of the command.
 const LIST_WEIGHT: usize = 16;
 
 /// Matches the audit entries whose values must be erased.
@@ -32,11 +35,11 @@ pub(super) struct Matcher {
     users: BTreeSet<String>,
     /// The time at which the erasure of the records had ended before a restore. Later entries are about new records.
     until_ms: Option<u64>,
-    /// The number of the erasure, if lists of keys lose only its own.
+    /// The number of the erasure, if lists of keys are redacted rather than removed as a whole.
     shortens: Option<u64>,
 }
 
-/// The entries whose values go, each with the list that stays, if one does.
+/// The indices of the entries whose values are removed, each with the redacted list that replaces them, if any.
 pub(super) type Removals = Vec<(u64, Option<Vec<u8>>)>;
 
 impl Matcher {
@@ -190,7 +193,6 @@ pub(super) fn find(space: &dyn StateStore, matcher: &Matcher, next: &mut u64, si
             && let Some(values) = detail()?
         {
             let rest = matcher.rest(&event, &values);
-            // A list that stays is in the command, so it counts for more.
             size_bytes += values.len() + LIST_WEIGHT * rest.as_ref().map_or(0, Vec::len);
             if rest.as_ref() != Some(&values) {
                 found.push((index, rest));

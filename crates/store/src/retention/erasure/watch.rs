@@ -1,4 +1,6 @@
 //! Decides when the stock of an ended erasure needs no further check.
+//!
+//! Invariant: a watch ends only once every change that a region made before it had all fences has been applied here.
 
 use model::VersionVector;
 
@@ -8,13 +10,14 @@ pub(super) enum Watch {
     /// Some region has not reported that it has all fences.
     #[default]
     Fences,
-    /// These changes include all that any region wrote before it had them.
+    /// Waits for these changes, which include all that any region wrote before it had all fences.
     Arrival(VersionVector),
     Done,
 }
 
 impl Watch {
-    /// Returns the next state. `reports` has the changes of each other region, and `here` those before the check.
+    /// Returns the next state. `reports` has the changes of each other region, and `applied` those that this region had
+    /// before the check.
     pub(super) fn next(
         &self,
         (fences, reports): (&VersionVector, &[VersionVector]),

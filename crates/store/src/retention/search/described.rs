@@ -1,4 +1,4 @@
-//! A recording as a search sees it.
+//! The texts of a recording that the search for a person examines.
 
 use super::terms::{self, Degree};
 use machine::control::follow_up::Fingerprints;

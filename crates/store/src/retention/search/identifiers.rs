@@ -1,11 +1,12 @@
-//! The fields in which a value of a person means that the record is theirs. Elsewhere 4711 may be a call's seconds.
+//! The fields in which a person's value means that the record is theirs. In another field, the customer number 4711 may
+//! just be the duration of a call.
 
 use machine::control::Control;
 use model::register::kind;
 use model::{TableId, TenantId, Value};
 use std::collections::BTreeSet;
 
-/// The fewest digits that are no coincidence in a text.
+/// The minimum number of digits at which a match in a text is unlikely to be a coincidence.
 const DIGITS_MIN: usize = 7;
 
 /// The declared fields of a table and of its copies and restores; `None` while its tenant has declared none at all.
@@ -26,8 +27,8 @@ impl<'a> Identifiers<'a> {
         Self(register.open(kind::IDENTIFIERS).next().map(|_| names))
     }
 
-    /// Returns whether a match in a field is certain. Programs of earlier releases declare nothing, so for them a mail
-    /// address or a long number in any text is.
+    /// Returns whether a match in a field is certain. Applications of earlier releases declare no fields; for them, a
+    /// mail address or a long number in any text counts.
     pub fn has(&self, field: &str, value: &Value) -> bool {
         match (&self.0, value) {
             (Some(declared), _) => declared.contains(field),

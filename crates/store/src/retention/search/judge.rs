@@ -14,7 +14,7 @@ use replica::Node;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The origin of a value.
+/// The record and the kind of storage in which a value was found, and the time at which it was written.
 #[derive(Clone, Copy)]
 pub(super) struct At<'a> {
     pub table: TableId,
@@ -31,7 +31,7 @@ pub(super) struct Judge<'a> {
     /// The keys of the person's records, which recordings may have as their subject.
     subjects: BTreeSet<&'a str>,
     ignores_types: bool,
-    /// Whether somebody else takes part in the record or recording that is being judged.
+    /// Whether another person is also involved in the record or recording that is being matched.
     is_shared: bool,
     pub found: Found,
 }
@@ -127,7 +127,7 @@ impl<'a> Judge<'a> {
         self.table(table).map(|table| &table.fields).into_iter().chain(retired).flatten()
     }
 
-    /// Judges a value that is stored under the id of a field, or of one of its slots.
+    /// Matches a value that is stored under the id of a field, or of one of its slots.
     pub fn stored(&mut self, at: At<'_>, id: FieldId, value: &Value) {
         let details = self.control.table_details.get(&(self.sought.tenant, at.table));
         let mut evolved = details.into_iter().flat_map(|details| &details.evolved);
@@ -136,7 +136,7 @@ impl<'a> Judge<'a> {
         self.value(at, (Some(id), name), value);
     }
 
-    /// Judges the old or new values of an audit entry, which name the fields as they were called then.
+    /// Matches the old or new values of an audit entry, which name the fields as they were called then.
     pub fn audited(&mut self, at: At<'_>, action: &audit::Action, values: &serde_json::Map<String, Json>) {
         if self.table(at.table).is_some_and(Table::is_bucket) {
             let text = |member: &str| values.get("recording").and_then(|all| all[member].as_str());
@@ -165,7 +165,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Judges one value. A field without an id was renamed since, and may be any of the table's references.
+    /// Matches one value. A field without an id was renamed since, and may be any of the table's references.
     fn value(&mut self, at: At<'_>, (id, name): (Option<FieldId>, &str), value: &Value) {
         let control = self.control;
         let Sought { tenant, person, known, until_ms, .. } = self.sought;
@@ -240,7 +240,8 @@ impl<'a> Judge<'a> {
         self.found.linked.extend(marker);
     }
 
-    /// Returns the hash by which a name's deletions are found, whose audit entries have it too. No name has a zero byte.
+    /// Returns the hash that finds the delete markers of a name, whose audit entries contain the name too. It cannot
+    /// collide with that of a name, because no name has a zero byte.
     fn marker(&self, bucket: TableId, name: &str) -> u128 {
         terms::name(&self.sought.person, bucket, &format!("{name}\0"))
     }

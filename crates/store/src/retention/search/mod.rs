@@ -1,7 +1,9 @@
 //! The search for a person, through every place in every region that can hold a value.
 //!
-//! [`Search`] asks the regions page by page, `scan` reads a region's storage, `judge` decides about one row, and
-//! [`terms`] about one value. None of them checks rights, and no value leaves the node that has read it.
+//! [`PersonSearch`] queries the regions page by page, `scan` reads a region's storage, `matcher` decides about one row,
+//! and [`terms`] about one value. None of them checks rights.
+//!
+//! Invariant: no stored value leaves the node that has read it; a match names only the record and the field.
 
 mod described;
 mod found;

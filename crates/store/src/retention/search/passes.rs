@@ -1,4 +1,7 @@
-//! Runs a search in passes. Each reads all regions, and another follows while it has found something to follow.
+//! Runs a search in passes. Each pass reads all regions, and another follows as long as new records of the person turn
+//! up, because other records may refer to them.
+//!
+//! Invariant: a region or table that could not be read is listed in `unsearched`, so the result never looks complete.
 
 use super::found::{Found, MATCHES_MAX, Sought};
 use super::scan::{Cursor, Scan};
@@ -14,7 +17,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of times that each node of a region is asked for a page, and the pause in between.
+/// The number of times that each node of a region is tried for a page.
 const ROUNDS: usize = 3;
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
@@ -23,8 +26,9 @@ pub struct Search {
     sought: Sought,
     /// The rest of this pass.
     pending: VecDeque<(RegionId, Cursor)>,
-    /// The position of the node to ask among those of its region, and the failures since the last page.
+    /// The index of the node to call among those of its region.
     node: usize,
+    /// The number of failed calls since the last page.
     failures: usize,
     unreached: BTreeSet<RegionId>,
     found: Found,
@@ -33,7 +37,7 @@ pub struct Search {
 }
 
 impl Search {
-    /// Begins with the `known` records of a person, and leaves out the `spared` ones.
+    /// Starts with the `known` records of a person, and excludes the `spared` ones.
     pub fn new(
         node: &Node,
         owner: &Tenant,
@@ -92,7 +96,7 @@ impl Search {
         }
     }
 
-    /// Searches for about this time. Returns the result at the end, after which the search is spent.
+    /// Searches for about `budget`. Returns the result once the search has finished; it must not be used after that.
     pub async fn advance(&mut self, topic: &Retention, owner: &Tenant, time: Duration) -> Option<Found> {
         let node = &*topic.node;
         let until = Instant::now() + time;
@@ -133,8 +137,8 @@ impl Search {
             self.failures = 0;
             next
         } else {
-            self.node = self.node + 1;
-            self.failures = self.failures + 1;
+            self.node += 1;
+            self.failures += 1;
             if self.failures.is_multiple_of(nodes.len()) {
                 tokio::time::sleep(ROUND_PAUSE).await;
             }

@@ -1,4 +1,7 @@
-//! Reads one page of a region's storage for a search. A node refuses a page whose data it does not have.
+//! Reads one page of a region's storage for the search for a person.
+//!
+//! Invariant: a node returns a page only if its replica was up to date, and was neither deleted nor moved during the
+//! scan. Otherwise it refuses, and another node is tried.
 
 use super::found::{Found, MATCHES_MAX, Sought};
 use super::judge::{At, Judge};
@@ -25,7 +28,7 @@ use storage::StateStore;
 use tokio::time::Instant;
 use transport::Peer;
 
-/// The size of a batch, between two of which other tasks get the thread.
+/// The limits of a batch. The scan yields to other tasks between two batches.
 const ROWS: usize = 256;
 const BYTES: usize = 256 << 10;
 /// The time after which a page takes no further batch.
@@ -116,20 +119,20 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     is_intact.then_some((page.judge.found, next))
 }
 
-/// A page in the making. Its methods return `None` if a row cannot be read, so that another node is asked.
+/// Scans one page. Its methods return `None` if a row cannot be read, so that another node is tried.
 struct Page<'a> {
     topic: &'a Retention,
     control: &'a Control,
     owner: &'a Tenant,
     sought: &'a Sought,
     space: &'a dyn StateStore,
-    /// Whether `space` has the tenant's records, and not only entries from before a move.
+    /// Whether `state_store` has the tenant's records, and not only entries from before a move.
     has_records: bool,
     judge: Judge<'a>,
 }
 
 impl Page<'_> {
-    /// Judges a batch of rows, and advances `from`. Returns whether there may be more.
+    /// Matches a batch of rows, and advances `from`. Returns whether there may be more.
     fn rows(&mut self, place: MatchPlace, from: &mut Vec<u8>) -> Option<bool> {
         let (keyspace, kind) = match place {
             MatchPlace::Version => (keys::HISTORY, &b"v"[..]),
@@ -184,7 +187,7 @@ impl Page<'_> {
         }
     }
 
-    /// Judges a batch of audit entries, and advances `next`. Returns whether there may be more.
+    /// Matches a batch of audit entries, and advances `next`. Returns whether there may be more.
     fn entries(&mut self, next: &mut u64) -> Option<bool> {
         let first = keys::number(*next);
         let leaves = self.space.scan(keys::AUDIT_LEAF, Bound::Included(&first), Bound::Unbounded, false, ROWS).ok()?;
@@ -233,19 +236,14 @@ impl Page<'_> {
         let Some(((name, key), values)) = record.zip(values) else { return Some(()) };
         let Detail { old, new, .. } = Detail::decode(values).ok()?;
         let tables = self.tables_named(name, event.time_ms);
+        let sides = || old.iter().chain(&new).filter_map(|side| side.as_object());
         if tables.is_empty() && person.has_values {
             let at = At { table: UNDONE, key: &format!("{name}/{key}"), place: MatchPlace::Audit, ms: event.time_ms };
-            old.iter()
-                .chain(&new)
-                .filter_map(|side| side.as_object())
-                .for_each(|side| self.judge.audited(at, &event.action, side));
+            sides().for_each(|side| self.judge.audited(at, &event.action, side));
         }
         for table in &tables {
             let at = At { table: *table, key, place: MatchPlace::Audit, ms: event.time_ms };
-            old.iter()
-                .chain(&new)
-                .filter_map(|side| side.as_object())
-                .for_each(|side| self.judge.audited(at, &event.action, side));
+            sides().for_each(|side| self.judge.audited(at, &event.action, side));
         }
         Some(())
     }
@@ -266,7 +264,7 @@ impl Page<'_> {
         if named.iter().any(existed) { named.into_iter().filter(existed).collect() } else { named }
     }
 
-    /// Doubts the matches in earlier values of a record that exists: its key may be somebody else's by now.
+    /// Marks matches in earlier values of an existing record as doubtful: its key may be somebody else's by now.
     fn doubt_past(&mut self) -> Option<()> {
         for ((table, key), hit) in &mut self.judge.found.hits {
             if hit.evidence.place != MatchPlace::Record

@@ -228,7 +228,7 @@ fn contains_number(person: &Fingerprints, text: &str) -> bool {
         *first == "+" || !text[..*at].ends_with(|before: char| before.is_alphanumeric() || before == '+')
     });
     starts.into_iter().any(|(at, first)| {
-        // Groups of digits in the middle of another number are none of their own.
+        // A group of digits in the middle of a longer number does not start a number of its own.
         let is_first =
             matches!(first, "+" | "0") || !text[..at].trim_end_matches([' ', '-', '(', ')']).ends_with(is_digit);
         let is_part = |letter: char| if is_first { is_of_number(letter) } else { is_digit(letter) };
