@@ -1,4 +1,4 @@
-//! A group's part in backups: [`dump`] reads its rows, and [`rebuild`] makes a state of them again.
+//! Backups of one group: [`dump`] reads its rows, and [`rebuild`] restores a state from them.
 
 pub mod bridge;
 pub mod dump;

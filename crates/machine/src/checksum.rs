@@ -2,6 +2,8 @@
 //!
 //! The leader appends a [mark](crate::log::entry::Effects::mark) to the log. Each replica keeps a snapshot of its state
 //! at that entry, and hashes one slice of it on request. Slices are small, so that no snapshot stays open for long.
+//!
+//! Invariant: replicas with the same rows at a mark cut the same slices, and each compared row is in exactly one.
 
 use crate::control::ControlMachine;
 use crate::data::DataMachine;
@@ -49,7 +51,7 @@ pub struct Checksum {
 }
 
 impl DataMachine {
-    /// Keeps the present state as that of the mark with this index.
+    /// Takes a snapshot of the current state for the mark with this log index.
     pub(crate) fn keep_mark(&self, index: u64) -> io::Result<()> {
         let snapshot = self.space.snapshot()?;
         let mut marks = self.marks.lock();
@@ -65,7 +67,7 @@ impl DataMachine {
         self.marks.lock().retain(|index, _| *index > upto);
     }
 
-    /// Hashes a slice of the state at a mark, and releases that state. Returns `None` if it is not kept. Blocks.
+    /// Hashes a slice of the snapshot at a mark, and releases that snapshot. Returns `None` if there is none. Blocks.
     pub fn checksum(&self, mark: u64, from: Cursor) -> io::Result<Option<Checksum>> {
         let snapshot = self.marks.lock().remove(&mark);
         snapshot.map(|snapshot| hash_slice(&*snapshot, from, self.has(defects::VALUES_UNHASHED))).transpose()

@@ -32,10 +32,11 @@ use write::Handover;
 
 /// A command to a data group. New variants go last, and old ones stay because logs and older nodes have them.
 ///
-/// A transaction has three forms: `Write` today, `Exact` in old logs, and `Transact` also for the platform's records.
+/// A transaction has three forms: `Write` is the current one, `WriteV2` occurs in old logs, and `Transact` is the first
+/// one, which the platform still uses for its own records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// A transaction of one tenant, in the form of edition 1.
+    /// A transaction of one tenant, in the form of feature version 1.
     Transact(Transact),
     /// A linearizable read at a position in the log: the fallback when the leader gives no read index.
     Read(Read),
@@ -58,8 +59,8 @@ pub enum Command {
     Ingest(Ingest),
     /// Assigns a leased task to a node of the region. The previous lease ends.
     Assign { task: String, to: NodeId },
-    /// Claims a task for one boot of the node that it was assigned to. A lease is bound to a boot because reports that
-    /// the process sent before a crash may still be on their way.
+    /// Claims a task for one boot of the node that it was assigned to. A lease is bound to a boot because checkpoints
+    /// that the process sent before a crash may still be on their way.
     Claim {
         task: String,
         /// The epoch of the lease as assigned.
@@ -71,31 +72,31 @@ pub enum Command {
     Report(Report),
     /// Work on secondary indexes.
     Index(IndexCommand),
-    /// A transaction of one tenant, in the form of edition 2.
+    /// A transaction of one tenant, in the form of feature version 2.
     Exact(Exact),
-    /// The audit log entries of reads that a node has answered.
+    /// The audit log entries of reads that a node has served.
     ReadAudits(ReadAudits),
     /// Work on the copy of a table.
     Copy(CopyCommand),
-    /// A part of another region's state, for a region that was away too long.
+    /// A chunk of another region's snapshot, for a region that lacks changes which are purged from the change log.
     Snapshot(SnapshotCommand),
     /// Purges expired or erased data.
     Purge(PurgeCommand),
-    /// A transaction of one tenant, with the constraints of its tables. The current form, since edition 3.
+    /// A transaction of one tenant, with the constraints of its tables. The current form, since feature version 3.
     Write(Write),
-    /// Raises a fence: writes built without knowing of a control plane decision are deferred. Since edition 3.
+    /// Raises a fence: writes built without knowing of a control plane decision are deferred. Since feature version 3.
     Fence(TenantId, Fence),
-    /// Hands stock (units of a bounded counter) to another region. Since edition 3.
+    /// Hands stock (units of a bounded counter) to another region. Since feature version 3.
     Handover(Handover),
-    /// A step of moving a partition to another group. Since edition 3.
+    /// A step of moving a partition to another group. Since feature version 3.
     Move(partition::MoveCommand),
-    /// A step of changing the regions of a tenant. Since edition 3.
+    /// A step of changing the regions of a tenant. Since feature version 3.
     Residence(residence::ResidenceCommand),
-    /// Rows of a bucket. Since edition 3.
+    /// Writes rows of a bucket if all guards hold. Since feature version 3.
     Guarded(Guarded),
-    /// Adds earlier entries of the audit log to the index of listens. Since edition 4.
+    /// Adds earlier entries of the audit log to the index of listens. Since feature version 4.
     IndexListens,
-    /// A transaction that reports its differences, or its dry run. Since edition 5.
+    /// A transaction that reports its differences, or its dry run. Since feature version 5.
     Compare(Compare),
 }
 
@@ -115,7 +116,7 @@ impl Command {
     }
 }
 
-/// The audit log entries of reads that a node has answered. Each is written once, however often it arrives.
+/// The audit log entries of reads that a node has served. Each is written once, however often it arrives.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ReadAudits {
     pub node: NodeId,
@@ -142,7 +143,7 @@ pub enum IndexCommand {
     },
     /// Indexes the next batch of existing records, or removes the next batch of entries of a dropped index.
     Build { tenant: TenantId, table: TableId },
-    /// A `Define` for this version of the table; ignored after one for a later version. Since edition 3.
+    /// A `Define` for this version of the table; ignored after one for a later version. Since feature version 3.
     Versioned(u32, Box<IndexCommand>),
 }
 
@@ -152,7 +153,7 @@ pub struct CopyCommand {
     pub tenant: TenantId,
     /// The table that is copied.
     pub from: TableId,
-    /// The new table. Earlier editions send `None` once the copy is complete.
+    /// The new table. Earlier feature versions send `None` once the copy is complete.
     pub to: Option<TableId>,
     /// The fields to copy, with their merge rules and names.
     pub fields: BTreeMap<FieldId, (Merge, String)>,
@@ -213,7 +214,7 @@ pub struct Lease {
     pub epoch: u64,
     /// The boot of the holder that claimed the lease; `None` before the claim.
     pub boot_id: Option<u64>,
-    /// The number of the last report.
+    /// The number of the last checkpoint.
     pub number: u64,
 }
 
@@ -243,13 +244,13 @@ pub enum Select {
     },
     /// Records in the order of an index.
     Index(IndexRange),
-    /// A selection for a caller with a [field mask](crate::records::mask). Since edition 3.
+    /// A selection for a caller with a [field mask](crate::records::mask). Since feature version 3.
     Masked(Box<Select>, BTreeSet<FieldId>),
-    /// Records that fulfil a filter. Since edition 3.
+    /// Records that fulfil a filter. Since feature version 3.
     Search(Box<Search>),
-    /// Several records, in this order. Since edition 3.
+    /// Several records, in this order. Since feature version 3.
     Keys(Vec<String>),
-    /// An `Index` or a `Search` whose order has texts, which entries of indexes cut off. Since edition 5.
+    /// An `Index` or a `Search` that is ordered by texts, which index entries truncate. Since feature version 5.
     Ordered(Box<Select>, TextOrder),
 }
 

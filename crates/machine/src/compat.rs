@@ -1,6 +1,6 @@
 //! Compatibility with earlier releases: feature versions ([`Edition`]) and older stored formats.
 //!
-//! A group keeps its edition in its state, and raises it once all nodes support the next one. Only the previous
+//! A group keeps its feature version in its state, and raises it once all nodes support the next one. Only the previous
 //! release runs beside this version, so only this version's behaviours have a switch, in [`since`].
 
 use crate::command::{Row, Transact};
@@ -26,12 +26,12 @@ pub enum Edition {
     Fifth,
 }
 
-/// The behaviours that wait for the last node of the previous release. Other code compares with these names, never with
-/// an edition itself.
+/// The behaviours that are switched on once no node runs the previous release. Other code compares with these names,
+/// never with a feature version itself.
 pub mod since {
     use super::Edition::{self, Fifth};
 
-    /// A region tells another one the hashes of the last changes that it has from it.
+    /// A region sends another one the hashes of the last changes that it has received from it.
     pub const COMPARED_HISTORIES: Edition = Fifth;
     /// A put removes a field again whose removal a snapshot has brought before its change.
     pub const REPEATED_REMOVALS: Edition = Fifth;
@@ -39,7 +39,7 @@ pub mod since {
     pub const PURGED_POSITIONS: Edition = Fifth;
     /// The audit log entry of a role names its proposal, or the set-up while there is no data.
     pub const EXPLAINED_ROLES: Edition = Fifth;
-    /// The secret of a service account can be extended, and strict mode tells that from showing a new one.
+    /// The secret of a service account can be extended, and strict mode distinguishes that from issuing a new one.
     pub const EXTENDED_SECRETS: Edition = Fifth;
     /// The control plane stores what the offline authority has signed for clients.
     pub const SIGNATURES: Edition = Fifth;
@@ -47,13 +47,13 @@ pub mod since {
     pub const ROTATED_PAGE_TOKENS: Edition = Fifth;
     /// The id of a person's access key hides the session's address.
     pub const HIDDEN_ADDRESSES: Edition = Fifth;
-    /// Ended accesses and the platform's spent records are purged, and lapsed requests count against no limit.
+    /// Ended grants and the platform's obsolete records are purged, and expired requests count against no limit.
     pub const PURGED_ACCESSES: Edition = Fifth;
     /// The request id of a change has the digest of its request. The nodes of all regions must support it.
     pub const REPLICATED_DIGESTS: Edition = Fifth;
     /// A write that loses against one under another merge rule is a conflict.
     pub const SLOT_CONFLICTS: Edition = Fifth;
-    /// Lists are ordered by whole texts, and not only by the beginnings that indexes have.
+    /// Lists are ordered by full texts, and not only by the prefixes in indexes.
     pub const WHOLE_TEXTS: Edition = Fifth;
     /// An erasure leaves the stock of a counter that got its minimum later.
     pub const LATER_STOCK: Edition = Fifth;
@@ -85,14 +85,15 @@ pub mod since {
     pub const SHARED_ARCHIVE: Edition = Fifth;
     /// A filter can compare the key.
     pub const KEY_FILTERS: Edition = Fifth;
-    /// The changes of a bucket tell an upload from a rewritten row, and a purge from the removal of parts.
+    /// The change feed of a bucket distinguishes an upload from a rewritten row, and a purge from the removal of parts.
     pub const BUCKET_FEEDS: Edition = Fifth;
 }
 
-/// The last edition with the legacy dialect of SQL.
+/// The last feature version with the legacy dialect of SQL.
 pub(crate) const LAST_LEGACY: Edition = Edition::Third;
 
-/// The rules by which the commands in the log of an older release are replayed, as its other replicas have executed them.
+/// The rules by which the commands in the log of an older release are replayed, as its other replicas have executed
+/// them.
 ///
 /// The first release logged all commands. Later ones log only those with too many effects for one entry, so a switch
 /// stays here only if it changes such a command.
@@ -108,9 +109,9 @@ pub(crate) mod replay {
 }
 
 impl Edition {
-    /// The newest edition that this program supports.
+    /// The newest feature version that this binary supports.
     pub const NEWEST: Self = Self::Fifth;
-    /// The edition of the previous release, which is the oldest that runs in one cluster with this version.
+    /// The feature version of the previous release, which is the oldest that runs in one cluster with this version.
     pub const OLDEST_PEER: Self = Self::Fourth;
 
     /// Returns the feature version as people and the API count it, from 1.
@@ -119,20 +120,20 @@ impl Edition {
     }
 }
 
-/// Returns the edition for an entry: the latest of `known`, which all nodes are known to support, the one that the
-/// group has reached, and that of the oldest possible peer. `known` is too low while a node has not reported its
-/// edition. The group does not go back then, because an older node could not follow its log any more.
+/// Returns the feature version for an entry: the latest of `known`, which all nodes are known to support, the one that
+/// the group has reached, and that of the oldest possible peer. `known` is too low while a node has not reported its
+/// feature version. The group does not go back then, because an older node could not follow its log any more.
 pub(super) fn edition(known: Edition, space: &dyn StateStore) -> io::Result<Edition> {
     if known == Edition::NEWEST { Ok(known) } else { Ok(known.max(stored_edition(space)?).max(Edition::OLDEST_PEER)) }
 }
 
-/// Returns the edition that a group has reached.
+/// Returns the feature version that a group has reached.
 pub(super) fn stored_edition(space: &dyn StateStore) -> io::Result<Edition> {
     Ok(space.get(keys::META, keys::META_EDITION)?.as_deref().map(stored).transpose()?.unwrap_or_default())
 }
 
-/// Decodes a part of a leased task's report into the task's own rows and its transactions. A report that is too large
-/// for one command arrives in parts, which `lease` stores until the last one is there.
+/// Decodes a part of a leased task's checkpoint into the task's own rows and its transactions. A checkpoint that is too
+/// large for one command arrives in parts, which `lease` stores until the last one is there.
 ///
 /// A part has no version tag, so the current format is tried first. Earlier releases stored only the rows.
 pub(super) fn decode_report_part(part: &[u8]) -> io::Result<(Vec<Row>, Vec<Transact>)> {

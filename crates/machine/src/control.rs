@@ -2,7 +2,10 @@
 //!
 //! Access to data never waits for it: every node keeps the latest version it has and continues to serve with it while
 //! the control group is unavailable. Start at [`ControlCommand`] and `ControlMachine::execute`, which dispatches to the
-//! submodules; each changes [`Control`] in memory and writes the same change as a row, which `load` reads back.
+//! submodules.
+//!
+//! Invariant: each command changes [`ControlState`] in memory and writes the same change as rows, so `load` rebuilds
+//! the same objects on a follower and after a restart.
 
 pub mod access;
 mod admission;
@@ -86,7 +89,7 @@ pub use state::{Control, ControlOutcome, SettingsVersion};
 /// The state machine of the control group.
 pub struct ControlMachine {
     space: Arc<dyn StateStore>,
-    /// The description that counts until the state has a topology.
+    /// The cluster description, which applies until the state has a topology.
     cluster: Arc<Cluster>,
     known: KnownTopology,
     log_writer: Mutex<AuditLogWriter>,
@@ -149,6 +152,7 @@ impl ControlMachine {
         (edition, hlc): (Edition, Hlc),
         command: ControlCommand,
     ) -> ControlOutcome {
+        // An `IfMatch` whose tag differs stays wrapped, and `dispatch` refuses it.
         let mut command = match command {
             ControlCommand::IfMatch { object, tag, command, .. } if control.tag(&object) == tag => *command,
             other => other,
@@ -189,7 +193,7 @@ impl ControlMachine {
     }
 
     /// Executes a command, and returns its outcome and its audit draft. `more` gets the drafts of its consequences,
-    /// such as accesses that end, which are recorded only if it succeeds.
+    /// such as grants that end, which are recorded only if it succeeds.
     fn dispatch(
         control: &mut Control,
         view: &mut View,
@@ -198,7 +202,7 @@ impl ControlMachine {
         command: ControlCommand,
         more: &mut Vec<AuditDraft>,
     ) -> (ControlOutcome, AuditDraft) {
-        // The time for profiles of users; `None` in the log of the first release, which has none.
+        // `None` in the log of the first release, which has no profiles.
         let since = (edition >= replay::SECOND).then(|| hlc.wall_ms());
         user::begin_profiles(control, view, since);
         match command {
@@ -327,7 +331,8 @@ impl ControlMachine {
         }
     }
 
-    /// Creates the tenant of drills, in all regions. Its class asks for no more backups than any other tenant's.
+    /// Creates the tenant of drills, in all regions. Its continuity class is the least demanding, so it causes no extra
+    /// backups.
     fn create_drill_tenant(control: &mut Control, view: &mut View) -> ControlOutcome {
         let regions = control.topology.cluster.regions.iter().map(|region| region.id);
         let regions = regions.filter(|region| control.topology.is_serving(*region)).collect();

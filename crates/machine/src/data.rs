@@ -1,8 +1,8 @@
 //! The state machine of a data group: transactions, reads, changes of other regions, and audit log entries.
 //!
-//! All effects of a command are in one atomic batch: records, change log entry, position, idempotency row, convergence
-//! hashes, audit log entry and applied log index. Nothing here reads a clock or the control plane, because all replicas
-//! must reach the same result from the same entry.
+//! Invariant: all effects of a transaction are in one atomic batch: records, change log entry, position, idempotency
+//! row, convergence hashes, audit log entry and applied log index. Nothing here reads a clock or the control plane, so
+//! all replicas reach the same result from the same entry.
 //!
 //! Start at `Step::execute`, which dispatches each command; other modules add their methods to `Step`.
 
@@ -43,7 +43,7 @@ pub trait Observer: Send + Sync + 'static {
     fn foreign(&self, group: GroupId, origin: Origin, hlc: Hlc);
     /// Called after a concurrent write lost.
     fn conflict(&self, group: GroupId);
-    /// Called after a transaction of a task's report was refused; none of its operations took effect.
+    /// Called after a transaction of a task's checkpoint was refused; none of its operations took effect.
     fn refused(&self, _group: GroupId, _action: &audit::Action, _why: Refusal) {}
     /// Called for each applied entry with the clock of the leader that proposed it.
     fn entry(&self, _group: GroupId, _wall_ms: u64) {}
@@ -101,7 +101,8 @@ pub struct DataMachine {
     /// Locked before `applied`, if both are.
     pub(super) state: Mutex<State>,
     pub(super) applied: Mutex<Applied>,
-    /// The version vectors of `applied`, for readers, who must not wait while a batch is written. Changed after the batch.
+    /// The version vectors of `applied`, for readers, who must not wait while a batch is written. Changed after the
+    /// batch.
     vectors: Mutex<Vectors>,
     /// The ownerships and routes of `applied`, which every request reads. Changed after `vectors`.
     pub(super) ownerships: ArcSwap<Ownerships>,
@@ -122,7 +123,7 @@ pub struct DataMachine {
     pub(super) sizes: Sizes,
 }
 
-/// The context for executing the commands of one entry.
+/// Executes the commands of one entry. Each kind of command adds its methods in its own module.
 pub(super) struct Step<'a> {
     pub(super) machine: &'a DataMachine,
     pub(super) state: &'a mut State,
@@ -326,6 +327,7 @@ impl DataMachine {
 
 impl Step<'_> {
     pub(super) fn execute(&mut self, command: Command) -> io::Result<Outcome> {
+        // These names are labels of a metric, and must not change with the names of the variants.
         let kind = match &command {
             Command::Write(write) if write.is_exact() => "exact",
             Command::Transact(_) | Command::Write(_) | Command::Compare(_) => "transact",

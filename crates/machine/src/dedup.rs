@@ -4,6 +4,8 @@
 //! deduplicated by position. Other events are deduplicated by identity; a limited number of identities is kept for a
 //! limited time, and so is the position of a silent stream. The time is taken from the log entry, so that all replicas
 //! expire the same rows.
+//!
+//! Invariant: the position or identity of an event is stored in the same batch as the event.
 
 pub use crate::state::recent::{REMEMBERED_MAX, REMEMBERED_MS, Recent};
 
@@ -19,9 +21,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
 
-/// The silence after which a stream's position may be purged. A source delivers again only what it had in flight.
+/// The idle time after which a stream's position may be purged. A source redelivers only what it had in flight.
 pub const POSITION_KEPT_MS: u64 = 30 * model::duration::DAY_MS;
-/// The number of positions that each new stream examines, so that old ones go faster than new ones come.
+/// The number of positions that each new stream examines, so that old ones are purged faster than new ones arrive.
 const EXAMINED: usize = 8;
 
 impl Step<'_> {
@@ -66,7 +68,7 @@ impl Step<'_> {
         if has_time && known.is_none() { self.purge_positions() } else { Ok(()) }
     }
 
-    /// Examines the next positions in turn, and deletes the old ones. Those without a time get the present one.
+    /// Examines the next positions in turn, and deletes the old ones. Those without a time get the current one.
     fn purge_positions(&mut self) -> io::Result<()> {
         let (first, end) = keys::NEXT_SEQUENCES;
         let last = self.view.get(keys::DUTY, keys::EXAMINED_SEQUENCE)?;

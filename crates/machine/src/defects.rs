@@ -2,7 +2,7 @@
 
 use model::Defect;
 
-/// Reports take effect even if their lease has ended.
+/// Checkpoints take effect even if their lease has ended.
 pub const UNFENCED: Defect = Defect::named("unfenced");
 /// Events that are delivered again are not recognised.
 pub const DELIVERY_FORGOTTEN: Defect = Defect::named("delivery-forgotten");

@@ -23,7 +23,7 @@ use std::ops::Bound;
 /// The number of outdated versions that one change of a record removes.
 const REMOVED_AT_ONCE: usize = 8;
 
-/// A version of a record, and the time at which it began in this region.
+/// A version of a record, with the time at which it took effect in this region.
 pub type Version = (Hlc, Record);
 
 fn visible_state(record: &Record) -> impl Iterator<Item = impl PartialEq> {
@@ -57,10 +57,10 @@ impl Step<'_> {
             return Ok(Some(Began { old: before, new: before }));
         }
         // The table may have kept no versions for a while, as between two legal holds.
-        if let (Some(old), Some((_, kept)), Some(began)) = (old, newest.first(), last)
+        if let (Some(old), Some((_, newest_row)), Some(began)) = (old, newest.first(), last)
             && old.version().hlc > began
             && self.edition >= since::HELD_VERSIONS
-            && !visible_state(&stored(kept)?).eq(visible_state(old))
+            && !visible_state(&stored(newest_row)?).eq(visible_state(old))
         {
             before = old.version().hlc;
             last = None;
@@ -88,8 +88,8 @@ impl Step<'_> {
 }
 
 impl Reader {
-    /// Returns the versions of a record that began at `until` or before, newest first: at most `limit`, and not more than
-    /// the size limit of a page. Also returns whether there may be more.
+    /// Returns the versions of a record that began at `until` or before, newest first: at most `limit`, and not more
+    /// than the size limit of a page. Also returns whether there may be more.
     pub fn versions(
         &self,
         tenant: TenantId,

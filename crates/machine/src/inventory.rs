@@ -1,11 +1,12 @@
-//! The inventory: every place where a tenant's data can be, and how each place carries each duty.
+//! The inventory: every place where a tenant's data can be, and how each place carries each obligation.
 //!
 //! The manual's table, the record of processing, the certificate of erasure and the search for a person are made from
-//! it. Each kind of stored row names its place in [`crate::kinds`], and the simulator looks for a person in all of them.
+//! it. Each kind of stored row names its place in [`crate::kinds`], and the simulator looks for a person in all of
+//! them.
 
 use Rule::{Enforced, Exempt};
 
-/// The way in which a place carries one duty.
+/// The way in which a place carries one obligation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
     /// The platform enforces it, as the text says.
@@ -27,7 +28,7 @@ impl Rule {
 
 /// The rules of one place.
 #[derive(Clone, Copy, Debug)]
-pub struct Duties {
+pub struct Obligations {
     /// Only the purposes and recipients that may have a category get its data.
     pub category: Rule,
     pub retention: Rule,
@@ -40,7 +41,7 @@ pub struct Duties {
 
 /// Declares the places, so that none can be missing from [`Place::ALL`], or lack a rule.
 macro_rules! places {
-    ($($place:ident $name:literal { $($duty:ident: $rule:expr,)+ })+) => {
+    ($($place:ident $name:literal { $($obligation:ident: $rule:expr,)+ })+) => {
         /// A place where a tenant's data can be.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Place {
@@ -57,9 +58,9 @@ macro_rules! places {
                 }
             }
 
-            pub const fn duties(self) -> Duties {
+            pub const fn obligations(self) -> Obligations {
                 match self {
-                    $(Self::$place => Duties { $($duty: $rule,)+ },)+
+                    $(Self::$place => Obligations { $($obligation: $rule,)+ },)+
                 }
             }
         }

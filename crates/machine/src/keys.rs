@@ -51,11 +51,11 @@ pub const CHUNKED: storage::chunks::Logs = &[(AUDIT_LEAF, 8), (AUDIT_DETAIL, 8),
 pub const META_POSITION: &[u8] = b"position";
 /// The number of applied commands of the entry after that position, if it is partially applied.
 pub const META_BEGUN: &[u8] = b"begun";
-/// The end of the tenant's piece that is being written, if that command is partially applied.
+/// The end of the tenant's chunk that is being written, if that command is partially applied.
 pub const META_FILLING: &[u8] = b"filling";
 /// The values of a data group that share one row: latest time stamp, number of the next event.
 pub const META_SCALARS: &[u8] = b"scalars";
-/// The edition of the last entry with effects.
+/// The feature version of the last entry with effects.
 pub const META_EDITION: &[u8] = b"edition";
 /// The state of the audit log writer.
 pub const META_FRONTIER: &[u8] = b"frontier";
@@ -142,7 +142,7 @@ pub fn parse_route(key: &[u8]) -> Option<PartitionId> {
     Some(PartitionId::new(u16::from_be_bytes([p0, p1])))
 }
 
-/// `u` partition sequence: a piece of an imported batch whose last piece has not arrived yet.
+/// `u` partition sequence: a chunk of an imported batch whose last chunk has not arrived yet.
 pub fn import_piece(partition: PartitionId, sequence: u64) -> Vec<u8> {
     [b"u".as_slice(), &partition.get().to_be_bytes(), &sequence.to_be_bytes()].concat()
 }
@@ -160,7 +160,7 @@ pub fn record(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
 
 /// Returns the record's own key from a [`record`] key.
 pub fn record_key(bytes: &[u8]) -> &str {
-    std::str::from_utf8(bytes.get(RECORD_KEY_AT..).unwrap_or_default()).expect("record keys are written from text")
+    std::str::from_utf8(bytes.get(RECORD_KEY_AT..).unwrap_or_default()).expect("record keys are UTF-8")
 }
 
 /// Parses a [`record`] key.
@@ -228,12 +228,12 @@ pub fn duty_row(task: &str, key: &[u8]) -> Vec<u8> {
     [b"r", task.as_bytes(), b"\0", key].concat()
 }
 
-/// `p` task 0 number: a part of a report whose last part has not arrived yet.
+/// `p` task 0 number: a part of a checkpoint whose last part has not arrived yet.
 pub fn report_part(task: &str, number: u64) -> Vec<u8> {
     [b"p", task.as_bytes(), b"\0", &number.to_be_bytes()].concat()
 }
 
-/// `a` task: the outcome of its last report, if some of its transactions were refused.
+/// `a` task: the outcome of its last checkpoint, if some of its transactions were refused.
 pub fn report_outcome(task: &str) -> Vec<u8> {
     [b"a", task.as_bytes()].concat()
 }
@@ -303,7 +303,7 @@ pub const HISTORY: Keyspace = DUTY;
 
 /// `v` tenant table length key: the key prefix of a record's versions.
 pub fn versions(tenant: TenantId, table: TableId, key: &str) -> Vec<u8> {
-    let length = u16::try_from(key.len()).expect("the limit on keys is lower").to_be_bytes();
+    let length = u16::try_from(key.len()).expect("a key's length fits in u16").to_be_bytes();
     [b"v".as_slice(), &tenant.get().to_be_bytes(), &table.get().to_be_bytes(), &length, key.as_bytes()].concat()
 }
 

@@ -1,6 +1,8 @@
-//! Every kind of stored row, with the decision how it is backed up, and its place in the inventory.
+//! Every kind of stored row, with its backup policy and its place in the inventory. Backups and erasures follow this
+//! table.
 //!
-//! Backups and erasures go by this table. A test fails for a key that is not in it, and the simulator for such a row.
+//! Invariant: every stored key has a kind here. A test fails for a key prefix that is missing, and the simulator for
+//! such a row.
 
 use crate::inventory::Place;
 use crate::keys::{
@@ -23,7 +25,7 @@ pub enum Backup {
     Never,
     /// An object of the control plane. It is restored as it was at the point in time.
     Object,
-    /// An object of the control plane that a restore takes from the last backup, or makes anew.
+    /// An object of the control plane that a restore takes from the last backup, or regenerates.
     Latest,
 }
 

@@ -1,9 +1,11 @@
 //! Leased tasks: work that one node of the region does at a time.
 //!
-//! A command assigns a lease, and the next assignment ends it. Its epoch is the fencing token. A node submits the
-//! results of its work as a report, which is checked when it is applied: under an older epoch it has no effect.
-//! Therefore two nodes that both believe to hold a lease do no harm, and no clock is needed. A report that is too large
-//! for one command is split into parts, which are stored until the last one arrives and then take effect together.
+//! A command assigns a lease, and the next assignment ends it. A node submits the results of its work as a checkpoint.
+//! A checkpoint that is too large for one command is split into parts, which are stored until the last one arrives and
+//! then take effect together.
+//!
+//! Invariant: a checkpoint takes effect at most once, and only under the lease's current epoch, which is the fencing
+//! token. So two nodes that both believe they hold a lease do no harm, and no clock is needed.
 
 use crate::command::{Condition, Lease, OperationChange, Outcome, Refused, Report, Row, Transact};
 use crate::compat::decode_report_part;
@@ -19,11 +21,11 @@ use std::ops::Bound;
 
 /// The size limit of a task's name, in bytes.
 const NAME_BYTES_MAX: usize = 128;
-/// The highest number of refused transactions of one report that are named; further ones are only counted.
+/// The highest number of refused transactions of one checkpoint that are named; further ones are only counted.
 const REFUSED_MAX: usize = 16;
 
 impl Step<'_> {
-    /// Assigns a task to a node. Later reports under earlier leases are refused.
+    /// Assigns a task to a node. Later checkpoints under earlier leases are refused.
     pub(super) fn assign(&mut self, task: &str, to: NodeId) -> io::Result<Outcome> {
         if task.is_empty() || task.len() > NAME_BYTES_MAX || task.contains('\0') {
             return Ok(Outcome::Malformed);
@@ -36,7 +38,7 @@ impl Step<'_> {
         self.put_new_lease(task, Lease { holder: to, epoch, boot_id: None, number: 0 })
     }
 
-    /// Binds a lease to one boot of its holder. Later reports of earlier boots are refused.
+    /// Binds a lease to one boot of its holder. Later checkpoints of earlier boots are refused.
     pub(super) fn claim(&mut self, task: &str, epoch: u64, boot_id: u64) -> io::Result<Outcome> {
         match self.lease(task)? {
             Some(lease) if lease.epoch == epoch => {
@@ -46,7 +48,7 @@ impl Step<'_> {
         }
     }
 
-    /// Stores a new lease, and discards the unfinished report and the last outcome of the previous one.
+    /// Stores a new lease, and discards the unfinished checkpoint and the last outcome of the previous one.
     fn put_new_lease(&mut self, task: &str, lease: Lease) -> io::Result<Outcome> {
         for (key, _) in self.parts(task)? {
             self.view.delete(keys::DUTY, key);
@@ -64,7 +66,7 @@ impl Step<'_> {
             _ => return Ok(Outcome::Fenced),
         };
         if report.number <= lease.number {
-            // The report was applied before, and its outcome may have been lost: return it again.
+            // The checkpoint was applied before, and its outcome may have been lost: return it again.
             let previous = self.view.get(keys::DUTY, &keys::report_outcome(&report.task))?;
             return previous.filter(|_| report.number == lease.number).map_or(Ok(Outcome::Noted), |row| stored(&row));
         }

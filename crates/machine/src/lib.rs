@@ -1,9 +1,9 @@
 //! The state machines behind the Raft groups, which define the effects of commands.
 //!
 //! Read [`command::Command`] first, then [`data::DataMachine`], which executes commands on the records of a data group;
-//! each kind of command has a module that adds methods to `data::Step`. [`control::ControlMachine`] executes commands
-//! on [`control::Control`], the tenants, tables and accounts of the cluster. The leader runs a command once
-//! ([`log::evaluate`]), and all replicas write its effects ([`log::entry::Effects`]).
+//! each kind of command has a module that adds methods to `data::Executor`. [`control::ControlMachine`] executes
+//! commands on [`control::ControlState`], the tenants, tables and accounts of the cluster. The leader runs a command
+//! once ([`log::evaluate`]), and all replicas write its effects ([`log::entry::Effects`]).
 //!
 //! The modules form layers, and none imports from a higher one:
 //!
@@ -14,8 +14,8 @@
 //! 4. Subjects: [`control`], [`records`], [`reads`], [`history`], [`retention`], [`snapshots`], [`regions`],
 //!    [`partitions`], [`backups`], [`dedup`], `lease`.
 //!
-//! The machines are deterministic: no clock, no randomness, nothing outside the log entry and the group's own state
-//! store. Throughout the crate, `space` is that state store, and `edition` the group's feature version ([`compat`]).
+//! Invariant: the machines are deterministic. They use no clock, no randomness, and nothing outside the log entry and
+//! the group's own state store.
 
 pub mod backups;
 pub mod checksum;

@@ -1,6 +1,7 @@
-//! The index of the listens in a group's audit log, by version and by name.
+//! The index of listens (reads of recordings) in a group's audit log, by the recording's version and by its name.
 //!
-//! A new entry is indexed in its own batch. Those from before an upgrade or a restore are indexed backwards, in steps.
+//! A new entry is indexed in the batch that writes it. Entries from before an upgrade or a restore are backfilled in
+//! batches, newest first.
 
 use crate::command::Outcome;
 use crate::data::Step;
@@ -15,7 +16,7 @@ use storage::StateStore;
 
 /// The row with the number of the entry from which the index is complete.
 const FROM: &[u8] = b"k";
-/// The number of entries of one step. Writes of the group wait for it.
+/// The number of entries that one command backfills. Writes of the group wait for it.
 const STEP_ENTRIES: u64 = 2_048;
 
 /// Returns the key prefix of the listens to a version. The number of the entry follows.

@@ -1,10 +1,11 @@
 //! The ownership of partitions: which of them a group has, and how one moves to another group of its region.
 //!
-//! A [`Move`] takes these [commands](MoveCommand): the target `Begin`s and `Import`s a copy while the source serves;
-//! the source `Seal`s; the target imports the rest and `Open`s; the home group records the `Route`; the source
-//! `Release`s its rows. The target's log decides the outcome: it either opens an attempt or `Abort`s it, never both,
-//! and the source may `Unseal` only after an abort. So at most one group serves a partition, whatever commands are
-//! repeated or late.
+//! A [`MoveAttempt`] takes these [commands](MoveCommand): the target `Start`s and `Import`s a copy while the source
+//! serves; the source `Seal`s; the target imports the rest and `Open`s; the home group records the `Route`; the source
+//! `Release`s its rows.
+//!
+//! Invariant: at most one group serves a partition, whichever commands are repeated or late. The target's log decides
+//! the outcome: it either opens an attempt or `Abort`s it, never both, and the source may `Unseal` only after an abort.
 
 mod export;
 mod query;

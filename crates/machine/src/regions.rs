@@ -1,4 +1,4 @@
-//! The other regions: their changes, and tenants that move between them.
+//! Replication from other regions, and tenants that move between regions.
 
 mod foreign;
 pub mod residence;

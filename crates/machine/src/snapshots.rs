@@ -1,13 +1,16 @@
 //! Snapshots of a partition, for another region that lacks changes which are not in the change log any more.
 //!
 //! A snapshot is sent in chunks ([`Piece`]) while both regions take writes, and can be resumed at any of them. Each
-//! piece is joined (merged) with the local records, so that newer local writes stay. Once all pieces are joined, this
-//! region adopts the positions that the source had when it read the first piece, and pulls the changes after them.
+//! chunk is merged with the local records, so that newer local writes stay. Once all chunks are merged, this
+//! region adopts the positions that the source had when it read the first chunk, and pulls the changes after them.
 //!
 //! An *origin* is an incarnation of a region, which numbers its changes; a *position* is the number of the last change
 //! of an origin that a region has. A [`Transfer`] is the progress of one snapshot.
 //!
-//! A record that a piece lacks counts as deleted if the source had seen it. So no piece is joined before it is verified.
+//! A record that a chunk lacks counts as deleted if the source had seen it. So the caller verifies each chunk before it
+//! is merged.
+//!
+//! Invariant: merging a chunk is idempotent and keeps newer local writes, and adopting positions never moves one back.
 
 mod source;
 mod verify;
@@ -25,7 +28,7 @@ use crate::view::stored;
 use model::codec::encode;
 use model::{FieldId, Origin, PartitionId, Record, RegionId, Stamp, Tenant, TenantId, VersionVector};
 use replication::join::{Copy, Place, join};
-use replication::{Position, Side, stamp};
+use replication::{Conflict, Position, Side, stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
@@ -49,13 +52,13 @@ impl DataMachine {
         }
     }
 
-    /// Shortens a piece if this region has too many records in its key range to join in one command. Returns the rest.
+    /// Shortens a chunk if this region has too many records in its key range to merge in one command. Returns the rest.
     pub fn split(&self, piece: &mut Piece) -> io::Result<Option<Piece>> {
         let Content::Records(records) = &mut piece.content else { return Ok(None) };
         let from = Bound::Included(piece.keys.0.as_slice());
         let to = Bound::Excluded(piece.keys.1.as_slice());
         let local = self.space.scan_within(keys::DATA, from, to, false, PIECE_ROWS + 1, self.sizes.piece_bytes)?;
-        // If the scan reached a limit, its last row (`cut`) begins the rest. The piece must keep a range before it.
+        // If the scan reached a limit, its last row (`cut`) begins the rest. The chunk must keep a range before it.
         let Some((cut, _)) = local.last().filter(|(key, _)| local.len() > 1 && *key > piece.keys.0) else {
             return Ok(None);
         };
@@ -68,7 +71,7 @@ impl DataMachine {
         Ok(Some(Piece { keys, content: Content::Records(rest), positions: piece.positions.clone(), ..piece.clone() }))
     }
 
-    /// Returns the snapshots of a partition that were or are being joined, by source.
+    /// Returns the snapshots of a partition that were or are being merged, by source.
     pub fn transfers(&self, partition: PartitionId) -> io::Result<BTreeMap<RegionId, Transfer>> {
         let key = |region| keys::transfer(partition, RegionId::new(region));
         let from = key(0);
@@ -89,14 +92,14 @@ pub fn end_for(tenant: &Tenant, origin: Origin, here: RegionId, ends: &Ends) -> 
 }
 
 /// Returns the positions beyond `known` that this region (`here`) may adopt, because all effects up to them were
-/// joined. `tenants` are those of the partition.
+/// merged. `tenants` are those of the partition.
 ///
 /// A snapshot has only the tenants that both regions may store. For a region's own changes its snapshot is enough,
 /// since they concern only tenants that it may store. For other origins, each tenant must be in the snapshot of some
 /// region, or be here up to its [end](end_for); the tenant that is furthest behind decides.
 ///
-/// For example, tenant A is in eu and us, and tenant B in eu and ap. If eu has joined a snapshot of us with ap's changes
-/// up to 90, it adopts nothing of ap, because B is not in it. After a snapshot of ap up to 70 it adopts 70.
+/// For example, tenant A is in eu and us, and tenant B in eu and ap. If eu has merged a snapshot of us with ap's
+/// changes up to 90, it adopts nothing of ap, because B is not in it. After a snapshot of ap up to 70 it adopts 70.
 pub fn adoptable(
     transfers: &BTreeMap<RegionId, Transfer>,
     tenants: &[&Tenant],
@@ -150,13 +153,13 @@ impl Step<'_> {
         Ok(Outcome::Noted)
     }
 
-    /// Merges a piece into the local state. `before` is this region's vector at the start of the transfer.
+    /// Merges a chunk into the local state. `before` is this region's vector at the start of the transfer.
     fn join(&mut self, piece: Piece, before: &VersionVector) -> io::Result<()> {
         let tenant = piece.tenants().next();
         let Piece { partition, positions, keys: (from, to), fields, content, minima } = piece;
         let local = self.state.values.vector(partition);
         let remote: VersionVector = positions.iter().map(|(origin, position)| (*origin, position.sequence)).collect();
-        // Records may now be ahead of the local vector; `joined` stores how far.
+        // Records may now be ahead of the local vector; the merged vector says how far.
         let joined = self.state.values.joined.entry(partition).or_default();
         joined.join(&remote);
         self.view.put(keys::META, keys::joined(partition), encode(joined));
@@ -179,14 +182,15 @@ impl Step<'_> {
             Content::Conflicts(conflicts) => {
                 let has = |side: &Side| side.stamp.sequence <= before.get(side.stamp.origin);
                 // If both writes were here, this region has found the conflict itself. That does not hold for writes
-                // that came during the snapshot: joined records may have replaced the loser before.
-                for (key, conflict) in conflicts.iter().filter(|(_, one)| !has(&one.winner) || !has(&one.loser)) {
+                // that came during the snapshot: merged records may have replaced the loser before.
+                let is_new = |conflict: &Conflict| !has(&conflict.winner) || !has(&conflict.loser);
+                for (key, conflict) in conflicts.iter().filter(|(_, conflict)| is_new(conflict)) {
                     self.view.put(keys::CONFLICT, key.clone(), encode(conflict));
                 }
                 return Ok(());
             }
         };
-        // Join each record that either side has in the range, but only the fields that the piece covers (`part`).
+        // Merge each record that either side has in the range, but only the fields that the chunk covers.
         let known = self.keys_between(keys::DATA, &from, &to)?;
         let all: BTreeSet<&Vec<u8>> =
             records.keys().chain(&known).filter(|key| key.len() > keys::RECORD_KEY_AT).collect();
@@ -214,7 +218,7 @@ impl Step<'_> {
                     lacks(&local, one) && lacks(&remote, other) || lacks(&local, other) && lacks(&remote, one)
                 })?;
             }
-            // Repeating this command after a crash is safe: joining is idempotent.
+            // Repeating this command after a crash is safe: merging is idempotent.
             self.flush_if_large()?;
         }
         Ok(())
@@ -233,7 +237,7 @@ impl Step<'_> {
             if *origin == self.machine.origin || position.sequence <= self.position(partition, *origin).sequence {
                 continue;
             }
-            // The change log has no gap: it begins after what was joined.
+            // The change log has no gap: it begins after what was merged.
             let key = |sequence| keys::change(partition, *origin, sequence);
             self.view.delete_range(keys::CHANGE, key(0), key(position.sequence + 1));
             let notes = |sequence| keys::deletions(partition, *origin, sequence);
@@ -245,13 +249,13 @@ impl Step<'_> {
     }
 }
 
-/// Splits a record into the fields that a piece covers, with the tombstone, and the others.
+/// Splits a record into the fields that a chunk covers, with the tombstone, and the others.
 pub(crate) fn split_fields(record: Record, (first, last): (FieldId, FieldId)) -> (Record, Record) {
     let (covered, rest) = record.fields.into_iter().partition(|(id, _)| (first..=last).contains(id));
     (Record { fields: covered, tombstone: record.tombstone }, Record { fields: rest, tombstone: None })
 }
 
-/// Adds back the fields outside a piece. If a joined tombstone hides them, the piece that covers them drops them.
+/// Adds back the fields outside a chunk. If a merged tombstone hides them, the chunk that covers them drops them.
 pub(crate) fn with_fields(record: Option<Record>, rest: Record) -> Option<Record> {
     if rest.fields.is_empty() {
         return record;

@@ -81,7 +81,7 @@ pub(super) struct Silent {
 
 impl Observer for Silent {
     fn command(&self, _: GroupId, kind: &'static str) {
-        assert!(*self.panics_at.lock() != Some(kind), "a test wants this command to panic");
+        assert!(*self.panics_at.lock() != Some(kind), "panic injected by the test");
     }
     fn foreign(&self, _: GroupId, _: Origin, _: Hlc) {}
     fn conflict(&self, _: GroupId) {}
@@ -91,7 +91,7 @@ impl Observer for Silent {
 }
 
 pub(super) fn cluster() -> Arc<Cluster> {
-    Arc::new(Cluster::parse(CLUSTER).expect("the description is sound"))
+    Arc::new(Cluster::parse(CLUSTER).expect("the test cluster is valid"))
 }
 
 /// The only group of a region, with an in-memory store.
@@ -107,7 +107,7 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) fn new(region: u16) -> Self {
-        Self::on(MemoryEngine::new().space("data", &KEYSPACES).expect("memory does not fail"), region)
+        Self::on(MemoryEngine::new().space("data", &KEYSPACES).unwrap(), region)
     }
 
     /// Continues with the contents of a store.
@@ -117,13 +117,13 @@ impl Fixture {
         let observer = Arc::new(Silent::default());
         let watches = Arc::clone(&observer) as Arc<dyn Observer>;
         let machine =
-            DataMachine::open(GroupId::new(0), origin, 4, space, log_writer, watches).expect("the space opens");
+            DataMachine::open(GroupId::new(0), origin, 4, space, log_writer, watches).expect("the state store opens");
         Self { machine, observer, index: 0, wall_ms: 1_000_000, edition: Edition::NEWEST, evaluates: true }
     }
 
     /// Applies commands as one entry.
     pub(super) fn apply(&mut self, commands: &[Command]) -> Vec<Outcome> {
-        self.try_apply(commands, true).expect("memory does not fail")
+        self.try_apply(commands, true).unwrap()
     }
 
     /// Like [`Fixture::apply`], but returns errors, and no outcomes if no caller waits for them.
@@ -137,7 +137,7 @@ impl Fixture {
             let entry = std::mem::take(&mut prepared.entry);
             let answer = self.write(&entry, is_awaited)?;
             if is_awaited {
-                outcomes.extend(prepared.outcomes(&answer).expect("nothing came between"));
+                outcomes.extend(prepared.outcomes(&answer).expect("no other entry was applied in between"));
             }
         }
         Ok(outcomes.iter().map(|outcome| decode(outcome).expect("outcomes are encoded here")).collect())
@@ -148,7 +148,7 @@ impl Fixture {
         let wall_ms = self.wall_ms;
         let nonce = [self.index as u8 + 1; 16];
         let entry = Entry { wall_ms, nonce, commands, edition: self.edition };
-        // An edition that this version no longer proposes is replayed from a log.
+        // An feature version that this version no longer proposes is replayed from a log.
         if self.evaluates && self.edition >= Edition::OLDEST_PEER {
             self.machine.prepare(self.index, entry)
         } else {
@@ -156,7 +156,7 @@ impl Fixture {
         }
     }
 
-    /// Applies the next log entry, and returns the state machine's answer.
+    /// Applies the next log entry, and returns the state machine's result.
     pub(super) fn write(&mut self, entry: &[u8], is_awaited: bool) -> std::io::Result<Bytes> {
         self.index += 1;
         let committed = Committed { index: self.index, command: entry, is_awaited };
@@ -169,10 +169,10 @@ impl Fixture {
 
     /// Reloads the state from the store, like a restart.
     pub(super) fn reopen(&mut self) {
-        self.machine.reloaded().expect("memory does not fail");
+        self.machine.reloaded().unwrap();
     }
 
-    /// The number of refused transactions of reports.
+    /// The number of refused transactions of checkpoints.
     pub(super) fn refused(&self) -> usize {
         self.observer.refused.load(Ordering::Relaxed)
     }
@@ -180,8 +180,8 @@ impl Fixture {
     pub(super) fn leaves(&self) -> Vec<AuditEvent> {
         let rows =
             self.machine.read_space().scan(keys::AUDIT_LEAF, Bound::Unbounded, Bound::Unbounded, false, usize::MAX);
-        let rows = rows.expect("memory does not fail");
-        rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).expect("leaves are canonical")).collect()
+        let rows = rows.unwrap();
+        rows.iter().map(|(_, leaf)| AuditEvent::decode(leaf).expect("audit entries decode")).collect()
     }
 
     /// Returns all changes of this region as a command for another region.
@@ -192,11 +192,11 @@ impl Fixture {
 
     fn changes(&self) -> Vec<Change> {
         let partition = TENANT.partition(4);
-        self.machine.changes_after(partition, self.machine.origin, 0, usize::MAX).expect("memory does not fail")
+        self.machine.changes_after(partition, self.machine.origin, 0, usize::MAX).unwrap()
     }
 
     pub(super) fn value(&self, tenant: TenantId, key: &str, field: FieldId) -> Option<Value> {
-        let found = self.machine.read_local(tenant, TABLE, &Select::Key(key.into())).expect("memory does not fail");
+        let found = self.machine.read_local(tenant, TABLE, &Select::Key(key.into())).unwrap();
         let (_, record) = found.records.first()?;
         record.visible().find(|(id, _)| *id == field).map(|(_, state)| state.value())
     }
@@ -248,10 +248,6 @@ fn put(key: &str, value: &str) -> Command {
     Command::Transact(transact(TENANT, key, Condition::Nothing, change))
 }
 
-fn foreign(from: &Fixture) -> Command {
-    from.exchange()
-}
-
 #[test]
 fn reads_wait_for_entries_that_change_records_and_for_all_before_a_snapshot() {
     let mut fixture = Fixture::new(1);
@@ -278,7 +274,7 @@ fn a_transaction_is_a_record_a_change_and_a_leaf_with_old_and_new_value() {
     let leaves = fixture.leaves();
     assert_eq!(leaves.len(), 2);
     assert_eq!(leaves[1].action, audit::Action::RecordPut);
-    let detail = fixture.machine.read_space().get(keys::AUDIT_DETAIL, &keys::number(1)).expect("memory does not fail");
+    let detail = fixture.machine.read_space().get(keys::AUDIT_DETAIL, &keys::number(1)).unwrap();
     let detail = audit::Detail::decode(&detail.expect("a change has a detail")).expect("details are written here");
     assert_eq!(detail.old, Some(serde_json::json!({"name": "one"})));
     assert_eq!(detail.new, Some(serde_json::json!({"name": "two"})));
@@ -297,7 +293,7 @@ fn a_refused_transaction_changes_nothing_and_is_recorded() {
             .operations,
     );
     assert_eq!(fixture.one(Command::Transact(both)), Outcome::Refused(Refusal::PreconditionFailed(1)));
-    assert_eq!(fixture.value(TENANT, "b", NAME), None, "half a transaction must not stay");
+    assert_eq!(fixture.value(TENANT, "b", NAME), None, "no partial transaction");
     assert_eq!(fixture.changes().len(), 1);
     let outcomes: Vec<bool> = fixture.leaves().iter().map(|leaf| leaf.outcome == audit::Outcome::Success).collect();
     assert_eq!(outcomes, [false, true, false]);
@@ -327,8 +323,8 @@ fn a_retry_with_the_same_key_is_answered_and_not_done_again() {
         let idempotency = Some(Idempotency { key: "k".into(), digest: [digest; 32] });
         Command::Transact(Transact { idempotency, ..transact(TENANT, "a", Condition::Nothing, change) })
     };
-    let Outcome::Written(first) = fixture.one(increment(1)) else { panic!("the first is done") };
-    let Outcome::Written(again) = fixture.one(increment(1)) else { panic!("the retry is answered") };
+    let Outcome::Written(first) = fixture.one(increment(1)) else { panic!("expected a write") };
+    let Outcome::Written(again) = fixture.one(increment(1)) else { panic!("expected a replay") };
     assert!(again.replayed && again.stamp == first.stamp);
     assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(5)));
     assert_eq!(fixture.one(increment(2)), Outcome::Refused(Refusal::IdempotencyReuse));
@@ -364,15 +360,15 @@ fn a_replaced_record_has_the_fields_it_was_given() {
     let replace = |value| OperationChange::Put(vec![(NAME, Merge::Lww, value)]);
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(text("m")))));
     assert_eq!(fixture.value(TENANT, "a", CITY), Some(Value::ABSENT));
-    assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(0)), "a counter counts on from nothing");
+    assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(0)), "an omitted counter is reset to zero");
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(Value::Null))));
-    assert_eq!(fixture.value(TENANT, "a", NAME), Some(Value::Null), "null is something");
+    assert_eq!(fixture.value(TENANT, "a", NAME), Some(Value::Null), "null is a value, unlike an absent field");
     let back = OperationChange::Patch { set: vec![(CITY, Merge::Lww, text("d"))], increment: Vec::new() };
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, back)));
     assert_eq!(fixture.value(TENANT, "a", CITY), Some(text("d")));
     fixture.edition = Edition::First;
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(text("o")))));
-    assert_eq!(fixture.value(TENANT, "a", CITY), Some(Value::Null), "as nodes of the first release have it");
+    assert_eq!(fixture.value(TENANT, "a", CITY), Some(Value::Null), "the first release writes null instead");
 }
 
 #[test]
@@ -381,7 +377,7 @@ fn a_linearizable_read_is_recorded_with_what_it_saw() {
     fixture.one(put("a", "one"));
     let draft = AuditDraft::new(audit::Action::RecordView);
     let read = Read { tenant: TENANT, table: TABLE, select: Select::Key("a".into()), draft };
-    let Outcome::Records(Found { records, .. }) = fixture.one(Command::Read(read)) else { panic!("a read finds") };
+    let Outcome::Records(Found { records, .. }) = fixture.one(Command::Read(read)) else { panic!("expected records") };
     assert_eq!(records.len(), 1);
     assert_eq!(fixture.leaves().last().map(|leaf| leaf.action.clone()), Some(audit::Action::RecordView));
 }
@@ -392,7 +388,7 @@ fn a_tenants_keys_are_not_another_tenants() {
     fixture.one(put("a", "mine"));
     assert_eq!(fixture.value(OTHER, "a", NAME), None);
     let select = Select::Range { from: String::new(), to: None, after: None, limit: 100 };
-    let found = fixture.machine.read_local(OTHER, TABLE, &select).expect("memory does not fail");
+    let found = fixture.machine.read_local(OTHER, TABLE, &select).unwrap();
     assert!(found.records.is_empty());
 }
 
@@ -403,16 +399,16 @@ fn regions_that_exchange_changes_are_equal_and_list_the_loser() {
     eu.one(put("a", "from eu"));
     us.wall_ms += 5_000;
     us.one(put("a", "from us"));
-    let to_us = foreign(&eu);
-    let to_eu = foreign(&us);
+    let to_us = eu.exchange();
+    let to_eu = us.exchange();
     assert_eq!(us.one(to_us.clone()), Outcome::Taken { applied: 1, refused: None });
     assert_eq!(us.one(to_us), Outcome::Taken { applied: 0, refused: None }, "a second delivery does nothing");
     eu.one(to_eu);
     assert_eq!(eu.value(TENANT, "a", NAME), Some(text("from us")));
-    let digests = |fixture: &Fixture| fixture.machine.digests().expect("memory does not fail");
+    let digests = |fixture: &Fixture| fixture.machine.digests().unwrap();
     assert_eq!(digests(&eu), digests(&us));
     for fixture in [&eu, &us] {
-        let (conflicts, _) = fixture.machine.conflicts(TENANT, None, 10).expect("memory does not fail");
+        let (conflicts, _) = fixture.machine.conflicts(TENANT, None, 10).unwrap();
         assert_eq!(conflicts.len(), 1);
         assert_eq!(conflicts[0].1.loser.value, Some(text("from eu")));
     }
@@ -424,7 +420,7 @@ fn what_comes_later_in_cause_is_later_in_time_whatever_the_clock_says() {
     let mut us = Fixture::new(2);
     us.wall_ms += 3_600_000;
     us.one(put("a", "from the future"));
-    let to_eu = foreign(&us);
+    let to_eu = us.exchange();
     eu.one(to_eu);
     eu.one(put("a", "after it"));
     assert_eq!(eu.value(TENANT, "a", NAME), Some(text("after it")));
@@ -436,9 +432,9 @@ fn changes_of_this_region_or_with_holes_are_refused() {
     let mut us = Fixture::new(2);
     eu.one(put("a", "one"));
     eu.one(put("a", "two"));
-    let own = foreign(&eu);
+    let own = eu.exchange();
     assert!(matches!(eu.one(own), Outcome::Taken { applied: 0, refused: Some(_) }));
-    let second = eu.changes().pop().expect("there are two");
+    let second = eu.changes().pop().expect("two changes");
     let hole = Command::Foreign { from: RegionId::new(1), changes: vec![(second, true)] };
     assert!(matches!(us.one(hole), Outcome::Taken { applied: 0, refused: Some(_) }));
 }
@@ -449,7 +445,7 @@ fn everything_is_read_back_from_the_space() {
     fixture.one(put("a", "one"));
     let vectors = fixture.machine.vectors();
     let head = fixture.machine.audit_head();
-    fixture.machine.reloaded().expect("memory does not fail");
+    fixture.machine.reloaded().unwrap();
     assert_eq!((fixture.machine.vectors(), fixture.machine.audit_head()), (vectors, head));
     fixture.one(put("a", "two"));
     assert_eq!(fixture.changes().len(), 2);
@@ -463,7 +459,7 @@ proptest! {
         let commands = vec![Bytes::from(bytes)];
         let entry = Entry { wall_ms: 1, nonce: [0; 16], commands, edition: Edition::NEWEST }.encode();
         let committed = Committed { index: 1, command: &entry, is_awaited: true };
-        let results = fixture.machine.apply(&[committed], &|_| b"p".to_vec()).expect("memory does not fail");
+        let results = fixture.machine.apply(&[committed], &|_| b"p".to_vec()).unwrap();
         let outcomes: Vec<Bytes> = decode(&results[0]).expect("results are encoded here");
         prop_assert_eq!(decode::<Outcome>(&outcomes[0]), Ok(Outcome::Malformed));
         prop_assert!(fixture.machine.vectors().is_empty());

@@ -269,7 +269,7 @@ mod tests {
         ) {
             prop_assume!(from < to);
             let space = MemoryEngine::new().space("rows", &["rows"]).unwrap();
-            // The largest values fill a piece by themselves.
+            // The largest values fill one scan by themselves.
             let value = |size: usize| vec![7; size * SCAN_BYTES / 2 + 1];
             let mut batch = Batch::default();
             stored.iter().for_each(|(key, size)| batch.put(ROWS, [*key], value(*size)));

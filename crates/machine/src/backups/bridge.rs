@@ -1,4 +1,7 @@
-//! Increments across a move. A restore to a time in one leaves each partition where the backup before had it.
+//! Incremental backups across the move of a partition or a tenant.
+//!
+//! Invariant: a restore to a point in time within such an increment leaves each partition in the group that had it in
+//! the previous backup.
 
 use crate::command::residence::{Fill, Presence, Role};
 use crate::keys;
@@ -18,11 +21,11 @@ pub fn routes(space: &dyn StateStore, mut emit: impl FnMut(Write<'_>) -> io::Res
     routes.try_for_each(|(partition, route)| emit((keys::META, &keys::route(partition), Update::Put(&encode(&route)))))
 }
 
-/// Returns the states of a moved tenant that a backup can stand for. An increment leads from one backup to the next if
-/// they share one. A whole copy of another region's tenant has two, whole and absent, so it links both sides of a
-/// hand-over.
+/// Returns digests of the states of a moved tenant that a backup can represent. An increment can follow a backup if the
+/// two share a digest. A complete copy of another region's tenant has two, "complete" and "absent", so it links the
+/// backups before and after the hand-over.
 ///
-/// The empty text is the state of a tenant that was never moved, and of an unfinished copy, which a restore erases.
+/// The empty string stands for a tenant that was never moved, and for an unfinished copy, which a restore erases.
 pub fn copy_of(
     space: &dyn StateStore,
     owner: &Tenant,
@@ -43,7 +46,7 @@ pub fn copy_of(
     Ok(whole.filter(|_| row.is_some()).into_iter().chain([absent]).collect())
 }
 
-/// Returns the rows of an increment that `group` restores. `is_own` says whether that group wrote it.
+/// Returns the rows of an increment that `group` restores. `is_author` says whether that group wrote the increment.
 pub fn share(rows: &Batch, group: GroupId, is_own: bool, place: impl Fn(PartitionId) -> GroupId) -> io::Result<Batch> {
     let mut share = Batch::default();
     for row @ (keyspace, key, update) in rows.writes() {

@@ -1,7 +1,10 @@
-//! Reading a group's state for backups: all rows for a full backup ([`full_state`]), or those written between two
-//! [summaries](Summary) for an [`increment`].
+//! Reads a group's state for backups: all rows for a full backup ([`emit_full_backup`]), or those written between two
+//! [`StateSummary`]s for an increment ([`emit_increment`]).
 //!
 //! Changes, audit log entries and received events are numbered without gaps, so an increment needs no full scan.
+//!
+//! Invariant: an increment has every change, audit log entry and event between its two summaries, or it fails with
+//! `NotFound`.
 
 use crate::data::DataMachine;
 use crate::keys;
@@ -25,7 +28,7 @@ use storage::{Keyspace, StateStore};
 const SCAN_BYTES: usize = 1 << 20;
 const SCAN_ROWS: usize = 4_096;
 
-/// A partition: its last changes, and the sum of its records' hashes.
+/// The version vector of a partition, and the sum of its records' hashes.
 pub type PartitionState = (VersionVector, [u8; 32]);
 
 /// A summary of a group's state at one point in time: its log positions and hashes.
@@ -63,7 +66,7 @@ impl Summary {
         })
     }
 
-    /// Returns whether everything that an earlier summary had is in this one.
+    /// Returns whether this summary includes everything in an earlier one.
     pub fn has_all_of(&self, before: &Self) -> bool {
         // A partition that has moved away is missing altogether.
         let may_have_moved = self.joins != before.joins;
@@ -88,7 +91,8 @@ impl DataMachine {
     }
 }
 
-/// Whether a row of `meta` is about another region's snapshot: `keys::joined` or `keys::transfer`, which are short.
+/// Returns whether a key of `meta` is a `keys::merged_vector` or a `keys::transfer`. Both are shorter than the named
+/// keys.
 fn is_of_join(key: &[u8]) -> bool {
     matches!(key.first(), Some(b'j' | b'm')) && key.len() < keys::META_SCALARS.len()
 }
@@ -136,7 +140,7 @@ fn sum_of(space: &dyn StateStore, partition: PartitionId) -> io::Result<[u8; 32]
     Ok(sums.fold(convergence::Sum::ZERO, convergence::Sum::plus).to_bytes())
 }
 
-/// Passes all rows of a frozen state to `emit`. A row of an unknown kind is kept. Imports are left out.
+/// Passes all rows of a snapshot to `emit`, including those of unknown kinds, but not those of unfinished imports.
 pub fn full_state(
     frozen: &dyn StateStore,
     is_control: bool,
@@ -166,11 +170,11 @@ pub fn full_state(
     Ok(())
 }
 
-/// Passes the rows written between two summaries to `emit`, changes in the order in which the region `here` applied
+/// Passes the rows written between two summaries to `emit`. Changes come in the order in which the local region applied
 /// them.
 ///
 /// # Errors
-/// Has the kind `NotFound` if some of them are not there any more.
+/// Has the kind `NotFound` if some of the rows are purged.
 pub fn increment(
     space: &dyn StateStore,
     (from, to): (&Summary, &Summary),
@@ -268,6 +272,6 @@ pub(crate) fn rows(
 }
 
 fn missing(what: &str) -> io::Error {
-    let reason = format!("rows of `{what}` that are new since the last backup are not kept any more");
+    let reason = format!("rows of `{what}` written since the last backup are no longer available");
     io::Error::new(io::ErrorKind::NotFound, reason)
 }

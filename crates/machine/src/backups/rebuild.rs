@@ -5,8 +5,10 @@
 //! ([`Rebuild::put_increment`]) are merged like those of another region. Nothing is proposed: the state belongs to no
 //! group yet.
 //!
-//! A mark is a checkpoint: the position in the backups. Hashes and the tree's frontier are stored only together with a
-//! mark, and all other writes are idempotent. So an interrupted rebuild resumes from its last mark.
+//! A checkpoint is the position reached in the backups.
+//!
+//! Invariant: hashes and the tree's frontier are stored only together with a checkpoint, and all other writes are
+//! idempotent, so an interrupted rebuild can resume from its last checkpoint.
 
 use crate::backups::dump::{self, Summary};
 use crate::command::Outcome;
@@ -77,7 +79,7 @@ impl Rows {
 
     /// Stores a row.
     pub fn put(&mut self, (keyspace, key, value): Write<'_>) -> io::Result<()> {
-        let Some(value) = value.value() else { return Err(invalid("a backup deletes no rows")) };
+        let Some(value) = value.value() else { return Err(invalid("backup contains a deletion")) };
         match keyspace {
             keys::META if key == keys::META_FRONTIER => {
                 // Only the time is taken; the frontier is recomputed from the entries.
@@ -88,11 +90,11 @@ impl Rows {
             keys::AUDIT_LEAF => self.append(key, leaf_hash(value))?,
             // The leaf hash of a truncated entry. Its key is the level (one byte) and the index.
             keys::AUDIT_NODE => {
-                let hash = Hash::from_slice(value).ok_or_else(|| invalid("a hash of the audit log is damaged"))?;
+                let hash = Hash::from_slice(value).ok_or_else(|| invalid("damaged audit log hash in backup"))?;
                 self.append(key.get(1..).unwrap_or_default(), hash)?;
             }
             keys::EVENT => {
-                let number = u64::from_be_bytes(key.try_into().map_err(|_| invalid("an event has no number"))?);
+                let number = u64::from_be_bytes(key.try_into().map_err(|_| invalid("invalid event key in backup"))?);
                 self.event_next = self.event_next.max(number + 1);
             }
             keys::DATA => self.add(key, value)?,
@@ -109,9 +111,9 @@ impl Rows {
 
     /// Appends an entry to the tree of the audit log.
     fn append(&mut self, number: &[u8], hash: Hash) -> io::Result<()> {
-        let index = u64::from_be_bytes(number.try_into().map_err(|_| invalid("an audit log entry has no number"))?);
+        let index = u64::from_be_bytes(number.try_into().map_err(|_| invalid("invalid audit log key in backup"))?);
         if index != self.frontier.size() {
-            return Err(invalid("an audit log entry is missing"));
+            return Err(invalid("audit log entry missing from backup"));
         }
         let batch = &mut self.batch;
         self.frontier.append(hash, |node, hash| batch.put(keys::AUDIT_NODE, node.to_key(), hash.as_bytes()));
@@ -139,7 +141,7 @@ impl Rows {
         self.space.write(std::mem::take(&mut self.batch))
     }
 
-    /// Stores what was computed from the rows so far, atomically with a mark.
+    /// Stores what was computed from the rows so far, atomically with a checkpoint.
     pub fn settle(&mut self, mark: Option<&[u8]>) -> io::Result<()> {
         // The scalars that are read below may be among these rows.
         self.flush()?;
@@ -175,7 +177,8 @@ impl Observer for Silent {
 }
 
 impl Rebuild {
-    /// Begins with an empty state store, or resumes one with a [mark](Self::marked). `origin` must have no changes yet.
+    /// Begins with an empty state store, or resumes one with a [checkpoint](Self::marked). `origin` must have no
+    /// changes yet.
     pub fn new(
         group: GroupId,
         origin: Origin,
@@ -202,7 +205,7 @@ impl Rebuild {
 
     /// Begins an increment that the region `here` has written. Changes that were made after `until` are left out.
     pub fn begin(&mut self, here: Origin, until: Option<Hlc>) {
-        assert!(self.changes.is_empty(), "a mark ends each increment, so none is merged by the clock of the next");
+        assert!(self.changes.is_empty(), "the previous increment must end with a checkpoint");
         self.here = here;
         self.until = until;
         self.began = self.machine.hlc();
@@ -293,7 +296,7 @@ impl Rebuild {
                     applied.raise(origin, change.header.sequence);
                     let has_content = matches!(change.content, Content::Body(_));
                     if let Outcome::Taken { refused: Some(reason), .. } = step.foreign(vec![(change, has_content)])? {
-                        return Err(invalid(&format!("a change does not fit: {reason}")));
+                        return Err(invalid(&format!("cannot apply change from backup: {reason}")));
                     }
                 }
                 *clock = step.state.values.scalars.hlc;
@@ -304,16 +307,17 @@ impl Rebuild {
         })
     }
 
-    /// Merges and stores everything so far, together with a mark from which a rebuild can resume.
+    /// Merges and stores everything so far, together with a checkpoint from which a rebuild can resume.
     pub fn mark(&mut self, mark: &[u8]) -> io::Result<()> {
         self.merge()?;
-        // After a clock that was ahead, a change can be stamped earlier than one that it follows and that is left out.
+        // With `until`, unmerged changes are no error: after a clock jump, a change can have an earlier stamp than one
+        // that it depends on, which is then left out.
         let is_left = std::mem::take(&mut self.changes).values().flat_map(BTreeMap::values).any(|all| !all.is_empty());
         if is_left && self.until.is_none() {
-            return Err(invalid("a change follows one that is missing"));
+            return Err(invalid("change in backup depends on a missing change"));
         }
         self.rows.settle(Some(mark))?;
-        // `rows` writes past the machine, whose values in memory are outdated now.
+        // The loader bypasses the machine, whose values in memory are stale now.
         self.machine.reloaded()
     }
 
@@ -321,7 +325,7 @@ impl Rebuild {
         self.rows.space.get(keys::META, keys::META_MARK)
     }
 
-    /// Returns the summary that the state has reached with the last mark.
+    /// Returns the summary that the state has reached with the last checkpoint.
     pub fn reached(&mut self) -> io::Result<&Summary> {
         self.reached = self.machine.summary(&self.reached)?;
         Ok(&self.reached)

@@ -24,9 +24,9 @@ pub enum Outcome {
         /// The reason why the remaining ones were refused.
         refused: Option<String>,
     },
-    /// The lease of the report has ended: nothing was done.
+    /// The lease of the checkpoint has ended: nothing was done.
     Fenced,
-    /// The report took effect, except for some of its transactions.
+    /// The checkpoint took effect, except for some of its transactions.
     Partly(Refused),
     /// Nothing was read, because other reads of the same entry have reached the size limit. The caller reads the local
     /// state after the entry was applied.
@@ -39,7 +39,7 @@ pub enum Outcome {
     Reached(VersionVector),
     /// Stock was handed over by a change that the vector covers. The flag tells whether the request was met in full.
     Handed(VersionVector, bool),
-    /// Nothing was done, because the group does not have the command's partition.
+    /// Nothing was done, because the group does not own the command's partition.
     Moved,
     Move(super::partition::MoveOutcome),
     Residence(super::residence::ResidenceOutcome),
@@ -54,7 +54,7 @@ pub struct Difference {
     pub had_value: bool,
 }
 
-/// Transactions of a report that were refused.
+/// Transactions of a checkpoint that were refused.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 pub struct Refused {
     pub count: u32,
@@ -106,11 +106,11 @@ pub enum Refusal {
     NotUnique(u32, u16),
     /// The counter in this field would fall below zero, or this region's part of it would.
     BelowZero(u32, FieldId),
-    /// The record is new, and needs a value in a field that the caller may not write. Since edition 3.
+    /// The record is new, and needs a value in a field that the caller may not write. Since feature version 3.
     Incomplete(u32),
-    /// The record does not match the operation's filter. Since edition 3.
+    /// The record does not match the operation's filter. Since feature version 3.
     Unmatched(u32),
-    /// The record is new, and needs a value in this field. Since edition 3.
+    /// The record is new, and needs a value in this field. Since feature version 3.
     Required(u32, FieldId),
 }
 

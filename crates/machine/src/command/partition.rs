@@ -1,4 +1,4 @@
-//! The commands that move a partition, and their outcomes. Each may be repeated.
+//! The commands that move a partition to another group, and their outcomes. Each command is safe to repeat.
 
 use bytes::Bytes;
 use model::{GroupId, Hlc, Origin, PartitionId, RegionId, VersionVector};
@@ -19,7 +19,7 @@ pub struct Move {
     pub number: u64,
 }
 
-/// New variants go last.
+/// One step of a move; [`crate::partitions`] gives their order. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum MoveCommand {
     /// To the target: discards an earlier import, and begins a new attempt.
@@ -31,7 +31,7 @@ pub enum MoveCommand {
         /// The epoch of the topology that asks for the move.
         epoch: u64,
     },
-    /// To the target: the next piece of an encoded batch of writes, which takes effect with its last piece.
+    /// To the target: the next chunk of an encoded batch of writes, which takes effect with its last chunk.
     Import { attempt: Move, sequence: u64, bytes: Bytes, is_last: bool },
     /// To the source: stops serving.
     Seal(Move),
@@ -49,10 +49,10 @@ pub enum MoveCommand {
     Resume { partition: PartitionId, from: GroupId, generation: u64, epoch: u64 },
 }
 
-/// The state of a sealed partition beside its imported rows.
+/// The state of a sealed partition that the target needs in addition to the imported rows.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Closing {
-    /// The number of pieces, by which the target knows that it has the last one.
+    /// The number of chunks, by which the target knows that it has the last one.
     pub(crate) pieces: u64,
     /// The sum of the records' hashes. The target computes its own from the imported rows, and opens only if they
     /// agree.
@@ -69,19 +69,19 @@ pub struct Closing {
     pub(crate) progress: BTreeMap<RegionId, VersionVector>,
 }
 
-/// New variants go last.
+/// The outcome of a [`MoveCommand`]. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveOutcome {
     /// The command has taken effect, now or earlier.
     Done,
     Begun(Move),
-    /// The piece is stored. The number is the size of the target's audit log, which grows while it serves clients.
+    /// The chunk is stored. The number is the size of the target's audit log, which grows while it serves clients.
     Imported(u64),
     /// The target has opened the partition, now or earlier.
     Opened,
     /// The target will never open this attempt.
     Aborted,
-    /// The command does not fit the present ownership. Nothing was done.
+    /// The command is not valid for the current ownership. Nothing was done.
     Refused,
     /// The imported records are not those of the source. Nothing was done.
     Differs,

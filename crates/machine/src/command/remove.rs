@@ -66,7 +66,8 @@ pub enum PurgeCommand {
         /// The keys.
         records: Vec<Vec<u8>>,
     },
-    /// Deletes records of a table or tenant that takes no more writes. This is a change like any other, for all regions.
+    /// Deletes records of a table or tenant that takes no more writes. This is a change like any other, for all
+    /// regions.
     Records(Expired),
     /// Removes what is left of erased data.
     Erase(EraseCommand),
@@ -80,7 +81,7 @@ pub enum PurgeCommand {
     Overdrawn(Overdrawn),
 }
 
-/// Stock from which a region has taken units that an erasure has removed.
+/// Stock that is below zero, because a region has spent units that an erasure has removed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Overdrawn {
     pub tenant: TenantId,
@@ -103,6 +104,7 @@ pub struct Due {
     pub known: VersionVector,
 }
 
+/// Records of one table that are to be deleted because they have expired.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Expired {
     pub tenant: TenantId,

@@ -1,4 +1,4 @@
-//! The report of a leased task, and the encoding of its rows.
+//! The checkpoint of a leased task, and the encoding of its rows.
 
 use super::write::Transact;
 use bytes::Bytes;
@@ -9,9 +9,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct Report {
     pub task: String,
     pub epoch: u64,
-    /// The number of the report under its lease, starting at 1. A repeated report takes effect once.
+    /// The number of the checkpoint under its lease, starting at 1. A repeated checkpoint takes effect once.
     pub number: u64,
-    /// Whether this is the last part of the report. Earlier parts are stored and take effect together with it.
+    /// Whether this is the last part of the checkpoint. Earlier parts are stored and take effect together with it.
     pub is_whole: bool,
     /// Changes of the task's own state.
     #[serde(serialize_with = "write_rows", deserialize_with = "read_rows")]

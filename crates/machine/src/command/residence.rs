@@ -19,7 +19,7 @@ pub struct Presence {
     pub copied: VersionVector,
 }
 
-/// New variants go last.
+/// The part that a region has in a tenant's move. New variants go last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     /// The region serves what it has, because no other is known to have more: after a restore or a loss.
@@ -44,14 +44,14 @@ impl Role {
     }
 }
 
-/// The progress of a copy.
+/// The progress of a fill: the copying of a tenant into a new region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fill {
-    /// The next piece; `None` once all are here.
+    /// The next chunk; `None` once all are here.
     pub next: Option<Cursor>,
-    /// The changes that the source of the next piece must have.
+    /// The changes that the source of the next chunk must have.
     pub floor: VersionVector,
-    /// Whether changes need their content. Those before the first piece do not: every piece has their effects.
+    /// Whether changes need their content. Those before the first chunk do not: every chunk has their effects.
     pub needs_content: bool,
     pub copied_bytes: u64,
 }
@@ -98,7 +98,7 @@ impl Stage {
     }
 }
 
-/// The place at which a piece begins. It contains a record's key, so it must stay in the tenant's regions.
+/// The position at which a chunk starts. It contains a record's key, so it must stay in the tenant's regions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     pub(crate) stage: Stage,
@@ -115,7 +115,7 @@ pub struct Piece {
     pub(crate) end: Vec<u8>,
     pub(crate) last_field: FieldId,
     pub(crate) rows: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The changes whose effects it has. The receiver needs them before it takes the piece.
+    /// The changes whose effects it has. The receiver needs them before it takes the chunk.
     pub seen: VersionVector,
 }
 
@@ -127,7 +127,7 @@ pub struct ResidenceCommand {
     pub action: Action,
 }
 
-/// New variants go last.
+/// One step of a tenant's move in one region. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// Begins to copy the tenant, unless a copy is in progress.
@@ -139,13 +139,13 @@ pub enum Action {
     Bar {
         leaves: bool,
     },
-    /// Serves a tenant that needs no copy: after a cancelled move, or if there is none to be had.
+    /// Serves a tenant without a fill: after a cancelled move, or if no region has a copy.
     Open,
     /// Erases the next part of the tenant.
     Erase,
 }
 
-/// New variants go last.
+/// The outcome of a [`ResidenceCommand`]. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResidenceOutcome {
     /// The command is outdated, or does not fit the role.

@@ -1,6 +1,6 @@
-//! The chunks (pieces) in which a partition's snapshot is sent to another region, and the cursor between them.
+//! The chunks in which a partition's snapshot is sent to another region, and the cursor between them.
 //!
-//! A piece covers a key range of one tenant. A record that is larger than a piece is split by ranges of fields.
+//! A chunk covers a key range of one tenant. A record that is larger than a chunk is split by ranges of fields.
 
 use super::outcome::Written;
 use crate::keys;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::Keyspace;
 
-/// The highest number of rows in a piece.
+/// The highest number of rows in a chunk.
 pub(crate) const PIECE_ROWS: usize = 1_000;
 /// The first and the last field that a record can have.
 pub(crate) const ALL_FIELDS: (FieldId, FieldId) = (FieldId::new(0), FieldId::new(u16::MAX));
@@ -18,7 +18,8 @@ pub(crate) const ALL_FIELDS: (FieldId, FieldId) = (FieldId::new(0), FieldId::new
 /// Sizes that tests lower, so that small records take the code paths of large ones. Nodes need not agree on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
-    /// The stored size at which a piece of a snapshot ends, in bytes: 1 or more. A larger record is sent in several pieces.
+    /// The stored size at which a chunk of a snapshot ends, in bytes: 1 or more. A larger record is sent in several
+    /// chunks.
     pub piece_bytes: usize,
 }
 
@@ -34,10 +35,10 @@ pub type Positions = BTreeMap<Origin, Position>;
 /// The version vector of each other region, once it can get no more changes of this region's earlier incarnations.
 pub type Ends = BTreeMap<RegionId, VersionVector>;
 
-/// The position in a snapshot at which its next piece begins.
+/// The position in a snapshot at which its next chunk begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
-    /// The content of the next piece.
+    /// The content of the next chunk.
     pub(crate) stage: Stage,
     pub(crate) key: Vec<u8>,
     /// The first field of the first record.
@@ -70,22 +71,22 @@ impl Stage {
     }
 }
 
-/// A piece of a snapshot.
+/// A chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Piece {
     pub partition: PartitionId,
-    /// The changes that the source had applied before it read the piece.
+    /// The changes that the source had applied before it read the chunk.
     pub positions: Positions,
-    /// The first key that the piece covers, and the one after the last. They are keys of one tenant.
+    /// The first key that the chunk covers, and the one after the last. They are keys of one tenant.
     pub keys: (Vec<u8>, Vec<u8>),
-    /// The first and the last field that the piece covers.
+    /// The first and the last field that the chunk covers.
     pub fields: (FieldId, FieldId),
     pub content: Content,
     /// The fields with the merge rule `min`.
     pub minima: BTreeSet<(TableId, FieldId)>,
 }
 
-/// The content of a piece. New variants go last.
+/// The content of a chunk. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Content {
     /// All records in the range, by key.
@@ -97,7 +98,7 @@ pub enum Content {
 }
 
 impl Piece {
-    /// Returns the tenants whose data the piece has or covers.
+    /// Returns the tenants whose data the chunk has or covers.
     pub fn tenants(&self) -> impl Iterator<Item = TenantId> {
         let content: Vec<&[u8]> = match &self.content {
             Content::Records(records) => records.keys().map(Vec::as_slice).collect(),
@@ -117,26 +118,26 @@ impl Piece {
 /// A command about snapshots. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum SnapshotCommand {
-    /// Joins a piece.
+    /// Merges a chunk.
     Join {
-        /// The region that the piece comes from.
+        /// The region that the chunk comes from.
         from: RegionId,
         piece: Piece,
-        /// The state of the transfer after the piece.
+        /// The state of the transfer after the chunk.
         transfer: Transfer,
     },
-    /// Advances the partition to these positions, whose effects were joined.
+    /// Advances the partition to these positions, whose effects were merged.
     Adopt { partition: PartitionId, positions: Positions },
 }
 
 /// The progress of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
-    /// The changes that the source had applied before it read the first piece.
+    /// The changes that the source had applied before it read the first chunk.
     pub positions: Positions,
-    /// The next piece; none if the snapshot is complete.
+    /// The next chunk; none if the snapshot is complete.
     pub next: Option<Cursor>,
-    /// The changes that this region had applied before it joined the first piece.
+    /// The changes that this region had applied before it merged the first chunk.
     pub known: VersionVector,
 }
 

@@ -122,7 +122,7 @@ pub struct Handover {
     /// The fields whose type or merge rule was changed.
     pub evolved: EvolvedTables,
     pub draft: AuditDraft,
-    /// That of the transaction which lacks the stock.
+    /// The residence known to the transaction that lacks the stock.
     pub residence: Option<KnownResidence>,
 }
 
@@ -163,6 +163,7 @@ pub fn record(
     }
 }
 
+/// One operation of a transaction: a precondition and a change of one record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RecordOperation {
     pub table: TableId,
@@ -197,7 +198,8 @@ pub enum OperationChange {
     Delete,
     /// Changes nothing; only the precondition is checked.
     Check,
-    /// Changes some fields, and creates the record by the rules of its table if it does not exist. Since edition 3.
+    /// Changes some fields, and creates the record by the rules of its table if it does not exist. Since feature
+    /// version 3.
     CreateOrPatch {
         set: Vec<(FieldId, Merge, Value)>,
         /// The amounts to add to counters.
@@ -223,9 +225,10 @@ pub enum Condition {
     BeAt(Vec<Stamp>),
     /// The record does not exist, or has none of these versions.
     NotBeAt(Vec<Stamp>),
-    /// The record is new, and the state machine [generates its key](crate::records::generated). Since edition 3.
+    /// The record is new, and the state machine [generates its key](crate::records::generated). Since feature version
+    /// 3.
     NewKey,
-    /// Another condition, with conditions on the record's values. Since edition 3.
+    /// Another condition, with conditions on the record's values. Since feature version 3.
     OnValues(Box<OnValues>),
 }
 
@@ -299,7 +302,7 @@ impl Rules {
         self.tables.get(&table).unwrap_or(&PLAIN)
     }
 
-    /// Returns whether the transaction is right only with the tenant's present home and regions.
+    /// Returns whether the transaction is correct only with the tenant's current home and regions.
     pub(crate) fn needs_regions(&self) -> bool {
         let has_stock = self.tables.values().any(|table| !table.floors.is_empty());
         self.home.is_some() && (has_stock || self.residence.as_ref().is_none_or(|known| known.is_strong))

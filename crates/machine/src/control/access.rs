@@ -1,7 +1,7 @@
 //! Access policies, and the requests and grants of group membership under them.
 //!
-//! An [`Access`] is one request, with its history and the grant that it leads to. In field names, `concept` is a
-//! tenant's access policy.
+//! An [`Access`] is one access request, with its history and the grant that it leads to. Comments here call it a grant
+//! in all of its stages.
 
 pub use super::state::{AccessBook, ReviewMark, ReviewMarks};
 
@@ -20,24 +20,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The highest number of requests of one person that are not decided.
+/// The highest number of undecided requests of one person.
 pub const WAITING_MAX: usize = 16;
 
-/// An action on an access, such as requesting, approving or revoking it.
+/// An action on a grant, such as requesting, approving or revoking it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessOrder {
     pub tenant: TenantId,
-    /// The id of the access; `None` for a new request.
+    /// The id of the grant; `None` for a new request.
     pub id: Option<u64>,
     /// The request, if it is a new request.
-    #[serde(rename = "wish")]
     pub request: Option<AccessRequest>,
     pub act: Act,
     /// The person who acts.
     pub by: UserId,
     /// Whether that person manages the accounts of the tenant.
     pub is_manager: bool,
-    /// The hash that the person saw, for acts that sign it.
+    /// The hash that the person saw, for actions that sign it.
     pub seen: Option<[u8; 32]>,
     pub why: Option<String>,
 }
@@ -53,14 +52,14 @@ impl AccessBook {
         !is_bound && self.concepts.contains_key(&tenant)
     }
 
-    /// Returns the roles that the approvers of an access signed, or have to sign.
+    /// Returns the roles that the approvers of a grant signed, or have to sign.
     pub fn signed_roles(&self, access: &Access) -> &[GroupRole] {
         let current =
             || self.concepts.get(&access.tenant)?.groups.get(&access.request.group).map(|group| &group.roles[..]);
         self.signed.get(&access.id).map(|roles| &roles[..]).or_else(current).unwrap_or_default()
     }
 
-    /// Returns the access policy for decisions about an access: its group has the roles that were signed.
+    /// Returns the access policy for decisions about a grant: its group has the roles that were signed.
     pub fn policy_of(&self, access: &Access) -> Arc<AccessPolicy> {
         let mut policy = self.concept(access.tenant);
         if let Some(roles) = self.signed.get(&access.id) {
@@ -82,7 +81,7 @@ impl AccessBook {
     pub fn reviewed_until(&self, tenant: TenantId, kind: LogKind, region: RegionId) -> u64 {
         self.reviewed.get(&(tenant, kind, region)).copied().unwrap_or_else(|| self.concept(tenant).since_ms)
     }
-    /// Returns a person's accesses, oldest first.
+    /// Returns a person's grants, oldest first.
     pub fn of(&self, user: UserId) -> impl Iterator<Item = &Arc<Access>> {
         self.of_user.get(&user).into_iter().flatten().filter_map(|id| self.accesses.get(id))
     }
@@ -93,7 +92,7 @@ impl AccessBook {
 }
 
 impl Control {
-    /// Calls `work` with the context of a decision about an access. Returns `None` if its user does not exist.
+    /// Calls `work` with the context of a decision about a grant. Returns `None` if its user does not exist.
     pub fn with_decision_context<T>(
         &self,
         access: &Access,
@@ -124,10 +123,10 @@ impl Control {
         Some(work(context))
     }
 
-    /// Validates an action, and returns the access as it is afterwards. Stores nothing.
+    /// Validates an action, and returns the grant as it is afterwards. Stores nothing.
     ///
     /// # Errors
-    /// The reason why it is refused; `None` if there is no such access.
+    /// The reason why it is refused; `None` if there is no such grant.
     pub fn decide_access(&self, order: &AccessOrder, now_ms: u64) -> Result<Access, Option<Refused>> {
         let access = match (order.id, &order.request) {
             (Some(id), _) => self.access.accesses.get(&id).map(|access| Access::clone(access)),
@@ -197,8 +196,8 @@ pub(super) fn bind(control: &mut Control, view: &mut View, whom: (TenantId, Opti
     control.access.bound.insert(whom);
 }
 
-/// Follows a change of the policy from `before`: stores the signed roles of the grants whose group has other roles now,
-/// and ends the accesses whose group is gone. Returns the audit drafts of those.
+/// Updates a tenant's grants after its policy has changed from `before`: stores the signed roles of those whose group
+/// has other roles now, and ends those whose group is gone. Returns the audit drafts of the ended ones.
 pub(super) fn keep_signed(
     control: &mut Control,
     view: &mut View,
@@ -215,14 +214,14 @@ pub(super) fn keep_signed(
             put_signed(control, view, access.id, roles.clone());
         }
     }
-    // Earlier releases ended no access with its group, and a new group of that name must not revive one.
+    // Earlier releases ended no grant with its group, and a new group of that name must not revive one.
     let has_group =
         |access: &Access| [before, &*after].iter().all(|policy| policy.groups.contains_key(&access.request.group));
     let homeless = own.into_iter().filter(|access| !has_group(access)).collect();
     end(control, view, homeless, ("the group was removed", now_ms), cause)
 }
 
-/// Changes the grants of all groups of a tenant, and those that were signed.
+/// Applies `update` to the role grants of all groups of a tenant, and to the signed roles.
 pub(super) fn change_grants(control: &mut Control, view: &mut View, tenant: TenantId, change: impl Fn(&mut Grant)) {
     let before = control.access.concept(tenant);
     let mut concept = AccessPolicy { version: before.version + 1, ..AccessPolicy::clone(&before) };
@@ -266,7 +265,7 @@ pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
     }
 }
 
-/// Ends all accesses and requests of a person who has left. Returns their audit drafts.
+/// Ends all grants and requests of a person who has left. Returns their audit drafts.
 pub(super) fn end_all(
     control: &mut Control,
     view: &mut View,
@@ -337,7 +336,7 @@ pub(super) fn sign_log(
     ControlOutcome::Noted
 }
 
-/// Executes an action on an access and completes its `draft`. Also returns the drafts for roles granted or revoked.
+/// Executes an action on a grant and completes its `draft`. Also returns the drafts for roles granted or revoked.
 pub(super) fn order(
     control: &mut Control,
     view: &mut View,

@@ -1,5 +1,5 @@
-//! Admission of people's commands: puts each in the audit log of the tenant that it acts on, and applies strict mode
-//! and change control.
+//! Admission of people's commands: attributes each to the audit log of the tenant that it affects, and applies strict
+//! mode and change control.
 //!
 //! It runs in the state machine, so no route can skip it, and no node decides on a stale copy of the accounts.
 //! [`admit`] runs before a command, and [`Admitted::finish`] after one that has succeeded.
@@ -24,14 +24,14 @@ use std::collections::BTreeSet;
 /// A command that may be executed.
 #[derive(Default)]
 pub(super) struct Admitted {
-    /// The proposal whose approval it uses, as that is afterwards.
+    /// The proposal whose approval it uses, in its state after the command.
     approval: Option<Proposal>,
-    /// Further audit entries, for the case that it succeeds.
+    /// Further audit entries to record if it succeeds.
     drafts: Vec<AuditDraft>,
     pub signatures: Signatures,
 }
 
-/// The outcome and the audit entry of a command that is refused or put off.
+/// The outcome and the audit entry of a command that is refused or postponed.
 type Refusal = Box<(ControlOutcome, AuditDraft)>;
 
 impl Admitted {
@@ -49,7 +49,7 @@ impl Admitted {
     }
 }
 
-/// Admits a command, or returns its outcome and its audit entry if it is refused or put off.
+/// Admits a command, or returns its outcome and its audit entry if it is refused or postponed.
 pub(super) fn admit(
     control: &mut Control,
     view: &mut View,
@@ -115,7 +115,7 @@ pub(super) fn admit(
     seek_approval(control, view, Proposal { document, ..proposed(change, actor.id, now_ms) }, draft)
 }
 
-/// Admits a command that change control may put off.
+/// Admits a command that change control may postpone.
 fn admit_change(
     control: &mut Control,
     view: &mut View,
@@ -170,7 +170,7 @@ fn denied(why: String, draft: &AuditDraft) -> Refusal {
     Box::new((ControlOutcome::Forbidden(why), AuditDraft { action: Action::Denied, values: None, ..draft.clone() }))
 }
 
-/// Admits an act whose proposal is approved. Otherwise opens that proposal, unless it is waiting already.
+/// Admits an action whose proposal is approved. Otherwise opens that proposal, unless it is waiting already.
 fn seek_approval(
     control: &mut Control,
     view: &mut View,

@@ -38,7 +38,7 @@ pub(super) fn bootstrap(
     user::create(control, view, account, since)
 }
 
-/// Gives a region an incarnation above both the stored one and the one `described` in the cluster's description.
+/// Gives a region an incarnation above both the stored one and the one `configured` in the cluster description.
 pub(super) fn begin_anew(control: &mut Control, view: &mut View, region: RegionId, described: u16) -> ControlOutcome {
     let last = control.incarnations.get(&region).copied().unwrap_or(0).max(described);
     let Some(next) = last.checked_add(1) else {

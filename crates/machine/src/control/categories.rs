@@ -1,7 +1,8 @@
 //! The category of each field that a table has or had.
 //!
-//! The register has categories by the present names of tables and fields. Values outlive those names, in dropped
-//! tables, backups and the audit log, so a table's [`Past`] has the rest by ids. What neither knows is unclassified.
+//! The register has categories by the current names of tables and fields. Values outlive those names, in dropped
+//! tables, backups and the audit log, so a table's [`CategoryHistory`] has the rest by ids. A field that is in neither
+//! is unclassified.
 
 use super::state::{Control, Past};
 use crate::compat::since;
@@ -48,7 +49,7 @@ impl Control {
         Categories { table, retired: details.map_or(&[], |details| &details.retired), entry, past }
     }
 
-    /// Returns the present or last names of the fields of a table that were renamed from a name.
+    /// Returns the current or last names of the fields of a table that were renamed from a name.
     pub fn renamed_from<'a>(&'a self, tenant: TenantId, table: &'a Table, name: &str) -> Vec<&'a str> {
         let known = self.categories(tenant, table);
         let had_name = |field: &Field| known.past.names.get(name).is_some_and(|ids| ids.contains(&field.id));
@@ -59,7 +60,7 @@ impl Control {
         self.register(tenant).get(kind::CATEGORIES, table).filter(|entry| entry.is_open()).map(|entry| &entry.content)
     }
 
-    /// Returns a name in an entry of categories that is of no field of the table, present or retired.
+    /// Returns a name in an entry of categories that is of no field of the table, current or retired.
     pub fn unknown_field<'a>(&self, tenant: TenantId, table: &Table, entry: &'a Content) -> Option<&'a str> {
         let known = self.categories(tenant, table);
         let is_unknown = |name: &&str| *name != OTHERS && known.all().all(|(field, _)| field.name != *name);
@@ -72,7 +73,7 @@ impl<'a> Categories<'a> {
         self.table.fields.iter().map(move |field| (field, self.entry.map_or(UNCLASSIFIED, |all| stated(all, field))))
     }
 
-    /// Returns the retired fields too.
+    /// Returns the current and the retired fields, each with its category.
     pub fn all(self) -> impl Iterator<Item = (&'a Field, &'a str)> {
         self.present().chain(self.retired.iter().map(move |field| (field, self.of_retired(field))))
     }
@@ -81,7 +82,7 @@ impl<'a> Categories<'a> {
         self.all().find(|(field, _)| field.id == id).map(|(_, category)| category)
     }
 
-    /// Returns the present and the earlier names of a field.
+    /// Returns the current and the earlier names of a field.
     fn names(self, field: &'a Field) -> impl Iterator<Item = &'a String> {
         let earlier = self.past.names.iter().filter(|(_, ids)| ids.contains(&field.id));
         earlier.map(|(name, _)| name).chain([&field.name])
@@ -93,14 +94,15 @@ impl<'a> Categories<'a> {
         self.all().filter(move |(field, _)| field.name == name || had_name(field)).map(|(_, category)| category)
     }
 
-    /// Of a field that an earlier release retired only the name is known, and its removal must not release anything.
+    /// Returns the category of a retired field. If an earlier release retired it, only its name is known, so the
+    /// wildcard does not apply: retiring a field must not disclose its values.
     fn of_retired(self, field: &Field) -> &'a str {
         let named = || self.entry?.fields.get(&field.name).filter(|_| self.table.field(&field.name).is_none());
         self.past.retired.get(&field.id).or_else(named).map_or(UNCLASSIFIED, String::as_str)
     }
 }
 
-/// Returns the category that an entry gives to a present field.
+/// Returns the category that an entry gives to a current field.
 pub(super) fn stated<'a>(entry: &'a Content, field: &Field) -> &'a str {
     entry.fields.get(&field.name).or_else(|| entry.fields.get(OTHERS)).map_or(UNCLASSIFIED, String::as_str)
 }

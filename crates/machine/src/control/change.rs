@@ -1,4 +1,5 @@
-//! Change control: the commands that a second person approves before they run, and how that person reads them.
+//! Change control: the commands that a second person must approve before they run, and their descriptions for that
+//! person.
 //!
 //! The approval covers the hash of the command itself, so a repeated request that differs opens a new proposal.
 
@@ -115,7 +116,7 @@ impl Change {
                 let change = Self { tenant: TenantId::PLATFORM, effects, plan: Vec::new(), signers: None };
                 return control.is_set_up(TenantId::PLATFORM).then_some(change);
             }
-            // The epoch and the moves differ from one repetition to the next, so the approval covers the words.
+            // The epoch and the moves differ between repetitions, so the approval covers only the description.
             C::Topology { update, .. }
                 if control.controls_changes(TenantId::PLATFORM) && !update.effects.is_empty() =>
             {
@@ -131,7 +132,8 @@ impl Change {
     }
 }
 
-/// Returns a change of the cluster whose command differs in each repetition, so that the approval covers its words alone.
+/// Returns a change of the cluster whose approval covers only its description, because the command differs in each
+/// repetition.
 fn in_words(control: &Control, effects: &[String]) -> Option<Change> {
     let tenant = TenantId::PLATFORM;
     let effects = effects.to_vec();
@@ -214,9 +216,9 @@ fn register(control: &Control, tenant: TenantId, changes: &[RegisterChange]) -> 
             kind::RECIPIENT | kind::TESTER => is_controlled && is_put && is_new,
             kind::POLICY => is_controlled && is_new && stored.is_some_and(|policy| policy.field("required") == "yes"),
             kind::RESTRICTION => is_controlled && stored.is_some() && is_new,
-            // This one deletes records.
+            // Enabling this safeguard deletes records.
             kind::SAFEGUARD if change.key().1 == safeguard::RETENTION && stored.is_none() => is_controlled,
-            // Turning a refusal on waits for nobody; changing or ending it does, wherever there is a second person.
+            // Enabling a safeguard needs no approval; changing or ending one does, if the tenant has a second approver.
             kind::SAFEGUARD => stored.is_some() && is_new && (is_controlled || control.is_set_up(tenant)),
             _ => false,
         }

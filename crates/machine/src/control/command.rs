@@ -188,7 +188,7 @@ pub enum ControlCommand {
     SetStorageQuota { tenant: TenantId, quota: Quota, stored_bytes: u64, draft: AuditDraft },
     /// Like `SignLog`, with the marks at which the next review continues. Since feature version 4.
     SignMarkedLog { log: (TenantId, LogKind, RegionId), until_ms: u64, marks: ReviewMarks, draft: AuditDraft },
-    /// Purges some of a tenant's accesses that ended long ago. Since feature version 5.
+    /// Purges some of a tenant's grants that ended long ago. Since feature version 5.
     PurgeAccesses { tenant: TenantId, draft: AuditDraft },
     /// Executes `command` if the object still has this tag; `draft` records the refusal. Since feature version 5.
     IfMatch { object: super::tag::Tagged, tag: Option<String>, command: Box<Self>, draft: AuditDraft },

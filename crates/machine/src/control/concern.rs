@@ -13,7 +13,7 @@ use model::codec::encode;
 use model::register::safeguard;
 use model::{TableId, TenantId, UserId};
 
-/// The demand of strict mode for an effect.
+/// The requirement that strict mode sets for an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Demand {
     /// It is refused.
@@ -32,7 +32,7 @@ pub(super) struct Concern {
     pub text: String,
 }
 
-/// The concerns of one command, while they are collected.
+/// Collects the concerns of one command.
 pub(super) struct Review<'a> {
     control: &'a Control,
     actor: &'a Account,
@@ -196,7 +196,7 @@ impl<'a> Review<'a> {
         self.control.is_administrator(account, self.now_ms)
     }
 
-    /// Reviews an act of the platform on a tenant's account.
+    /// Reviews an action of the platform on a tenant's account.
     fn platform(&mut self, old: Option<&Account>, new: &Account, is_only_reset: bool) {
         if self.control.strict_mode(self.tenant).delegated_until(Scope::Accounts, self.now_ms).is_some() {
             // The platform's administrators stand in once all approvers are gone, so they must not remove them alone.
@@ -361,7 +361,7 @@ impl<'a> Review<'a> {
     }
 }
 
-/// Returns everything by which somebody could log in as a person, in a form for comparing.
+/// Encodes all credentials of a person, for comparing.
 fn credentials(account: &Account, profile: &Profile) -> Vec<u8> {
     encode(&(&account.password, &account.totp, &profile.sso_name, profile.external_id()))
 }

@@ -1,4 +1,4 @@
-//! The consequences of storing an account: audit entries for its roles, the end of a leaver's accesses, and service
+//! The consequences of storing an account: audit entries for its roles, the end of a leaver's grants, and service
 //! accounts that need a new owner or a new secret. They are found before the change, and applied if it succeeds.
 
 use super::access;
@@ -15,11 +15,12 @@ use model::codec::encode;
 use model::{SessionId, TenantId, UserId};
 use std::sync::Arc;
 
+/// The consequences of one command that stores an account.
 pub(super) struct Consequences {
     /// The audit draft of the change itself.
     cause: AuditDraft,
     drafts: Vec<AuditDraft>,
-    /// The service accounts whose present secrets a former owner may know.
+    /// The service accounts whose current secrets a former owner may know.
     exposed: Vec<UserId>,
     /// Whether the account's direct roles need attestations from now on: it gains a role, or its attestations change.
     is_bound: bool,
@@ -30,7 +31,7 @@ impl Consequences {
     pub fn of(control: &Control, edition: Edition, command: &ControlCommand, proposal: Option<u64>) -> Option<Self> {
         match command {
             ControlCommand::CreateUser { account, draft } => {
-                // The id of a new account is ignored, and 0 is that of none.
+                // The command's id is ignored for a new account, so it must not select an existing one.
                 let account = Account { id: super::user::FALLBACK, ..account.clone() };
                 Some(Self::of_account(control, edition, (&account, None), draft, proposal))
             }
@@ -116,8 +117,9 @@ impl Consequences {
     }
 }
 
-/// Returns the change to which an account's roles belong although its request names none: the set-up, in which the first
-/// two administrators are appointed before there is data, or an approved proposal. Detection alerts on all others.
+/// Returns the change to which an account's roles belong although its request names none: the set-up, in which the
+/// first two administrators are appointed before there is data, or an approved proposal. Detection alerts on all
+/// others.
 fn implied_change(
     control: &Control,
     edition: Edition,
@@ -142,7 +144,7 @@ fn implied_change(
     proposal.map(|id| format!("proposal-{id}")).or_else(|| (is_appointed && is_empty()).then(|| "setup".into()))
 }
 
-/// Returns the people for whom a command may change the end of their attestations, each with the present end.
+/// Returns the people for whom a command may change the end of their attestations, each with the current end.
 pub(super) fn attestations_before(control: &Control, command: &ControlCommand) -> Vec<(UserId, u64)> {
     let only = match command {
         ControlCommand::KeepUser { account, .. } if account.tenant == TenantId::PLATFORM => Some(account.id),

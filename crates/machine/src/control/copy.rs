@@ -36,8 +36,8 @@ pub(super) fn begin(
         return ControlOutcome::Invalid(error.to_string());
     }
     let known = control.details(tenant, from).map(|details| TableDetails::clone(&details)).unwrap_or_default();
-    // Without `..`, so that a new setting cannot be forgotten. The records arrive with only the present fields, in their
-    // present types, and a bucket was refused above.
+    // Without `..`, so that a new setting cannot be forgotten. The records arrive with only the current fields, in
+    // their current types, and a bucket was refused above.
     let TableDetails {
         indexes,
         next_index,

@@ -1,8 +1,10 @@
 //! Decisions to destroy a deleted tenant or a dropped table.
 //!
 //! A node's copy of the control plane may be stale, so no node destroys data just because that copy shows it as
-//! expired. The decision is an entry of the log, which orders it against restores and legal holds: those that come
-//! later are refused, and one that came earlier prevents the decision.
+//! expired.
+//!
+//! Invariant: the decision is an entry of the log, which orders it against restores and legal holds. A later restore,
+//! or a later hold on a deleted tenant, is refused; an earlier one prevents the decision.
 
 pub use super::state::Discarded;
 

@@ -1,6 +1,6 @@
-//! The dialect of SQL that a cluster's programs were written for. It never changes.
+//! The dialect of SQL that a cluster's applications were written for. It never changes.
 //!
-//! The feature version tells it until the cluster leaves the third or an earlier one, and a row from then on. The
+//! Up to feature version 3 the dialect is the legacy one, and an upgrade from there stores a row that preserves it. The
 //! fourth release wrote no such row, because it changed the dialect.
 
 use super::state::Control;
@@ -10,7 +10,7 @@ use crate::view::View;
 use model::codec::encode;
 use model::sql::Dialect;
 
-/// The key and the value are those of a feature version to the fourth release, which stops at other rows.
+/// The fourth release stops at unknown rows, so this one looks like its row of the feature version (prefix `E`).
 pub(super) const ROW: &[u8] = b"Esql";
 
 impl Control {
@@ -31,14 +31,14 @@ impl Control {
     }
 }
 
-/// Keeps the dialect of the state `before` an entry of this edition.
+/// Stores the dialect of the state `before` an entry, if that entry upgrades the cluster past the legacy dialect.
 pub(super) fn keep(view: &mut View, before: &Control, edition: Edition) {
     if before.edition <= LAST_LEGACY && edition > LAST_LEGACY {
         carry(view, before);
     }
 }
 
-/// Gives a state the dialect of another.
+/// Gives a restored state the dialect of another.
 pub(super) fn carry(view: &mut View, from: &Control) {
     if from.sql_dialect() == Dialect::Legacy {
         view.put(keys::DATA, ROW, encode(&LAST_LEGACY));

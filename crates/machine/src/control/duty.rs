@@ -1,6 +1,8 @@
-//! The duties that a tenant's register puts on its people: acknowledging policies, and working on protected devices.
+//! The obligations that a tenant's register puts on its people: acknowledging policies, and working on protected
+//! devices.
 //!
-//! While one is unmet, the person's roles are withheld. Administrators keep theirs, or nobody could mend the register.
+//! While one is unmet, the person's roles are withheld. Administrators keep theirs, or nobody could correct the
+//! register.
 
 use super::state::Control;
 use identity::Account;
@@ -12,7 +14,7 @@ use std::sync::Arc;
 pub const DEVICE_TOPICS: [&str; 2] = ["encryption", "malware-protection"];
 
 impl Control {
-    /// Returns the duties that a person has not met, as one reason. Service accounts have none.
+    /// Returns the obligations that a person has not met, as one reason. Service accounts have none.
     pub fn unmet_duty(&self, account: &Account, now_ms: u64) -> Option<Withheld> {
         Withheld::all(self.unmet_duties(account, now_ms))
     }

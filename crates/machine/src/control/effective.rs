@@ -15,7 +15,7 @@ static NO_PROFILE: LazyLock<Profile> = LazyLock::new(Profile::default);
 static NO_POLICY: LazyLock<AccessPolicy> = LazyLock::new(Default::default);
 
 impl Control {
-    /// Returns the effective account at a time. Every loss of an access increases its epoch, so that sessions from
+    /// Returns the effective account at a time. Every loss of a grant increases its epoch, so that sessions from
     /// before it end. `must_change` is also set if its password has expired, or in strict mode was generated.
     pub fn effective_account(&self, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
         let stored = self.account(user)?;
@@ -132,7 +132,7 @@ impl Control {
         }
     }
 
-    /// Like [`Control::profile`], without counting a reference: every request comes here.
+    /// Like [`Self::profile`], but without cloning the `Arc`: every request calls this.
     fn profile_of(&self, user: UserId) -> &Profile {
         self.profiles.get(&user).or_else(|| self.profiles.get(&FALLBACK)).map_or(&*NO_PROFILE, |profile| &**profile)
     }

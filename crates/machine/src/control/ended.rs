@@ -1,5 +1,5 @@
-//! Purges the requests and grants that ended long ago, because every node has all others in memory. The audit log keeps
-//! their steps.
+//! Purges access requests and grants that ended long ago, because every node holds all of them in memory. The audit log
+//! retains their history.
 
 use super::state::{Control, ControlOutcome};
 use super::{access, user};
@@ -13,22 +13,22 @@ use model::{TenantId, UserId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The time for which an ended access stays, for yearly reviews and late events. It exceeds the longest grant, so that
+/// The time for which an ended grant stays, for yearly reviews and late events. It exceeds the longest grant, so that
 /// a restore needs no purged revocation.
 pub(super) const KEPT_MS: u64 = 400 * DAY_MS;
-/// The number of accesses that one command purges. The rest waits for the next one.
+/// The number of grants that one command purges. The rest waits for the next one.
 const PURGED_MAX: usize = 256;
 
 impl Control {
-    /// Returns the accesses that nothing needs any more, newest first.
+    /// Returns the grants that nothing needs any more, newest first.
     pub fn purgeable_accesses(&self, now_ms: u64) -> impl Iterator<Item = &Arc<Access>> {
         let newest = self.access.accesses.keys().next_back();
         let mut latest = BTreeSet::new();
         self.access.accesses.values().rev().filter(move |&access| {
-            // The latest grant of a group tells that its tenant is in use.
+            // The latest grant of a group stays as proof that its tenant is in use. `|` evaluates both insertions.
             let mut is_first = |personal| latest.insert((access.tenant, &access.request.group, personal));
             let is_latest = access.was_granted() && (is_first(None) | is_first(self.personal(access)));
-            // The next number follows from the highest.
+            // The newest one stays too, because the next id is derived from it.
             !is_latest
                 && Some(&access.id) != newest
                 && ended_ms(access).saturating_add(KEPT_MS) <= now_ms
@@ -38,8 +38,8 @@ impl Control {
         })
     }
 
-    /// Returns the key under which a person's latest grant stays too: a former administrator is recovered by it, and the
-    /// badge of a person of the platform is overdue since its end.
+    /// Returns the key under which a person's latest grant stays too: a former administrator is recovered by it, and
+    /// the badge of a person of the platform is overdue since its end.
     fn personal<'a>(&self, access: &'a Access) -> Option<(UserId, &'a str, bool)> {
         let is_needed = access.tenant == TenantId::PLATFORM
             || self.access.signed_roles(access).iter().any(|role| role.grant.role.is_administrator());
@@ -58,7 +58,7 @@ impl Control {
     }
 }
 
-/// Returns the time of an access's end or of its last step. An undecided request ends with the time that it asks for.
+/// Returns the time of a grant's end or of its last step. An undecided request ends with the time that it asks for.
 fn ended_ms(access: &Access) -> u64 {
     let last_ms = access.steps.last().map_or(0, |step| step.at_ms);
     match access.stage {
@@ -67,7 +67,7 @@ fn ended_ms(access: &Access) -> u64 {
     }
 }
 
-/// Purges a tenant's accesses, and lists them in `draft`.
+/// Purges a tenant's grants, and lists them in `draft`.
 pub(super) fn purge(
     control: &mut Control,
     view: &mut View,
@@ -89,7 +89,8 @@ pub(super) fn purge(
     ControlOutcome::Noted
 }
 
-/// Moves losses into the stored epoch. The effective one stays, so no session ends and no ended one works again.
+/// Adds the session revocations (`losses`) of a purged grant to the stored epoch. The effective epoch stays the same,
+/// so no session ends and no ended one works again.
 fn keep_losses(control: &mut Control, view: &mut View, id: UserId, losses: u32) {
     let Some(account) = control.users.get(&id).filter(|_| losses > 0).cloned() else { return };
     user::put(control, view, Account { epoch: account.epoch + losses, ..Account::clone(&account) });

@@ -1,8 +1,10 @@
 //! Erasures: the removal of a tenant or of records from all regions, and the progress that each region reports.
 //!
 //! A task in each region does the work, and reports with an [`ErasureChange`]: `Fenced` once it accepts no more writes
-//! of the data, `Erased` once nothing is left. The erasure ends when all expected regions have reported `Erased` and
-//! the control plane's audit values are removed (`Values`). It then stays here as the certificate.
+//! of the data, `Erased` once nothing is left. An ended erasure stays here as the certificate.
+//!
+//! Invariant: no report ends an erasure before all expected regions have reported `Erased`, and the control plane's
+//! audit values are removed (`AuditValuesRemoved`).
 
 pub use super::state::{Cut, Erased, ErasedRecordings, Erasure, Subject};
 
@@ -21,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-/// The most by which the clocks of an erasure and of a backup are taken to differ, in milliseconds.
+/// The assumed maximum skew between the clocks of an erasure and of a backup, in milliseconds.
 const CLOCK_SKEW_MS: u64 = 60_000;
 
 /// A change of erasures. The leading `u64` is the number of the erasure. New variants go last.
@@ -113,7 +115,7 @@ pub(super) fn change(
     now_ms: u64,
     regions: &[RegionId],
 ) -> ControlOutcome {
-    // The changes that do not return at once report the progress of an erasure that has not ended.
+    // The arms that do not return are progress reports of an erasure that has not ended.
     let (id, mut erasure) = match change {
         ErasureChange::Tenant(tenant) => {
             let begins_ms = now_ms.saturating_add(control.retention.time_ms(Kept::DeletedTenants));
@@ -276,15 +278,15 @@ fn undelete(control: &mut Control, view: &mut View, tenant: TenantId, now_ms: u6
     let owner = Tenant::clone(owner);
     view.delete(keys::DATA, erasure.row(id).0);
     control.drop_erasure(id);
-    // The audit log has the end of their sessions.
+    // The audit log says that the deletion ended their sessions, so those must not become valid again.
     for account in control.accounts_in(tenant).cloned().collect::<Vec<_>>() {
         user::put(control, view, identity::Account { epoch: account.epoch + 1, ..Arc::unwrap_or_clone(account) });
     }
     ControlOutcome::Tenant(owner)
 }
 
-/// Removes what the control plane knows of a tenant. Its name and the logins of its users stay: the audit log has them,
-/// so that they must not mean somebody else one day.
+/// Removes a tenant's data from the control plane. Its name and the logins of its users stay reserved, because the
+/// audit log refers to them.
 fn clear(control: &mut Control, view: &mut View, owner: &Tenant) {
     let all = control.table_details.range((owner.id, TableId::new(0))..=(owner.id, TableId::new(u32::MAX)));
     let tables: BTreeSet<TableId> = all.map(|((_, table), _)| *table).collect();

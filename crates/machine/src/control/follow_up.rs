@@ -1,4 +1,5 @@
-//! The part of an erasure that outlasts its keys: the search that verifies it, and repeats it after a lock or a restore.
+//! The follow-up of an erasure: the search that verifies it, and that repeats it after a lock has ended or after a
+//! restore.
 
 use model::TableId;
 use serde::{Deserialize, Serialize};
@@ -7,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The keys of records by table, and the ids of recordings by bucket.
 pub type Keys = BTreeMap<TableId, BTreeSet<String>>;
 
-/// The stand-in for the tables and names that a restore has undone, of which the audit log still has values. Its keys
+/// A placeholder for the tables and names that a restore has undone, of which the audit log still has values. Its keys
 /// are `TABLE/KEY`.
 pub const UNDONE: TableId = TableId::new(0);
 
@@ -20,6 +21,7 @@ pub struct Fingerprints {
     pub has_values: bool,
 }
 
+/// The data by which an erasure is verified and repeated.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowUp {
     pub person: Fingerprints,

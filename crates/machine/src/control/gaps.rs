@@ -1,7 +1,8 @@
-//! The tables that a region lacks after it has lost its disks. It refuses them, so that none passes for empty.
+//! Gaps: the tables that a region lacks after it has lost its disks. It refuses requests for them, so that none appears
+//! empty. Backups have the gaps too, so a restore knows what they lack.
 //!
-//! A gap ends when the region has caught up with one that has the table, when somebody has restored the table, or when
-//! somebody accepts the loss. Backups have the gaps too, so a restore knows what they lack.
+//! Invariant: a gap ends only when the region has caught up with one that has the table, or when somebody has restored
+//! the table or accepted the loss.
 
 pub use super::state::Gap;
 use super::state::{Control, ControlOutcome};
@@ -15,12 +16,12 @@ use std::sync::Arc;
 
 pub type Tables = BTreeSet<(TenantId, TableId)>;
 
-/// New variants go last.
+/// A change of the gaps. New variants go last.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum GapChange {
     /// Gives a region a new incarnation, above the `described` one. It lacks all but the tables of its backups.
     BeginAnew { region: RegionId, described: u16, restored: Tables },
-    /// A region has caught up. This is void if any region has begun anew since it had these incarnations.
+    /// A region has caught up. Refused if the incarnations of the regions are no longer these.
     Filled { region: RegionId, tables: Tables, incarnations: BTreeMap<RegionId, u16> },
     /// All regions serve these tables as they are, and stop looking for these files.
     Closed { tenant: TenantId, tables: BTreeSet<TableId>, files: BTreeSet<[u8; 16]>, effects: Vec<String> },
@@ -33,7 +34,8 @@ impl Control {
         self.gaps.get(&region)?.get(&(tenant, table)).copied()
     }
 
-    /// Returns whether a region's gaps were ever noted. Releases before the fourth noted none when it began anew.
+    /// Returns whether a region's gaps were ever recorded. Releases before the fourth recorded none for a new
+    /// incarnation.
     pub fn knows_gaps(&self, region: RegionId) -> bool {
         self.gaps.contains_key(&region)
     }
@@ -58,7 +60,7 @@ impl Control {
         !owner.allowed_regions.is_empty() && owner.allowed_regions.iter().all(lacks)
     }
 
-    /// Returns whether a table is only right with the latest changes of all its regions.
+    /// Returns whether a table's constraints hold only with the latest changes of all its regions.
     pub fn needs_latest(&self, tenant: TenantId, table: TableId) -> bool {
         self.table_details.get(&(tenant, table)).is_some_and(|details| {
             let mut fields = self.all_tables(tenant).filter(|one| one.id == table).flat_map(|one| &one.fields);
@@ -114,7 +116,7 @@ pub(super) fn change(control: &mut Control, view: &mut View, change: GapChange) 
     ControlOutcome::Noted
 }
 
-/// Replaces the gaps of a region that has only the `restored` tables. Probes and drills write their tenants anew.
+/// Replaces the gaps of a region that has only the `restored` tables. Probes and drills recreate their own data.
 pub(super) fn open(control: &mut Control, view: &mut View, region: RegionId, restored: &Tables, can_catch_up: bool) {
     let exempt = [Some(TenantId::PLATFORM), control.probe_tenant, control.drill_tenant];
     let mut gaps = BTreeMap::new();

@@ -183,8 +183,8 @@ impl Control {
         (!limits.is_empty()).then_some(narrowed)
     }
 
-    /// Returns the tables whose audit log entries can pass for those of this one: with `true` those that it was restored
-    /// from, and the dropped ones of its name, to which a region that is cut off goes on writing.
+    /// Returns the tables whose audit log entries can pass for those of this one: with `true` those that it was
+    /// restored from, and the dropped ones of its name, to which a region that is cut off goes on writing.
     fn predecessors(&self, tenant: TenantId, table: &Table) -> impl Iterator<Item = (Categories<'_>, bool)> {
         let sources = self.restored_from(tenant, table.id).skip(1);
         let sources = sources.filter_map(move |id| self.all_tables(tenant).find(|source| source.id == id));

@@ -25,7 +25,7 @@ impl Control {
         for (key, value) in space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)? {
             control.load_row(&key, &value)?;
         }
-        // The objects of a backup come without the keyspace `meta`, so only their row `E` tells the edition.
+        // The objects of a backup come without the keyspace `meta`, so only their row `E` tells the feature version.
         control.edition = control.edition.max(stored_edition(space)?);
         Ok(control)
     }
@@ -126,7 +126,7 @@ impl Control {
             Some(b'w') => self.former_names.extend([stored::<((TenantId, TableId), BTreeSet<String>)>(value)?]),
             Some(b's') => self.sources.extend([stored::<((TenantId, TableId), Source)>(value)?]),
             _ => {
-                let reason = "an unknown row in the control plane's state";
+                let reason = "unknown kind of row in the control plane's state";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
         }

@@ -1,6 +1,6 @@
-//! Plans: proposals whose effects are whole requests, so that one approval covers all changes of a file.
+//! Plans: proposals whose effects are entire requests, so that one approval covers all changes of a file.
 //!
-//! A request that equals a step notes its id in the plan. Its commands then need no proposal of their own, if the
+//! A request that matches a step records its id in the plan. Its commands then need no proposal of their own, if the
 //! person who approved the plan could have approved them.
 
 use super::proposal;
@@ -13,7 +13,7 @@ use model::{TenantId, UserId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// New variants go last.
+/// A command on a plan. New variants go last.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum PlanChange {
     /// Opens a plan, unless an open one of the author has all these steps left.
@@ -73,14 +73,15 @@ pub(super) fn change(
     else {
         return ControlOutcome::Forbidden(format!("proposal {id} is no approved plan of yours"));
     };
-    match step.map(|step| progress.unused(&plan, &step).zip(draft.request_id.clone())) {
-        None => proposal::close(control, view, plan, ProposalStage::Done),
-        Some(None) => return ControlOutcome::Forbidden(format!("proposal {id} has no such step left")),
-        Some(Some((at, request))) => {
-            progress.requests.insert(at, request);
-            proposal::put(control, view, Proposal { document: progress.text(), ..plan });
-        }
-    }
+    let Some(step) = step else {
+        proposal::close(control, view, plan, ProposalStage::Done);
+        return ControlOutcome::Noted;
+    };
+    let Some((at, request)) = progress.unused(&plan, &step).zip(draft.request_id.clone()) else {
+        return ControlOutcome::Forbidden(format!("proposal {id} has no such step left"));
+    };
+    progress.requests.insert(at, request);
+    proposal::put(control, view, Proposal { document: progress.text(), ..plan });
     ControlOutcome::Noted
 }
 
@@ -113,7 +114,7 @@ fn propose(
     )
 }
 
-/// Returns the plan whose approval covers an act of this request, as it is once the act has succeeded.
+/// Returns the plan whose approval covers an action of this request, as it is once the action has succeeded.
 pub(super) fn covering(control: &Control, act: &Proposal, request: &str) -> Option<Proposal> {
     let mut approved =
         control.proposals.values().filter(|plan| plan.stage == ProposalStage::Approved && plan.tenant == act.tenant);

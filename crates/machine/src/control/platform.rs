@@ -37,7 +37,7 @@ pub const TUPLES: TableId = TableId::new(23);
 pub const BACKUPS: TableId = TableId::new(24);
 /// The last challenge and the counter of each passkey, by user and passkey.
 pub const PASSKEYS: TableId = TableId::new(25);
-/// The time of the last use of each access, by its number.
+/// The time of the last use of each grant, by its id.
 pub const USES: TableId = TableId::new(26);
 /// The listeners and sinks of each node that strict mode refuses, by node id.
 pub const EXPOSURES: TableId = TableId::new(31);

@@ -1,4 +1,4 @@
-//! Proposals: acts that strict mode has put off until a second person approves them.
+//! Proposals: actions that strict mode has postponed until a second person approves them.
 
 use super::state::{Control, ControlOutcome};
 use crate::keys;
@@ -33,8 +33,8 @@ impl Control {
     }
 }
 
-/// Returns the open proposal for the same act by the same author. An approval counts only while the person who gave it
-/// is still an approver.
+/// Returns the open proposal for the same action by the same author. An approval counts only while the person who gave
+/// it is still an approver.
 pub(super) fn find(control: &Control, act: &Proposal) -> Option<Proposal> {
     let is_same = |known: &&Arc<Proposal>| (known.tenant, known.by, known.digest) == (act.tenant, act.by, act.digest);
     let is_backed = |by| control.deciders(act, act.at_ms).contains(&by);

@@ -25,7 +25,7 @@ pub const REQUEST: &str = "request";
 
 /// The time for which closed entries stay in full registers, if yearly reports, late events or change feeds read them.
 const CLOSED_KEPT_MS: u64 = 400 * DAY_MS;
-/// The room that a purge makes. Each deletion makes every node reload the control plane's state.
+/// The number of entries that a purge removes beyond the excess, because each purge makes every node reload its state.
 const PURGED_ENTRIES: usize = 1_000;
 
 static NO_ENTRIES: Register = Register::EMPTY;
@@ -42,7 +42,7 @@ impl Control {
         self.registers.get(&tenant).map_or(&NO_ENTRIES, |register| &**register)
     }
 
-    /// Returns the entry that turns a refusal on, one of [`model::register::safeguard`]. It does not expire.
+    /// Returns the entry that enables a safeguard, one of [`model::register::safeguard`]. It does not expire.
     pub fn safeguard(&self, tenant: TenantId, name: &str) -> Option<&Arc<Entry>> {
         self.register(tenant).get(kind::SAFEGUARD, name).filter(|entry| entry.is_open())
     }
@@ -202,6 +202,7 @@ fn uninstructed_region<'a>(cluster: &'a Cluster, allowed: &[model::RegionId], co
     used.find(|region| content.kind == kind::AGREEMENT && model::register::items(named).all(|name| name != *region))
 }
 
+/// Returns an entry as it is after a change.
 pub(super) fn applied(
     before: Option<Entry>,
     change: RegisterChange,

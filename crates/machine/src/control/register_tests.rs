@@ -1,4 +1,4 @@
-//! Tests of registers together with restarts, schema changes, erasure, restores and older editions.
+//! Tests of registers together with restarts, schema changes, erasure, restores and older feature versions.
 
 mod categories;
 
@@ -261,7 +261,7 @@ fn under_change_control_a_swap_and_the_end_of_a_restriction_wait_and_name_no_key
     assert!(matches!(swapped, ControlOutcome::Proposed(_)), "{swapped:?}");
     let changes = restrictions.iter().map(|one| RegisterChange::Close(one.key())).collect();
     let lifted = acme.run(ControlCommand::Register { tenant: ACME, changes, draft: by("ada") });
-    let ControlOutcome::Proposed(proposal) = lifted else { panic!("no second person is needed: {lifted:?}") };
+    let ControlOutcome::Proposed(proposal) = lifted else { panic!("expected a proposal: {lifted:?}") };
     assert_eq!(proposal.effects, ["lift the restrictions of the request t-1"]);
 }
 

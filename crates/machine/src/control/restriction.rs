@@ -1,7 +1,7 @@
 //! Restrictions of processing: the records that data subjects have had withdrawn from use, and that must be kept.
 //!
-//! Each is an entry of its tenant's register that names a table and a key. It covers that key in all copies and restores
-//! of the table, and keeps the named table from being dropped or destroyed.
+//! Each is an entry of its tenant's register that names a table and a key. It covers that key in all copies and
+//! restores of the table, and keeps the named table from being dropped or destroyed.
 
 use super::register::restriction_id;
 use super::state::Control;
@@ -10,7 +10,7 @@ use model::{TableId, TenantId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The restrictions that cover one table at one moment. The default has none.
+/// The restrictions that cover one table at one point in time. The default has none.
 #[derive(Clone, Default)]
 pub struct Restrictions {
     register: Option<Arc<Register>>,

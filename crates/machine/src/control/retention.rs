@@ -73,7 +73,8 @@ impl Kept {
 pub enum RetentionChange {
     /// Sets the time for a kind of data, in milliseconds.
     Time(Kept, u64),
-    /// Sets the time after which records of a table are deleted if nobody changes them, in milliseconds; none keeps them.
+    /// Sets the time after which records of a table are deleted if nobody changes them, in milliseconds; none keeps
+    /// them.
     Table(TenantId, TableId, Option<u64>),
     /// Places a tenant's data under a legal hold with a reason, or ends the hold.
     Hold(TenantId, Option<String>),

@@ -1,4 +1,6 @@
-//! Keeps a restore from giving back what was taken away after its point in time: accounts, credentials and rights.
+//! Applies later revocations to a restored control plane.
+//!
+//! Invariant: a restore does not give back an account, a credential or a role that the last backup shows as revoked.
 
 use super::state::Control;
 use super::{access, user};

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The time between two nodes' reports from which one is taken to have been down.
+/// The time between two nodes' reports beyond which the later node is assumed to have been down.
 const OUTAGE_MS: u64 = 10 * model::duration::MINUTE_MS;
 
 /// A change of rotations. New variants go last.

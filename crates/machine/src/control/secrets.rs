@@ -19,6 +19,7 @@ use std::sync::Arc;
 const ROW: &[u8] = b"S";
 const SIGNATURES_ROW: &[u8] = b"O";
 
+/// A change of secrets, with its description.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
     pub change: SecretChange,
@@ -26,7 +27,7 @@ pub struct Order {
     pub effects: Vec<String>,
 }
 
-/// New variants go last.
+/// A change of the cluster's secrets. New variants go last.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum SecretChange {
     /// Stores the key of an authority, together with the topology that lists it. Without one, the adoption follows.
@@ -137,8 +138,8 @@ fn end_older(control: &mut Control, view: &mut View, secrets: &mut Secrets) {
     secrets.ended.drain(..surplus);
 }
 
-/// Gives a restored control plane the audit keys of the last backup, so that no replaced one signs again. The session
-/// keys begin anew.
+/// Gives a restored control plane the audit keys of the last backup, so that no replaced one signs again. The state of
+/// the session keys is reset.
 pub(super) fn carry(control: &Control, view: &mut View, latest: &Control) {
     let mut authorities = control.secrets.authorities.clone();
     authorities.extend(latest.secrets.authorities.clone());

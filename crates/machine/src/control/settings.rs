@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// The number and the size of the versions that are kept. Every node has them in memory, and backups repeat them.
 const VERSIONS_MAX: usize = 100;
 const BYTES_MAX: usize = 8 << 20;
-/// The entry of the log has the deleted rows too, for restores.
+/// The size of the versions that one command may delete. Its log entry has the deleted rows too, for restores.
 const FREED_BYTES_MAX: usize = 1_800 << 10;
 
 impl Control {

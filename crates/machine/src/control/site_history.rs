@@ -19,7 +19,7 @@ impl Control {
         earlier.and_then(|all| all.iter().rfind(|one| one.changed_ms <= at_ms).or(all.first())).unwrap_or(present)
     }
 
-    /// Returns whether [`Self::entry_at`] has given this version only because that of the time was dropped.
+    /// Returns whether [`Self::entry_at`] returned this version only because the one valid at that time was dropped.
     pub fn is_forgotten(&self, version: &Entry, at_ms: u64) -> bool {
         let is_full = || self.earlier_entries.get(&version.content.key()).is_some_and(|all| all.len() >= VERSIONS_MAX);
         at_ms < version.changed_ms && version.version > 1 && is_full()

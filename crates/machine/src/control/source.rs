@@ -126,7 +126,7 @@ pub(super) fn swap(
             put_details(control, view, tenant, table.id, details);
         }
     }
-    let swapped = owner.table(&one.name).cloned().expect("the other table has this name now");
+    let swapped = owner.table(&one.name).cloned().expect("the swap gave this name to the other table");
     put_tenant(control, view, owner);
     relabel::swapped(control, view, tenant, [&one.name, &other.name], now_ms);
     let time = |table: &Table| control.retention.tables.get(&(tenant, table.id)).copied();

@@ -38,13 +38,13 @@ pub enum ControlOutcome {
     Incarnation(u16),
     /// The number of the erasure that has begun.
     Erasure(u64),
-    /// The access after the act.
+    /// The grant after the action.
     Access(Box<Access>),
     /// The number of the rotation that has begun.
     Rotation(u64),
-    /// Strict mode forbids the act.
+    /// Strict mode forbids the action.
     Forbidden(String),
-    /// The act needs a second person, who has to approve this proposal.
+    /// The action needs a second person, who has to approve this proposal.
     Proposed(Box<Proposal>),
 }
 
@@ -65,7 +65,7 @@ pub struct Control {
     pub access: AccessBook,
     /// The strict mode of tenants that have or had it.
     pub strict: BTreeMap<TenantId, StrictMode>,
-    /// The acts that wait for a second person, and the latest that did, by number.
+    /// The actions that wait for a second person, and the latest that did, by number.
     pub proposals: BTreeMap<u64, Arc<Proposal>>,
     /// The registers of the tenants that have entries.
     pub registers: BTreeMap<TenantId, Arc<Register>>,
@@ -73,7 +73,7 @@ pub struct Control {
     pub(super) earlier_entries: BTreeMap<Key, Arc<Vec<Entry>>>,
     /// For the platform's people: each time at which the end of their attestations changed, and the end until then.
     pub(super) earlier_attestations: BTreeMap<UserId, Arc<Vec<(u64, u64)>>>,
-    /// The categories of each table that the register cannot name.
+    /// For each table, the categories of its retired and renamed fields, which the register lacks.
     pub(super) pasts: BTreeMap<(TenantId, TableId), Arc<Past>>,
     /// The tenant in which probes try violations, once they are set up.
     pub probe_tenant: Option<TenantId>,
@@ -180,14 +180,14 @@ impl Control {
         let all = self.table_details.range((tenant, TableId::new(0))..=(tenant, TableId::new(u32::MAX)));
         all.filter_map(|(_, details)| details.copying.as_ref().map(|(table, from)| (table, *from)))
     }
-    /// Returns all tables of a tenant that may have records, also dropped ones and unfinished copies. Lists of two versions
-    /// must not be combined instead: a table that is restored in between would be in neither.
+    /// Returns all tables of a tenant that may have records, also dropped ones and unfinished copies. Lists of two
+    /// versions must not be combined instead: a table that is restored in between would be in neither.
     pub fn all_tables(&self, tenant: TenantId) -> impl Iterator<Item = &Table> {
         let visible = self.tenants.get(&tenant).into_iter().flat_map(|tenant| &tenant.tables);
         let dropped = self.dropped_tables(tenant).map(|(table, _)| table);
         visible.chain(dropped).chain(self.copies(tenant).map(|(table, _)| table))
     }
-    /// Returns a region's present incarnation.
+    /// Returns a region's current incarnation.
     pub fn incarnation(&self, region: &Region) -> u16 {
         self.incarnations.get(&region.id).copied().unwrap_or(region.incarnation)
     }
@@ -207,7 +207,7 @@ pub(super) fn put_tenant(control: &mut Control, view: &mut View, tenant: Tenant)
     control.insert_tenant(tenant);
 }
 
-/// The access policies, and the access requests and grants (accesses), of all tenants.
+/// The access policies, access requests and grants of all tenants.
 #[derive(Clone, Debug, Default)]
 pub struct AccessBook {
     /// The access policies, by tenant.
@@ -216,15 +216,15 @@ pub struct AccessBook {
     pub reviewed: BTreeMap<(TenantId, LogKind, RegionId), u64>,
     /// The marks of those reviews; none for a review from before feature version 4.
     pub marks: BTreeMap<(TenantId, LogKind, RegionId), Arc<ReviewMarks>>,
-    /// The accesses that are not purged, by number.
+    /// The grants that are not purged, by number.
     pub accesses: BTreeMap<u64, Arc<Access>>,
-    /// The roles that were signed, for the accesses whose group has had other roles since.
+    /// The roles that were signed, for the grants whose group has had other roles since.
     pub(super) signed: BTreeMap<u64, Arc<Vec<GroupRole>>>,
     /// The secrets that each service account had when it lost its owner.
     pub(super) exposed: BTreeMap<UserId, Vec<SessionId>>,
     /// The tenants, and the people of other tenants, whose direct roles need the policy's attestations.
     pub(super) bound: BTreeSet<(TenantId, Option<UserId>)>,
-    /// The numbers of each person's accesses.
+    /// The numbers of each person's grants.
     pub(super) of_user: BTreeMap<UserId, BTreeSet<u64>>,
 }
 
@@ -238,7 +238,7 @@ pub struct ReviewMark {
     pub next: u64,
     /// The index of the first entry that was not read.
     pub end: u64,
-    /// The root hash of the entries before `end`. A log that was restored or has begun anew has another.
+    /// The root hash of the entries before `end`. A log that was restored or restarted from empty has another.
     pub root: [u8; 32],
 }
 
@@ -254,8 +254,8 @@ pub enum Discarded {
 pub enum Subject {
     /// Everything of the tenant.
     Tenant,
-    /// Records, by table and key, with their earlier versions and values. The keys stay known, as in the audit log, so that
-    /// no restore brings the records back.
+    /// Records, by table and key, with their earlier versions and values. The keys stay known, as in the audit log, so
+    /// that no restore brings the records back.
     Records(BTreeMap<TableId, BTreeSet<String>>),
 }
 
@@ -308,7 +308,8 @@ pub struct Erased {
     pub at_ms: u64,
     /// The number of old and new values that the reporting node has removed from the region's audit log.
     pub values: u64,
-    /// The time at which the last backup with the data expires, in Unix milliseconds; none if the region has no backups.
+    /// The time at which the last backup with the data expires, in Unix milliseconds; none if the region has no
+    /// backups.
     pub backups_until_ms: Option<u64>,
 }
 
@@ -400,7 +401,7 @@ pub struct SettingsVersion {
     pub packed: bytes::Bytes,
 }
 
-/// The part of a table's categories that the entry under its present name lacks.
+/// The part of a table's categories that the entry under its current name lacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Past {
     /// The categories of its retired fields.
@@ -456,7 +457,8 @@ impl TableDetails {
         table.fields.iter().filter(has_floor).map(|field| field.id)
     }
 
-    /// Returns whether a counter had its minimum at an erasure. If not, a later record may be below zero by right.
+    /// Returns whether a counter had its minimum at the time of an erasure. If not, a later record may legitimately be
+    /// below zero.
     pub fn was_stock_at(&self, field: FieldId, erasure: u64) -> bool {
         self.later_stock.get(&field).is_none_or(|last| erasure > *last)
     }
@@ -470,7 +472,7 @@ pub enum Gap {
     Latest,
 }
 
-/// The restores that have led to the present state.
+/// The restores that have led to the current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
     /// The restores, oldest first.

@@ -81,8 +81,8 @@ impl Control {
         self.tenants.values().map(|tenant| &**tenant).filter(move |tenant| !own.contains(&Some(tenant.id)))
     }
 
-    /// Returns the people who can approve an act of `author` in a tenant. If a tenant that is set up has lost all its
-    /// other approvers, the platform's administrators stand in, so that it can appoint new ones.
+    /// Returns the people who can approve an action of `author` in a tenant. If a tenant that is set up has lost all
+    /// its other approvers, the platform's administrators stand in, so that it can appoint new ones.
     pub fn second_people(&self, tenant: TenantId, author: UserId, now_ms: u64) -> BTreeSet<UserId> {
         let mut people = self.approvers(tenant, Some(now_ms));
         people.remove(&author);
@@ -150,7 +150,7 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
     }
 }
 
-/// Makes it permanent that a strict tenant is set up. Call it before any act that could remove an approver.
+/// Stores that a strict tenant is set up. Call it before any action that could remove an approver.
 pub(super) fn note_set_up(control: &mut Control, view: &mut View, tenant: TenantId) {
     let mode = control.strict_mode(tenant);
     if !mode.is_set_up && control.is_strict(tenant) && control.is_set_up(tenant) {

@@ -1,7 +1,7 @@
-//! Tests of the rules of strict mode that need a clock, a restart or an older edition.
+//! Tests of the rules of strict mode that need a clock, a restart or an older feature version.
 
 use super::access::AccessOrder;
-use super::user_tests::Plane;
+use super::user_tests::{Fixed, Plane};
 use super::{Control, ControlCommand, ControlOutcome};
 use crate::compat::Edition;
 use crate::draft::AuditDraft;
@@ -14,20 +14,12 @@ use identity::service_account::ServiceAccount;
 use identity::strict::{PROPOSAL_MS, ProposalStage, Scope, StrictChange, StrictMode};
 use identity::{Account, Grant, Login, Profile, Role};
 use model::duration::{DAY_MS, HOUR_MS};
-use model::entropy::Entropy;
 use model::register::{Content, RegisterChange, kind, safeguard};
 use model::{RegionId, SessionId, TenantId, UserId};
 use std::ops::Bound;
 use std::sync::Arc;
 
 const ACME: TenantId = TenantId::new(1);
-
-struct Fixed;
-impl Entropy for Fixed {
-    fn fill(&self, bytes: &mut [u8]) {
-        bytes.fill(7);
-    }
-}
 
 /// A cluster with the platform's administrator pia. Its tenant `acme` has the administrator ada and the reader mia.
 struct Cluster {
@@ -52,7 +44,7 @@ fn person(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
 /// Returns the number of the proposal that a command waits for.
 #[track_caller]
 fn proposed(outcome: ControlOutcome) -> u64 {
-    let ControlOutcome::Proposed(proposal) = outcome else { panic!("no second person is needed: {outcome:?}") };
+    let ControlOutcome::Proposed(proposal) = outcome else { panic!("expected a proposal: {outcome:?}") };
     proposal.id
 }
 

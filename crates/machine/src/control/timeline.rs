@@ -1,8 +1,9 @@
 //! Restores of the cluster. Each begins a timeline: a history that continues from a point in time of an earlier one.
 //!
-//! Some things that happened after that point in time must not be undone: erasures, legal holds, revocations,
-//! strict mode, and the use of ids.
 //! An adopted cluster gets the nodes and regions of the description that it is restored with.
+//!
+//! Invariant: a restore undoes none of the erasures, legal holds, revocations and strict modes in the last backup, and
+//! reuses none of its ids of tenants, tables and users.
 
 pub use super::state::{Knowledge, Restore, Timeline};
 
@@ -46,14 +47,14 @@ impl Knowledge {
         Self { progress: (latest.timeline.restores.len() as u64, audit_size), digest: blake3::hash(&facts).into() }
     }
 
-    /// Returns whether these backups know something that the others lack.
+    /// Returns whether these backups contain something that the others lack.
     pub fn is_beyond(&self, other: &Self) -> bool {
         self.progress > other.progress && self.digest != other.digest
     }
 }
 
 impl Timeline {
-    /// Returns the present timeline; 0 before the first restore.
+    /// Returns the current timeline; 0 before the first restore.
     pub fn id(&self) -> u64 {
         self.restores.last().map_or(0, |restore| restore.id)
     }
@@ -74,7 +75,7 @@ pub struct Beginning<'a> {
     pub incarnation: u16,
     /// The new session key. It is not known which of the earlier sessions were revoked.
     pub key: SessionKey,
-    /// The present time, in Unix milliseconds.
+    /// The current time, in Unix milliseconds.
     pub now_ms: u64,
     /// **For tests only.** A planted bug.
     pub defect: Planted,
@@ -128,7 +129,7 @@ pub fn begin(space: &Arc<dyn StateStore>, cluster: &Cluster, beginning: &Beginni
     Control::load(&**space, cluster)
 }
 
-/// Replaces the topology by one with the described nodes, and takes the regions that are gone from the tenants.
+/// Replaces the topology by one with the described nodes, and removes the missing regions from all tenants.
 fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: &Beginning<'_>) -> Result<(), String> {
     let before = Arc::clone(&control.topology);
     let latest = beginning.latest;

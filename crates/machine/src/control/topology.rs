@@ -1,4 +1,7 @@
-//! Stores the topology. Its next version is computed elsewhere, and takes effect only directly after the present one.
+//! Stores the topology. Its next version is computed elsewhere.
+//!
+//! Invariant: an update takes effect only if its epoch is the current one plus one, and it leaves no tenant in a region
+//! that the cluster lacks.
 
 use super::state::{Control, ControlOutcome, put_tenant};
 use super::{erasure, platform};

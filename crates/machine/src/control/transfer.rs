@@ -1,4 +1,4 @@
-//! Transfers: whether a tenant's data may go to a recipient. Sinks, exports and backups all ask here.
+//! Transfers: whether a tenant's data may go to a recipient. Sinks, exports and backups are all checked here.
 //!
 //! The reasons are shown to the tenant, so they never name another one.
 

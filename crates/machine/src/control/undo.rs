@@ -2,6 +2,8 @@
 //!
 //! The rows are in the keyspace `change`. The key is the index of the change's first audit log entry, followed by the
 //! object's key; the value is a [`Before`].
+//!
+//! Invariant: an undo row is written in the same batch as the change that it reverts.
 
 use crate::backups::dump;
 use crate::keys;
@@ -31,7 +33,7 @@ pub(super) fn log(
     (number, now_ms): (u64, u64),
     is_erasure: bool,
 ) -> io::Result<()> {
-    // A restore makes the topology anew, but from the one that belongs to the tenants' regions at its time.
+    // A restore builds a new topology, but starts from the one that matches the tenants' regions at its point in time.
     let is_undone = |key: &[u8]| crate::kinds::is_undone(key) || key == super::topology::ROW;
     let objects = batch.writes().filter(|(keyspace, key, _)| *keyspace == keys::DATA && is_undone(key));
     let objects: BTreeSet<Vec<u8>> = objects.map(|(_, key, _)| key.to_vec()).collect();

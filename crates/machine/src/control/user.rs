@@ -137,8 +137,8 @@ impl Control {
         self.linked(tenant).map(|(account, _)| account.id).filter(has_id).collect()
     }
 
-    /// Returns whether an account's next profile gains the `externalId` of another. Twins can still be changed
-    /// and disabled.
+    /// Returns whether an account's next profile gains the `externalId` of another. Accounts that already share one can
+    /// still be changed and disabled.
     pub fn takes_external_id(&self, account: &Account, next: &Profile) -> bool {
         let id_of = |profile: &Profile| profile.sso_name.as_ref().and(profile.external_id());
         let gained = id_of(next).filter(|id| Some(id) != id_of(&self.profile(account.id)).as_ref());

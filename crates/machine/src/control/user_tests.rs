@@ -34,7 +34,8 @@ impl Plane {
         Self { machine: ControlMachine::open(space, cluster(), log_writer).unwrap(), index: 0 }
     }
 
-    /// Runs a command at a time, under the rules of an edition. One that is no longer proposed is replayed.
+    /// Runs a command at the time `wall_ms` under a feature version. A version that leaders no longer propose is
+    /// replayed.
     pub fn run(&mut self, edition: Edition, wall_ms: u64, command: &ControlCommand) -> ControlOutcome {
         self.index += 1;
         let entry = Entry { wall_ms, nonce: [0; 16], commands: vec![encode(command).into()], edition };
@@ -123,7 +124,7 @@ fn of_two_changes_of_a_profile_at_once_one_takes_effect() {
     };
     let outcomes = [(); 2].map(|()| plane.run(Edition::NEWEST, 0, &keep(&known, &profile)));
     assert_eq!(outcomes, [ControlOutcome::User(known.id), ControlOutcome::Exists]);
-    assert_eq!(plane.machine.control().users[&known.id].epoch, 1, "sessions go on");
+    assert_eq!(plane.machine.control().users[&known.id].epoch, 1, "sessions stay valid");
     // Another second factor makes the codes void.
     let totp = Some(identity::totp::TotpSecret::generate(&Fixed));
     let changed = Account { totp, epoch: 2, ..known.clone() };
@@ -133,7 +134,7 @@ fn of_two_changes_of_a_profile_at_once_one_takes_effect() {
     assert_eq!(plane.run(Edition::NEWEST, 0, &late), ControlOutcome::Exists, "the account has changed");
 }
 
-/// A tenant's owner who decides alone, and a group that anybody gets at once.
+/// Returns a policy with one approver, and the automatic group `clerks`.
 fn concept(owner: UserId) -> AccessPolicy {
     let roles = vec![GroupRole {
         name: "clerk".into(),
@@ -163,7 +164,7 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
     let tenant = ann.tenant;
     let set = ControlCommand::SetConcept { tenant, concept: concept(olga), draft: draft() };
     assert_eq!(plane.run(Edition::NEWEST, 0, &set), ControlOutcome::Noted);
-    assert_eq!(plane.run(Edition::NEWEST, 0, &set), ControlOutcome::Exists, "somebody else was faster");
+    assert_eq!(plane.run(Edition::NEWEST, 0, &set), ControlOutcome::Exists, "stale policy version");
     let attested = BTreeMap::from([("identity".into(), Attestation { how: "passport".into(), until_ms: Some(500) })]);
     let profile = Profile { version: 1, attested, ..Profile::default() };
     plane.run(Edition::NEWEST, 0, &ControlCommand::KeepUser { account: ann.clone(), profile, draft: draft() });
@@ -184,7 +185,7 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
         plane.run(Edition::NEWEST, at_ms, &ControlCommand::Access { order: order.clone(), draft: draft() })
     };
     for id in [1, 2] {
-        let ControlOutcome::Access(access) = run(&mut plane, 10, &order) else { panic!("it is granted") };
+        let ControlOutcome::Access(access) = run(&mut plane, 10, &order) else { panic!("expected a grant") };
         assert_eq!((access.id, access.stage), (id, Stage::Granted(10)));
     }
     for _ in 0..2 {
@@ -195,8 +196,8 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
         let narrowed = Grant { actions: Some([identity::Action::RecordRead].into()), ..Grant::whole(Role::Agent) };
         assert_eq!(stands(5), (0, vec![]));
         assert_eq!(stands(10), (0, vec![narrowed]));
-        assert_eq!(stands(500), (0, vec![]), "it rests while the identity is not confirmed");
-        assert_eq!(stands(1_000), (2, vec![]), "sessions from before are void");
+        assert_eq!(stands(500), (0, vec![]), "the role is withheld once the attestation expires");
+        assert_eq!(stands(1_000), (2, vec![]), "earlier sessions have ended");
         plane.machine.reloaded().unwrap();
     }
     let revoke = AccessOrder { id: Some(1), request: None, act: Act::Revoke, by: olga, ..order };
@@ -207,7 +208,8 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
     assert_eq!(run(&mut plane, 20, &elsewhere), ControlOutcome::Missing);
 }
 
-/// Creates ann and olga, who owns the group of [`concept`], which needs no attestation. Returns ann's request for it.
+/// Creates ann, olga, and olga's group of [`clerks_policy`] without required attestations. Returns a builder of ann's
+/// requests for it.
 fn clerks(plane: &mut Plane, change: fn(&mut Group)) -> impl Fn(u64) -> AccessOrder + use<> {
     let name = "acme".to_owned();
     let allowed_regions = vec![RegionId::new(1)];
@@ -235,7 +237,7 @@ impl Plane {
         }
     }
 
-    /// Purges the accesses of acme, and returns those that are left after a restart.
+    /// Purges the grants of acme, and returns those that are left after a restart.
     fn purge(&mut self, at_ms: u64) -> Vec<u64> {
         let tenant = self.machine.control().tenant("acme").unwrap().id;
         self.run(Edition::NEWEST, at_ms, &ControlCommand::PurgeAccesses { tenant, draft: draft() });

@@ -1,8 +1,9 @@
 //! Images of changes: the record just before and just after each change in this region, for tables that keep versions.
 //!
-//! Each operation leaves a note that names two versions. The stamps in the versions would not do: a change of another
-//! region takes effect long after its stamp, one that loses leaves none, and erasures leave gaps between versions.
-//! Notes have no values, so erasure and retention need not know them. They are purged with the change log.
+//! Each operation leaves a note that points to two versions. The stamps in the versions are not enough: a change of
+//! another region takes effect long after its stamp, one that loses a conflict leaves no stamp, and erasures leave gaps
+//! between versions. Notes have no values, so erasure and retention can ignore them. They are purged with the change
+//! log.
 
 use crate::compat::replay;
 use crate::data::{Began, Step};
@@ -40,7 +41,8 @@ struct Note {
     applied: VersionVector,
 }
 
-/// Names a version. The digest shows if its row has another state: after a time without history, or a tenant's move.
+/// A reference to a version. The digest detects a row with another state: after a time without history, or a tenant's
+/// move.
 #[derive(Serialize, Deserialize)]
 struct Pointer {
     began: Hlc,

@@ -4,6 +4,9 @@
 //! for an entry. Small commands can rewrite large records. Therefore pending writes are stored as soon as they are
 //! large, even in the middle of an entry, together with the number of commands already applied. After a crash, the
 //! remaining commands follow.
+//!
+//! Invariant: every batch stores the Raft position that it has reached, so a command whose writes are all stored is not
+//! executed again after a crash.
 
 use crate::command::Outcome;
 use crate::data::{Basis, Begun, DataMachine, State, Step};

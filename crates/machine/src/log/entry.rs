@@ -1,9 +1,9 @@
-//! Entries of a group's log. An entry contains either commands, which every replica executes, or the effects of commands
-//! that the leader has evaluated, which the replicas write.
+//! Entries of a group's log. An entry contains either commands, which every replica executes, or the effects of
+//! commands that the leader has evaluated, which the replicas write.
 //!
-//! All replicas must reach the same state from the same entries, whatever program version they run, and also when they
-//! replay entries after a restart. Therefore the effect of an entry never changes. New behaviour gets a new `Edition`,
-//! which a leader uses once every node of the group has reported that it supports it.
+//! Invariant: the effect of an entry never changes, so all replicas reach the same state from the same entries,
+//! whichever release they run, and also when they replay entries after a restart. New behaviour gets a new
+//! `FeatureVersion`, which a leader uses once every node of the group has reported that it supports it.
 
 use crate::compat::Edition;
 use bytes::Bytes;
@@ -87,7 +87,7 @@ fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
     let damaged = |why: &dyn Display| io::Error::new(io::ErrorKind::InvalidData, format!("compressed effects: {why}"));
     let (size_bytes, block) = lz4_flex::block::uncompressed_size(compressed).map_err(|error| damaged(&error))?;
     if size_bytes > *COMPRESSED_BYTES.end() {
-        return Err(damaged(&"they are larger than an entry may be"));
+        return Err(damaged(&"the uncompressed size is larger than an entry may be"));
     }
     lz4_flex::decompress(block, size_bytes).map_err(|error| damaged(&error))
 }
@@ -105,7 +105,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Encodes the entry for the log. Entries of the first edition do not contain the edition.
+    /// Encodes the entry for the log. Entries of the first feature version do not contain the feature version.
     pub fn encode(&self) -> Vec<u8> {
         match self.edition {
             Edition::First => codec::encode(&(self.wall_ms, self.nonce, &self.commands)),
@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(effects.encode(), bytes);
         assert_eq!(effects.compress(), bytes);
         assert_eq!(Effects::decode(&bytes).unwrap().as_ref(), Some(&effects));
-        assert!(Entry::decode(&bytes).is_err(), "an earlier version stops here instead of going on without them");
+        assert!(Entry::decode(&bytes).is_err(), "an older release must fail on effects, not skip them");
         let entry = Entry { wall_ms: 2, nonce: [2; 16], commands: vec![vec![2; 99].into()], edition: Edition::Second };
         assert_eq!(Effects::decode(&entry.encode()).unwrap(), None);
         assert!(effects.follow(0x103) && !effects.follow(0x102) && !effects.follow(0x104));

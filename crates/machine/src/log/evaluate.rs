@@ -3,10 +3,10 @@
 //! The leader executes commands on its applied state and proposes what they write. The other replicas write it without
 //! looking at records, so that a command which fails does so alone and before it is in any log.
 //!
-//! The effects are valid only directly after the committed entry on whose state they were evaluated. So a deposed
-//! leader, or one that has not applied all of its log yet, does no harm: its entry changes nothing, and the commands
-//! are evaluated again. Reads are safe too: a result is returned only once the entry that audits it has taken effect,
-//! which proves that nothing was written in between.
+//! Invariant: effects are valid only directly after the committed entry on whose state they were evaluated. So a
+//! deposed leader, or one that has not applied all of its log yet, does no harm: its entry changes nothing, and the
+//! commands are evaluated again. Reads are safe too: a result is returned only once the entry that audits it has taken
+//! effect, which proves that nothing was written in between.
 
 use crate::command::Outcome;
 use crate::compat::edition;
@@ -73,11 +73,12 @@ pub trait Prepare: Send + Sync + 'static {
     }
 }
 
-/// The reason why an evaluation has to be repeated. Contains the index of the command.
-enum Retry {
-    /// The effects do not fit into one entry from this command on.
+/// The result of one attempt to evaluate an entry. All but `Complete` lead to another attempt.
+enum Evaluation {
+    Complete(Prepared),
+    /// The effects do not fit into one entry from the command with this index on.
     TooLarge(usize),
-    /// The command ended in a panic.
+    /// The command with this index panicked.
     Panicked(usize),
 }
 
@@ -91,15 +92,15 @@ impl Prepare for DataMachine {
         let mut panicked = BTreeSet::new();
         loop {
             match self.evaluate(base, &entry, &panicked)? {
-                Ok(prepared) => return Ok(prepared),
+                Evaluation::Complete(prepared) => return Ok(prepared),
                 // The effects of one command exceed an entry, so the command is logged, and each replica executes it.
-                Err(Retry::TooLarge(0)) => {
+                Evaluation::TooLarge(0) => {
                     entry.commands.truncate(1);
                     return Ok(Prepared::commands(&entry));
                 }
-                Err(Retry::TooLarge(at)) => entry.commands.truncate(at),
-                Err(Retry::Panicked(at)) => {
-                    tracing::error!(group = %self.group, "a command ended in a panic and has changed nothing");
+                Evaluation::TooLarge(at) => entry.commands.truncate(at),
+                Evaluation::Panicked(at) => {
+                    tracing::error!(group = %self.group, "command panicked during evaluation, and changed nothing");
                     panicked.insert(at);
                 }
             }
@@ -109,7 +110,7 @@ impl Prepare for DataMachine {
 
 impl DataMachine {
     /// Evaluates commands on the applied state. Those that `panicked` in an earlier attempt are skipped as malformed.
-    fn evaluate(&self, base: u64, entry: &Entry, panicked: &BTreeSet<usize>) -> io::Result<Result<Prepared, Retry>> {
+    fn evaluate(&self, base: u64, entry: &Entry, panicked: &BTreeSet<usize>) -> io::Result<Evaluation> {
         let Entry { wall_ms, nonce, edition, .. } = *entry;
         let mut state = self.state.lock();
         self.refresh(&mut state)?;
@@ -134,16 +135,16 @@ impl DataMachine {
                 Ok(command) if !panicked.contains(&at) => {
                     match catch_unwind(AssertUnwindSafe(|| step.execute(command))) {
                         Ok(Err(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
-                            return Ok(Err(Retry::TooLarge(at)));
+                            return Ok(Evaluation::TooLarge(at));
                         }
                         Ok(outcome) => outcome?,
-                        Err(_) => return Ok(Err(Retry::Panicked(at))),
+                        Err(_) => return Ok(Evaluation::Panicked(at)),
                     }
                 }
                 _ => Outcome::Malformed,
             };
             if step.view.size_bytes() > EFFECTS_BYTES_MAX {
-                return Ok(Err(Retry::TooLarge(at)));
+                return Ok(Evaluation::TooLarge(at));
             }
             outcomes.push(encode(&outcome).into());
             if step.view.size_bytes() >= EFFECTS_BYTES {
@@ -155,6 +156,6 @@ impl DataMachine {
         state.basis = Basis::Proposed(nonce);
         let batch = storage::chunks::pack(view.take_batch(), keys::CHUNKED, CHUNK_ROWS_MIN)?;
         let effects = Effects { base, wall_ms, nonce, writes: batch.as_bytes().into() };
-        Ok(Ok(Prepared::effects(effects.compress(), outcomes)))
+        Ok(Evaluation::Complete(Prepared::effects(effects.compress(), outcomes)))
     }
 }

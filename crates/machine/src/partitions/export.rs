@@ -1,12 +1,16 @@
-//! The source's part of a move: reads a partition in pieces while it is written.
+//! The source's part of a move: reads a partition in chunks while it is written.
 //!
-//! No snapshot is held. A [`Tap`] notes each key that is written after the start, and its row is sent again with the
-//! value that it has then. Once the partition is sealed and the tap is empty, the copy is exact.
+//! No snapshot is held. A [`WriteTap`] records each key that is written after the start, and its row is sent again with
+//! the value that it has then.
 //!
-//! The mover calls `begin_export`, then `next_pieces` until few rows are left, seals the partition, calls `next_pieces`
+//! The mover calls `start_export`, then `next_chunks` until few rows are left, seals the partition, calls `next_chunks`
 //! until it returns none, and ends with `close_export`.
+//!
+//! Invariant: `close_export` succeeds only if the partition is sealed, the scan is complete and the tap is empty, so
+//! the target has been sent an exact copy.
 
 use crate::command::partition::{Closing, Move, MoveCommand};
+use crate::command::snapshot::after;
 use crate::data::DataMachine;
 use crate::keys;
 use crate::reads::internal::has_more;
@@ -30,7 +34,7 @@ const SCAN_BYTES_MIN: usize = 4 << 10;
 const SCAN_ROWS: usize = 2_000;
 /// The size of the rows that are compared at once, in bytes. It exceeds [`BACKLOG_BYTES`], so the comparison ends.
 const COMPARED_BYTES: usize = if cfg!(test) { 2 << 10 } else { 1 << 20 };
-/// The size limit of a piece, in bytes. A batch needs several only for large records, which may exceed a log entry.
+/// The size limit of a chunk, in bytes. A batch needs several only for large records, which may exceed a log entry.
 const PIECE_BYTES_MAX: usize = if cfg!(test) { 8 << 10 } else { 2 << 20 };
 
 /// The progress of reading a partition.
@@ -40,9 +44,9 @@ pub struct Export {
     ranges: VecDeque<Range>,
     /// The ranges in which the target may have rows of an earlier attempt.
     doubtful: VecDeque<Range>,
-    /// All ranges that are known so far, in their whole length.
+    /// All ranges found so far, with their original bounds.
     listed: BTreeSet<Range>,
-    /// The sequence number of the next piece.
+    /// The sequence number of the next chunk.
     next_sequence: u64,
 }
 
@@ -88,13 +92,8 @@ pub struct Imported {
     hashes: BTreeMap<Vec<u8>, [u8; 32]>,
 }
 
-/// Returns the first key after this one.
-fn after(key: &[u8]) -> Vec<u8> {
-    [key, &[0]].concat()
-}
-
 fn tap_of(applied: &mut Applied, attempt: Move) -> io::Result<&mut Tap> {
-    let lost = || io::Error::other("the copy has fallen too far behind the writes, or the state was replaced");
+    let lost = || io::Error::other("export aborted: too far behind the writes, or the state was replaced");
     applied.tap.as_mut().filter(|tap| tap.attempt == attempt).ok_or_else(lost)
 }
 
@@ -121,7 +120,7 @@ impl DataMachine {
 
     pub fn end_export(&self, attempt: Move) {
         self.applied.lock().tap.take_if(|tap| tap.attempt == attempt);
-        // A sealed partition that nobody sends any more is for the recovery to decide, so it is woken.
+        // Wake the recovery task: it decides on a sealed partition that nobody sends any more.
         self.ownership_changed.send_replace(());
     }
 
@@ -159,7 +158,7 @@ impl DataMachine {
         let (ranges, written) = tap_of(&mut self.applied.lock(), attempt)?.take(BACKLOG_BYTES);
         let mut batch = Batch::default();
         ranges.into_iter().for_each(|(keyspace, from, to)| batch.delete_range(keyspace, from, to));
-        // The present value is sent, not the one that was written. If it changes again, its key is in the tap again.
+        // The current value is sent, not the one that was written. If it changes again, its key is in the tap again.
         for (keyspace, key) in written {
             let value = self.space.get(keyspace, &key)?;
             batch.push((keyspace, &key, value.as_deref().map_or(Update::Delete, Update::Put)));
@@ -247,16 +246,17 @@ impl DataMachine {
         let mut applied = self.applied.lock();
         let is_sent = tap_of(&mut applied, attempt)?.is_empty() && export.is_scanned();
         let closing = self.closing(export, &applied.values)?;
-        // The store is asked, and last, because a snapshot replaces it before the values in memory.
+        // Read the stage from the store, and last, because a Raft snapshot replaces the store before the values in
+        // memory.
         let stage = Ownerships::load(&*self.space)?.ownership(partition, self.group, self.groups).stage;
         if !is_sent || stage != Stage::Sealed(attempt) {
-            return Err(io::Error::other("the partition is not sealed for this attempt, or rows are left"));
+            return Err(io::Error::other("partition is not sealed for this attempt, or has unsent rows"));
         }
         Ok(MoveCommand::Open(attempt, closing))
     }
 
-    /// Gathers what the target needs beside the pieces: the means to verify its copy, and the partition's share of
-    /// `meta`. Pieces do not carry that share, because the target must not act on it before it opens the partition.
+    /// Gathers what the target needs beside the chunks: the means to verify its copy, and the partition's share of
+    /// `meta`. Chunks do not carry that share, because the target must not act on it before it opens the partition.
     fn closing(&self, export: &Export, values: &Values) -> io::Result<Closing> {
         let partition = export.attempt.partition;
         let sum = self.buckets(partition)?.into_values().fold(Sum::ZERO, Sum::plus);

@@ -1,6 +1,8 @@
-//! Questions about ownerships and routes, as of the last applied entry.
+//! Queries of ownerships and routes, as of the last applied entry.
 //!
-//! A node that does not hold a group has no rows of it, and so gets the answers of the cluster's first day.
+//! A node that does not hold a group has no rows of it, and so gets the initial placement of the partitions.
+//!
+//! Invariant: a read through `while_open` fails with [`MOVED`] unless the partition was open both before and after it.
 
 use crate::data::DataMachine;
 use crate::defects;
@@ -38,7 +40,7 @@ impl DataMachine {
         self.is_open(partition, self.ownerships.load().rows.get(&partition))
     }
 
-    /// Like [`DataMachine::owns`], but asks the store, which changes first. It confirms an earlier read of rows.
+    /// Like [`DataMachine::owns`], but reads the store, which changes first. It confirms an earlier read of rows.
     pub fn has_open(&self, partition: PartitionId) -> bool {
         self.require_open(&*self.space, partition).is_ok()
     }
@@ -62,7 +64,7 @@ impl DataMachine {
         self.ownerships.load().route(partition, self.groups)
     }
 
-    /// Returns the groups that have had a partition, without the present one. Only the home group knows.
+    /// Returns the groups that have had a partition, without the current one. Only the home group knows.
     pub fn former_groups(&self, partition: PartitionId) -> BTreeSet<GroupId> {
         self.full_route(partition).former
     }

@@ -1,4 +1,7 @@
 //! Executes the commands that move a partition, and keeps all other commands away from partitions that are not open.
+//!
+//! Invariant: the generation of an ownership never decreases, its stage changes only as `OwnershipStage::may_become`
+//! allows, and a target opens a partition only if its records' hashes match those of the source.
 
 use crate::command::partition::{Closing, Move, MoveCommand, MoveOutcome};
 use crate::command::remove::{EraseCommand, PurgeCommand};
@@ -68,7 +71,7 @@ impl Step<'_> {
                 | PurgeCommand::Versions(_)
                 | PurgeCommand::Entries(..) => true,
             },
-            // Reports write only to the platform's tenant, which never moves.
+            // Checkpoints write only to the platform's tenant, which never moves.
             Command::Audit(_)
             | Command::ReadAudits(_)
             | Command::IndexListens
@@ -107,10 +110,10 @@ impl Step<'_> {
     }
 
     fn put_ownership(&mut self, partition: PartitionId, ownership: Ownership) {
-        // Each command checks the present row first, so no command, however late or wrong, gets here with these.
+        // Each command checks the current row first, so not even a late or wrong one can violate these.
         let old = self.ownership_of(partition);
-        assert!(old.stage.may_become(&ownership.stage), "a move skips no stage: {old:?} to {ownership:?}");
-        assert!(old.generation <= ownership.generation, "a generation never falls: {old:?} to {ownership:?}");
+        assert!(old.stage.may_become(&ownership.stage), "invalid stage transition: {old:?} to {ownership:?}");
+        assert!(old.generation <= ownership.generation, "generation decreased: {old:?} to {ownership:?}");
         self.view.put(keys::META, keys::ownership(partition), encode(&ownership));
         Arc::make_mut(&mut self.state.values.ownerships).rows.insert(partition, ownership);
     }
@@ -153,7 +156,7 @@ impl Step<'_> {
         if import.attempt != attempt || sequence > import.next {
             return Ok(MoveOutcome::Refused);
         }
-        // A lower number is a repetition, which gets the same answer.
+        // A lower number is a repetition, which gets the same outcome.
         if sequence == import.next {
             if !is_last {
                 // Kept in the state, not in memory, so that every replica has it after a restart or a snapshot.
@@ -170,7 +173,7 @@ impl Step<'_> {
         Ok(MoveOutcome::Imported(self.state.log_writer.head().0))
     }
 
-    /// Writes the batch that ends with this piece. Returns false, and writes nothing, if it is not sound.
+    /// Writes the batch that ends with this chunk. Returns false, and writes nothing, if it is invalid.
     fn import_batch(&mut self, import: &mut Import, last: &[u8]) -> io::Result<bool> {
         let partition = import.attempt.partition;
         let partitions = self.machine.partitions;
@@ -222,7 +225,7 @@ impl Step<'_> {
     fn open_partition(&mut self, attempt: Move, closing: Closing) -> io::Result<MoveOutcome> {
         let partition = attempt.partition;
         let old = self.ownership_of(attempt.partition);
-        // A repetition must get the same answer, also if the partition has moved on since.
+        // A repetition must get the same outcome, also if the partition has moved on since.
         if old.generation >= attempt.generation {
             return Ok(MoveOutcome::Opened);
         }
@@ -371,7 +374,7 @@ fn indexed(command: &IndexCommand) -> TenantId {
     }
 }
 
-/// Returns the range of the pieces of a batch whose last piece has not arrived.
+/// Returns the range of the chunks of a batch whose last chunk has not arrived.
 fn pieces(partition: PartitionId) -> Range {
     (keys::DUTY, keys::import_piece(partition, 0), keys::import_piece(partition, u64::MAX))
 }

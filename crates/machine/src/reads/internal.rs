@@ -94,7 +94,7 @@ impl DataMachine {
     }
 
     /// Returns the version vector and the hash of every partition with changes, all from the same state. Partitions
-    /// whose records are ahead of the vector are left out: those joined with a snapshot whose later changes are still
+    /// whose records are ahead of the vector are left out: those merged with a snapshot whose later changes are still
     /// missing.
     pub fn digests(&self) -> io::Result<Vec<(PartitionId, VersionVector, [u8; 32])>> {
         // The lock prevents changes meanwhile, so that hashes and vectors match.

@@ -20,7 +20,7 @@ use std::io;
 use std::ops::Bound;
 
 /// The error if the table has no such index, or not yet.
-pub(crate) const NO_INDEX: &str = "there is no such index";
+pub(crate) const NO_INDEX: &str = "index does not exist or is not ready";
 /// The number of entries that all spans together may sort again because of hidden fields. Then [`TOO_MANY`] follows.
 const TIES_MAX: usize = 150_000;
 /// The number of entries of an index that are read at once if they have to be sorted again.
@@ -189,7 +189,7 @@ impl Merge {
             return Box::new(view.rows_in(keys::DUTY, from, to, self.backwards, at_once).map(shorten));
         };
         let counted = move |entry: io::Result<Entry>| {
-            let too_many = || io::Error::new(TOO_MANY, "too many records have the same values to sort them");
+            let too_many = || io::Error::new(TOO_MANY, "too many records with equal values to sort");
             self.ties_left.set(self.ties_left.get().checked_sub(1).ok_or_else(too_many)?);
             entry
         };

@@ -128,7 +128,7 @@ impl Query<'_> {
         Ok(page)
     }
 
-    /// Returns a page in the order of whole texts. Most pages have no long one, and are read once.
+    /// Returns a page in the order of full texts. Most pages have no long one, and are read once.
     fn in_order(&self, view: &View, order: &TextOrder) -> io::Result<Page> {
         if order.next.is_none() {
             let page = Query { keeps_records: true, ..*self }.run(view)?;
@@ -263,7 +263,7 @@ impl Query<'_> {
         }
         match page.size_bytes < LOOKUP_BYTES_MAX {
             true => Ok(page),
-            false => Err(io::Error::new(UNSORTABLE, "the records are too large together")),
+            false => Err(io::Error::new(UNSORTABLE, "the records exceed the size limit of a lookup")),
         }
     }
 
@@ -361,7 +361,7 @@ impl Query<'_> {
         }
         match next {
             None => Ok(page),
-            Some(_) => Err(io::Error::new(UNSORTABLE, "the record with which the list continues has changed")),
+            Some(_) => Err(io::Error::new(UNSORTABLE, "the record at the page cursor has changed")),
         }
     }
 }
@@ -415,7 +415,8 @@ impl DataMachine {
         if let Select::Key(key) = select
             && self.owns(partition)
         {
-            // One row needs no snapshot, which would bypass the row cache, unless it has changed since the vector was read.
+            // One row needs no snapshot, which would bypass the row cache, unless it has changed since the vector was
+            // read.
             let vector = self.vector(partition);
             let row = self.space.get(keys::DATA, &keys::record(tenant, table, key))?;
             let record: Option<Record> = row.as_deref().map(stored).transpose()?;

@@ -1,6 +1,6 @@
 //! Reads of one request, all from one snapshot of storage.
 //!
-//! A reader never sees a later write, and never uses the machine's values in memory, which may be newer.
+//! Invariant: a reader never sees a later write, and never uses the machine's values in memory, which may be newer.
 
 use crate::command::snapshot::Positions;
 use crate::data::DataMachine;

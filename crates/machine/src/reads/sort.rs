@@ -26,7 +26,7 @@ pub(crate) fn sorted(
     search: &Search,
     order: &[Column],
 ) -> io::Result<(BTreeSet<Entry>, usize)> {
-    let too_many = || io::Error::new(TOO_MANY, "there are too many records to sort them");
+    let too_many = || io::Error::new(TOO_MANY, "too many records to sort");
     let found: Vec<Entry> = merge.entries(view, ENTRIES_MAX).take(ENTRIES_MAX + 1).collect::<io::Result<_>>()?;
     if found.len() > ENTRIES_MAX {
         return Err(too_many());

@@ -1,7 +1,7 @@
-//! Orders records by whole texts. Entries of indexes have only the first [`TEXT_BYTES_MAX`] bytes of each.
+//! Orders records by their full texts. Index entries have only the first [`TEXT_BYTES_MAX`] bytes of each.
 //!
-//! Records whose entries are equal up to a text that is cut off form a run. Each run is read whole and sorted. A page
-//! that ends inside one continues before the run, and skips to the record that [`Ranked::id`] names.
+//! Records whose entries are equal up to a truncated text form a run. Each run is read completely and sorted. A page
+//! that ends inside one continues before the run, and skips to the record that [`SortableRecord::id`] names.
 
 use crate::command::{PAGE_BYTES, TextOrder};
 use crate::reads::ties::{Entry, TOO_MANY};
@@ -30,7 +30,7 @@ pub(crate) struct Ranked {
 }
 
 impl Ranked {
-    /// Returns a name for the record that holds as long as it keeps its place in the order.
+    /// Returns an id for the record that stays valid as long as it keeps its place in the order.
     pub(crate) fn id(&self) -> String {
         hex::encode(&Digest::of(&[&encode(&(&self.key, &self.values))]).bytes()[..16])
     }
@@ -62,12 +62,12 @@ impl TextOrder {
         let shared = first.shared();
         let mut size_bytes = first.row.len();
         let mut run = vec![first];
-        // An error is taken too: a run that lacks records must not be returned.
+        // An error is consumed too: an incomplete run must not be returned.
         let belongs = |next: &io::Result<Ranked>| next.as_ref().ok().is_none_or(|next| next.shared() == shared);
         while let Some(next) = shared.as_ref().and_then(|_| records.next_if(belongs)).transpose()? {
             size_bytes += next.row.len();
             if run.len() == RUN_RECORDS_MAX || size_bytes > RUN_BYTES_MAX {
-                return Err(io::Error::new(TOO_MANY, "too many texts begin alike to sort them"));
+                return Err(io::Error::new(TOO_MANY, "too many texts with a common prefix to sort"));
             }
             run.push(next);
         }

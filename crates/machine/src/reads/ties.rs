@@ -56,7 +56,7 @@ impl Ties {
                 }
             }
             let key = run.keys.pop()?;
-            let offset = u16::try_from(run.shared.len()).expect("the limits on indexes bound their entries");
+            let offset = u16::try_from(run.shared.len()).expect("index limits keep an entry's size within u16");
             Some(Ok(([run.shared.as_slice(), key.as_bytes()].concat(), offset.to_be_bytes().to_vec())))
         });
         entries.skip_while(move |entry: &io::Result<Entry>| match (entry, &after) {
@@ -82,7 +82,7 @@ impl Ties {
         let belongs = |entry: &io::Result<Entry>| entry.as_ref().ok().is_none_or(|(key, _)| key.starts_with(&shared));
         while let Some(entry) = stored.next_if(belongs) {
             if keys.len() == RUN_ENTRIES_MAX {
-                return Err(io::Error::new(TOO_MANY, "too many records have the same values to sort them"));
+                return Err(io::Error::new(TOO_MANY, "too many records with equal values to sort"));
             }
             let (entry, offset) = entry?;
             keys.push(key_of(&entry, &offset));
@@ -123,8 +123,8 @@ mod tests {
             last in 0..12_usize,
             descending in any::<bool>(),
         ) {
-            let mut stored: Vec<Entry> = records.iter().map(|(key, (one, two))| entry(&[one, two], key)).collect();
-            let mut expected: Vec<Entry> = records.iter().map(|(key, (one, _))| entry(&[one], key)).collect();
+            let mut stored: Vec<Entry> = records.iter().map(|(key, (lead, tail))| entry(&[lead, tail], key)).collect();
+            let mut expected: Vec<Entry> = records.iter().map(|(key, (lead, _))| entry(&[lead], key)).collect();
             for entries in [&mut stored, &mut expected] {
                 entries.sort_by(|one, other| if descending { other.cmp(one) } else { one.cmp(other) });
             }

@@ -1,6 +1,6 @@
 //! Transactions that report which fields they change, and their dry runs. A dry run writes only to the audit log.
 
-use super::transact::{Old, Plan, draft_of};
+use super::transact::{Old, Plan, TransactionAdmission, draft_of};
 use crate::command::write::Rules;
 use crate::command::{
     Compare, Difference, OperationChange, Outcome, RecordOperation, Refusal, Transact, Write, Written,
@@ -34,8 +34,8 @@ impl Step<'_> {
         };
         let rules = Rules { tables, home: Some(home), has_asked, residence };
         let plan = match self.admit(&transact, &rules)? {
-            Ok(plan) => plan,
-            Err(outcome) => return Ok(outcome),
+            TransactionAdmission::Write(plan) => plan,
+            TransactionAdmission::Skip(outcome) => return Ok(outcome),
         };
         let effects = self.effects(&transact, &plan, &rules)?;
         for (index, (operation, effect)) in (0..).zip(transact.operations.iter().zip(&effects)) {
@@ -68,7 +68,7 @@ impl Step<'_> {
                 Old::Held(old) => old.clone(),
                 Old::Stored => self.load(transact.tenant, operation.table, &operation.key)?,
             };
-            let op = ops.next().expect("each operation that changes something was planned");
+            let op = ops.next().expect("the plan has an op for each changing operation");
             let new = merge(old.as_ref(), header.writer(), &observe(old.as_ref(), op.clone())).record;
             let old = old.unwrap_or_default();
             let evolved = &rules.of(operation.table).evolved;

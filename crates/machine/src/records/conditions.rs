@@ -1,6 +1,6 @@
 //! The preconditions of an operation: on the existence of its record, its version, its values and its time of expiry.
 //!
-//! Records are given as readers see them, so a field whose type was changed has one value of its present type.
+//! Records are given as readers see them, so a field whose type was changed has one value of its current type.
 
 use crate::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation, Refusal, Transact};
 use crate::data::Step;

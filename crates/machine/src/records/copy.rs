@@ -1,9 +1,10 @@
 //! Copying a table while others write to it.
 //!
-//! A copy has the records of the point in time at which it began. Records are copied in key order, a batch per command,
-//! as ordinary transactions. If a record changes before it is copied, its old state is saved as a pre-image
-//! (copy-on-write), which takes precedence over the current record. Records are in the keyspace `DATA`, pre-images in
-//! `DUTY`; the progress is in the `derived` row of the source table.
+//! Records are copied in key order, a batch per command, as ordinary transactions. Records are in the keyspace `DATA`,
+//! pre-images in `AUXILIARY`; the progress is in the `TableState` of the source table.
+//!
+//! Invariant: a copy has the records of the point in time at which it started. If a record changes before it is copied,
+//! its old state is saved as a pre-image (copy-on-write), which takes precedence over the current record.
 
 pub use crate::state::derived::Copying;
 
@@ -170,7 +171,8 @@ impl Step<'_> {
             trace: None,
         };
         let outcome = self.transact(transact, &Default::default())?;
-        assert!(matches!(outcome, Outcome::Written(_)), "nothing restricts the new table yet: {outcome:?}");
+        // The new table has no constraints yet, so nothing can refuse the write.
+        assert!(matches!(outcome, Outcome::Written(_)), "write to a table copy failed: {outcome:?}");
         Ok(())
     }
 }
@@ -192,9 +194,9 @@ fn add_value(
         let key = key.to_owned();
         operations.push(RecordOperation { table, key, condition, seen: None, change, resource, names });
     }
-    let operation = operations.last_mut().expect("one was just added");
+    let operation = operations.last_mut().expect("an operation was just pushed");
     operation.names.extend(name.map(|name| (field, name.clone())));
-    let OperationChange::Upsert { set, increment } = &mut operation.change else { unreachable!("it was made above") };
+    let OperationChange::Upsert { set, increment } = &mut operation.change else { unreachable!("not an upsert") };
     match (merge, value) {
         (Merge::Counter, Value::Int(number)) => increment.push((field, number)),
         (_, value) => set.push((field, merge, value)),

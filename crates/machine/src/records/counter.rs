@@ -74,8 +74,8 @@ impl Counters<'_> {
         elsewhere.find(|(_, amount)| *amount > 0).map_or(Ok(()), |(id, amount)| Err(Limit::Stock(id, amount, true)))
     }
 
-    /// Returns an increment. If concurrent increments of other regions have already moved the sum out of range, increments
-    /// towards zero are allowed.
+    /// Returns an increment. If concurrent increments of other regions have already moved the sum out of range,
+    /// increments towards zero are allowed.
     fn add(&self, id: FieldId, by: i128) -> Result<FieldWrite, Limit> {
         let sum: i128 = self.parts(id).map(|(_, left)| left).sum();
         let own = self.parts(id).find(|(account, _)| *account == Account::Own(self.origin)).map_or(0, |(_, left)| left);

@@ -7,8 +7,8 @@ use crate::draft::AuditDraft;
 use model::{Hlc, Stamp};
 use std::io;
 
-/// Returns the key of the operation with this index, in 32 hexadecimal digits. The end of the sequence number tells
-/// stamps apart that repeat the time of a clock that was ahead.
+/// Returns the key of the operation with this index, in 32 hexadecimal digits. The low bits of the sequence number
+/// distinguish stamps that repeat the time of a clock that was ahead.
 pub fn key(stamp: Stamp, operation: usize) -> String {
     let Stamp { hlc, origin, sequence } = stamp;
     let region = origin.region.get();
@@ -17,7 +17,8 @@ pub fn key(stamp: Stamp, operation: usize) -> String {
 }
 
 impl Step<'_> {
-    /// Gives the operations that ask for one their key. Their resources, and that of `view`, end where it belongs.
+    /// Generates the key of each `NewKey` operation, and appends it to the operation's resource. The first such key is
+    /// also appended to the resource of `read_audit`.
     pub(crate) fn generate_keys(&mut self, transact: &mut Transact, view: Option<&mut AuditDraft>) -> io::Result<()> {
         if transact.operations.iter().all(|operation| operation.condition != Condition::NewKey) {
             return Ok(());

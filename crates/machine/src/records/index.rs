@@ -43,7 +43,7 @@ pub fn entries(tenant: TenantId, table: TableId, index: &Index, key: &str, recor
         bytes
     };
     let with_key = |mut row: Vec<u8>| {
-        let offset = u16::try_from(row.len()).expect("the limits on indexes bound their entries").to_be_bytes();
+        let offset = u16::try_from(row.len()).expect("index limits keep an entry's size within u16").to_be_bytes();
         row.extend_from_slice(key.as_bytes());
         (row, offset)
     };

@@ -4,8 +4,11 @@
 //! the sum stays at zero or above without coordination. A region that holds too little asks the others, and each hands
 //! some over with a change of its own.
 //!
-//! The home spends the accounts of regions that the tenant has left, by overdrawing its own. If such a region returns,
-//! or the home changes, the overdraft counts as a debt, which every region leaves covered. So nothing is spent twice.
+//! The home region spends the accounts of regions that the tenant has left, by overdrawing its own. If such a region
+//! returns, or the home changes, the overdraft counts as a debt, which every region leaves covered.
+//!
+//! Invariant: no unit of stock is spent twice, because a region hands over no more than it holds, and spends no more
+//! than it holds beyond the debts.
 
 pub use crate::command::write::{Handover, Want};
 
@@ -46,8 +49,10 @@ pub(crate) struct Holder<'a> {
 
 impl Holder<'_> {
     pub(crate) fn stock(self, state: Option<&FieldState>) -> Stock {
-        // Never true in the product.
-        let is_orphan = |account: &Account| matches!(account, Account::Own(of) if !self.inherits && of.region == self.origin.region && *of != self.origin);
+        let is_earlier_incarnation = |origin: &Origin| origin.region == self.origin.region && *origin != self.origin;
+        // True only with a planted defect.
+        let is_orphan =
+            |account: &Account| !self.inherits && matches!(account, Account::Own(of) if is_earlier_incarnation(of));
         let mut held: BTreeMap<RegionId, i128> = BTreeMap::new();
         for (account, left) in state.into_iter().flat_map(FieldState::parts).filter(|(of, _)| !is_orphan(of)) {
             let holder = account.holder(self.home);

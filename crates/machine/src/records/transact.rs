@@ -1,9 +1,11 @@
 //! Transactions: checks preconditions and applies operations. Writes one change log entry for the transaction and one
 //! audit log entry for each operation.
 //!
-//! Start at `Step::transact`: `replay` answers a retry, `plan` checks all operations and writes nothing, and `write`
-//! applies them. So a transaction that is refused or deferred changes no record. `Rules` has the constraints of the
-//! tables as the requesting node knows them.
+//! Start at `Executor::transact`: `replay_outcome` handles a retry, `plan_transaction` checks all operations and writes
+//! nothing, and `apply_plan` applies them. `WriteConstraints` has the constraints of the tables as the requesting node
+//! knows them.
+//!
+//! Invariant: a transaction that is refused or deferred changes no record.
 
 use crate::command::write::Want;
 use crate::command::write::{PLAIN, Rules};
@@ -28,11 +30,19 @@ use replication::{Body, Change, Digest, FieldChange, FieldWrite, Header, Op, OpK
 use std::collections::BTreeMap;
 use std::io;
 
-/// The reason why a transaction does not take effect.
-enum Stop {
-    /// It is refused, and the audit log gets this entry.
+/// The result of checking the operations of a transaction.
+enum PlanResult {
+    Ready(Plan),
+    /// The transaction is refused, and the audit log gets this entry.
     Refused(Refusal, AuditDraft),
     Deferred(Deferral),
+}
+
+/// The decision whether a transaction is to be written.
+pub(super) enum TransactionAdmission {
+    Write(Plan),
+    /// The transaction is a retry, or is refused or deferred. Any audit log entry for that is written already.
+    Skip(Outcome),
 }
 
 /// A checked transaction, based on the records before it.
@@ -60,13 +70,13 @@ impl Step<'_> {
     /// Applies a transaction, or refuses all of it.
     pub(crate) fn transact(&mut self, transact: Transact, rules: &Rules) -> io::Result<Outcome> {
         match self.admit(&transact, rules)? {
-            Ok(plan) => self.write(&transact, plan, rules).map(Outcome::Written),
-            Err(outcome) => Ok(outcome),
+            TransactionAdmission::Write(plan) => self.write(&transact, plan, rules).map(Outcome::Written),
+            TransactionAdmission::Skip(outcome) => Ok(outcome),
         }
     }
 
     /// Returns the plan of a transaction, or the outcome of one that is repeated, refused or deferred.
-    pub(super) fn admit(&mut self, transact: &Transact, rules: &Rules) -> io::Result<Result<Plan, Outcome>> {
+    pub(super) fn admit(&mut self, transact: &Transact, rules: &Rules) -> io::Result<TransactionAdmission> {
         if let Some(idempotency) = &transact.idempotency
             && let Some(outcome) = self.replay(transact.tenant, idempotency, &transact.operations)?
         {
@@ -74,22 +84,22 @@ impl Step<'_> {
             let resource = transact.operations.first().map(|operation| operation.resource.clone());
             let action = audit::Action::RequestReplay;
             self.audit(&AuditDraft { action, refused, resource, ..transact.draft.clone() });
-            return Ok(Err(outcome));
+            return Ok(TransactionAdmission::Skip(outcome));
         }
         // An empty `Write` (only that form names a home region) just looks up an earlier result, and there is none.
         if transact.operations.is_empty() && rules.home.is_some() {
-            return Ok(Err(Outcome::Noted));
+            return Ok(TransactionAdmission::Skip(Outcome::Noted));
         }
         Ok(match self.plan(transact, rules)? {
-            Ok(plan) => {
+            PlanResult::Ready(plan) => {
                 self.audit_filters(transact);
-                Ok(plan)
+                TransactionAdmission::Write(plan)
             }
-            Err(Stop::Deferred(deferral)) => Err(Outcome::Deferred(deferral)),
-            Err(Stop::Refused(refusal, draft)) => {
+            PlanResult::Deferred(deferral) => TransactionAdmission::Skip(Outcome::Deferred(deferral)),
+            PlanResult::Refused(refusal, draft) => {
                 self.audit_filters(transact);
                 self.audit(&AuditDraft { refused: Some(refusal.reason().into()), ..draft });
-                Err(Outcome::Refused(refusal))
+                TransactionAdmission::Skip(Outcome::Refused(refusal))
             }
         })
     }
@@ -118,12 +128,12 @@ impl Step<'_> {
 
     /// Checks all operations against the records before the transaction: first the fences, precondition and counters of
     /// each one, then stock, unique indexes and size for all together.
-    fn plan(&mut self, transact: &Transact, rules: &Rules) -> io::Result<Result<Plan, Stop>> {
+    fn plan(&mut self, transact: &Transact, rules: &Rules) -> io::Result<PlanResult> {
         // The tenant is fenced off because it is deleted, or because its regions change.
         if self.is_closed(transact.tenant)?
             || self.is_barred(transact.tenant, rules.residence.as_ref(), rules.needs_regions())?
         {
-            return Ok(Err(Stop::Deferred(Deferral::Outdated)));
+            return Ok(PlanResult::Deferred(Deferral::Outdated));
         }
         // `claims` collects the values for unique indexes, and `wants` the stock to request from other regions.
         let mut plan = Plan::default();
@@ -141,14 +151,14 @@ impl Step<'_> {
             if operation.change != OperationChange::Check
                 && let Some(deferral) = self.fences(transact.tenant, operation.table)?.defer(table, old.as_ref())
             {
-                return Ok(Err(Stop::Deferred(deferral)));
+                return Ok(PlanResult::Deferred(deferral));
             }
             // The record as readers see it: a field whose type or rule was changed (`evolved`) has several slots.
             let known = old.as_ref().map(|old| seen(old, &table.evolved)).filter(|old| self.is_known(operation, old));
             if self.is_expiring(transact.tenant, operation, known.as_deref())? {
-                return Ok(Err(Stop::Deferred(Deferral::Expiring)));
+                return Ok(PlanResult::Deferred(Deferral::Expiring));
             }
-            let refused = |refusal| Ok(Err(Stop::Refused(refusal, draft_of(&transact.draft, operation, &[]))));
+            let refused = |refusal| Ok(PlanResult::Refused(refusal, draft_of(&transact.draft, operation, &[])));
             let existing = known.as_deref().filter(|old| old.exists()).map(|old| (old, seen_version(operation, old)));
             if let Some(refusal) = check_precondition(index, operation, table, existing) {
                 return refused(refusal);
@@ -171,7 +181,7 @@ impl Step<'_> {
             match self.claims(transact.tenant, index, known.as_deref(), &op, rules)? {
                 Some(more) => claims.extend(more),
                 // A unique index is not complete yet.
-                None => return Ok(Err(Stop::Deferred(Deferral::Index))),
+                None => return Ok(PlanResult::Deferred(Deferral::Index)),
             }
             if let OpKind::Upsert { fields: writes } = &mut op.kind
                 && !self.machine.has(defects::PLACE_IGNORED)
@@ -185,13 +195,13 @@ impl Step<'_> {
             plan.olds.push(if rewritten_bytes <= BATCH_BYTES { Old::Held(old) } else { Old::Stored });
         }
         if !wants.is_empty() {
-            return Ok(Err(Stop::Deferred(Deferral::Stock(wants))));
+            return Ok(PlanResult::Deferred(Deferral::Stock(wants)));
         }
         let changed = plan.ops.iter().map(|op| (op.table, op.key.as_str())).collect();
         let refusal = self.clash(transact.tenant, &claims, &changed)?.or_else(|| self.excess(&plan, rewritten_bytes));
         Ok(match refusal {
-            Some(refusal) => Err(Stop::Refused(refusal, self.draft_of_first(transact))),
-            None => Ok(plan),
+            Some(refusal) => PlanResult::Refused(refusal, self.draft_of_first(transact)),
+            None => PlanResult::Ready(plan),
         })
     }
 
@@ -249,7 +259,7 @@ impl Step<'_> {
                 Old::Held(old) => old,
                 Old::Stored => self.load(transact.tenant, operation.table, &operation.key)?,
             };
-            let op = observe(old.as_ref(), planned.next().expect("each operation that changes something was planned"));
+            let op = observe(old.as_ref(), planned.next().expect("the plan has an op for each changing operation"));
             let merged = self.store(header.writer(), &op, old.as_ref())?;
             self.audit(&draft_of(&transact.draft, operation, &merged.touched));
             let known = seen(&merged.record, &rules.of(operation.table).evolved);
@@ -341,8 +351,8 @@ fn seen_version(operation: &RecordOperation, record: &Record) -> Stamp {
     version_seen(operation.seen.as_ref(), record)
 }
 
-/// Converts a client's operation to its replicated form; `None` if it only checks a precondition. `is_ahead` tells the
-/// writes that a snapshot has brought before their changes.
+/// Converts a client's operation to its replicated form; `None` if it only checks a precondition. `is_ahead` detects
+/// the writes that a snapshot has brought before their changes.
 fn to_op(
     operation: &RecordOperation,
     table: &KnownTable,

@@ -1,4 +1,7 @@
 //! Applying the changes of other regions, and storing their acknowledgements of this region's changes.
+//!
+//! Invariant: a change is applied at most once, directly after the previous one of its origin, and after all changes
+//! that it depends on.
 
 use crate::command::Outcome;
 use crate::compat::replay;

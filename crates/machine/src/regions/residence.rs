@@ -1,8 +1,10 @@
 //! Changes of a tenant's regions, as each region enforces them in the order of its own log.
 //!
 //! A new region is filled with a copy (`fill`), the old regions raise a barrier, the control plane commits the new
-//! list, and regions that have left erase the tenant (`leave`). A [`Presence`] is the state of one region. Every
-//! command names the epoch of the topology that asks for it, so one from a stale node changes nothing.
+//! list, and regions that have left erase the tenant (`leave`). A [`TenantPresence`] is the state of one region.
+//!
+//! Invariant: the epoch of a presence never decreases. Every command names the epoch of its topology, so one from a
+//! stale node changes nothing.
 
 mod compare;
 mod fill;
@@ -45,7 +47,7 @@ impl Step<'_> {
         Ok(Outcome::Residence(new.map_or(ResidenceOutcome::Ignored, ResidenceOutcome::Done)))
     }
 
-    /// Takes an action that is not outdated. Returns `None` if it does not fit the role.
+    /// Executes an action that is not outdated. Returns `None` if it is not valid for the current role.
     fn next_presence(
         &mut self,
         tenant: TenantId,
@@ -64,7 +66,7 @@ impl Step<'_> {
             (Action::Begin, _) if is_later => with(Role::Filling(Fill::begin(tenant, applied))),
             (Action::Copy(piece), Role::Filling(fill)) => self.fill(tenant, piece, fill.clone(), old.clone())?,
             (Action::Confirm(cut), Role::Filling(Fill { next: None, .. })) => {
-                // The rest of a snapshot could skip changes of the tenant, whose pieces were not joined.
+                // The rest of a snapshot could skip changes of the tenant, whose chunks were not merged.
                 let joined = self.state.values.joined.get(&tenant.partition(self.machine.partitions));
                 with(Role::Serving).filter(|_| applied.covers(&cut) && joined.is_none_or(|far| applied.covers(far)))
             }
@@ -98,8 +100,8 @@ impl Step<'_> {
         self.state.fences.remove(&(tenant, WHOLE_TENANT));
     }
 
-    /// Returns whether a write has to be deferred. `needs_regions` says that it is right only with the present home and
-    /// list of regions.
+    /// Returns whether a write has to be deferred. `depends_on_regions` says that it is correct only with the current
+    /// home and list of regions.
     pub(crate) fn is_barred(
         &mut self,
         tenant: TenantId,
@@ -142,7 +144,7 @@ impl Step<'_> {
         })
     }
 
-    /// Returns whether the pieces of a snapshot may be merged into a tenant's rows.
+    /// Returns whether the chunks of a snapshot may be merged into a tenant's rows.
     pub(crate) fn takes_snapshots(&mut self, tenant: TenantId) -> io::Result<bool> {
         Ok(self.presence(tenant)?.is_none_or(|presence| presence.role.is_whole()))
     }

@@ -1,10 +1,13 @@
 //! Removing what is left of erased data in one region. The records themselves are deleted by changes, in all regions.
+//!
+//! Invariant: no command here removes a record that still exists, a change log entry or an audit log entry.
 
 pub use crate::command::remove::EraseCommand;
 
 use crate::command::Outcome;
 use crate::data::{DataMachine, Step};
 use crate::inventory::Place;
+use crate::state::rows::Range;
 use crate::{keys, kinds};
 use model::{PartitionId, TenantId, VersionVector};
 use std::io;
@@ -16,9 +19,6 @@ const REMOVABLE: [Keyspace; 4] = [keys::CONFLICT, keys::IDEMPOTENCY, keys::HISTO
 
 /// The places whose rows have the tenant's id after their prefix.
 const BY_TENANT: [Place; 5] = [Place::Responses, Place::Conflicts, Place::Copies, Place::Versions, Place::Indexes];
-
-/// A range of keys: the first one, and the one after the last.
-type Range = (Keyspace, Vec<u8>, Vec<u8>);
 
 /// Returns the ranges with everything of a tenant except for its records.
 fn ranges(tenant: TenantId) -> Vec<Range> {

@@ -1,8 +1,10 @@
 //! Fences: decisions of the control plane that a region enforces in the order of its own log.
 //!
 //! Any node builds transactions, from a copy of the control plane that may be stale. Once a fence is raised, a
-//! transaction that was built without knowing of the decision is deferred. The outcome of raising a fence covers all
-//! writes accepted before it, so a caller with the outcomes of all regions knows which changes to wait for.
+//! transaction that was built without knowing of the decision is deferred.
+//!
+//! Invariant: the outcome of raising a fence covers all writes that this region accepted before it, so a caller with
+//! the outcomes of all regions knows which changes to wait for.
 
 pub use crate::command::remove::{ErasedRecords, Fence, FirstFences};
 

@@ -2,6 +2,9 @@
 //!
 //! A task on the group's leader finds such rows and removes them through the log, so that all replicas stay equal.
 //! Purging is local to a region, except for records: they are deleted by changes, which replicate like any other.
+//!
+//! Invariant: `PurgeCommand::Tombstones` removes a tombstone only if the command's `stable` vector, the changes that
+//! all regions have, covers it.
 
 pub use crate::command::remove::{Due, Expired, Overdrawn, PurgeCommand};
 

@@ -1,7 +1,7 @@
 //! Deletions by the platform: of expired records, and of erased ones.
 //!
-//! They use [`OpKind::Purge`], which deletes only the values up to a stamp and spares later writes. So a region that
-//! knows of the deletion may use the key again at once.
+//! Invariant: each deletion is an [`OpKind::Purge`], which deletes only the values up to a stamp and spares later
+//! writes. So a region that knows of the deletion may use the key again at once.
 
 use crate::command::remove::{Due, ErasedRecords, Expired, FirstFences, Overdrawn};
 use crate::data::Step;

@@ -1,7 +1,9 @@
-//! Reading the chunks (pieces) of a partition's snapshot for another region.
+//! Reading the chunks of a partition's snapshot for another region.
 //!
 //! A cursor is a stage (records, then results of requests, then conflicts), a key and a field. Keys begin with the
-//! tenant id. Records change between two pieces, so a cursor never assumes that its record is unchanged or still there.
+//! tenant id. Records change between two chunks, so a cursor never assumes that its record is unchanged or still there.
+//!
+//! Invariant: a chunk, its positions and its summary are all read from one snapshot of storage.
 
 use super::verify::{Summary, end_of};
 use crate::command::snapshot::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, after};
@@ -22,8 +24,8 @@ use storage::Keyspace;
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
 impl DataMachine {
-    /// Reads the piece at a cursor. Returns it with the next cursor, and with a summary of the records between the two
-    /// cursors, by which the receiver verifies it. The last piece is empty.
+    /// Reads the chunk at a cursor. Returns it with the next cursor, and with a summary of the records between the two
+    /// cursors, by which the receiver verifies it. The last chunk is empty.
     pub fn piece(
         &self,
         partition: PartitionId,
@@ -39,7 +41,7 @@ impl DataMachine {
     fn piece_of(&self, reader: &Reader, scope: &Scope, at: &Cursor) -> io::Result<(Piece, Option<Cursor>)> {
         let partition = reader.partition;
         let positions = reader.positions.clone();
-        // A piece covers one tenant. After the last one the next stage begins, or the empty last piece follows.
+        // A chunk covers one tenant. After the last one the next stage begins, or the empty last chunk follows.
         let Some(tenant) = scope.tenants.iter().copied().find(|tenant| end_of(*tenant) > at.key) else {
             if let Some(stage) = at.stage.next() {
                 return self.piece_of(reader, scope, &Cursor { stage, ..Cursor::default() });
@@ -59,7 +61,7 @@ impl DataMachine {
                 // `fields` is the first and last field covered. The cursor's field applies only to its own record.
                 fields.0 = if from == at.key { at.field } else { ALL_FIELDS.0 };
                 let is_large = rows.first().is_some_and(|(_, row)| row.len() > self.sizes.piece_bytes);
-                // A large record is sent alone, in several pieces that each cover a range of its fields.
+                // A large record is sent alone, in several chunks that each cover a range of its fields.
                 let is_part = is_large || fields.0 > ALL_FIELDS.0;
                 if is_part {
                     // The record may have become small, or be gone.
@@ -82,7 +84,7 @@ impl DataMachine {
         Ok((piece, next))
     }
 
-    /// Returns the next rows, and the end of the range in which there are no others. A row that is larger than a piece
+    /// Returns the next rows, and the end of the range in which there are no others. A row that is larger than a chunk
     /// comes only if its key is `from`, and alone.
     pub(crate) fn rows_of_piece(
         &self,
@@ -108,7 +110,7 @@ fn decoded<T: DeserializeOwned, C: FromIterator<(Vec<u8>, T)>>(rows: Rows) -> io
     rows.into_iter().map(|(key, row)| Ok((key, stored(&row)?))).collect()
 }
 
-/// Trims a record to the fields from `from` on that fit into a piece, at least one. Returns the last field id covered.
+/// Trims a record to the fields from `from` on that fit into a chunk, at least one. Returns the last field id covered.
 pub(crate) fn trim_fields(record: &mut Record, from: FieldId, piece_bytes: usize) -> FieldId {
     record.fields = record.fields.split_off(&from);
     let mut size_bytes = 0;

@@ -1,7 +1,7 @@
-//! Verification of a snapshot's chunk (piece) before it is merged: it leaves no gap after the previous piece, and has
-//! all records that its source stores in its range.
+//! Verification of a snapshot's chunk before it is merged. Nothing here uses the code that cuts chunks.
 //!
-//! So consecutive verified pieces make up the whole partition. Nothing here uses the code that cuts pieces.
+//! Invariant: a verified chunk leaves no gap after the previous one, and has all records that its source stores in its
+//! range. So consecutive verified chunks cover every tenant that they include completely.
 
 use crate::command::snapshot::{ALL_FIELDS, Content, Cursor, PIECE_ROWS, Piece, Scope, Stage, after};
 use crate::keys;
@@ -25,16 +25,16 @@ pub struct Summary {
     hash: Sum,
 }
 
-/// The reason why a piece must not be joined.
+/// The reason why a chunk must not be merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsound {
-    /// The piece does not begin where the one before ended, or is no range.
-    #[error("it does not continue the piece before it")]
+    /// The chunk does not begin where the one before ended, or is no range.
+    #[error("the chunk does not start where the previous one ended")]
     Gap,
-    /// The piece lacks something, or has something else.
-    #[error("its {sent} records are not the {stored} that the source has")]
+    /// The chunk's records differ from the source's summary.
+    #[error("the chunk's {sent} records differ from the {stored} that the source has")]
     Differs {
-        /// The number of records in the piece.
+        /// The number of records in the chunk.
         sent: u64,
         /// The number of records that the source has counted.
         stored: u64,
@@ -73,7 +73,7 @@ impl Summary {
 }
 
 impl Piece {
-    /// Verifies the piece sent for the cursor `at`, and returns the next cursor.
+    /// Verifies the chunk sent for the cursor `at`, and returns the next cursor.
     pub fn verify(&self, at: &Cursor, source: Summary) -> Result<Option<Cursor>, Unsound> {
         if !self.continues(at) {
             return Err(Unsound::Gap);
@@ -88,9 +88,9 @@ impl Piece {
         Ok(self.next())
     }
 
-    /// Returns the cursor after the keys and fields that the piece covers; none after the last piece.
+    /// Returns the cursor after the keys and fields that the chunk covers; none after the last chunk.
     pub(super) fn next(&self) -> Option<Cursor> {
-        // Unless the last possible field is covered, the next piece continues the same record.
+        // Unless the last possible field is covered, the next chunk continues the same record.
         let (key, field) = match self.fields.1.get().checked_add(1) {
             Some(field) => (&self.keys.0, FieldId::new(field)),
             None => (&self.keys.1, ALL_FIELDS.0),
@@ -106,7 +106,7 @@ impl Piece {
         }
     }
 
-    /// Returns whether the piece is well-formed and begins at `at`. Only the last piece has an empty end key.
+    /// Returns whether the chunk is well-formed and begins at `at`. Only the last chunk has an empty end key.
     fn continues(&self, at: &Cursor) -> bool {
         let (from, end) = &self.keys;
         if end.is_empty() {
@@ -116,10 +116,10 @@ impl Piece {
         let requested = (at.stage, &at.key);
         let is_next = match begins == requested {
             true => self.fields.0 == at.field,
-            // A piece may skip to the start of a tenant: those that only one of the regions may have are left out.
+            // A chunk may skip to the start of a tenant: those that only one of the regions may have are left out.
             false => begins > requested && from.len() == TENANT_BYTES && self.fields.0 == ALL_FIELDS.0,
         };
-        // A piece with only some of the fields must cover exactly one record.
+        // A chunk with only some of the fields must cover exactly one record.
         let is_part = self.fields.0 <= self.fields.1 && self.stage() == Stage::Records && *end == after(from);
         is_next && from < end && (self.fields == ALL_FIELDS || is_part)
     }

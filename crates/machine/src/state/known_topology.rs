@@ -6,7 +6,7 @@ use model::cluster::Cluster;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Clones share the topology. Its epoch never decreases.
+/// A shared handle to the newest known topology. Its epoch never decreases.
 #[derive(Clone)]
 pub struct KnownTopology(Arc<Shared>);
 
@@ -25,12 +25,12 @@ impl KnownTopology {
         self.0.current.load_full()
     }
 
-    /// Reads the topology without counting a reference, for the path of requests.
+    /// Reads the topology without cloning the `Arc`, for the hot path of requests.
     pub fn with<T>(&self, read: impl FnOnce(&Topology) -> T) -> T {
         read(&self.0.current.load())
     }
 
-    /// Takes a committed topology, unless a later one is known.
+    /// Stores a committed topology, unless a later one is known.
     pub fn learn(&self, topology: &Arc<Topology>) {
         self.0.epoch.send_if_modified(|epoch| {
             let is_newer = topology.epoch > *epoch;

@@ -20,7 +20,7 @@ use storage::StateStore;
 #[derive(Clone)]
 pub struct AuditLogWriter {
     topology: KnownTopology,
-    /// Whether every replica writes the present entries itself, and not the leader for all.
+    /// Whether each replica executes the current log entry itself, instead of writing the leader's effects.
     is_replayed: bool,
     region: String,
     group: GroupId,
@@ -78,7 +78,8 @@ impl AuditLogWriter {
         self.is_replayed = true;
     }
 
-    /// Returns the name of a node for an entry. Replicas may know different topologies, but all know the founders.
+    /// Returns the name of a node for an audit log entry. Replicas may know different topologies, so a replayed entry
+    /// names only the founding nodes, which all of them know.
     fn node_name(&self, id: NodeId) -> String {
         self.topology.with(|topology| match topology.founding.node(id) {
             Some((_, founder)) => founder.name.clone(),

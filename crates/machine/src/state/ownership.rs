@@ -1,5 +1,8 @@
-//! The stored state of ownerships and routes. A group without a row for a partition has it if `partition mod groups` is
-//! its number.
+//! The stored state of ownerships and routes. A group without a row for a partition owns it if `partition mod groups`
+//! is its number.
+//!
+//! Invariant: a command replaces a route only with a later generation, or with another group while the route's
+//! generation is 0.
 
 use crate::command::partition::Move;
 use crate::keys;
@@ -22,7 +25,7 @@ pub struct Ownership {
     pub stage: Stage,
 }
 
-/// New variants go last.
+/// The stage of a group's ownership of a partition. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     /// The group has no rows of the partition.
@@ -55,7 +58,7 @@ pub struct Import {
     pub attempt: Move,
     /// The epoch of the topology that has asked for the move.
     pub epoch: u64,
-    /// The sequence number of the next piece.
+    /// The sequence number of the next chunk.
     pub next: u64,
     /// The tenants of which rows have arrived.
     pub tenants: BTreeSet<TenantId>,
@@ -111,7 +114,7 @@ impl Ownerships {
         keys::parse_ownership(key).or(keys::parse_route(key)).is_some()
     }
 
-    /// Takes note of a row of `meta`.
+    /// Loads a row of `meta`, if it is an ownership or a route.
     pub(crate) fn take(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         if let Some(partition) = keys::parse_ownership(key) {
             self.rows.insert(partition, stored(value)?);
@@ -145,7 +148,7 @@ impl Ownerships {
         })
     }
 
-    /// Returns the encoded facts that a backup must have. Imports and attempts that came to nothing add none.
+    /// Returns the encoded ownerships and routes that a backup must have. Imports and aborted attempts add none.
     pub(crate) fn facts(&self) -> Vec<Vec<u8>> {
         let counts = |ownership: &Ownership| ownership.generation > 0 || matches!(ownership.stage, Stage::Sealed(_));
         let rows = self.rows.iter().filter(|(_, ownership)| counts(ownership));

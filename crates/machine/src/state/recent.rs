@@ -39,7 +39,7 @@ impl Recent {
         let mut recent = Self::default();
         for (key, row) in rows {
             let number = key[1..].try_into().map(u64::from_be_bytes);
-            let number = number.map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "a row without a number"))?;
+            let number = number.map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "invalid identity key"))?;
             recent.push(number, stored(&row)?);
         }
         Ok(recent)

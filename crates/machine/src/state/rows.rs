@@ -1,4 +1,7 @@
 //! The rows outside `meta` that move with a partition. Audit logs, events and leases stay in their group.
+//!
+//! Invariant: every kind of row whose key starts with a tenant or a partition is listed here, so a move leaves none
+//! behind. A test compares these lists with [`crate::kinds`].
 
 use crate::keys::{self, CHANGE, CONFLICT, DATA, DUTY, IDEMPOTENCY};
 use model::{PartitionId, TenantId};
@@ -32,6 +35,7 @@ const OF_PARTITION: [Section; 2] = [(CHANGE, b""), (DUTY, b"f")];
 /// The rows of erasures. Their keys name no tenant, so each move copies all of them, and none deletes them.
 const SHARED: [Section; 2] = [(DUTY, b"z"), (DUTY, b"Z")];
 
+/// The tenant or partition with which a row moves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     Tenant(TenantId),
@@ -71,7 +75,7 @@ pub(crate) fn owner_of(keyspace: Keyspace, key: &[u8]) -> Option<Owner> {
 /// Returns the range of the keys that begin with a section's prefix and an id.
 fn range((keyspace, prefix): Section, id: &[u8]) -> Range {
     let from = [prefix, id].concat();
-    let to = model::index::after_all(from.clone()).expect("no id is the highest of its type");
+    let to = model::index::after_all(from.clone()).expect("an id is never the maximum of its type");
     (keyspace, from, to)
 }
 
@@ -123,7 +127,7 @@ mod tests {
             ![keys::META, keys::EVENT, keys::BUCKET].contains(keyspace)
                 && owner_of(*keyspace, &[*prefix, &[0; 8][..]].concat()).is_none()
         });
-        // Those of leased tasks and of received events, the index of listens, and the pieces of an import.
+        // Those of leased tasks and of received events, the index of listens, and the chunks of an import.
         assert_eq!(staying.map(|kind| kind.1[0]).collect::<BTreeSet<u8>>(), BTreeSet::from(*b"adiklpru"));
     }
 }

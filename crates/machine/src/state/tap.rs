@@ -1,4 +1,8 @@
-//! The keys of a partition that were written while it is copied. They are only in memory: a new leader compares all rows.
+//! Records the keys of a partition that are written while it is exported. They are only in memory: a new leader
+//! compares all rows.
+//!
+//! Invariant: every write to the partition is in the tap until it is taken for sending; if the tap cannot hold one, the
+//! export fails.
 
 use super::rows::{Range, owner_of};
 use crate::command::partition::Move;
@@ -13,6 +17,7 @@ const MEMORY_BYTES_MAX: usize = 32 << 20;
 const ENTRY_BYTES: usize = 96;
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
+/// The keys and ranges that an export has to send again.
 pub(crate) struct Tap {
     pub(crate) attempt: Move,
     partitions: u16,
@@ -42,7 +47,7 @@ impl Tap {
         }
     }
 
-    /// Notes the partition's writes in a batch. Returns false if the copy cannot follow them.
+    /// Records the partition's writes in a batch. Returns false if the copy cannot follow them.
     pub(crate) fn record(&mut self, batch: &Batch) -> bool {
         for (keyspace, key, update) in batch.writes() {
             if !owner_of(keyspace, key).is_some_and(|owner| owner.moves_with(self.attempt.partition, self.partitions)) {
@@ -87,8 +92,8 @@ impl Tap {
             keys.push(key);
         }
         // The loop above goes by the backlog, so a key that it does not count would never be sent.
-        assert_eq!(self.keys.is_empty(), self.backlog_bytes == 0, "the backlog is the size of the noted rows");
-        assert_eq!(self.is_empty(), self.memory_bytes == 0, "the memory is that of the noted keys and ranges");
+        assert_eq!(self.keys.is_empty(), self.backlog_bytes == 0, "backlog size disagrees with the recorded keys");
+        assert_eq!(self.is_empty(), self.memory_bytes == 0, "memory size disagrees with the recorded keys and ranges");
         (ranges, keys)
     }
 }

@@ -1,5 +1,5 @@
-//! The values of a group that are kept in memory. They are read from the written rows, so they are the same whether this
-//! node evaluated the commands or only wrote their effects.
+//! The values of a group that are kept in memory. They are read from the written rows, so they are the same whether
+//! this node evaluated the commands or only wrote their effects.
 
 use super::ownership::{Ownerships, Stage};
 use super::tap::Tap;
@@ -58,8 +58,7 @@ impl Values {
         Arc::new(self.open_positions().map(|(partition, _)| (*partition, self.vector(*partition))).collect())
     }
 
-    /// Takes note of the row of an ownership or a route. The batch that gives a partition up also deletes its other
-    /// rows.
+    /// Loads the row of an ownership or a route. The batch that releases a partition also deletes its other rows.
     fn take_ownership(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
         Arc::make_mut(&mut self.ownerships).take(key, value)?;
         if let Some(partition) = keys::parse_ownership(key)
@@ -157,7 +156,7 @@ pub(crate) fn frontier(row: &[u8]) -> io::Result<(Frontier, Hlc)> {
     Ok((frontier, hlc))
 }
 
-/// Returns whether a write gives a leased task to a node. Reports write the lease too, with their number.
+/// Returns whether a write gives a leased task to a node. Checkpoints write the lease too, with their number.
 fn assigns((keyspace, key, update): Write<'_>) -> bool {
     keyspace == keys::DUTY
         && keys::lease_task(key).is_some()

@@ -1,5 +1,4 @@
-//! Tests for the limits of one log entry, in numbers, memory and time, and for the unchanged effect of entries of the
-//! first release.
+//! Tests of the limits of one log entry, in numbers, memory and time, and of replaying entries of the first release.
 
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, transact};
 use crate::command::{
@@ -68,7 +67,7 @@ fn what_regions_add_together_beyond_the_range_reads_as_its_end_and_can_be_taken_
     assert_eq!((count(&eu, "a"), count(&us, "a")), (Some(Value::Int(i64::MAX)), Some(Value::Int(i64::MAX))));
     assert_eq!(eu.one(add("a", 1)), Outcome::Refused(Refusal::OutOfRange(0, COUNT)));
     assert!(matches!(eu.one(add("a", -10)), Outcome::Written(_)));
-    assert_eq!(count(&eu, "a"), Some(Value::Int(i64::MAX)), "the sum is still beyond it");
+    assert_eq!(count(&eu, "a"), Some(Value::Int(i64::MAX)), "the true sum is still out of range");
     eu.one(set("a", 3));
     let to_us = eu.exchange();
     us.one(to_us);
@@ -95,7 +94,7 @@ fn entries_of_the_first_release_do_what_they_did() {
     assert_eq!((leaf.action.as_str(), leaf.resource), ("", None));
     // A page has as many records as requested, also in the audit log.
     fill(&*fixture.machine.read_space(), 5, PAGE_BYTES / 2);
-    let Outcome::Records(found) = fixture.one(read(&page(None))) else { panic!("a read finds") };
+    let Outcome::Records(found) = fixture.one(read(&page(None))) else { panic!("expected records") };
     assert_eq!((found.records.len(), found.more.as_deref()), (3, Some("k01")));
     assert_eq!(fixture.leaves().last().unwrap().count, Some(6));
 }
@@ -152,10 +151,10 @@ fn a_page_ends_with_its_bytes_and_all_pages_hold_every_record_once() {
     let mut pages = 0;
     loop {
         let Outcome::Records(Found { records, more, .. }) = fixture.one(read(&page(after))) else {
-            panic!("a read finds")
+            panic!("expected records")
         };
         assert!(!records.is_empty() && records.len() <= 4, "{}", records.len());
-        assert_eq!(fixture.leaves().last().unwrap().count, Some(records.len() as u64), "nobody saw the others");
+        assert_eq!(fixture.leaves().last().unwrap().count, Some(records.len() as u64), "only these are audited");
         keys.extend(records.into_iter().map(|(key, _)| key));
         pages += 1;
         if more.is_none() {
@@ -183,7 +182,7 @@ fn many_reads_of_one_entry_are_bounded_together_and_cost_its_writes_nothing() {
     assert_eq!(answered, ENTRY_BYTES / PAGE_BYTES);
     assert_eq!(outcomes.iter().filter(|outcome| **outcome == Outcome::Crowded).count(), 20 - answered);
     assert!(matches!(outcomes[20], Outcome::Written(_)));
-    assert_eq!(fixture.leaves().len(), answered + 1, "who saw nothing is not said to have seen something");
+    assert_eq!(fixture.leaves().len(), answered + 1, "skipped reads are not audited");
     // A replica on which no caller waits reaches the same state.
     let mut other = Fixture::new(1);
     fill(&*other.machine.read_space(), 2, PAGE_BYTES);
@@ -244,7 +243,7 @@ fn a_crash_in_the_middle_of_a_large_entry_does_nothing_twice() {
         open(&engine).flush().unwrap();
         engine.cut_after(writes);
         let mut fixture = Fixture { evaluates: false, ..Fixture::on(open(&engine), 1) };
-        assert!(fixture.try_apply(&commands, false).is_err(), "{writes} batches were all");
+        assert!(fixture.try_apply(&commands, false).is_err(), "no crash after {writes} batches");
         let engine = engine.crash();
         let mut fixture = Fixture { evaluates: false, ..Fixture::on(open(&engine), 1) };
         fixture.try_apply(&commands, false).unwrap();

@@ -1,6 +1,6 @@
-//! Tests of writes that create or change, have conditions on values or generate keys, and of records that are due.
+//! Tests of create-or-patch, conditions on values, generated keys, and expiry by a time field.
 
-use super::stock::{exchange, write};
+use super::stock::{exchange, is_written, write};
 use super::{CITY, COUNT, Fixture, NAME, TABLE, TENANT, text};
 use crate::command::remove::{Due, Expired, Fence, PurgeCommand};
 use crate::command::{Command, Condition, Deferral, Idempotency, OnValues, OperationChange, Outcome, Refusal, Write};
@@ -26,10 +26,6 @@ fn set(key: &str, field: FieldId, value: Value) -> Write {
 fn with(condition: Condition, mut write: Write) -> Write {
     write.transact.operations[0].condition = condition;
     write
-}
-
-fn is_written(fixture: &mut Fixture, write: Write) -> bool {
-    matches!(fixture.one(Command::Write(write)), Outcome::Written(_))
 }
 
 #[test]
@@ -74,7 +70,7 @@ fn a_retry_in_another_region_leads_to_the_same_generated_key() {
     request.transact.idempotency = Some(Idempotency { key: "once".into(), digest: [0; 32] });
     let mut keys = Vec::new();
     for at in [0, 0, 1] {
-        let Outcome::Written(written) = beds[at].one(Command::Write(request.clone())) else { panic!("it is refused") };
+        let Outcome::Written(written) = beds[at].one(Command::Write(request.clone())) else { panic!("not written") };
         keys.push(generated::key(written.stamp, 1));
         exchange(&mut beds);
     }

@@ -1,4 +1,4 @@
-//! Tests of copies: they have the records of one point in time, whatever is written meanwhile.
+//! Tests of table copies: they have the records of one point in time, despite concurrent writes.
 
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{Command, Condition, CopyCommand, OperationChange, RecordOperation, Select};
@@ -61,7 +61,7 @@ fn records(fixture: &Fixture, table: TableId) -> BTreeMap<String, Vec<Value>> {
     }
 }
 
-/// Copies a table while it is written, and returns what it was when the copy began, and the copy.
+/// Copies a table under concurrent writes. Returns its records at the start of the copy, and those of the copy.
 fn copied(fixture: &mut Fixture, writes: &[Write]) -> [BTreeMap<String, Vec<Value>>; 2] {
     fill(fixture);
     go_on(fixture, Some(COPY));
@@ -80,7 +80,7 @@ fn copied(fixture: &mut Fixture, writes: &[Write]) -> [BTreeMap<String, Vec<Valu
         false,
         1,
     );
-    assert!(left.unwrap().is_empty(), "nothing stays aside");
+    assert!(left.unwrap().is_empty(), "pre-images are left over");
     [before, records(fixture, COPY)]
 }
 

@@ -1,4 +1,4 @@
-//! Tests for deduplication: each event is in the log once, however often it is delivered and whenever the log is read.
+//! Tests of deduplication: each event is stored once, however often it is delivered.
 
 use super::Fixture;
 use crate::command::{Command, DedupKey, Idempotency, Identity, Ingest, Outcome, Refusal};
@@ -33,8 +33,8 @@ fn took(applied: u32) -> Outcome {
 
 impl Fixture {
     fn events(&self) -> Vec<String> {
-        let kept = self.machine.events(0, usize::MAX).expect("memory does not fail");
-        assert!(kept.iter().map(|(number, _)| *number).eq(0..kept.len() as u64), "numbers have no hole");
+        let kept = self.machine.events(0, usize::MAX).unwrap();
+        assert!(kept.iter().map(|(number, _)| *number).eq(0..kept.len() as u64), "event numbers have a gap");
         kept.into_iter().map(|(_, event)| String::from_utf8(event).expect("these events are text")).collect()
     }
 }
@@ -53,7 +53,7 @@ fn events_that_their_source_delivers_again_are_kept_once() {
     fixture.one(places("file/b", &[17]));
     fixture.one(ingest(&["17"], DedupKey::Off));
     assert_eq!(fixture.events(), ["0", "17", "40", "77", "17", "17"]);
-    assert_eq!(fixture.leaves().len(), 4, "what was delivered again is recorded too");
+    assert_eq!(fixture.leaves().len(), 4, "redeliveries are audited too");
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn an_event_that_comes_again_by_its_identity_is_kept_once_also_after_a_restart()
     assert_eq!(
         fixture.one(ingest(&["a", "a"], DedupKey::Identities(vec![None, None]))),
         took(2),
-        "nothing to be known by"
+        "events without an identity are always stored"
     );
     assert_eq!(fixture.events(), ["a", "b", "c", "d", "a", "a"]);
 }
@@ -112,7 +112,7 @@ fn identities_are_remembered_for_a_bounded_time_and_no_longer() {
     assert_eq!(fixture.one(by_identity(&["a", "b"])), took(1));
     fixture.wall_ms += 1;
     fixture.one(by_identity(&["c"]));
-    assert_eq!(fixture.one(by_identity(&["a", "b"])), took(1), "a is forgotten, b is not");
+    assert_eq!(fixture.one(by_identity(&["a", "b"])), took(1), "a has expired, b has not");
     fixture.reopen();
     assert_eq!(fixture.one(by_identity(&["a", "b", "c"])), took(0));
 }

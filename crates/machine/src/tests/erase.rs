@@ -1,6 +1,6 @@
-//! Tests of erasures: what a region removes, and what the control plane remembers.
+//! Tests of erasures: the rows that a region removes, and the progress that the control plane stores.
 
-use super::{COUNT, Fixture, NAME, TABLE, TENANT, account, cluster, text, transact};
+use super::{COUNT, Fixture, NAME, OTHER, TABLE, TENANT, account, cluster, text, transact};
 use crate::command::remove::{EraseCommand, Expired, PurgeCommand};
 use crate::command::{Command, Condition, Idempotency, OperationChange, Outcome};
 use crate::compat::Edition;
@@ -21,8 +21,6 @@ use model::{FieldKind, GroupId, Hlc, Merge, RegionId, TenantId, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use storage::{Engine as _, MemoryEngine};
-
-const OTHER: TenantId = TenantId::new(8);
 
 fn put(fixture: &mut Fixture, tenant: TenantId, key: &str) {
     let set = vec![(NAME, Merge::Lww, text("a"))];
@@ -121,7 +119,7 @@ impl Plane {
         let entry = Entry { wall_ms: self.wall_ms, nonce: [0; 16], commands, edition: Edition::NEWEST };
         let prepared = self.machines[0].prepare(self.index - 1, entry).unwrap();
         let committed = Committed { index: self.index, command: &prepared.entry, is_awaited: true };
-        let answers = self.machines.each_ref().map(|one| one.apply(&[committed], &|_| Vec::new()).unwrap().remove(0));
+        let answers = self.machines.each_ref().map(|node| node.apply(&[committed], &|_| Vec::new()).unwrap().remove(0));
         let outcome = decode(&prepared.outcomes(&answers[0]).unwrap()[0]).unwrap();
         let [one, other] = self.machines.each_ref().map(ControlMachine::control);
         assert_eq!((&one.erasures, &one.tenants, &one.users), (&other.erasures, &other.tenants, &other.users));
@@ -147,7 +145,7 @@ impl Plane {
 #[test]
 fn a_deleted_tenant_comes_back_in_time_and_is_a_name_afterwards() {
     let mut plane = Plane::new();
-    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("there is none") };
+    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("tenant not created") };
     let draft = AuditDraft::new(audit::Action::UserCreate);
     plane.apply(&ControlCommand::CreateUser { account: Account { tenant: acme.id, ..account(&[Role::Agent]) }, draft });
     let login = plane.machines[0].control().users.values().next().unwrap().login.as_str().to_owned();
@@ -156,7 +154,7 @@ fn a_deleted_tenant_comes_back_in_time_and_is_a_name_afterwards() {
         draft: AuditDraft::new(audit::Action::RetentionUpdate),
     };
     plane.apply(&hold(Some("file 7")));
-    assert!(matches!(plane.erase(ErasureChange::Tenant(acme.id)), ControlOutcome::Invalid(_)), "holds win");
+    assert!(matches!(plane.erase(ErasureChange::Tenant(acme.id)), ControlOutcome::Invalid(_)), "held");
     plane.apply(&hold(None));
 
     let sees = |plane: &Plane| {
@@ -166,7 +164,7 @@ fn a_deleted_tenant_comes_back_in_time_and_is_a_name_afterwards() {
     assert_eq!(plane.erase(ErasureChange::Tenant(acme.id)), ControlOutcome::Erasure(1));
     assert_eq!(sees(&plane), (false, false));
     assert_eq!(plane.create("acme"), ControlOutcome::Exists);
-    assert_eq!(plane.erase(ErasureChange::Tenant(acme.id)), ControlOutcome::Missing, "it is deleted");
+    assert_eq!(plane.erase(ErasureChange::Tenant(acme.id)), ControlOutcome::Missing, "already deleted");
     assert_eq!(plane.erase(ErasureChange::TakeBack(acme.id)), ControlOutcome::Tenant(acme.clone()));
     assert_eq!(sees(&plane), (true, true));
 
@@ -177,19 +175,19 @@ fn a_deleted_tenant_comes_back_in_time_and_is_a_name_afterwards() {
     plane.erase(ErasureChange::Erased(1, RegionId::new(1), Erased::default()));
     plane.erase(ErasureChange::Deleted(1, VersionVector::new()));
     plane.erase(ErasureChange::Values(1, vec![0], true));
-    assert_eq!(plane.machines[1].control().erasures[&1].ended_ms, None, "records came back, so regions begin again");
+    assert_eq!(plane.machines[1].control().erasures[&1].ended_ms, None, "regions must report again");
     plane.erase(ErasureChange::Erased(1, RegionId::new(1), Erased::default()));
     let control = plane.machines[1].control();
     assert!(control.erasures[&1].ended_ms.is_some());
     let user = &control.users[&control.user_ids[&login]];
     assert!(user.person.is_empty() && user.disabled && user.grants.is_empty(), "{user:?}");
-    assert_eq!(plane.create("acme"), ControlOutcome::Exists, "the audit log has the name");
+    assert_eq!(plane.create("acme"), ControlOutcome::Exists, "the name stays reserved");
 }
 
 #[test]
 fn an_erasure_begins_again_in_a_restored_cluster() {
     let mut plane = Plane::new();
-    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("there is none") };
+    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("tenant not created") };
     let records = BTreeMap::from([(TABLE, BTreeSet::from(["0041 44 555 01 02".to_owned()]))]);
     let subject = Subject::Records(records.clone());
     assert_eq!(plane.erase(ErasureChange::Records(acme.id, records)), ControlOutcome::Erasure(1));
@@ -208,7 +206,7 @@ fn an_erasure_begins_again_in_a_restored_cluster() {
 #[test]
 fn a_restore_or_a_hold_comes_before_the_decision_to_destroy_or_is_too_late() {
     let mut plane = Plane::new();
-    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("there is none") };
+    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("tenant not created") };
     let tenant = acme.id;
     let draft = || AuditDraft::new(audit::Action::TableDelete);
     let fields = vec![("n".to_owned(), model::FieldKind::Int, model::Merge::Lww)];
@@ -221,7 +219,7 @@ fn a_restore_or_a_hold_comes_before_the_decision_to_destroy_or_is_too_late() {
     let drop = ControlCommand::DropTable { tenant, table: TABLE, draft: draft() };
 
     plane.apply(&drop);
-    assert!(!destroys(&mut plane), "its time is not over");
+    assert!(!destroys(&mut plane), "the retention period is not over");
     plane.apply(&retain(RetentionChange::Hold(tenant, Some("file 7".into()))));
     plane.wall_ms += Kept::DroppedTables.default_ms() + 1;
     assert!(!destroys(&mut plane), "it is held");
@@ -236,7 +234,7 @@ fn a_restore_or_a_hold_comes_before_the_decision_to_destroy_or_is_too_late() {
     plane.wall_ms += Kept::DroppedTables.default_ms() + 1;
     assert!(destroys(&mut plane) && plane.machines[1].control().is_destroyed(data));
     plane.apply(&keep(u64::MAX));
-    assert_eq!(plane.apply(&restore), ControlOutcome::Missing, "a longer time brings no half of it back");
+    assert_eq!(plane.apply(&restore), ControlOutcome::Missing, "a longer period does not undo the decision");
 }
 
 #[test]
@@ -245,7 +243,7 @@ fn a_tenant_is_back_although_the_same_entry_begins_another_erasure() {
     let [ControlOutcome::Tenant(acme), ControlOutcome::Tenant(globex)] =
         ["acme", "globex"].map(|name| plane.create(name))
     else {
-        panic!("there are none")
+        panic!("tenants not created")
     };
     plane.erase(ErasureChange::Tenant(acme.id));
     let changes = [ErasureChange::TakeBack(acme.id), ErasureChange::Tenant(globex.id)];
@@ -260,7 +258,7 @@ fn a_tenant_is_back_although_the_same_entry_begins_another_erasure() {
 fn a_hold_keeps_a_deleted_tenant_unless_it_comes_too_late() {
     let mut plane = Plane::new();
     for (name, is_in_time) in [("acme", true), ("globex", false)] {
-        let ControlOutcome::Tenant(tenant) = plane.create(name) else { panic!("there is none") };
+        let ControlOutcome::Tenant(tenant) = plane.create(name) else { panic!("tenant not created") };
         let changes = vec![RetentionChange::Hold(tenant.id, Some("file 7".into()))];
         plane.erase(ErasureChange::Tenant(tenant.id));
         plane.wall_ms += Kept::DeletedTenants.default_ms() + u64::from(!is_in_time);
@@ -275,7 +273,7 @@ fn a_hold_keeps_a_deleted_tenant_unless_it_comes_too_late() {
 #[test]
 fn an_erasure_keeps_its_retained_recordings_through_its_reports() {
     let mut plane = Plane::new();
-    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("there is none") };
+    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("tenant not created") };
     let retained = vec![(TABLE, "id".to_owned(), "reason".to_owned())];
     let found = ErasedRecordings { versions: 2, retained_count: 1, retained, ..ErasedRecordings::default() };
     plane.erase(ErasureChange::Recordings(acme.id, BTreeMap::new(), found.clone()));
@@ -286,7 +284,7 @@ fn an_erasure_keeps_its_retained_recordings_through_its_reports() {
 #[test]
 fn no_command_gives_the_rows_of_a_bucket_to_a_table() {
     let mut plane = Plane::new();
-    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("there is none") };
+    let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("tenant not created") };
     let tenant = acme.id;
     let draft = || AuditDraft::new(audit::Action::TableCreate);
     let field = || vec![TableChange::AddField("name".into(), FieldKind::Text, Merge::Lww)];

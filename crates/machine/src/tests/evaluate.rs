@@ -82,7 +82,7 @@ fn a_replica_that_only_writes_reaches_the_leaders_state_and_can_lead() {
             fixture.write(&prepared.entry, false).unwrap();
         }
         assert_equal(&leader, &follower);
-        assert!(seen.has_changed().unwrap(), "who waits for a task learns that it was assigned");
+        assert!(seen.has_changed().unwrap(), "subscribers are notified of the assignment");
         seen.mark_unchanged();
         std::mem::swap(&mut leader, &mut follower);
         seen = follower.machine.assignments();
@@ -117,8 +117,8 @@ fn effects_after_another_entry_change_nothing_and_are_evaluated_again() {
         assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(101)));
         assert_ne!(answer, crate::log::entry::WRITTEN);
     }
-    assert_eq!(late.outcomes(crate::log::entry::OUTDATED), None, "nobody sees what was read");
-    let Outcome::Written(_) = old.one(add("a", 10)) else { panic!("it is written now") };
+    assert_eq!(late.outcomes(crate::log::entry::OUTDATED), None, "a stale read is not returned");
+    let Outcome::Written(_) = old.one(add("a", 10)) else { panic!("the retry must be written") };
     assert_eq!(old.value(TENANT, "a", COUNT), Some(Value::Int(111)));
     assert_eq!(old.leaves().len(), 3);
 }

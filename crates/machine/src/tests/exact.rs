@@ -1,4 +1,4 @@
-//! Tests of what holds for whole tables: unique values, counters that never fall below zero, earlier versions.
+//! Tests of table constraints and settings: unique indexes, counters that never fall below zero, and history.
 
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{
@@ -62,7 +62,7 @@ fn no_two_records_have_the_same_values_in_a_unique_index() {
         assert!(matches!(write(&[put(key, &[(NAME, Value::Null)])]), Outcome::Written(_)), "null is not unique");
     }
     assert!(matches!(write(&[put("f", &[(NAME, long("x"))])]), Outcome::Written(_)));
-    assert!(matches!(write(&[put("g", &[(NAME, long("y"))])]), Outcome::Written(_)), "the index has 256 bytes of it");
+    assert!(matches!(write(&[put("g", &[(NAME, long("y"))])]), Outcome::Written(_)), "only the prefix is equal");
     assert_eq!(write(&[put("h", &[(NAME, long("x"))])]), taken(0));
     let handed_on = [put("a", &[(NAME, text("amy"))]), put("b", &[(NAME, text("ann"))])];
     assert!(matches!(write(&handed_on), Outcome::Written(_)));
@@ -85,7 +85,7 @@ fn an_increment_tells_the_number_that_it_led_to_also_when_it_is_repeated() {
 
 #[test]
 fn a_request_that_was_refused_for_want_of_stock_stays_refused_here() {
-    // Another region may have carried it out, so that it must not happen here once there is stock again.
+    // Another region may have executed the request, so a retry must stay refused here even once there is stock.
     let mut fixture = Fixture::new(1);
     let once = |fixture: &mut Fixture, by: i64, key: &str| {
         let mut exact = add("stock", by);
@@ -116,7 +116,7 @@ fn earlier_versions_are_kept_for_as_long_as_the_table_says() {
         let (versions, _) = reader.versions(TENANT, TABLE, "a", until, 9).unwrap();
         versions.iter().map(|(_, record)| count(record)).collect::<Vec<_>>()
     };
-    assert_eq!(at(Hlc::from_bits(u64::MAX)), [3, 2, 1], "the first one ended before the time that is kept");
+    assert_eq!(at(Hlc::from_bits(u64::MAX)), [3, 2, 1], "the first version is older than the history");
     assert_eq!((at(began[2]), at(began[1]), at(began[0])), (vec![2, 1], vec![1], vec![]));
     assert!(reader.versions(TENANT, TABLE, "ab", Hlc::from_bits(u64::MAX), 9).unwrap().0.is_empty());
 }

@@ -1,6 +1,6 @@
 //! Tests of fences: constraints, expiry and erasure against writes that do not know of them.
 
-use super::stock::{exchange, write};
+use super::stock::{exchange, is_written, write};
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text};
 use crate::command::remove::{ErasedRecords, Expired, Fence, PurgeCommand};
 use crate::command::{Command, Deferral, IndexCommand, OperationChange, Outcome, Refusal, Write};
@@ -15,10 +15,6 @@ pub(super) fn erasure(erasure: u64, at_ms: u64) -> Fence {
 
 fn set(key: &str, field: FieldId, value: &str) -> Write {
     write(key, OperationChange::Upsert { set: vec![(field, Merge::Lww, text(value))], increment: Vec::new() })
-}
-
-fn is_written(fixture: &mut Fixture, write: Write) -> bool {
-    matches!(fixture.one(Command::Write(write)), Outcome::Written(_))
 }
 
 fn fields(fixture: &Fixture) -> [Option<Value>; 2] {

@@ -1,4 +1,4 @@
-//! Tests of following changes: whoever moves between regions sees each change once, after those that it depends on.
+//! Tests of the change feed: a consumer that moves between regions sees each change once, after its dependencies.
 
 use super::{Fixture, NAME, TENANT, text, transact};
 use crate::command::{Command, Condition, OperationChange, Outcome};
@@ -29,7 +29,7 @@ fn write(fixture: &mut Fixture, value: &str) {
     assert!(matches!(done, Outcome::Written(_)), "{done:?}");
 }
 
-/// Reads on, checks the order, and returns the number of changes.
+/// Reads the next page, checks its order, and returns the number of changes.
 fn follow(fixture: &Fixture, seen: &mut VersionVector, limit: usize) -> usize {
     let (changes, after) =
         fixture.machine.reader(TENANT.partition(4)).unwrap().changes_beyond(seen, limit).unwrap().unwrap();
@@ -37,7 +37,7 @@ fn follow(fixture: &Fixture, seen: &mut VersionVector, limit: usize) -> usize {
     for change in &changes {
         let header = &change.header;
         assert_eq!(header.sequence, seen.get(header.origin) + 1);
-        assert!(seen.covers(&header.deps), "a change comes before its causes");
+        assert!(seen.covers(&header.deps), "change delivered before its dependencies");
         seen.raise(header.origin, header.sequence);
     }
     assert_eq!(*seen, after);
@@ -82,7 +82,7 @@ proptest! {
         let mut beds: Vec<Fixture> = (1..).take(REGIONS).map(Fixture::new).collect();
         let mut seen = VersionVector::new();
         let mut written = 0;
-        // In the end every region has everything, and the follower reads on until nothing is left.
+        // Finally all regions are synchronised, and the consumer reads until nothing is left.
         let pairs = (0..REGIONS * REGIONS * REGIONS).map(|n| Step::Exchange(n % REGIONS, n / REGIONS % REGIONS));
         let end = pairs.chain((0..60).map(|_| Step::Follow(0, 2)));
         let mut followed = 0;

@@ -1,4 +1,4 @@
-//! Tests of removing what is over.
+//! Tests of purging expired idempotency rows, records and tombstones.
 
 use super::{Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::remove::{Expired, PurgeCommand};
@@ -32,11 +32,7 @@ fn results_of_requests_leave_after_their_time() {
     assert_eq!((outdated.len(), next), (1, None));
     let all = [outdated, vec![keys::idempotency(TENANT, "new")]].concat();
     fixture.one(Command::Purge(PurgeCommand::Requests(all)));
-    assert_eq!(
-        rows(&fixture, keys::IDEMPOTENCY),
-        1,
-        "whose time is not over stays, even if the leader is told otherwise"
-    );
+    assert_eq!(rows(&fixture, keys::IDEMPOTENCY), 1, "an unexpired row stays even if the command lists it");
 }
 
 #[test]
@@ -62,7 +58,7 @@ fn expired_records_are_deleted_for_all_regions_and_their_values_are_not_recorded
     assert_eq!((last.action.as_str(), leaves.len()), ("record.expire", 5));
     let changes = one.machine.changes_after(TENANT.partition(4), one.machine.origin, 0, 99).unwrap().len();
     one.one(Command::Purge(PurgeCommand::Records(expired)));
-    assert_eq!(one.leaves().len(), 5, "nothing is left to do");
+    assert_eq!(one.leaves().len(), 5, "a repeated purge writes nothing");
     assert_eq!(one.machine.changes_after(TENANT.partition(4), one.machine.origin, 0, 99).unwrap().len(), changes);
 }
 

@@ -44,7 +44,7 @@ fn a_failed_guard_changes_nothing_and_no_value_reaches_the_audit_log() {
 
     let deleted = written(write(&mut bed, vec![Guard::Before(u64::MAX)], vec![Op::delete(TABLE, "a")]));
     for guard in [unused(), at(second), at(deleted)] {
-        assert_eq!(write(&mut bed, vec![guard], vec![set("a", "again")]), failed(0), "a deleted row stays so");
+        assert_eq!(write(&mut bed, vec![guard], vec![set("a", "again")]), failed(0), "a tombstone fails each guard");
     }
     let leaves = bed.leaves();
     assert!(leaves.len() == 3 && leaves.iter().all(|leaf| leaf.detail_digest.is_none()), "{leaves:?}");

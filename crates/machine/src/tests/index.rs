@@ -1,4 +1,4 @@
-//! Tests of indexes: they hold exactly what the records hold, and queries find what a search through all records finds.
+//! Tests of indexes: their entries match the records, and queries return the same as a full scan.
 
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{Command, Condition as Needs, IndexCommand, IndexRange, OperationChange, Outcome, Read, Select};
@@ -75,7 +75,7 @@ fn find(fixture: &mut Fixture, mut range: IndexRange) -> Vec<String> {
         let select = Select::Index(range.clone());
         let local = fixture.machine.read_local(TENANT, TABLE, &select).unwrap();
         let read = Read { tenant: TENANT, table: TABLE, select, draft };
-        let Outcome::Records(page) = fixture.one(Command::Read(read)) else { panic!("an index is read") };
+        let Outcome::Records(page) = fixture.one(Command::Read(read)) else { panic!("expected records") };
         assert_eq!(page.records, local.records);
         found.extend(page.records.into_iter().map(|(key, _)| key));
         match page.more {
@@ -105,7 +105,7 @@ fn an_index_that_is_not_there_or_not_ready_is_not_read() {
     };
     assert!(matches!(fixture.one(read()), Outcome::Refused(_)));
     define(&mut fixture, vec![by(0, &[NAME])]);
-    assert!(matches!(fixture.one(read()), Outcome::Refused(_)), "it lacks the record before it");
+    assert!(matches!(fixture.one(read()), Outcome::Refused(_)), "the index is not built yet");
     build(&mut fixture);
     assert!(matches!(fixture.one(read()), Outcome::Records(found) if found.records.len() == 1));
     define(&mut fixture, Vec::new());
@@ -129,7 +129,7 @@ proptest! {
             if at == defined_at {
                 beds.iter_mut().for_each(|fixture| define(fixture, indexes.clone()));
             }
-            // Deleting what is not there is refused, and changes nothing.
+            // Deleting a missing record is refused, and changes nothing.
             beds[region].one(write(&format!("k{key}"), NAMES.get(name).copied(), count));
             if count == 0 {
                 let change = beds[region].exchange();

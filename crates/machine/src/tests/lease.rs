@@ -1,4 +1,4 @@
-//! Tests for leased tasks: an ended lease has no effect, and work that is reported twice takes effect once.
+//! Tests of leased tasks: a checkpoint under an ended lease has no effect, and a repeated one takes effect once.
 
 use super::{Fixture, text};
 use crate::command::record;
@@ -44,12 +44,12 @@ impl Fixture {
     /// Assigns the task to a node, which claims it.
     fn take(&mut self, to: u64) {
         self.one(assign(to));
-        let epoch = self.machine.leases().expect("memory does not fail")[DUTY].epoch;
+        let epoch = self.machine.leases().unwrap()[DUTY].epoch;
         assert_eq!(self.one(claim(epoch)), Outcome::Noted);
     }
 
     fn rows(&self) -> Vec<(String, String)> {
-        let rows = self.machine.task_rows(DUTY, b"").expect("memory does not fail");
+        let rows = self.machine.task_rows(DUTY, b"").unwrap();
         let text = |bytes| String::from_utf8(bytes).expect("these rows are text");
         rows.into_iter().map(|(key, value)| (text(key), text(value))).collect()
     }
@@ -57,7 +57,7 @@ impl Fixture {
     fn alerts(&self) -> Vec<String> {
         let select = Select::Range { from: String::new(), to: None, after: None, limit: 100 };
         let found = self.machine.read_local(TenantId::PLATFORM, platform::ALERTS, &select);
-        found.expect("memory does not fail").records.into_iter().map(|(key, _)| key).collect()
+        found.unwrap().records.into_iter().map(|(key, _)| key).collect()
     }
 
     fn raised(&self) -> usize {
@@ -65,7 +65,7 @@ impl Fixture {
     }
 }
 
-// Invariant (detection): A report under an ended lease has no effect.
+// Invariant (detection): A checkpoint under an ended lease has no effect.
 #[test]
 fn what_is_reported_under_a_lease_that_has_ended_is_not_done() {
     let mut fixture = Fixture::new(1);
@@ -88,8 +88,8 @@ fn what_an_earlier_life_of_the_holder_sent_is_not_taken_for_what_this_one_does()
     let mut fixture = Fixture::new(1);
     fixture.take(1);
     let late = report(2, 1, vec![row("a", "early")], vec![alert("one")]);
-    // The process crashed while the report was on its way, and restarted.
-    assert_eq!(fixture.one(claim(1)), Outcome::Fenced, "that lease is claimed");
+    // The process crashed while the checkpoint was on its way, and restarted.
+    assert_eq!(fixture.one(claim(1)), Outcome::Fenced, "already claimed");
     assert_eq!(fixture.one(claim(2)), Outcome::Noted);
     assert_eq!(fixture.one(late), Outcome::Fenced);
     assert_eq!(fixture.one(report(3, 1, vec![row("a", "now")], vec![alert("one"), alert("two")])), Outcome::Noted);
@@ -112,15 +112,11 @@ fn a_report_in_parts_takes_effect_with_its_end_and_goes_with_the_lease() {
     let mut fixture = Fixture::new(1);
     fixture.take(1);
     fixture.one(part(2, 1, vec![row("a", "lost"), row("b", "lost")], vec![alert("lost")]));
-    assert_eq!(
-        (fixture.rows(), fixture.alerts()),
-        (Vec::new(), Vec::new()),
-        "a part that is not the whole says nothing"
-    );
+    assert_eq!((fixture.rows(), fixture.alerts()), (Vec::new(), Vec::new()), "an early part has no effect yet");
     fixture.take(1);
     fixture.one(part(4, 1, vec![row("a", "1")], vec![alert("one")]));
     fixture.one(part(4, 2, vec![row("a", "2"), row("c", "3")], vec![alert("one"), alert("two")]));
-    assert_eq!((fixture.alerts(), fixture.raised()), (Vec::new(), 0), "nor does another");
+    assert_eq!((fixture.alerts(), fixture.raised()), (Vec::new(), 0), "early parts have no effect yet");
     fixture.one(report(4, 3, vec![row("d", "4")], vec![alert("three")]));
     assert_eq!((fixture.alerts(), fixture.raised()), (vec!["one".into(), "three".into(), "two".into()], 3));
     let rows = fixture.rows();
@@ -165,7 +161,7 @@ fn what_is_added_to_an_alert_that_was_never_stored_is_no_mistake_of_a_report() {
     let leaves = fixture.leaves().len();
     assert_eq!(fixture.one(report(2, 2, Vec::new(), vec![added("held back"), added("one")])), Outcome::Noted);
     assert_eq!((fixture.alerts(), fixture.refused()), (vec!["one".to_owned()], 0));
-    assert_eq!(fixture.leaves().len(), leaves + 1, "and nothing of it is on record");
+    assert_eq!(fixture.leaves().len(), leaves + 1, "the skipped update is not audited");
 }
 
 #[test]
@@ -217,8 +213,8 @@ fn names_of_duties_are_bounded() {
 }
 
 proptest! {
-    /// Two nodes that both believe to hold the lease send reports in any order. Only the reports under the current
-    /// lease take effect, each once.
+    /// Two nodes that both believe to hold the lease send checkpoints in any order. Only the checkpoints under the
+    /// current lease take effect, each once.
     #[test]
     fn only_the_current_holder_counts(operations in proptest::collection::vec((0u8..3, 0u64..3, 0u64..4), 1..40)) {
         let mut fixture = Fixture::new(1);

@@ -62,7 +62,7 @@ fn write(group: &mut Fixture, tenant: TenantId, key: &str, value: &str) -> Outco
 }
 
 fn run(group: &mut Fixture, command: MoveCommand) -> MoveOutcome {
-    let Outcome::Move(outcome) = group.one(Command::Move(command)) else { panic!("another kind of outcome") };
+    let Outcome::Move(outcome) = group.one(Command::Move(command)) else { panic!("unexpected outcome") };
     outcome
 }
 
@@ -74,7 +74,7 @@ fn begin(source: &Fixture, target: &mut Fixture) -> (Move, Export) {
     (attempt, source.machine.begin_export(attempt).unwrap())
 }
 
-/// Sends the next batch, each piece twice. Returns the number of pieces.
+/// Sends the next batch, each chunk twice. Returns the number of chunks.
 fn send(source: &Fixture, target: &mut Fixture, export: &mut Export) -> usize {
     let pieces = source.machine.next_pieces(export).unwrap();
     for piece in pieces.iter().flat_map(|piece| [piece, piece]) {
@@ -131,7 +131,7 @@ fn a_partition_that_is_written_while_it_moves_arrives_exactly_and_leaves_nothing
     assert!(!export.is_scanned() && target.machine.vectors().is_empty());
     write(&mut source, tenant, "k0", "after it was sent");
     write(&mut source, late, "large", &"v".repeat(20_000));
-    assert!(send(&source, &mut target, &mut export) > 1, "the large record needs several pieces");
+    assert!(send(&source, &mut target, &mut export) > 1, "the large record needs several chunks");
     while send(&source, &mut target, &mut export) > 0 {}
     source.one(Command::Transact(transact(tenant, "k1", Condition::Exist, OperationChange::Delete)));
     source.one(Command::Purge(PurgeCommand::Changes(vec![(partition, HERE, 5)])));
@@ -188,7 +188,7 @@ fn commands_of_an_earlier_attempt_change_nothing() {
     let (stale, mut export) = begin(&source, &mut target);
     let piece = source.machine.next_pieces(&mut export).unwrap().remove(0);
     let (attempt, current) = begin(&source, &mut target);
-    assert!(source.machine.next_pieces(&mut export).is_err(), "it would take the keys of the later attempt");
+    assert!(source.machine.next_pieces(&mut export).is_err(), "the tap belongs to the new attempt");
     assert_eq!([run(&mut target, piece), run(&mut target, MoveCommand::Abort(stale))], [Refused, Aborted]);
     let open = seal(&mut source, &mut target, (attempt, current));
     for command in [MoveCommand::Seal(stale), MoveCommand::Unseal(stale), MoveCommand::Release(stale)] {

@@ -1,4 +1,4 @@
-//! Tests of answered reads that reach the audit log later.
+//! Tests of reads that are served first, and written to the audit log later.
 
 use super::Fixture;
 use crate::command::{Command, Outcome, ReadAudits};
@@ -21,7 +21,7 @@ fn each_read_is_written_once_however_often_it_arrives() {
     send(7, 0, 2);
     send(7, 0, 2);
     send(7, 1, 3);
-    // The node has started again, and counts anew.
+    // The node has restarted, and counts from zero again.
     send(8, 0, 1);
     send(8, 0, 2);
     let written: Vec<String> = fixture.leaves().into_iter().filter_map(|leaf| leaf.resource).collect();

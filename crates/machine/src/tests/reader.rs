@@ -1,4 +1,4 @@
-//! Tests of readers: an answer is from one snapshot and of limited size, whatever is written between its steps.
+//! Tests of readers: a result comes from one snapshot and is limited in size, despite concurrent writes.
 
 use super::{Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{
@@ -39,7 +39,7 @@ fn reader(fixture: &Fixture) -> Reader {
     fixture.machine.reader(TENANT.partition(4)).unwrap()
 }
 
-/// Returns the answer to each kind of read.
+/// Returns the result of each kind of read.
 fn answers(reader: &Reader) -> [String; 7] {
     let range = IndexRange { limit: 9, ..IndexRange::default() };
     let read = |select| format!("{:?}", reader.read(TENANT, TABLE, &select).unwrap());

@@ -1,4 +1,4 @@
-//! Tests of backups: whatever regions write and exchange, the state that is rebuilt is the one that was backed up.
+//! Tests of backups: the rebuilt state equals the one that was backed up, for any writes and replication.
 
 use super::{COUNT, Fixture, NAME, TENANT, cluster, text, transact};
 use crate::backups::dump::{self, Summary};
@@ -75,7 +75,7 @@ fn restore(backups: &[Backup]) -> Rebuild {
     restore_with_cuts(backups, &[])
 }
 
-/// Restores with a mark after every fifth row. Each attempt but the last is cut off after a number of rows.
+/// Restores with a checkpoint after every fifth row. Each attempt but the last is cut off after a number of rows.
 fn restore_with_cuts(backups: &[Backup], cuts: &[usize]) -> Rebuild {
     let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
     let attempt = |mut left: usize| {

@@ -1,6 +1,6 @@
 //! Tests of a change of a tenant's regions: the copy, the barrier, the stock of a region that has left, its erasure.
 
-use super::stock::{exchange, write};
+use super::stock::{exchange, is_written, write};
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text};
 use crate::command::{Command, Deferral, Idempotency, IndexCommand, OperationChange, Outcome, Write};
 use crate::keys;
@@ -25,7 +25,7 @@ fn role(bed: &Fixture) -> Role {
     bed.machine.presence(TENANT).unwrap().unwrap().role
 }
 
-/// Returns the piece that `to` needs next.
+/// Returns the chunk that `to` needs next.
 fn piece(from: &Fixture, to: &Fixture) -> Option<Piece> {
     let Role::Filling(Fill { next, .. }) = role(to) else { panic!("the region does not copy the tenant") };
     next.map(|at| from.machine.tenant_piece(TENANT, &at).unwrap().unwrap())
@@ -49,10 +49,6 @@ fn knowing(epoch: u64, regions: &[u16], is_strong: bool, write: Write) -> Write 
     Write { home: regions[0], residence: Some(KnownResidence { epoch, regions, is_strong }), ..write }
 }
 
-fn is_written(bed: &mut Fixture, write: Write) -> bool {
-    matches!(bed.one(Command::Write(write)), Outcome::Written(_))
-}
-
 fn rows(bed: &Fixture, keyspace: Keyspace) -> Vec<(Vec<u8>, Vec<u8>)> {
     bed.machine.read_space().scan(keyspace, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap()
 }
@@ -69,7 +65,7 @@ fn versions(bed: &Fixture, key: &str) -> Vec<Record> {
     found.into_iter().map(|(_, version)| version).collect()
 }
 
-/// Returns a region with counters, a record that is larger than a piece, versions, and the result of a request.
+/// Returns a region with counters, a record that is larger than a chunk, versions, and the result of a request.
 fn populated() -> Fixture {
     let mut bed = Fixture::new(1);
     keep_versions(&mut bed);
@@ -103,7 +99,7 @@ fn copy_of_a_tenant_that_is_written_to_has_every_increment_and_version() {
     let mut pieces = 0;
     while let Some(piece) = piece(&old, &new) {
         pieces += 1;
-        // These reach the new region before the piece, which lacks them: behind, in and ahead of its range.
+        // These reach the new region before the chunk, which lacks them: behind, in and ahead of its range.
         for (key, _) in [("k000", 15), ("k199", 15), ("large", 7)].into_iter().filter(|(_, last)| pieces <= *last) {
             assert!(is_written(&mut old, add(key, 1)));
         }
@@ -121,7 +117,7 @@ fn copy_of_a_tenant_that_is_written_to_has_every_increment_and_version() {
     assert!(is_written(&mut new, knowing(3, &[2], false, add("k000", 1))));
 }
 
-/// Returns a region that begins a copy with more records than one piece replaces, and that piece, which is empty.
+/// Returns a region that begins a copy with more records than one chunk replaces, and that chunk, which is empty.
 fn crowded(engine: &MemoryEngine) -> (Fixture, Command) {
     let space = engine.space("data", &keys::KEYSPACES).unwrap();
     let mut bed = Fixture { evaluates: false, ..Fixture::on(Arc::clone(&space), 2) };
@@ -156,7 +152,7 @@ fn shortened_piece_ends_at_the_same_key_after_a_crash_in_its_middle() {
     let engine = engines[1].crash();
     let space = engine.space("data", &keys::KEYSPACES).unwrap();
     let mut again = Fixture { evaluates: false, index, ..Fixture::on(space, 2) };
-    assert!((101..2_000).contains(&rows(&again, keys::DATA).len()), "a part of the piece is stored");
+    assert!((101..2_000).contains(&rows(&again, keys::DATA).len()), "the chunk is partly applied");
     again.one(command);
     assert!(role(&again) == role(&whole) && rows(&again, keys::DATA) == rows(&whole, keys::DATA));
     assert_eq!(again.machine.read_space().get(keys::META, keys::META_FILLING).unwrap(), None);
@@ -168,7 +164,7 @@ fn change_without_content_voids_the_first_piece_and_is_refused_after_it() {
     let mut new = Fixture::new(2);
     act(&mut new, 1, Action::Begin);
     let early = piece(&old, &new).unwrap();
-    assert!(!act(&mut new, 1, Action::Copy(early.clone())), "the changes of the piece come first");
+    assert!(!act(&mut new, 1, Action::Copy(early.clone())), "the chunk's changes must come first");
     assert!(is_written(&mut old, add("k000", 1)) && deliver(&old, &mut new, false));
     act(&mut new, 1, Action::Copy(early));
     assert_eq!(new.value(TENANT, "k000", COUNT), None);

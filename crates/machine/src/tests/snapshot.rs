@@ -1,4 +1,4 @@
-//! Tests of snapshots: a region that lacks changes which are gone ends with the same records as the others.
+//! Tests of snapshots: a region that lacks purged changes ends with the same records as the others.
 
 use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::remove::PurgeCommand;
@@ -23,7 +23,7 @@ fn put(fixture: &mut Fixture, key: &str, value: &str) {
 fn write(fixture: &mut Fixture, keys: impl IntoIterator<Item = String>, change: &OperationChange) {
     let write = |key: String| Command::Transact(transact(TENANT, &key, Condition::Nothing, change.clone()));
     let done = fixture.apply(&keys.into_iter().map(write).collect::<Vec<_>>());
-    assert!(done.iter().all(|done| matches!(done, Outcome::Written(_) | Outcome::Refused(_))), "{done:?}");
+    assert!(done.iter().all(|outcome| matches!(outcome, Outcome::Written(_) | Outcome::Refused(_))), "{done:?}");
 }
 
 fn tenant() -> Tenant {
@@ -40,7 +40,7 @@ fn truncate(fixture: &mut Fixture) {
     fixture.one(Command::Purge(PurgeCommand::Changes(all.collect())));
 }
 
-/// Sends a snapshot. Calls `meanwhile` between the pieces. Returns the number of commands that joined them.
+/// Sends a snapshot. Calls `between_chunks` between the chunks. Returns the number of commands that merged them.
 fn send(from: &mut Fixture, to: &mut Fixture, mut meanwhile: impl FnMut(&mut Fixture, &mut Fixture)) -> usize {
     let partition = TENANT.partition(4);
     let source = RegionId::new(1);
@@ -95,7 +95,7 @@ fn a_region_that_lacks_removed_changes_gets_records_of_any_size_and_keeps_its_ow
     exchange(&mut one, &mut other);
     write(&mut one, keys(2), &OperationChange::Delete);
     write(&mut other, keys(3), &upsert("second"));
-    // Each field is as large as a piece.
+    // Each field is as large as a chunk.
     let fields = (10..20).map(|id| (FieldId::new(id), Merge::Lww, text(&"x".repeat(4 << 10))));
     write(&mut one, ["large".to_owned()], &OperationChange::Upsert { set: fields.collect(), increment: Vec::new() });
     truncate(&mut one);
@@ -114,7 +114,7 @@ fn a_region_that_lacks_removed_changes_gets_records_of_any_size_and_keeps_its_ow
     assert_eq!(other.value(TENANT, "large", FieldId::new(19)), Some(text(&"x".repeat(4 << 10))));
 }
 
-/// Returns a change that makes a record as large as four pieces.
+/// Returns a change that makes a record as large as four chunks.
 fn large() -> OperationChange {
     let fields = (10..14).map(|id| (FieldId::new(id), Merge::Lww, text(&"x".repeat(4 << 10))));
     OperationChange::Upsert { set: fields.collect(), increment: Vec::new() }
@@ -240,7 +240,7 @@ fn a_request_that_took_effect_elsewhere_is_known_after_a_snapshot() {
     one.one(Command::Transact(add.clone()));
     truncate(&mut one);
     send(&mut one, &mut other, |_, _| {});
-    let Outcome::Written(again) = other.one(Command::Transact(add)) else { panic!("it was carried out") };
+    let Outcome::Written(again) = other.one(Command::Transact(add)) else { panic!("expected a replay") };
     assert!(again.replayed);
     assert_eq!(other.value(TENANT, "k", COUNT), Some(Value::Int(5)));
 }
@@ -311,8 +311,8 @@ fn changes_count_as_known_once_each_tenant_is_in_a_snapshot() {
         let end = |last| [(Origin::new(region(1), 0), last)].into_iter().collect();
         let ends = ends.iter().map(|(of, last)| (region(*of), end(*last))).collect();
         let transfers = transfers.iter().map(|(from, transfer)| (region(*from), transfer.clone())).collect();
-        let found = adoptable(&transfers, tenants, region(1), &known, &ends);
-        found.into_iter().map(|(origin, position)| (origin.region.get(), position.sequence)).collect()
+        let adopted = adoptable(&transfers, tenants, region(1), &known, &ends);
+        adopted.into_iter().map(|(origin, position)| (origin.region.get(), position.sequence)).collect()
     };
     let found = |transfers: &[(u16, Transfer)], tenants: &[&Tenant]| found_with(transfers, tenants, &[]);
     let everywhere = allowed(&[1, 2, 3]);
@@ -322,17 +322,17 @@ fn changes_count_as_known_once_each_tenant_is_in_a_snapshot() {
     let of_third = (3, transfer(&[(1, 6), (2, 5), (3, 8)], None));
     let begun = (3, transfer(&[(3, 8)], Some(Cursor::default())));
     assert_eq!(found(std::slice::from_ref(&of_second), &[&everywhere, &alone]), [(1, 9), (2, 8), (3, 7)]);
-    assert_eq!(found(&[of_second.clone(), begun], &[&everywhere, &pinned]), [(2, 8)], "the pinned tenant is not there");
+    assert_eq!(found(&[of_second.clone(), begun], &[&everywhere, &pinned]), [(2, 8)], "the pinned tenant is missing");
     let both = [of_second.clone(), of_third];
     let tenants = [&everywhere, &pinned];
     assert_eq!(found(&both, &tenants), [(1, 6), (2, 8), (3, 8)]);
     assert_eq!(
         found_with(&both, &tenants, &[(3, 6)]),
         [(1, 9), (2, 8), (3, 8)],
-        "no more of the pinned tenant is left"
+        "the pinned tenant has no later changes"
     );
     assert_eq!(found_with(&both, &tenants, &[(3, 7)])[0], (1, 6), "the snapshot is older than its region");
-    assert_eq!(found_with(&both, &tenants, &[(2, 9)])[0], (1, 6), "the pinned tenant's region is silent");
+    assert_eq!(found_with(&both, &tenants, &[(2, 9)])[0], (1, 6), "no vector of the pinned region");
     assert_eq!(found_with(&both[..1], &tenants, &[(3, 3)]), [(1, 9), (2, 8)], "its last ones came as changes");
-    assert_eq!(found(&[of_second], &[]), [(1, 9), (2, 8), (3, 7)], "nothing of them may be here");
+    assert_eq!(found(&[of_second], &[]), [(1, 9), (2, 8), (3, 7)], "no tenant limits the positions");
 }

@@ -18,6 +18,11 @@ pub(super) fn write(key: &str, change: OperationChange) -> Write {
     Write { transact, tables, home: HOME, has_asked: false, view: None, residence: None }
 }
 
+/// Executes a write, and returns whether it took effect.
+pub(super) fn is_written(fixture: &mut Fixture, write: Write) -> bool {
+    matches!(fixture.one(Command::Write(write)), Outcome::Written(_))
+}
+
 pub(super) fn handover(to: RegionId, wants: Vec<Want>) -> Command {
     let draft = AuditDraft::new(audit::Action::StockMove);
     Command::Handover(Handover {

@@ -1,4 +1,5 @@
-//! The numbers of the variants that are stored or sent. A variant that moves changes the meaning of stored data.
+//! Pins the numbers of enum variants that are stored or sent. Reordering variants would change the meaning of stored
+//! data.
 
 use super::fence::erasure;
 use super::stock::{handover, write};

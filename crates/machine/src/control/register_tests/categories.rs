@@ -1,4 +1,5 @@
-//! The cases of categories that random histories lack: earlier editions, corrections, and the restore of a cluster.
+//! Cases of categories that the randomised tests do not cover: earlier feature versions, corrections, and the restore
+//! of a cluster.
 
 use super::*;
 use crate::control::relabel;
@@ -67,7 +68,7 @@ fn the_names_that_the_third_release_has_lost_fail_closed() {
     let mut acme = Acme::classified(Edition::NEWEST);
     let calls = acme.calls();
     acme.alter(TableChange::RetireField("card".into()));
-    // The third release kept no past of tables.
+    // The third release stored no category history.
     let mut control = Control::clone(&acme.control());
     control.pasts.clear();
     assert_eq!(control.category(ACME, calls, CARD), "payment");

@@ -1,4 +1,6 @@
 //! Compares a tenant's records in two regions by their hashes, a range at a time, while both take writes.
+//!
+//! Invariant: a record with a write that the other region had not seen is never reported as a mismatch.
 
 use crate::command::residence::Stage;
 use crate::data::DataMachine;

@@ -1,8 +1,10 @@
-//! Writes the pieces of a tenant's copy, while its changes go on arriving.
+//! Writes the chunks of a tenant's copy, while its changes go on arriving.
 //!
-//! A piece is taken only when this region has all the changes that its source had. It overwrites its range, and the
-//! changes that came here since are merged into it again, from the change log. So the range is then exactly as of this
-//! region's version vector, whatever changes have left there before, and later changes keep it so.
+//! A chunk is accepted only when this region has all the changes that its source had. It overwrites its range, and the
+//! changes that arrived here since are merged into it again, from the change log.
+//!
+//! Invariant: after a chunk of records, its range is exactly as of this region's version vector, whatever was there
+//! before, and later changes keep it so.
 
 use crate::command::residence::{Cursor, Fill, Piece, Presence, Role, Stage};
 use crate::command::snapshot::{ALL_FIELDS, PIECE_ROWS};
@@ -17,14 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
 
-/// The most of the change log that is read for one piece. Beyond it, a newer piece is fetched.
+/// The size limit of the change log entries that are read for one chunk, in bytes. Beyond it, a newer chunk is fetched.
 const MISSED_BYTES_MAX: usize = 16 << 20;
 
-/// The most local rows that one piece replaces. Beyond it, the piece is cut short.
+/// The highest number of local rows that one chunk replaces. Beyond it, the chunk is shortened.
 const LOCAL_ROWS_MAX: usize = 2 * PIECE_ROWS;
 
 impl Piece {
-    /// Returns whether the piece keeps to its range, that range to the tenant, and its rows to their format.
+    /// Returns whether the chunk's range is within the tenant, and its rows are within that range and well-formed.
     fn is_sound(&self, tenant: TenantId) -> bool {
         let is_sound = |(key, row): &(Vec<u8>, Vec<u8>)| {
             let is_readable = match self.at.stage {
@@ -50,7 +52,7 @@ impl Piece {
         stamp.sequence <= self.seen.get(stamp.origin)
     }
 
-    /// Returns the cursor of the piece after this one, if that is of the same stage. The next stage may need a source
+    /// Returns the cursor of the chunk after this one, if that is of the same stage. The next stage may need a source
     /// with newer changes.
     pub fn next_in_stage(&self, tenant: TenantId) -> Option<Cursor> {
         self.next(tenant).filter(|next| next.stage == self.at.stage)
@@ -71,7 +73,7 @@ impl Piece {
         self.rows.iter().map(|(key, row)| Ok((key.clone(), stored(row)?))).collect()
     }
 
-    /// Returns a record with the fields that the piece covers from `copied`, and the others from `old`.
+    /// Returns a record with the fields that the chunk covers from `copied`, and the others from `old`.
     fn overwrite(&self, old: Option<&Record>, copied: Option<Record>) -> Option<Record> {
         let fields = (self.at.field, self.last_field);
         let mut part = copied.map(|record| split_fields(record, fields).0);
@@ -90,7 +92,8 @@ fn ops(change: &Change) -> impl Iterator<Item = &Op> {
 }
 
 impl Step<'_> {
-    /// Takes the next piece. Returns `None` if it is not the next one, or comes before the changes that it has.
+    /// Applies the next chunk. Returns `None` if it is not the expected one, or if this region lacks changes that it
+    /// includes.
     pub(super) fn fill(
         &mut self,
         tenant: TenantId,
@@ -104,12 +107,13 @@ impl Step<'_> {
             return Ok(None);
         }
         fill.needs_content = true;
-        // Without the missed changes the piece cannot be brought up to date. The raised floor asks for a newer one.
+        // Without the missed changes the chunk cannot be brought up to date. Raising `min_vector` requests a newer one.
         let Some(missed) = self.missed(tenant, &piece.seen)? else {
             return Ok(Some(Presence { role: Role::Filling(Fill { floor: applied, ..fill }), ..presence }));
         };
         let local = self.local_keys(tenant, &mut piece)?;
-        // An evaluation writes nothing early. An execution may, which changes the rows by which the end was chosen.
+        // An evaluation never flushes. An execution may, which changes the rows by which the chunk's end was chosen, so
+        // that end is stored for a repetition after a crash.
         let may_flush = self.position.is_some();
         if may_flush {
             self.view.put(keys::META, keys::META_FILLING, piece.end.clone());
@@ -118,7 +122,7 @@ impl Step<'_> {
             Stage::Records => self.fill_records(tenant, &piece, local, &missed)?,
             Stage::Versions => self.fill_versions(tenant, &piece, local, &missed)?,
             Stage::Conflicts => self.fill_conflicts(&piece, local)?,
-            // A result that only this region has is of a request that came after the piece was read.
+            // A result that only this region has is of a request that came after the chunk was read.
             Stage::Requests => {
                 piece.rows.iter().for_each(|(key, row)| self.view.put(keys::IDEMPOTENCY, key.clone(), row.clone()));
             }
@@ -165,8 +169,8 @@ impl Step<'_> {
         Ok(Some(missed))
     }
 
-    /// Returns the keys that this region has in the range of a piece, and shortens the piece if they are too many.
-    /// A repetition after a crash ends where the first attempt did, as the piece does on the other replicas.
+    /// Returns the keys that this region has in the range of a chunk, and shortens the chunk if they are too many.
+    /// A repetition after a crash ends where the first attempt did, as the chunk does on the other replicas.
     fn local_keys(&self, tenant: TenantId, piece: &mut Piece) -> io::Result<BTreeSet<Vec<u8>>> {
         let (keyspace, ..) = piece.at.stage.range(tenant);
         let chosen = self.view.get(keys::META, keys::META_FILLING)?;
@@ -235,7 +239,7 @@ impl Step<'_> {
             }
             self.flush_if_large()?;
         }
-        // The newest version must be the present record, also if the source's clock is ahead of this region's.
+        // The newest version must be the current record, also if the source's clock is ahead of this region's.
         let changed: BTreeSet<(TableId, &str)> =
             missed.iter().flat_map(ops).map(|op| (op.table, op.key.as_str())).collect();
         for (table, key) in changed {

@@ -1,4 +1,7 @@
-//! Erases a tenant in a region that has left it. Nothing of this replicates: the other regions keep the tenant.
+//! Erases a tenant in a region that has left it.
+//!
+//! Invariant: this erasure appends no change, so nothing of it replicates, and the other regions keep the tenant. The
+//! headers of the tenant's changes stay, so the hash chains remain intact.
 
 use crate::command::remove::EraseCommand;
 use crate::command::residence::{Role, Stage};
@@ -15,7 +18,7 @@ use std::ops::Bound;
 use std::sync::atomic::Ordering::Relaxed;
 use storage::Keyspace;
 
-/// The size that one step reads, in pieces. It writes only keys and headers, and each step waits for a commit.
+/// The size that one step reads, in chunks. It writes only keys and headers, and each step waits for a commit.
 const ERASED_PIECES: usize = 4;
 
 type Rows = Vec<(Vec<u8>, Vec<u8>)>;

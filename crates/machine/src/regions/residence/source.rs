@@ -1,4 +1,7 @@
-//! Reads the pieces of a tenant for a region that copies it.
+//! Reads the chunks of a tenant for a region that copies it.
+//!
+//! Invariant: a chunk is read from one snapshot, and only if the tenant's rows there are exactly the effects of the
+//! applied changes.
 
 use crate::command::residence::{Cursor, Piece, Presence, Stage};
 use crate::command::snapshot::{ALL_FIELDS, after};
@@ -10,12 +13,12 @@ use model::codec::encode;
 use model::{Record, TenantId, VersionVector};
 use std::io;
 
-/// The limits of the pieces in one response: their size as a multiple of the largest piece's, and their number.
+/// The limits of the chunks in one response: their size as a multiple of the largest chunk's, and their number.
 const RESPONSE_SIZE: usize = 4;
 const RESPONSE_PIECES_MAX: usize = 16;
 
 impl DataMachine {
-    /// Reads consecutive pieces of one stage, so that a round trip between regions brings more than one commit takes.
+    /// Reads consecutive chunks of one stage, so that a round trip between regions brings more than one commit takes.
     pub fn tenant_pieces(&self, tenant: TenantId, at: Cursor) -> io::Result<Vec<Piece>> {
         let mut pieces = Vec::new();
         let mut size_bytes = 0;
@@ -31,13 +34,13 @@ impl DataMachine {
         Ok(pieces)
     }
 
-    /// Estimates the size of all pieces.
+    /// Estimates the size of all chunks.
     pub fn copy_bytes(&self, tenant: TenantId) -> io::Result<u64> {
         let ranges = std::iter::successors(Some(Stage::Records), |stage| stage.next()).map(|stage| stage.range(tenant));
         ranges.map(|(keyspace, from, to)| self.space.range_bytes(keyspace, &from, &to)).sum()
     }
 
-    /// Reads the piece at a cursor. Returns `None` if the cursor is not of this tenant, or if the rows here are not
+    /// Reads the chunk at a cursor. Returns `None` if the cursor is not of this tenant, or if the rows here are not
     /// exactly the effects of the applied changes.
     pub fn tenant_piece(&self, tenant: TenantId, at: &Cursor) -> io::Result<Option<Piece>> {
         let reader = self.reader(tenant.partition(self.partitions))?;
