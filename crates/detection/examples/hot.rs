@@ -44,7 +44,7 @@ fn event(sequence: u64, time_ms: u64, value: u64) -> Event {
     }
 }
 
-/// Nanoseconds per event of the second half of a run, once its window holds what it can.
+/// Returns the nanoseconds per event in the second half of a run, when the window is full.
 fn measure(correlation: &str, distinct: u64, jitter_ms: u64) -> u128 {
     let mut detector = Detector::new(rules(correlation), Options::default());
     let mut effects = Vec::new();

@@ -52,7 +52,7 @@ pub struct RuleReference {
     /// The rule's id. If it has none, its name or title.
     pub id: Arc<str>,
     pub title: Arc<str>,
-    /// The hash of its meaning.
+    /// A hash of the rule's logic, which ignores its title and formatting.
     pub semantic_hash: SemanticHash,
     /// Its tags, such as `attack.t1110`.
     pub tags: Vec<Arc<str>>,
@@ -68,7 +68,7 @@ impl RuleReference {
 /// The finding of a rule for a set of events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
-    /// The hash of tenant, rule, meaning, group key and events.
+    /// A hash of the tenant, the rule's id and semantic hash, the group key and the event ids.
     pub id: AlertId,
     /// The tenant that owns the alert.
     pub tenant: Arc<str>,
@@ -112,6 +112,7 @@ impl Alert {
             hash.part(field.as_bytes()).part(value.as_bytes());
         }
         let mut ids: Vec<EventId> = events.iter().map(|event| event.id).collect();
+        // The id must not depend on the order or on duplicates of the events.
         ids.sort_unstable();
         ids.dedup();
         hash.part(b"events");

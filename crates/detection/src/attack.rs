@@ -87,7 +87,7 @@ impl Technique {
     const fn new(number: u16, sub: u16) -> Self {
         Self { number, sub }
     }
-    /// Returns the present technique of one from an earlier version.
+    /// Returns the current technique for one from an earlier version.
     pub fn current(self) -> Self {
         let mut technique = self;
         // Each renaming leads to a later version, so the chain ends.
@@ -141,9 +141,9 @@ pub struct Mapping {
     pub version: u16,
     /// The tactics, in the usual order of an attack.
     pub tactics: BTreeSet<Tactic>,
-    /// The techniques, under their present numbers.
+    /// The techniques, under their current numbers.
     pub techniques: BTreeSet<Technique>,
-    /// The techniques that tags name by an old number, each with the present one.
+    /// The techniques that tags name by an old number, each with its current number.
     pub renamed: BTreeSet<(Technique, Technique)>,
     /// Other ATT&CK tags: groups, software, data sources and unknown ones.
     pub others: BTreeSet<String>,
@@ -180,11 +180,12 @@ fn tactic(name: &str) -> Option<Tactic> {
 /// The longest chain of renamings that is followed.
 const CHAIN_MAX: usize = 4;
 
+/// A short constructor for the table below.
 const fn t(number: u16, sub: u16) -> Technique {
     Technique::new(number, sub)
 }
 
-/// Renamed, revoked or merged techniques: old number, present number and version of the change. Sorted by old number.
+/// Renamed, revoked or merged techniques: old number, new number and version of the change. Sorted by old number.
 const ALIASES: &[(Technique, Technique, u16)] = &[
     (t(1002, 0), t(1560, 0), 7),
     (t(1004, 0), t(1547, 4), 7),

@@ -1,12 +1,13 @@
 //! The detector, which turns events into alerts.
 //!
-//! It is pure and deterministic: the time is an argument, and the same inputs give the same effects in the same order.
-//!
 //! An event enters in `intake`, which advances its stream's watermark (`streams`) and runs the rules. `process_matches`
 //! raises the alerts of single rules and queues entries for correlations; `correlate` inserts them and passes satisfied
 //! windows on to further correlations. Ticks `sweep` the state. `rows` stores it, and `late` reprocesses late events.
 //!
-//! A rule "feeds" the correlations that count its matches as entries. A rule in shadow only counts its alerts.
+//! A rule "feeds" the correlations that count its matches as entries. A rule in shadow mode only counts its alerts.
+//!
+//! Invariant: the detector is pure and deterministic. Time is an argument, and the same inputs give the same effects in
+//! the same order.
 
 mod blind;
 mod counts;
@@ -31,14 +32,14 @@ pub use shadow::Shadow;
 use crate::alert::Alert;
 use crate::correlation::{
     Amount, Correlator, Entry, EvictionCounts, GroupKey, Growth, Occurrence, OrderKey, Outcome, Source, Usage,
-    Watermark, Watermarks, to_fixed,
+    Watermark, Watermarks,
 };
 use crate::entity::{EntityCache, entity_fields};
 use crate::entity_counts::EntityCounts;
 use crate::id::AlertId;
 use crate::matched::{Head, Matched, text_of};
 use crate::program::Worker;
-use crate::rules::{Feed, Origin, RuleSet};
+use crate::rules::{Feed, Origin, RuleSet, to_fixed};
 use crate::summary::EventSummary;
 use events::Event;
 use events::event::TENANT_FIELD;
@@ -59,7 +60,7 @@ pub enum Input {
     ///
     /// The time of this step is the reader's progress: everything received before it was read. A reader without a
     /// backlog passes the current time. A reader with a backlog passes the time of receipt of the event that it read
-    /// last; otherwise windows would be judged before their events are read.
+    /// last; otherwise windows would be evaluated before their events are read.
     Tick,
 }
 
@@ -97,7 +98,7 @@ struct Arrival {
     is_clamped: bool,
 }
 
-/// The interval at which entries are finalised and windows judged.
+/// The interval at which entries are finalised and windows evaluated.
 const SWEEP_EVERY_MS: u64 = 5_000;
 
 /// The detector: rules, and the state of their correlations.
@@ -126,11 +127,11 @@ pub struct Detector {
     damaged_rows: BTreeMap<(Arc<str>, Arc<str>), EvictionCounts>,
     /// For each correlation, the maximum time between entries that affect each other, in milliseconds.
     reaches: Vec<u64>,
-    /// Spans of stored events that must be read again.
+    /// Spans of stored events that must be reprocessed.
     spans: BTreeMap<SpanKey, ReprocessSpans>,
     /// Match records for correlations across regions. `None` in a detector from [`Self::beside`], which sends none.
     match_records: Option<Vec<MatchRecord>>,
-    /// The last stored row of the state that belongs to no stream and no correlation.
+    /// The metadata row as it was last stored, so that an unchanged one is not written again.
     stored_clock: Vec<u8>,
     /// Stored rows that are no longer needed and must be deleted.
     obsolete_rows: Vec<Vec<u8>>,
@@ -261,7 +262,7 @@ impl Detector {
         self.usage = self.correlators.iter().map(Correlator::usage).sum();
     }
 
-    /// Emits the effects of an outcome and does the work that results from it.
+    /// Emits the effects of an outcome and runs the tasks that result from it.
     fn propagate(
         &mut self,
         now_ms: u64,
@@ -297,7 +298,7 @@ impl Detector {
             let Some(owner) = rules.owner(index, &self.options.tenant, tenant) else { continue };
             let rule = &rules.rules[index];
             self.counts.matches += 1;
-            // A rule `carries` fields if it feeds a correlation across regions. The audit event about a sent match
+            // A rule has exported fields if it feeds a correlation across regions. The audit event about a sent match
             // record (`SENT`) must not cause another one.
             if let (Some(carries), Some(match_records)) = (&rule.carries, &mut self.match_records)
                 && event.text("api.operation") != Some(SENT)
@@ -359,7 +360,7 @@ impl Detector {
         }
     }
 
-    /// Executes the work and all work that results from it. This ends because correlations form no cycles.
+    /// Runs the tasks and all tasks that result from them. This ends because correlations form no cycles.
     fn correlate(&mut self, now_ms: u64, source: Source<'_>, mut work: Vec<Work>, effects: &mut Vec<Effect>) {
         let floor_ms = if work.is_empty() { 0 } else { self.streams.floor_ms() };
         while let Some(next) = work.pop() {
@@ -417,7 +418,7 @@ impl Detector {
         }
     }
 
-    /// Emits the effects of an outcome and adds the resulting work for the correlations that this one feeds.
+    /// Emits the effects of an outcome and adds the resulting tasks for the correlations that this one feeds.
     fn apply_outcome(
         &mut self,
         now_ms: u64,
@@ -437,7 +438,7 @@ impl Detector {
             let index = plan.group_by.iter().position(|name| name == field)?;
             group.get(index).cloned()
         };
-        // Removals must be done before insertions, and the work that was pushed last is done first.
+        // Removals must run before insertions, and the task that was pushed last runs first.
         for occurrence in outcome.appeared {
             self.enqueue(origin, occurrence, &text, work);
         }
@@ -472,7 +473,7 @@ impl Detector {
             return;
         }
         for (old, by) in &outcome.superseded {
-            // The old alert still holds if a quota holds back the one that replaces it.
+            // The old alert stays valid if a quota suppresses its replacement.
             if by.is_some_and(|by| held_back.contains(&by)) {
                 continue;
             }
@@ -519,5 +520,5 @@ impl Loss {
     }
 }
 
-/// The key of a span: correlation, group and beginning.
+/// The key of a span to reprocess: correlation, group and start time.
 type SpanKey = (usize, GroupKey, u64);

@@ -1,6 +1,6 @@
 //! Entities: the users, addresses and hosts that events name. Each gets one name, whichever source logged it.
 //!
-//! Placeholders for a missing name are no entities, because they would join unrelated alerts.
+//! Placeholders for a missing name are not entities, because they would join unrelated alerts.
 
 use crate::matched::Matched;
 use events::event::PARSER_FIELD;
@@ -199,8 +199,8 @@ const ENTITY_FIELDS: [(&str, EntityKind); 34] = [
     ("host", EntityKind::Host),
 ];
 
-/// Returns the fields that name the entities of a parser's events. Where it has set OCSF's fields, a cloud's own do
-/// not count: they also hold placeholders, ids and names of services, which would join unrelated alerts.
+/// Returns the fields that name entities in a parser's events. If the parser has set OCSF's fields, the cloud's native
+/// fields are skipped: they also hold placeholders, ids and service names, which would join unrelated alerts.
 pub(crate) fn entity_fields(parser: Option<&str>) -> impl Iterator<Item = (&'static str, EntityKind)> + use<> {
     let replaced: &'static [&'static str] = match parser {
         Some("aws") => &["userIdentity.userName", "sourceIPAddress"],

@@ -34,7 +34,7 @@ pub struct EntityCounts {
     full: FullKinds,
 }
 
-/// A cache of the kinds that have no room for any name, as bits. It is no part of the counts, so all values are equal.
+/// A bit set that caches which kinds are full. It is not part of the counts, so all its values compare equal.
 #[derive(Clone, Copy, Debug, Default, Eq)]
 struct FullKinds(u32);
 
@@ -115,7 +115,7 @@ impl EntityCounts {
         of_kind < named_max(kind) && size_bytes() + name_bytes <= NAMES_BYTES_MAX
     }
 
-    /// Counts occurrences of entities that can no longer be named.
+    /// Counts occurrences of entities for which there is no room.
     pub const fn miss(&mut self, times: u64) {
         self.beyond = self.beyond.saturating_add(times);
     }
@@ -197,7 +197,7 @@ mod tests {
         let users = whom.iter().filter(|(entity, _)| entity.kind == EntityKind::User).count();
         assert_eq!((users, whom.len(), whom.beyond()), (256, 256 + 32, 2_000 - 288));
         whom.add(&user("u3"), 1);
-        assert_eq!((whom.events[&user("u3")], whom.beyond()), (2, 2_000 - 288), "who is named is counted on");
+        assert_eq!((whom.events[&user("u3")], whom.beyond()), (2, 2_000 - 288), "a listed entity is still counted");
     }
 
     #[test]
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(known, later);
         let mut full = EntityCounts::default();
         (0..256).for_each(|number| full.add(&user(&format!("u{number}")), 1));
-        assert!(full.learn(&later) && !full.learn(&later), "who finds no room is counted once too");
+        assert!(full.learn(&later) && !full.learn(&later), "overflow is not counted twice");
         assert_eq!(full.beyond(), 7);
     }
 

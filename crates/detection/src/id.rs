@@ -1,11 +1,12 @@
-//! Ids of alerts, incidents and the meaning of rules. They are hashes of content, so a replay computes the same ids.
+//! Ids of alerts and incidents, and the semantic hash of rules. All are content hashes, so a replay computes the same
+//! ids.
 
 pub use events::id::{Digest, EventId, NotAnId};
 
 use events::hashed_id;
 
 hashed_id!(
-    /// The id of an alert: a hash of tenant, rule, the rule's meaning, group key and the alert's events.
+    /// The id of an alert: a hash of tenant, rule, the rule's semantic hash, group key and the alert's events.
     AlertId, 32
 );
 hashed_id!(
@@ -33,6 +34,6 @@ hashed_id!(
     TicketId, 16
 );
 hashed_id!(
-    /// The meaning of a rule as a hash. Title, comments and the order of keys do not affect it.
+    /// A hash of a rule's logic. Title, comments and the order of keys do not affect it.
     SemanticHash, 32
 );

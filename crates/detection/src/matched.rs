@@ -10,7 +10,7 @@ use std::borrow::Cow;
 /// The maximum length of a text that is counted or grouped by, in bytes.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// The parts of an event that are no fields.
+/// The properties of an event other than its fields.
 #[derive(Clone, Copy, Debug)]
 pub struct Head {
     pub id: EventId,
@@ -49,8 +49,8 @@ impl Matched for Event {
     }
 }
 
-/// Returns the text of a field that is counted or grouped by. A long text is cut and gets its hash, to stay distinct.
-/// The names of an account are equal if its product takes them for equal.
+/// Returns the text of a field that is counted or grouped by. A long text is truncated and gets its hash appended, to
+/// stay distinct. User names are lower-cased if their product ignores case.
 pub(crate) fn text_of(event: &impl Matched, name: &str) -> Option<String> {
     let text = match event.value(name)?.into_owned() {
         Value::Null => return None,

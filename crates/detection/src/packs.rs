@@ -30,8 +30,8 @@ pub fn load(path: &Path) -> Result<(RuleSet, Vec<RuleError>), RuleError> {
     load_with(Vec::new(), Vec::new(), Some(path))
 }
 
-/// Reads rules as [`load`] does, if there is a path, together with the built-in files and further ones of the user. If
-/// there is a `packs.toml`, those two are a separate pack for the platform, together with its pack of the folder `.`.
+/// Reads rules as [`load`] does, if there is a path, together with the built-in files and extra files of the user. With
+/// a `packs.toml`, these files and its pack for the folder `.` form one pack for the platform.
 ///
 /// # Errors
 /// Returns the error with file and line if the `packs.toml` is invalid.
@@ -129,7 +129,7 @@ impl Loader<'_> {
         let mut names = BTreeSet::new();
         for pack in &document.pack {
             if !names.insert(&pack.get_ref().name) {
-                return Err(self.error(&pack.span(), format!("two packs are called {}", pack.get_ref().name)));
+                return Err(self.error(&pack.span(), format!("duplicate pack name '{}'", pack.get_ref().name)));
             }
             if self.own_pack.as_ref() != Some(&pack.get_ref().name) {
                 packs.push(self.pack(pack)?);
@@ -164,7 +164,7 @@ impl Loader<'_> {
         for folder in &pack.folders {
             let path = self.folder.join(folder);
             if !path.is_dir() {
-                return Err(self.error(&spanned.span(), format!("{}: there is no such folder", path.display())));
+                return Err(self.error(&spanned.span(), format!("{}: no such folder", path.display())));
             }
             files.extend(self.read(&path, pack.nested));
         }
@@ -234,7 +234,7 @@ impl Loader<'_> {
             packs.iter().filter(|read| read.is_assigned_to(Some(&tenant.name))).map(|read| &read.group).collect();
         for id in &tenant.disable {
             let Some(id) = self.builder.disable(id, &visible, &mut view.rules) else {
-                return Err(self.error(&spanned.span(), format!("tenant {} sees no rule {id}", tenant.name)));
+                return Err(self.error(&spanned.span(), format!("tenant {}: unknown rule '{id}'", tenant.name)));
             };
             view.silent.insert(id);
         }
@@ -248,7 +248,7 @@ impl Loader<'_> {
             let text = self.text(&own, &spanned.span())?;
             vec![(own.display().to_string(), text)]
         } else if is_configured {
-            return Err(self.error(&spanned.span(), format!("{}: there is nothing", own.display())));
+            return Err(self.error(&spanned.span(), format!("{}: no such file or folder", own.display())));
         } else {
             Vec::new()
         };

@@ -1,10 +1,11 @@
-//! Staged rollout of rule sets, as a pure state machine. The caller runs the detectors, reports what they saw as
+//! Staged rollout of rule sets, as a pure state machine. The caller runs the detectors, reports their results as
 //! [`Input`]s, and executes the [`Effect`]s. The state can be stored.
+//!
 //! - Steady to Shadow: a new set is proposed. It runs beside the active set and raises no alerts.
 //! - Shadow to Watched: it has a forecast and has run long enough, or an operator promotes it. It is now active.
 //! - Watched to Steady: it has a forecast and the watch period has passed. The previous set is dropped.
 //!
-//! A [`Fault`] also leads to Steady: a set in shadow is discarded, and a watched set is rolled back.
+//! An abort ([`AbortReason`]) also leads to Steady: a set in shadow is discarded, and a watched set is rolled back.
 
 use crate::report::Forecast;
 use model::duration::HOUR_MS;
@@ -79,7 +80,7 @@ pub enum Input {
 pub enum Effect {
     /// Run the set in shadow beside the active one.
     Shadow(SetId),
-    /// Activate the set and keep the old one. Correlations with the same meaning keep their state.
+    /// Activate the set and keep the old one. Correlations with the same semantic hash keep their state.
     Promote(SetId),
     /// Activate the old set again.
     RollBack {
@@ -124,7 +125,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Returns whether the set was dropped because another one is wanted, not because of a fault.
+    /// Returns whether the set was dropped because another one was proposed, and not because it failed.
     pub fn is_intended(&self) -> bool {
         matches!(self, Self::Replaced | Self::TakenBack)
     }
@@ -132,7 +133,7 @@ impl Fault {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Phase {
-    /// One set is active and no other is on trial.
+    /// One set is active and no rollout is in progress.
     Steady,
     /// A set runs in shadow.
     Shadow(Trial),
@@ -145,7 +146,7 @@ pub enum Phase {
     },
 }
 
-/// A set on trial, with its counts in the current phase.
+/// The set that is being rolled out, with its counts in the current phase.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Trial {
     set: SetId,
@@ -158,15 +159,13 @@ pub struct Trial {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rollout {
-    #[serde(rename = "care")]
     limits: RolloutLimits,
-    #[serde(rename = "in_charge")]
     active: SetId,
     phase: Phase,
 }
 
 impl Rollout {
-    /// Starts with the set that is active at process start, without a trial.
+    /// Starts in the steady phase, with the set that is active at process start.
     pub fn new(active: SetId, limits: RolloutLimits) -> Self {
         Self { limits, active, phase: Phase::Steady }
     }
@@ -179,7 +178,7 @@ impl Rollout {
         &self.phase
     }
 
-    /// Returns the set that is kept beside the active one: on trial in shadow, or for a rollback.
+    /// Returns the set that is kept beside the active one: the candidate in shadow, or the target of a rollback.
     pub fn beside(&self) -> Option<SetId> {
         match &self.phase {
             Phase::Steady => None,
@@ -244,7 +243,7 @@ impl Rollout {
             Phase::Watched { before, .. } if *before == set => return self.end(Fault::TakenBack, effects),
             _ => {}
         }
-        // Only one set is on trial at a time: a newer one settles a watched set and replaces one in shadow.
+        // There is one candidate at a time: a newer set settles a watched one and replaces one in shadow.
         match std::mem::replace(&mut self.phase, Phase::Steady) {
             Phase::Shadow(trial) => effects.push(Effect::Discard { set: trial.set, why: Fault::Replaced }),
             Phase::Watched { trial, .. } => effects.push(Effect::Settled(trial.set)),
@@ -256,7 +255,7 @@ impl Rollout {
         self.phase = Phase::Shadow(Trial { set, since_ms: now_ms, events: 0, alerts, forecast });
     }
 
-    /// Ends the trial if a rule raised too many alerts, and otherwise enters the next phase if it is due.
+    /// Aborts the rollout if a rule raised too many alerts, and otherwise enters the next phase if it is due.
     fn advance(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         let limits = self.limits.clone();
         // Without a forecast a set is neither rolled back for its volume nor promoted or settled.

@@ -2,12 +2,14 @@
 //!
 //! An invalid rule is left out and reported with file, line and reason. The others are loaded.
 //!
-//! Start at [`RuleSet`]. `build` creates one from files, and `resolve` here links its correlations. A rule "feeds" a
-//! correlation that counts its matches. `shard`, `parts`, `regions` and `tenancy` derive sets from sets.
+//! Start at [`RuleSet`]. `build` creates one from files, and `link_correlations` here turns each correlation into a
+//! [`CorrelationPlan`] with a compiled `condition`. A rule "feeds" a correlation that counts its matches. `shard`,
+//! `parts`, `regions` and `tenancy` derive sets from sets.
 
 mod bitmap;
 mod build;
 mod built_in;
+mod condition;
 mod files;
 mod fingerprint;
 mod parts;
@@ -23,11 +25,11 @@ pub use parts::Difference;
 pub use tenancy::{Assignments, OTHER_TENANTS};
 
 pub(crate) use build::{Builder, Group};
+pub(crate) use condition::{Measure, Shape, Term, from_fixed, to_fixed, within};
 pub(crate) use files::{read_file, read_folder};
 pub(crate) use fingerprint::key_of;
 pub(crate) use tenancy::{Tenancy, View};
 
-use crate::correlation::Shape;
 use crate::id::{Digest, SemanticHash};
 use crate::program::Program;
 use crate::sigma::{Correlation, FieldNames, Filter, Header, Reason, Rule, RuleError};
@@ -80,7 +82,7 @@ pub struct CorrelationPlan {
     pub(crate) feeds_others: bool,
     /// The maximum delay of its entries behind the watermark; not 0 if closed windows of other correlations feed it.
     pub(crate) delay_ms: u64,
-    /// Problems with its aliases.
+    /// Warnings about its aliases.
     pub(crate) odd_aliases: Vec<String>,
 }
 
@@ -89,11 +91,15 @@ impl CorrelationPlan {
     pub fn raises_alerts(&self) -> bool {
         self.alerts
     }
-    /// Returns the value for an event that has none of these names of a field.
+    /// Returns whether it has no value fields, so that a distinct count is one of rules.
+    pub(crate) fn counts_rules(&self) -> bool {
+        self.feeds.iter().all(|feed| feed.value_fields.is_empty())
+    }
+    /// Returns the default value of a field, given the names that events may use for it.
     pub(crate) fn default_of(&self, names: &[String]) -> Option<String> {
         names.iter().find_map(|name| self.defaults.get(name)).cloned()
     }
-    /// Returns whether it reports only after the watermark has passed: it, or one that feeds it, is a closed shape.
+    /// Returns whether it reports only after the watermark has passed, because it or a feeding correlation is on-close.
     pub(crate) fn closes(&self) -> bool {
         self.shape.is_closed() || self.delay_ms > 0
     }
@@ -126,12 +132,13 @@ impl Default for RuleSet {
 }
 
 impl RuleSet {
-    /// Compiles the rules into `program`.
+    /// Compiles the rules into the matcher.
     fn compile(&mut self) {
         let feeds = self.correlations.iter().flat_map(|plan| &plan.feeds);
         let counted = feeds.flat_map(|feed| feed.group_fields.iter().chain(&feed.value_fields)).flatten();
         let mut read: BTreeSet<&str> = counted.map(String::as_str).collect();
-        // Without correlations every match is an alert, and so it is rare.
+        // These fields get slots only if matches are frequent. Without correlations each match is an alert, and so
+        // rare.
         if !self.correlations.is_empty() {
             read.extend(crate::entity::entity_fields(None).map(|(name, _)| name).chain(crate::summary::FIELDS));
         }
@@ -236,7 +243,7 @@ fn error_at(header: &Header, reason: Reason) -> RuleError {
     RuleError { file: header.file.clone(), line: header.line, reason }
 }
 
-/// Links correlations to their rules, each after those that feed it. `taken` maps every id and name to its rule, or to
+/// Links correlations to their rules, each after those that feed it. `names` maps every id and name to its rule, or to
 /// `None` for a correlation that is not linked yet.
 fn resolve(
     set: &mut RuleSet,
@@ -301,25 +308,25 @@ fn refuse(
     errors.extend(in_cycles.filter_map(|(_, one)| Some(error_at(&one.as_ref()?.header, Reason::Circular))));
 }
 
-/// Returns the problems with a correlation's aliases: an alias is unused, lacks one of its rules, or names another.
+/// Returns a warning for each alias that is unused, has no field for one of the rules, or names an unlisted rule.
 fn odd_aliases(set: &RuleSet, correlation: &Correlation, origins: &[Origin]) -> Vec<String> {
     let mut odd = Vec::new();
     let used: Vec<String> = correlation.group_by.iter().cloned().chain(correlation.kind.fields()).collect();
     let keys: Vec<Vec<Arc<str>>> = origins.iter().map(|origin| keys_of(set.header_at(*origin))).collect();
     for (alias, fields) in &correlation.aliases {
         if !used.contains(alias) {
-            odd.push(format!("nothing uses the alias {alias}"));
+            odd.push(format!("alias '{alias}' is unused"));
             continue;
         }
         let is_of = |keys: &[Arc<str>], name: &str| keys.iter().any(|key| &**key == name);
         for (rule, keys) in correlation.rules.iter().zip(&keys) {
             if !fields.keys().any(|name| name == rule || is_of(keys, name)) {
-                odd.push(format!("the alias {alias} does not say which field of {rule} it stands for"));
+                odd.push(format!("alias '{alias}' has no field for rule '{rule}'"));
             }
         }
         for name in fields.keys() {
             if !correlation.rules.contains(name) && !keys.iter().any(|keys| is_of(keys, name)) {
-                odd.push(format!("the alias {alias} names a field of {name}, which is not among its rules"));
+                odd.push(format!("alias '{alias}' refers to rule '{name}', which the correlation does not list"));
             }
         }
     }
@@ -330,7 +337,7 @@ fn odd_aliases(set: &RuleSet, correlation: &Correlation, origins: &[Origin]) -> 
 fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Result<CorrelationPlan, RuleError> {
     let odd_aliases = odd_aliases(set, &correlation, origins);
     let Correlation { mut header, kind, rules, group_by, aliases, defaults, timespan_ms, generate } = correlation;
-    // Temporal types (`is_about_rules`) tell rules apart, so the slot is the rule's first position in the list.
+    // Temporal types distinguish their rules, so the slot is the rule's first position in the list.
     let slot_of = |index: usize| {
         let first = origins.iter().position(|origin| *origin == origins[index]).unwrap_or(index);
         let first = u32::try_from(first).unwrap_or(u32::MAX);
@@ -344,7 +351,7 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
     let slots: Vec<u32> = (0..origins.len()).map(slot_of).collect();
     let shape = Shape::of(&kind, &slots).map_err(|reason| error_at(&header, reason))?;
     let values = kind.fields();
-    // A closed correlation is judged at its window's end, so it delays those that it feeds by its timespan.
+    // An on-close correlation reports at its window's end, so it delays those that it feeds by its timespan.
     let delay = |origin: &Origin| match origin {
         Origin::Rule(_) => 0,
         Origin::Correlation(index) => {

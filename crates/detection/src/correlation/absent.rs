@@ -1,29 +1,30 @@
-//! Conditions that require some rules not to match, evaluated once no relevant entry can arrive any more.
+//! Conditions with negated rules, such as `a and not b`. They are evaluated once no relevant entry can arrive any more.
 //!
-//! Each entry begins a window that lasts the timespan, and one [`Term`] must hold in it. Without an order, a negated
+//! Each entry starts a window that lasts the timespan, and one [`Term`] must hold in it. Without an order, a negated
 //! rule must not match within one timespan of all the positive matches. With an order, it must not match between its
 //! neighbours in the rule list. A rule's slot is its position in that list.
+//!
+//! Invariant: windows are evaluated in order, at most once each, and only after their end has passed.
 
 use super::entry::{Entry, OrderKey, Satisfied};
-use super::shape::Term;
 use crate::id::EventId;
-use crate::rules::CorrelationPlan;
+use crate::rules::{CorrelationPlan, Term};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-/// The maximum number of kept entries. Beyond it the oldest are dropped.
+/// The maximum number of entries. Beyond it the oldest are dropped.
 const KEPT_MAX: usize = 4_096;
 
 /// Entries whose windows are open, and earlier entries that may matter to them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Absent {
     kept: BTreeMap<OrderKey, Entry>,
-    /// The last entry whose window was judged.
+    /// The last entry whose window was evaluated.
     pub(super) judged: Option<OrderKey>,
 }
 
 impl Absent {
-    /// Reads the next entry. Returns how many entries were dropped before their windows were judged.
+    /// Adds the next entry. Returns how many entries were dropped before their windows were evaluated.
     pub(super) fn step(
         &mut self,
         plan: &CorrelationPlan,
@@ -46,7 +47,7 @@ impl Absent {
     }
 
     /// Returns the middle one of the last three entries if they are matches of one negated rule within a timespan. Any
-    /// window that it would negate has one of the other two.
+    /// window that it would negate also contains one of the other two, so it can be dropped.
     fn surplus(&self, plan: &CorrelationPlan, terms: &[Term]) -> Option<OrderKey> {
         let mut keys = self.kept.keys().rev();
         let last = keys.next()?;
@@ -57,7 +58,7 @@ impl Absent {
         (only_negates && is_run).then_some(*middle)
     }
 
-    /// Judges windows that ended before `until_ms` until one is satisfied, and returns that one.
+    /// Evaluates the windows that ended before `until_ms` until one is satisfied, and returns that one.
     pub(super) fn close(
         &mut self,
         plan: &CorrelationPlan,
@@ -66,7 +67,7 @@ impl Absent {
         on_drop: &mut dyn FnMut(&Entry),
     ) -> Option<Satisfied> {
         let mut found = None;
-        // `first` is the oldest entry whose window is not judged yet. Stop if there is none or its window is open.
+        // `first` is the oldest entry whose window is not evaluated yet. Stop if there is none or its window is open.
         while found.is_none() {
             let from = self.judged.map_or(Unbounded, Excluded);
             let Some((&first, _)) = self.kept.range((from, Unbounded)).next() else { break };
@@ -81,7 +82,7 @@ impl Absent {
                 .map(|keys| Satisfied::of(first, keys.iter().filter_map(|key| self.kept.get(key)).collect()));
         }
         if let Some(judged) = self.judged {
-            // Later windows begin no earlier than the one judged last.
+            // Later windows start no earlier than the one evaluated last, and look back at most one timespan.
             let needed_ms = judged.time_ms.saturating_sub(plan.timespan_ms);
             while let Some(first) = self.kept.first_entry().filter(|first| first.key().time_ms < needed_ms) {
                 on_drop(&first.remove());
@@ -106,7 +107,7 @@ impl Absent {
         if is_negated { None } else { Some(keys) }
     }
 
-    /// Returns matches of the positive rules in order, if no negated rule matches at its place among them.
+    /// Returns matches of the positive rules in order, if no negated rule matches at its position among them.
     fn in_order(&self, plan: &CorrelationPlan, term: &Term, first: OrderKey) -> Option<Vec<OrderKey>> {
         let begin = term.positive.first().copied();
         // The window must begin with the first positive rule, if the term has one, and never with a negated rule.
@@ -142,7 +143,7 @@ impl Absent {
         self.kept.range((Included(from), Unbounded)).map(|(key, _)| *key).take_while(move |key| key.time_ms <= until_ms)
     }
 
-    /// Returns whether a window that is not judged yet may need the entry.
+    /// Returns whether a window that is not evaluated yet may need the entry.
     pub(super) fn may_need(&self, plan: &CorrelationPlan, key: &OrderKey) -> bool {
         self.judged.is_none_or(|judged| key.time_ms.saturating_add(plan.timespan_ms) >= judged.time_ms)
     }

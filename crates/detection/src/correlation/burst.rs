@@ -1,9 +1,10 @@
 //! Progress reports about a burst after its alert: the number of its events and the entities that they concern.
 //!
-//! A burst is a run of satisfied windows, each within the timespan of the one before; it has all events from its first
-//! one to the last one that satisfied a window. Events that the watermark has passed are counted once, in order.
-//! Pending events are counted anew on a copy for each report, so that the result does not depend on the order of
-//! arrival.
+//! A burst is a run of satisfied windows, each within the timespan of the one before. It contains all events from its
+//! first one to the last one that satisfied a window.
+//!
+//! Invariant: finalised events are counted once, in order. Pending events are only counted on a copy, so a report does
+//! not depend on their order of arrival.
 
 use super::entry::{OrderKey, Role};
 use super::pending::PendingEntries;
@@ -20,7 +21,7 @@ use std::sync::Arc;
 const NAMES_WITHIN_MS: u64 = 60_000;
 /// The maximum delay before a higher count is reported.
 const COUNT_WITHIN_MS: u64 = 3_600_000;
-/// The number of pending entries from which their counts are kept between two reports.
+/// The minimum number of pending entries for which their counts are cached between two reports.
 const CACHED_ENTRIES_MIN: usize = 16;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,15 +36,15 @@ struct Burst {
     began: (u64, u64),
     /// Events since the last satisfied window. They join the burst when another window is satisfied.
     since: (u64, EntityCounts),
-    /// The time of the newest counted events. Later windows may contain them again, so `newest` holds their ids.
+    /// The time of the newest counted events. Later windows may contain them again, so `newest_ids` holds their ids.
     newest_ms: u64,
     newest: BTreeSet<EventId>,
 }
 
-/// The last report about a burst, with the numbers of events (`count`) and entities (`names`) in it.
+/// The time and the counts of the last report about a burst.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct LastReport {
-    /// The time of the first report; `at_ms` is that of the last one.
+    /// The time of the first report; `last_ms` is that of the last one.
     since_ms: u64,
     at_ms: u64,
     count: u64,
@@ -53,18 +54,18 @@ struct LastReport {
 /// The bursts of a key that are not fully reported yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Bursts {
-    /// The last burst whose beginning the watermark has passed.
+    /// The last burst whose first window is finalised.
     last: Option<Box<Burst>>,
     /// Earlier bursts, which have ended.
-    over: Vec<Burst>,
+    ended: Vec<Burst>,
     /// The last report about each burst that has not ended.
-    told: BTreeMap<AlertId, LastReport>,
+    reports: BTreeMap<AlertId, LastReport>,
     /// Whether everything is reported and no entry has changed since, so that `take_reports` has nothing to do.
     #[serde(skip)]
-    rests: bool,
-    /// A cache: `last` and later bursts, with the pending entries up to this one counted in.
+    is_up_to_date: bool,
+    /// `last` and later bursts, with all pending entries up to the given key counted in.
     #[serde(skip)]
-    counted: Option<(OrderKey, Vec<Burst>)>,
+    cache: Option<(OrderKey, Vec<Burst>)>,
 }
 
 impl Burst {
@@ -86,7 +87,7 @@ impl Burst {
         }
     }
 
-    /// Counts the events of an entry: into the burst if the entry satisfied a window, otherwise into `since`.
+    /// Counts the events of an entry: into the burst if the entry satisfied a window, otherwise into `trailing`.
     fn count_events(&mut self, at_ms: u64, events: &[Arc<EventSummary>], is_satisfied: bool) {
         if is_satisfied {
             let (count, whom) = std::mem::take(&mut self.since);
@@ -108,7 +109,8 @@ impl Burst {
         }
     }
 
-    /// Returns a report if the burst has grown and it is over, has no report yet, or the delay since the last is up.
+    /// Returns a new report if the burst has grown and one is due: it is the final or the first one, or the delay since
+    /// the last one has passed.
     fn due_report(&self, now_ms: u64, is_over: bool, report: Option<&LastReport>) -> Option<LastReport> {
         let (count, names) = report.map_or(self.began, |report| (report.count, report.names));
         let now = (self.count, self.whom.len() as u64);
@@ -144,10 +146,10 @@ impl Bursts {
 
     /// Counts events that the watermark has passed, in order.
     pub(super) fn fold(&mut self, key: OrderKey, events: &[Arc<EventSummary>], role: &Role) {
-        self.rests = false;
-        self.counted.take_if(|(last, _)| key > *last || matches!(role, Role::Begins(_)));
+        self.is_up_to_date = false;
+        self.cache.take_if(|(last, _)| key > *last || matches!(role, Role::Begins(_)));
         if let Role::Begins(alert) = role {
-            self.over.extend(self.last.replace(Box::new(Burst::new(alert))).map(|before| *before));
+            self.ended.extend(self.last.replace(Box::new(Burst::new(alert))).map(|before| *before));
         } else if let Some(last) = &mut self.last {
             last.count_events(key.time_ms, events, matches!(role, Role::Continues));
         }
@@ -155,8 +157,8 @@ impl Bursts {
 
     /// Counts late events if they lie within the last burst. Others may still complete windows of pending events.
     pub(super) fn add_late(&mut self, at_ms: u64, events: &[Arc<EventSummary>]) {
-        self.rests = false;
-        self.counted = None;
+        self.is_up_to_date = false;
+        self.cache = None;
         if let Some(last) = self.last.as_mut().filter(|last| (last.first_ms..=last.last_ms).contains(&at_ms)) {
             last.count += events.len() as u64;
             events.iter().for_each(|event| last.whom.note(event));
@@ -165,18 +167,18 @@ impl Bursts {
 
     /// Records that a pending entry was added or removed.
     pub(super) fn mark_dirty(&mut self, key: OrderKey) {
-        self.rests = false;
+        self.is_up_to_date = false;
         self.recount_from(key);
     }
 
     /// Records that the roles of the pending entries from this one on may change.
     pub(super) fn recount_from(&mut self, key: OrderKey) {
-        self.counted.take_if(|(last, _)| key <= *last);
+        self.cache.take_if(|(last, _)| key <= *last);
     }
 
     /// Returns `last` and later bursts with the pending entries counted in. Only the new entries are read.
     fn count_pending(&mut self, pending: Option<&PendingEntries>) -> Vec<Burst> {
-        let (after, mut bursts) = match self.counted.take() {
+        let (after, mut bursts) = match self.cache.take() {
             Some((last, bursts)) => (Some(last), bursts),
             None => (None, Vec::from_iter(self.last.as_deref().cloned())),
         };
@@ -191,12 +193,12 @@ impl Bursts {
             }
         }
         let last = pending.entries().last_key().filter(|_| pending.entries().len() >= CACHED_ENTRIES_MIN);
-        self.counted = last.map(|last| (last, bursts.clone()));
+        self.cache = last.map(|last| (last, bursts.clone()));
         bursts
     }
 
-    /// Returns the reports that are due, and whether the stored row of the bursts changes. If `is_over` is set,
-    /// everything unreported is reported.
+    /// Returns the reports that are due, and whether the stored row of the bursts changes. If `is_final` is set, all
+    /// unreported growth is due.
     pub(super) fn take_reports(
         &mut self,
         now_ms: u64,
@@ -204,18 +206,18 @@ impl Bursts {
         pending: Option<&PendingEntries>,
     ) -> (Vec<Growth>, bool) {
         let is_throttled = |report: &LastReport| now_ms < report.next_due_ms(now_ms, true);
-        let all_throttled = || !self.told.is_empty() && self.told.values().all(is_throttled);
+        let all_throttled = || !self.reports.is_empty() && self.reports.values().all(is_throttled);
         // Nothing is due if nothing changed, or if no burst has ended and even the shorter delay is not up for any.
-        if self.rests || (!is_over && self.over.is_empty() && all_throttled()) {
+        if self.is_up_to_date || (!is_over && self.ended.is_empty() && all_throttled()) {
             return (Vec::new(), false);
         }
-        // `all` has the ended bursts, then a copy of the last one, extended by the pending entries and their bursts.
-        let mut all = std::mem::take(&mut self.over);
+        // The ended bursts come first, then a copy of the last one, extended by the pending entries and their bursts.
+        let mut all = std::mem::take(&mut self.ended);
         let ended = all.len();
         all.extend(self.count_pending(pending));
         let mut growths = Vec::new();
         let mut is_up_to_date = true;
-        let mut before = std::mem::take(&mut self.told);
+        let mut before = std::mem::take(&mut self.reports);
         let reports_before = before.len();
         for (index, burst) in all.into_iter().enumerate() {
             let has_ended = index < ended;
@@ -224,15 +226,15 @@ impl Bursts {
             // A burst is up to date if it is reported now or has not grown.
             is_up_to_date &= due.is_some() || burst.due_report(now_ms, true, report.as_ref()).is_none();
             if !has_ended {
-                self.told.extend(due.clone().or(report).map(|report| (burst.alert, report)));
+                self.reports.extend(due.clone().or(report).map(|report| (burst.alert, report)));
             }
             if due.is_some() {
                 let Burst { alert, count, last_ms, whom, .. } = burst;
                 growths.push(Growth { alert, count, last_ms, whom });
             }
         }
-        self.rests = is_up_to_date;
-        let is_changed = ended > 0 || !growths.is_empty() || self.told.len() != reports_before;
+        self.is_up_to_date = is_up_to_date;
+        let is_changed = ended > 0 || !growths.is_empty() || self.reports.len() != reports_before;
         (growths, is_changed)
     }
 
@@ -242,7 +244,7 @@ impl Bursts {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.last.is_none() && self.over.is_empty() && self.told.is_empty()
+        self.last.is_none() && self.ended.is_empty() && self.reports.is_empty()
     }
 
     /// Returns the approximate memory use in bytes.

@@ -1,4 +1,6 @@
 //! The changes to a set of keys since it was last stored.
+//!
+//! Invariant: applying the drained changes in order to the stored set gives the current set.
 
 use super::ordered::OrderedMap;
 

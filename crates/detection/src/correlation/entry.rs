@@ -1,4 +1,7 @@
 //! The inputs and results of correlations: entries, their order, and the watermarks up to which they are complete.
+//!
+//! Invariant: [`OrderKey`] orders entries independently of when the detector reads them, and its bytes sort in the same
+//! order.
 
 use crate::alert::Alert;
 use crate::id::EventId;
@@ -23,11 +26,11 @@ pub(crate) struct OrderKey {
     pub(crate) time_ms: u64,
     pub(crate) sequence: u64,
     pub(crate) id: EventId,
-    /// The number of the rule within the correlation.
+    /// The slot of the rule within the correlation.
     pub(crate) slot: u32,
 }
 
-/// The progress of a stream. It decides how long windows wait for the stream.
+/// How a stream delivers its events, which decides whether windows wait for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pace {
     /// Events arrive soon after they happen. The stream holds windows open.
@@ -57,11 +60,11 @@ impl Watermark {
 /// The watermarks of all streams.
 #[derive(Clone, Copy)]
 pub(crate) struct Watermarks<'a> {
-    /// Returns the watermark of a stream, or `None` if the stream was forgotten.
+    /// Returns the watermark of a stream, or `None` if the stream was evicted.
     pub(crate) of: &'a dyn Fn(u32) -> Option<Watermark>,
-    /// The earliest watermark of all steady streams, including those that do not feed the key yet.
+    /// The earliest watermark of all live streams, including those that do not feed the key yet.
     pub(crate) floor_ms: u64,
-    /// The earliest watermark of all streams that are not behind. Silent streams advance with the clock.
+    /// The earliest watermark of all streams that are not lagging. Idle streams advance with the clock.
     pub(crate) slowest_ms: u64,
 }
 
@@ -123,7 +126,7 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    /// Replaces the size `before` of one part with its size `now`.
+    /// Updates the total after one part has changed from `before` to `after`.
     pub(crate) fn change(&mut self, before: Self, now: Self) {
         self.entries = (self.entries + now.entries).saturating_sub(before.entries);
         self.bytes = (self.bytes + now.bytes).saturating_sub(before.bytes);
@@ -202,7 +205,7 @@ pub(super) struct Satisfied {
     pub(super) events: Arc<[Arc<EventSummary>]>,
     /// Whether the clock of one of the events was ahead.
     pub(super) is_clamped: bool,
-    /// Its measure and the usual one, if it was compared with a baseline.
+    /// The window's measure and the usual peak, if it was compared with a baseline.
     pub(super) against: Option<(f64, f64)>,
 }
 

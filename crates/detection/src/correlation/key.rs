@@ -1,26 +1,29 @@
-//! The state of one group key. `folded` is the final state after all entries that the watermark has passed; `pending`
-//! holds the later entries, whose results may still change. [`KeyState::fold`] moves entries from one to the other.
-//! `plan.shape.is_closed()` means that windows are judged at their end, by `fold`; pending entries are then only kept.
-//! Other shapes evaluate them at once. A burst (`chain`, `bursts`) is a run of satisfied windows with one alert.
+//! The state of one group key: the final state after all entries that the watermark has passed, and the pending
+//! entries, whose results may still change. [`KeyState::finalise`] moves entries from the second to the first.
+//!
+//! An eager condition evaluates pending entries at once. An on-close condition only stores them, and evaluates its
+//! windows while it finalises them. A burst is a run of satisfied windows with one alert.
+//!
+//! Invariant: every finalised entry is older than every pending one, and a deferred entry is evaluated before it is
+//! finalised.
 
 use super::burst::Bursts;
 use super::delta::Delta;
 use super::entry::{Entry, GroupKey, KEY_BYTES, OrderKey, PENDING_MAX, Pace, Role, Usage, Watermarks};
 use super::pending::PendingEntries;
 use super::reading::{Context, Evaluator, Growth, Outcome};
-use super::shape::Shape;
 use super::window_state::{Chain, ExtraState, WindowState};
 use crate::id::AlertId;
-use crate::rules::{CorrelationPlan, Origin};
+use crate::rules::{CorrelationPlan, Origin, Shape};
 use model::codec::{CodecError, decode, encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The resolution at which the last receipt of a key is recorded.
 const TOUCH_EVERY_MS: u64 = 5_000;
-/// The number of pending entries from which a key saves memory, if its condition allows that.
+/// The number of pending entries from which a key is busy, and saves memory if its condition allows that.
 const BUSY_ENTRIES: usize = 4_096;
-/// A key with a baseline is busy if these entries lie within this time.
+/// A key with a baseline is busy only if its pending entries lie within this time.
 const BUSY_MS: u64 = 120_000;
 
 #[derive(Clone, Debug)]
@@ -32,7 +35,7 @@ pub(super) struct KeyState {
     since_ms: u64,
     /// Entries before this time were finalised to make room, without waiting for the watermark.
     hurried_until_ms: u64,
-    /// The number of pending entries at which they are thinned out next.
+    /// The number of pending entries at which they are compacted next.
     thin_at: usize,
     pending: PendingEntries,
     bursts: Bursts,
@@ -55,7 +58,7 @@ pub(super) struct Changed {
     pub(super) entries: Delta<OrderKey>,
 }
 
-/// The stored row of a key. The rest of its state follows from reading its entries again.
+/// The stored row of a key. The rest of its state is rebuilt by replaying its entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct KeyRow {
     pub(super) group: GroupKey,
@@ -72,6 +75,7 @@ pub(super) struct KeyRow {
 
 impl KeyRow {
     pub(super) fn encode(&self) -> Vec<u8> {
+        // A baseline is appended to the row only if there is one, so `decode` tries both forms.
         if self.beyond.baseline == Default::default() { encode(self) } else { encode(&(self, &self.beyond.baseline)) }
     }
 
@@ -81,7 +85,7 @@ impl KeyRow {
     }
 
     #[cfg(test)]
-    pub(super) fn example(alert: AlertId, judged: Option<OrderKey>) -> Self {
+    pub(super) fn example(alert: AlertId, last_evaluated: Option<OrderKey>) -> Self {
         Self {
             group: vec!["ann".into(), "b".into()],
             folded_until_ms: 1,
@@ -90,7 +94,7 @@ impl KeyRow {
             touched_ms: 5_000,
             chain: (Some(400), 3),
             alert: Some(alert),
-            beyond: ExtraState { count: 2, sum: -1, judged, ..ExtraState::default() },
+            beyond: ExtraState { count: 2, sum: -1, last_evaluated, ..ExtraState::default() },
         }
     }
 }
@@ -172,16 +176,16 @@ impl KeyState {
 
     /// Returns the bursts whose growth must be reported now, and whether the row of the bursts changes.
     pub(super) fn growth(&mut self, plan: &CorrelationPlan, now_ms: u64, is_over: bool) -> (Vec<Growth>, bool) {
-        // Pending entries have no results if windows are judged at their end.
+        // Pending entries have no results if windows are evaluated at their end.
         self.bursts.take_reports(now_ms, is_over, Some(&self.pending).filter(|_| !plan.shape.is_closed()))
     }
 
-    /// Returns a kept entry, pending or not.
+    /// Returns a pending or finalised entry.
     pub(super) fn entry(&self, key: &OrderKey) -> Option<&Entry> {
         self.pending.entries().get(key).or_else(|| self.folded.window_state.entry(key))
     }
 
-    /// Returns all kept entries; some may occur more than once.
+    /// Returns all pending and finalised entries; some may occur more than once.
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.folded.window_state.entries().chain(self.pending.entries().values())
     }
@@ -212,8 +216,9 @@ impl KeyState {
         time_ms < self.hurried_until_ms && self.watermark(false, watermarks).is_none_or(|mark_ms| mark_ms <= time_ms)
     }
 
-    /// Returns whether [`Self::add_late`] leaves nothing to reprocess for an entry that was not awaited: its window is
-    /// still open. A baseline also does without a few entries at the end of a window that has thousands.
+    /// Returns whether an entry behind an early finalisation needs no reprocessing, because [`Self::add_late`] can
+    /// still count it in the open window. A baseline also tolerates missing a few entries at the end of a window with
+    /// thousands.
     pub(super) fn absorbs(&self, plan: &CorrelationPlan, key: &OrderKey) -> bool {
         let is_recent = key.time_ms.saturating_add(BUSY_MS) >= self.hurried_until_ms;
         self.is_window_open_for(key) || (plan.shape.times_usual().is_some() && is_recent)
@@ -223,8 +228,8 @@ impl KeyState {
         matches!(&self.folded.window_state, WindowState::Window(window) if window.begins_before(key))
     }
 
-    /// Returns whether a late entry may begin the window of a baseline, because that would still be open. Nothing
-    /// reprocesses those windows, and a sender that delivers in batches would otherwise lose an entry each hour.
+    /// Returns whether a late entry may start the window of a baseline, because that window would still be open. Those
+    /// windows are never reprocessed, so a sender that delivers in batches would otherwise lose an entry each hour.
     pub(super) fn may_begin_window(&self, plan: &CorrelationPlan, key: &OrderKey) -> bool {
         let end_ms = key.time_ms.saturating_add(plan.timespan_ms);
         plan.shape.times_usual().is_some() && key.slot == 0 && end_ms >= self.folded_until_ms
@@ -238,12 +243,12 @@ impl KeyState {
         self.touched_ms
     }
 
-    /// Returns the earliest watermark of the steady streams that feed this key. If there is none, returns the latest
-    /// watermark of the silent streams or the earliest of the replayed ones, whichever is later. Returns `None` if no
+    /// Returns the earliest watermark of the live streams that feed this key. If there is none, returns the latest
+    /// watermark of the idle streams or the earliest of the lagging ones, whichever is later. Returns `None` if no
     /// stream is known.
     ///
-    /// If `closes` is set, windows are judged at their end and silent streams advance with the clock. Otherwise nothing
-    /// is finalised before all steady streams have passed it, whether they feed this key or not.
+    /// If `waits_for_watermark` is set, idle streams advance with the clock, so that their windows close. Otherwise
+    /// nothing is finalised before all live streams have passed it, whether they feed this key or not.
     pub(super) fn watermark(&self, closes: bool, watermarks: Watermarks<'_>) -> Option<u64> {
         let all = || self.streams.iter().filter_map(|stream| (watermarks.of)(*stream));
         let of = |pace| all().filter(move |watermark| watermark.pace == pace);
@@ -265,7 +270,7 @@ impl KeyState {
         pending_ms.max(self.folded.window_state.newest_ms()).max(self.folded.chain.last_ms.unwrap_or(0))
     }
 
-    /// Removes streams that the detector has forgotten. Returns whether there were any.
+    /// Removes the streams that the detector has evicted. Returns whether there were any.
     pub(super) fn forget_streams(&mut self, watermarks: Watermarks<'_>) -> bool {
         let before = self.streams.len();
         self.streams.retain(|stream| (watermarks.of)(*stream).is_some());
@@ -277,7 +282,8 @@ impl KeyState {
         self.pending.entries().is_empty() && watermark_ms > self.newest_ms().saturating_add(span_ms)
     }
 
-    /// Returns whether no entry arrived for `after_ms`. If `closes`, a key with entries waits for its windows instead.
+    /// Returns whether no entry arrived for `after_ms`. A key whose windows wait for the watermark is never abandoned
+    /// while it has entries.
     pub(super) fn is_abandoned(&self, read_ms: u64, after_ms: u64, closes: bool) -> bool {
         let waits = closes && self.entries().next().is_some();
         !waits && read_ms > self.touched_ms.saturating_add(after_ms)
@@ -294,7 +300,7 @@ impl KeyState {
     }
 
     /// Inserts an entry that is older than the finalised state. Later windows count it; windows that have ended are
-    /// judged by the reprocessing of late events.
+    /// evaluated by the reprocessing of late events.
     pub(super) fn add_late(&mut self, ctx: Context<'_>, entry: &Entry) -> Outcome {
         if self.folded.window_state.entry(&entry.key).is_some() {
             return Outcome::default();
@@ -338,8 +344,8 @@ impl KeyState {
         outcome
     }
 
-    /// Drops pending repetitions of values, if distinct values are counted. A key in a burst keeps them, because its
-    /// alert counts them, and so does one that other correlations feed, because they may withdraw an entry.
+    /// Drops pending repetitions of a value if distinct values are counted. A key in a burst keeps them, because its
+    /// alert counts them. So does a key that other correlations feed, because they may withdraw an entry.
     fn thin_out(&mut self, ctx: Context<'_>) {
         let plan = ctx.plan;
         let is_of_values = matches!(plan.shape, Shape::Distinct { .. })
@@ -369,7 +375,7 @@ impl KeyState {
         self.fold(ctx, until_ms).0
     }
 
-    /// Returns whether entries wait for [`Self::settle`].
+    /// Returns whether deferred entries wait for [`Self::flush`].
     pub(super) fn is_unsettled(&self) -> bool {
         self.pending.first_unsettled().is_some()
     }
@@ -394,12 +400,14 @@ impl KeyState {
         outcome
     }
 
-    /// Finalises entries before the watermark and judges windows that ended before it. Their results no longer change.
-    /// Returns the outcome and whether anything changed.
+    /// Finalises the entries before the watermark, and evaluates the windows that ended before it. Their results no
+    /// longer change. Returns the outcome and whether the state changed.
     pub(super) fn fold(&mut self, ctx: Context<'_>, watermark_ms: u64) -> (Outcome, bool) {
         // Out-of-order entries must be evaluated before they become final.
         let is_due = self.pending.first_unsettled().is_some_and(|first| first.time_ms < watermark_ms);
         let mut outcome = if is_due { self.settle(ctx) } else { Outcome::default() };
+        let first_deferred = self.pending.first_unsettled();
+        assert!(first_deferred.is_none_or(|first| first.time_ms >= watermark_ms), "deferred entry would be finalised");
         let mut changed = false;
         let before_lost = self.folded.lost;
         let is_closed = ctx.plan.shape.is_closed();
@@ -410,8 +418,8 @@ impl KeyState {
                 bursts.fold(matched.occurrence.key, &matched.occurrence.events, &Role::of(Some(&matched)));
             }
         };
-        // Move the entries in order. Closed shapes first judge the windows that end before each entry, and after the
-        // loop those that end before the watermark. Other shapes reuse the result from when it was pending.
+        // Move the entries in order. An on-close condition first evaluates the windows that end before each entry, and
+        // after the loop those that end before the watermark. An eager one reuses the entry's pending result.
         while let Some((entry, matched)) = self.pending.pop_before(watermark_ms) {
             if is_closed {
                 close(&mut self.folded, &mut self.bursts, entry.key.time_ms, &mut on_drop);

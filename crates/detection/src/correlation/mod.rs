@@ -1,14 +1,16 @@
 //! Correlation on event time, with a small exact state for each group key. Start at [`Correlator::insert`].
-//! - An entry is one match of a feeding rule, or one satisfied window of a feeding correlation (`entry`).
-//! - A condition (`shape`) is eager (evaluated with each entry) or closed (evaluated when its window has ended).
-//! - Entries before the watermark are folded: applied to the key's final state (`key`, `window_state`).
-//! - Later entries are `pending`. One that is out of order is inserted, and settling replays those after it.
-//! - Satisfied windows that follow each other within the timespan form a `burst`, which raises one alert.
 //!
-//! So the alerts are a function of the set of events and do not depend on the order of arrival.
+//! - A [`WindowEntry`] is one match of a feeding rule, or one satisfied window of a feeding correlation.
+//! - A condition is *eager* (evaluated with each entry) or *on-close* (evaluated once its window has ended).
+//! - Entries before the watermark are *finalised*: applied to the key's final state (`key`, `window_state`).
+//! - Later entries are *pending*. One that is out of order is *deferred* until a flush replays the entries after it.
+//! - Satisfied windows that follow each other within the timespan form a *burst*, which raises one alert.
 //!
-//! `plan.delay_ms` is 0 unless closed correlations feed this one: their windows arrive up to that long behind the
-//! watermark. `plan.closes()` holds if the condition is closed or there is such a delay.
+//! `plan.delay_ms` is 0 unless on-close correlations feed this one: their windows arrive up to that long behind the
+//! watermark.
+//!
+//! Invariant: within the allowed lateness and the state limits, the final alerts depend only on the set of events, and
+//! not on their order of arrival.
 
 mod absent;
 mod baseline;
@@ -19,14 +21,12 @@ mod key;
 mod ordered;
 mod pending;
 mod reading;
-mod shape;
 mod window;
 mod window_state;
 
 pub(crate) use delta::Delta;
 pub(crate) use entry::{Amount, Entry, GroupKey, Occurrence, OrderKey, Pace, Source, Usage, Watermark, Watermarks};
 pub(crate) use reading::{EvictionCounts, Growth, Outcome};
-pub(crate) use shape::{Measure, Shape, from_fixed, to_fixed, within};
 
 use crate::alert::{Alert, RuleReference};
 use crate::id::{Digest, EventId};
@@ -58,12 +58,13 @@ pub(crate) struct Correlator {
     keys_max: usize,
     /// The size of all keys.
     usage: Usage,
-    /// The prefix of its rows: a hash of the rule's id and meaning, so state survives a reload that changes neither.
+    /// The prefix of its rows: a hash of the rule's id and semantic hash, so state survives a reload that changes
+    /// neither.
     name: Name,
     bursts_name: Name,
     /// Keys that changed since they were last stored.
     changed: BTreeSet<GroupKey>,
-    /// Keys with entries that wait for [`Self::settle`].
+    /// Keys with deferred entries, which wait for [`Self::flush`].
     unsettled: BTreeSet<GroupKey>,
     /// Stored rows that must be deleted.
     deleted_rows: BTreeSet<Vec<u8>>,
@@ -96,7 +97,7 @@ impl Correlator {
         self.usage
     }
 
-    /// Replaces the plan with one of the same meaning. Title, severity, audience and dependent correlations may differ.
+    /// Replaces the plan with one of the same semantic hash. Title, severity, audience and dependents may differ.
     pub(crate) fn replan(&mut self, plan: Arc<CorrelationPlan>) {
         let old = &self.plan;
         let new = &plan;
@@ -156,20 +157,20 @@ impl Correlator {
         mark_changed(&mut self.changed, group, state);
         state.touch(source.received_ms, source.streams);
         let watermark_ms = state.watermark(self.plan.closes(), watermarks).unwrap_or(0);
-        // A key may lack entries up to the watermark at its creation, or up to `gap_ms` if an abandoned key had them.
-        // Judged windows of other correlations always arrive late, so gaps do not apply to them.
-        let known = source.streams.iter().filter_map(|stream| (watermarks.of)(*stream));
-        let gap_ms = known.filter(|_| self.plan.delay_ms == 0).map(|watermark| watermark.gap_ms).max().unwrap_or(0);
+        // A new key may miss entries up to the watermark at its creation, or up to `gap_ms` if an abandoned key had
+        // them. Closed windows of other correlations always arrive late, so gaps do not apply to them.
+        let gaps = source.streams.iter().filter_map(|stream| Some((watermarks.of)(*stream)?.gap_ms));
+        let gap_ms = gaps.filter(|_| self.plan.delay_ms == 0).max().unwrap_or(0);
         if is_new {
             state.begin(watermark_ms.max(gap_ms));
         }
         let mut outcome = Outcome::default();
-        // 2. Fold the entries before the watermark. With a delay more of them may come, so `finalize` folds instead.
+        // 2. Finalise the entries before the watermark. With a delay more of them may arrive, so only `sweep` does it.
         if self.plan.delay_ms == 0 && !source.is_late {
             outcome = state.fold(ctx, watermark_ms).0;
         }
-        // 3. Insert. `outcome.late` has the caller reprocess stored events for the windows that have ended or may lack
-        // entries. Later windows count the entry here.
+        // 3. Insert. `outcome.is_late` makes the caller reprocess stored events for the windows that have ended or may
+        // miss entries. Later windows count the entry here.
         let is_behind = state.is_behind(time_ms);
         let may_lack_entries = source.is_late || time_ms <= gap_ms;
         outcome.late = is_isolated || is_behind || (may_lack_entries && !state.is_complete_at(&self.plan, time_ms));
@@ -193,7 +194,7 @@ impl Correlator {
         outcome
     }
 
-    /// Returns whether entries wait for [`Self::settle`].
+    /// Returns whether deferred entries wait for [`Self::flush`].
     pub(crate) fn is_unsettled(&self) -> bool {
         !self.unsettled.is_empty()
     }
@@ -227,8 +228,8 @@ impl Correlator {
         outcome
     }
 
-    /// Finalises entries that the watermark has passed, judges windows that it has closed, and drops keys in which no
-    /// window can begin any more.
+    /// Finalises the entries that the watermark has passed, evaluates the windows that it has closed, and drops keys
+    /// that can complete no more windows.
     ///
     /// All events received before `read_ms` have been read. `grace_ms` is the minimum silence before the clock closes
     /// windows and before keys are dropped.
@@ -249,7 +250,7 @@ impl Correlator {
             let watermark_ms = watermark.unwrap_or_else(quiet_ms).min(slowest_ms).saturating_sub(plan.delay_ms);
             let make = alert_maker(plan, tenant, group);
             let (mut outcome, changed) = state.fold(Context { plan, make: &make }, watermark_ms);
-            // A key expires if no window can be completed any more, or if it has been silent too long by the clock.
+            // A key expires if no window can be completed any more, or if it has been idle too long by the clock.
             let is_over = state.is_over(watermark_ms, kept_ms);
             let is_abandoned = !is_over && state.is_abandoned(read_ms, abandoned_after_ms, closes);
             let (extended, is_reported) = state.growth(plan, read_ms, is_over || is_abandoned);
@@ -312,10 +313,10 @@ fn alert_maker<'a>(
     }
 }
 
-/// The size of the name of a correlation or of a key, in bytes.
+/// The size of a [`StateId`] in bytes.
 pub(crate) const NAME_BYTES: usize = 16;
 
-/// The hashed name of a correlation or of one of its keys.
+/// A hash that identifies a correlation, or one of its group keys, in the keys of stored rows.
 pub(crate) type Name = [u8; NAME_BYTES];
 
 /// The stored form of an entry, without its order key.
@@ -326,7 +327,7 @@ struct EntryRow {
     events: Vec<Arc<EventSummary>>,
 }
 
-/// Returns the names of a rule's state and of its burst reports. They derive from the rule's id and meaning.
+/// Returns the ids of a correlation's state and of its bursts. They derive from the rule's id and semantic hash.
 pub(crate) fn names(rule: &RuleReference) -> [Name; 2] {
     ["holdfast correlation state 1", "holdfast correlation bursts 1"].map(|domain| {
         let mut hash = Digest::new(domain);
@@ -352,7 +353,7 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Decodes a row. `suffix` is the part of its key after the names of correlation and group key.
+    /// Decodes a row. `suffix` is the part of its key after the ids of the correlation and the group key.
     pub(crate) fn read(&mut self, suffix: &[u8], bytes: &[u8]) -> Result<(), CodecError> {
         if suffix.is_empty() {
             self.key = Some(KeyRow::decode(bytes)?);
@@ -442,8 +443,8 @@ impl Correlator {
         self.deleted_rows.insert(prefix);
     }
 
-    /// Adds the rows that changed since the last call to `rows`; `None` deletes a row. A key's own row is at `ROW_KIND,
-    /// name, hash of the group`, and each entry's row appends its order key to that.
+    /// Adds the rows that changed since the last call to `rows`; `None` deletes a row. A key's own row is stored under
+    /// `ROW_KIND`, the state id and the hash of the group. The row of each entry appends its order key to that.
     pub(crate) fn take_rows(&mut self, rows: &mut BTreeMap<Vec<u8>, Option<Vec<u8>>>) {
         rows.extend(std::mem::take(&mut self.deleted_rows).into_iter().map(|key| (key, None)));
         for group in std::mem::take(&mut self.changed) {
@@ -473,7 +474,7 @@ impl Correlator {
     }
 }
 
-/// Returns the key of a group's row under one of its correlation's names.
+/// Returns the key of a group's row under one of its correlation's state ids.
 fn row_key(name: &Name, group: &GroupKey) -> Vec<u8> {
     [&[ROW_KIND][..], name, &name_of(group)].concat()
 }
@@ -491,7 +492,7 @@ mod tests {
     /// The encoding of an entry after its value.
     const ENTRY: &str =
         "0101203037303730373037303730373037303730373037303730373037303730373037ac02ba170102696e010003616e6e";
-    /// The encoding of a key's row up to the last judged entry.
+    /// The encoding of a key's row up to the last evaluated entry.
     const KEY: &str = "010203616e6e016201ac0202010288270190030301403039303930393039303930393039303930393039\
                        30393039303930393039303930393039303930393039303930393039303930393039303930393039303930390201";
 
@@ -499,8 +500,8 @@ mod tests {
     #[track_caller]
     fn check<T: Serialize + for<'a> Deserialize<'a> + Debug>(row: &T, golden: &str) {
         let hex: String = encode(row).iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, golden, "a row that is written otherwise needs a name of its own, and its old form a reader");
-        let read: T = decode(&encode(row)).expect("what is written can be read");
+        assert_eq!(hex, golden, "row encoding changed: add a new state id and keep decoding the old format");
+        let read: T = decode(&encode(row)).expect("encoded row decodes");
         assert_eq!(format!("{read:?}"), format!("{row:?}"));
     }
 

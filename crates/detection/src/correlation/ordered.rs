@@ -2,6 +2,8 @@
 //!
 //! A detector has thousands of these maps, so none stays in the processor's cache. A B-tree would load a node of each
 //! level for every event; this loads only its last entry. Chunks bound the cost of a key that is out of order.
+//!
+//! Invariant: no chunk is empty, and the keys ascend strictly within and across chunks.
 
 use std::collections::VecDeque;
 
@@ -10,7 +12,7 @@ const CHUNK_ENTRIES: usize = 64;
 
 #[derive(Clone, Debug)]
 pub(super) struct OrderedMap<K, V> {
-    /// None of them is empty.
+    /// The entries in order, in chunks.
     chunks: VecDeque<VecDeque<(K, V)>>,
     len: usize,
 }
@@ -38,8 +40,8 @@ impl<K: Ord + Copy, V> OrderedMap<K, V> {
         Some(self.chunks.back()?.back()?.0)
     }
 
-    /// Returns the chunk of a key and its place there, or else the place at which it belongs. Returns `None` for a key
-    /// after the last.
+    /// Returns the chunk of a key and its offset there, or else the offset at which to insert it. Returns `None` for a
+    /// key after the last.
     fn find(&self, key: &K) -> Option<(usize, Result<usize, usize>)> {
         self.last_key().filter(|last| key <= last)?;
         let is_before = |chunk: &VecDeque<(K, V)>| chunk.back().is_some_and(|(last, _)| last < key);
@@ -89,7 +91,7 @@ impl<K: Ord + Copy, V> OrderedMap<K, V> {
         if chunk.is_empty() {
             self.chunks.remove(at_chunk);
         } else if at != Ok(0) && chunk.capacity() > 4 * chunk.len() {
-            // Entries that outlast their neighbours must not keep the room of those.
+            // Free the capacity of a chunk in which only a few long-lived entries remain.
             chunk.shrink_to_fit();
         }
         self.len -= 1;

@@ -1,17 +1,19 @@
 //! The pending entries of a key, which the watermark has not passed yet.
 //!
-//! An entry in order is evaluated at once. After an insertion out of order or a removal, entries are replayed from the
-//! last checkpoint before it. The replay stops at a later checkpoint whose state is unchanged, since most such entries
-//! change little. Out-of-order entries that arrive together are replayed once, when the caller settles them.
-//! An `Evaluator` is the state after some entries. Its `peak` is the most entries kept since the checkpoint before.
+//! An entry that arrives in order is evaluated at once. After an insertion out of order or a removal, entries are
+//! replayed from the last checkpoint before it; a checkpoint is a copy of the [`Evaluator`]. The replay stops at the
+//! first later checkpoint whose state is unchanged, since most such entries change little. Out-of-order entries are
+//! deferred until the caller flushes, so that a batch of them needs one replay.
+//!
+//! Invariant: for an eager condition without deferred entries, the results equal those of evaluating all pending
+//! entries in order.
 
 use super::entry::{Amount, Entry, Match, OrderKey, Role};
 use super::ordered::OrderedMap;
 use super::reading::{Context, Evaluator, Outcome};
-use super::shape::Shape;
 use crate::alert::Alert;
 use crate::id::AlertId;
-use crate::rules::CorrelationPlan;
+use crate::rules::{CorrelationPlan, Shape};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -30,7 +32,7 @@ pub(super) struct PendingEntries {
     /// Checkpoints: the state after some of the entries.
     checkpoints: BTreeMap<OrderKey, Evaluator>,
     since_checkpoint: usize,
-    /// The first and the last entry that were inserted without evaluating them.
+    /// The first and the last deferred entry: those that were inserted without being evaluated.
     unsettled: Option<(OrderKey, OrderKey)>,
 }
 
@@ -64,7 +66,7 @@ impl PendingEntries {
     /// Drops each entry between two of the same value that lie within one timespan. Every window still has the same
     /// distinct values, so a threshold is reached at the same time, whatever arrives later.
     pub(super) fn thin_out(&mut self, ctx: Context<'_>, folded: &Evaluator, on_drop: &mut dyn FnMut(&Entry)) {
-        // For each value, the last entry that stays for certain, and the last entry.
+        // For each value, the last entry that is certainly retained, and the last entry overall.
         let mut last_of: BTreeMap<&Option<Amount>, (OrderKey, OrderKey)> = BTreeMap::new();
         let mut surplus = Vec::new();
         for entry in self.entries.values() {
@@ -110,7 +112,7 @@ impl PendingEntries {
             self.unsettled = Some((first.min(key), last.max(key)));
             return Outcome::default();
         }
-        // In order: evaluate it now. Otherwise patch the later states, or leave it to `settle`.
+        // In order: evaluate it now. Otherwise patch the later states, or defer it until `flush`.
         if self.entries.last_key().is_none_or(|last| last < key) {
             let mut outcome = Outcome::default();
             let matched = self.live.step(ctx, &entry, None, &mut |_| {});
@@ -134,7 +136,7 @@ impl PendingEntries {
         self.unsettled.map(|(first, _)| first)
     }
 
-    /// Replays the unsettled entries and returns what changes. `folded` is the state before all pending entries.
+    /// Replays the deferred entries and returns what changes. `finalised` is the state before all pending entries.
     pub(super) fn settle(&mut self, ctx: Context<'_>, folded: &Evaluator) -> Outcome {
         self.unsettled.map_or_else(Outcome::default, |(first, last)| self.replay(ctx, folded, first..=last))
     }
@@ -173,7 +175,7 @@ impl PendingEntries {
     }
 
     /// A shortcut for counts of distinct values that stay below the threshold even with this entry: adds it to all
-    /// later checkpoints and to `live` without a replay. Returns whether it did so.
+    /// later checkpoints and to the current state without a replay. Returns whether it did so.
     fn try_patch(&mut self, plan: &CorrelationPlan, entry: &Entry) -> bool {
         let Shape::Distinct { at_least } = plan.shape else { return false };
         let Some(last) = self.entries.last_key() else { return false };

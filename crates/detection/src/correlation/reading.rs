@@ -1,5 +1,9 @@
-//! The evaluator, which reads a key's entries in order, and the outcome that a correlation reports to the detector.
-//! A burst is a run of satisfied windows, each within the timespan of the one before. Only its first raises an alert.
+//! The evaluator, which steps through a key's entries in order, and the outcome that a correlation reports to the
+//! detector.
+//!
+//! A burst is a run of satisfied windows, each within the timespan of the one before.
+//!
+//! Invariant: only the first window of a burst raises an alert.
 
 use super::entry::{Entry, Match, Occurrence, OrderKey, Role, Satisfied};
 use super::window::EVIDENCE_MAX;
@@ -28,12 +32,12 @@ pub(crate) struct Outcome {
     pub(crate) superseded: Vec<(AlertId, Option<AlertId>)>,
     /// Bursts that have grown.
     pub(crate) extended: Vec<Growth>,
-    /// Windows that are now satisfied; `vanished` are those that no longer are. Both feed other correlations.
+    /// Windows that are now satisfied; `removed_windows` are those that no longer are. Both feed other correlations.
     pub(crate) appeared: Vec<Occurrence>,
     pub(crate) vanished: Vec<OrderKey>,
     /// Whether the entry came too late for this state, so that stored events must be read again.
     pub(crate) late: bool,
-    /// Whether the entry is late only in relation to other streams; it was judged together with its own stream.
+    /// Whether the entry is late only in relation to other streams. It was evaluated together with its own stream.
     pub(crate) isolated: bool,
     /// State that was dropped because of a limit.
     pub(crate) lost: EvictionCounts,
@@ -59,13 +63,12 @@ pub(crate) struct EvictionCounts {
     pub(crate) entries: u64,
     /// Entries that came in time, but after their key had finalised later ones to make room.
     pub(crate) early: u64,
-    /// Event ids that were remembered to recognise duplicates.
+    /// Event ids that were stored to recognise duplicates.
     pub(crate) remembered: u64,
     pub(crate) streams: u64,
     /// Late entries that will not be reprocessed.
     pub(crate) late: u64,
     /// Streams whose timestamps do not advance, so that they are not correlated with other streams.
-    #[serde(rename = "standing")]
     pub(crate) stalled: u64,
     /// Stored rows that cannot be read.
     pub(crate) rows: u64,
@@ -74,14 +77,14 @@ pub(crate) struct EvictionCounts {
 impl fmt::Display for EvictionCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts = [
-            (self.keys, "group keys forgotten"),
-            (self.entries, "entries of windows forgotten"),
-            (self.early, "entries not waited for"),
-            (self.remembered, "identities of events forgotten"),
-            (self.streams, "streams forgotten"),
+            (self.keys, "group keys evicted"),
+            (self.entries, "window entries evicted"),
+            (self.early, "entries arrived after early finalisation"),
+            (self.remembered, "deduplication ids evicted"),
+            (self.streams, "streams evicted"),
             (self.late, "late entries not evaluated"),
-            (self.stalled, "streams whose clock stands"),
-            (self.rows, "rows of its state damaged"),
+            (self.stalled, "stalled streams"),
+            (self.rows, "damaged state rows"),
         ];
         let parts: Vec<String> =
             parts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
@@ -146,7 +149,7 @@ pub(super) struct Evaluator {
     pub(super) alert: Option<AlertId>,
     /// The number of entries dropped because of a limit.
     pub(super) lost: u64,
-    /// The highest number of kept entries since the last checkpoint.
+    /// The highest number of entries in the window state since the last checkpoint.
     pub(super) peak: usize,
 }
 
@@ -173,7 +176,7 @@ impl Evaluator {
         // An alert names all events of its window. Other correlations get only as many events as they may keep.
         let satisfied = match (begins, ctx.plan.feeds_others) {
             (true, _) => self.window_state.satisfied(entry.key, usize::MAX),
-            // A large window has passed on its first events when the burst began. Each later one stands for its last.
+            // A large window passed on its first events when the burst started. Later windows pass on only the last.
             (false, true) if self.window_state.is_large() => {
                 Satisfied::with_limit(entry.key, vec![entry], EVIDENCE_MAX)
             }
@@ -183,7 +186,7 @@ impl Evaluator {
         Some(self.build_match(ctx, begins, satisfied, previous))
     }
 
-    /// Reads an entry again after the same entries as before, so that its previous result `previous` still holds.
+    /// Steps over an entry again, after the same entries as before, so that its result `previous` is still valid.
     /// Returns its role in the bursts.
     pub(super) fn step_again(
         &mut self,
@@ -213,14 +216,14 @@ impl Evaluator {
         self.alert == other.alert && self.chain == other.chain && self.window_state.is_equivalent(&other.window_state)
     }
 
-    /// For closed shapes: returns the next satisfied window that ended before `until_ms`.
+    /// For on-close conditions: returns the next satisfied window that ended before `until_ms`.
     pub(super) fn close(&mut self, ctx: Context<'_>, until_ms: u64, on_drop: &mut dyn FnMut(&Entry)) -> Option<Match> {
         let satisfied = self.window_state.close(ctx.plan, until_ms, on_drop)?;
         let begins = self.chain.begins(satisfied.key.time_ms, ctx.plan.timespan_ms);
         Some(self.build_match(ctx, begins, satisfied, None))
     }
 
-    /// Turns a satisfied window into a match, with an alert if a burst `begins` with it.
+    /// Turns a satisfied window into a match, with an alert if it starts a burst.
     fn build_match(&mut self, ctx: Context<'_>, begins: bool, satisfied: Satisfied, previous: Option<&Match>) -> Match {
         let Satisfied { key, events, is_clamped, against } = satisfied;
         let is_same = |alert: &&Arc<Alert>| {

@@ -1,12 +1,13 @@
 //! Tumbling windows, which are evaluated once they have ended and no more entries can arrive for them.
 //!
-//! Each window begins with the first entry after the previous window and lasts the timespan. State is bounded: entries
-//! beyond a limit are counted but not kept, and the caller learns how many were lost.
+//! Each window starts with the first entry after the previous window and lasts the timespan.
+//!
+//! Invariant: a window is reported at most once. It stores at most `VALUES_MAX` entries; further ones are counted, and
+//! the caller learns how many were lost.
 
 use super::baseline::Baseline;
 use super::entry::{Amount, Entry, OrderKey, Satisfied};
-use super::shape::{Measure, from_fixed, within};
-use crate::rules::CorrelationPlan;
+use crate::rules::{CorrelationPlan, Measure, from_fixed, within};
 use crate::sigma::Bound;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ pub(super) struct Window {
     /// The sum of their values.
     pub(super) sum: i128,
     pub(super) baseline: Baseline,
-    /// Its first entry, once it was reported as unusual.
+    /// The window's first entry, once the window was reported for exceeding its baseline.
     pub(super) judged: Option<OrderKey>,
     /// The first entries, and those whose values are needed.
     kept: BTreeMap<OrderKey, Entry>,
@@ -63,7 +64,7 @@ impl Window {
         u64::from(lost)
     }
 
-    /// Judges the window if it ended before `until_ms`. Returns `None` while it is open and if it is not satisfied.
+    /// Evaluates the window if it ended before `until_ms`. Returns `None` while it is open and if it is not satisfied.
     pub(super) fn close(
         &mut self,
         plan: &CorrelationPlan,
@@ -83,7 +84,8 @@ impl Window {
         if let Some(factor) = plan.shape.times_usual() {
             let now = window.measure(measure, plan);
             let usual = window.judged.and(self.baseline.usual(first.time_ms));
-            // An unusual window counts little, so that one fraud does not hide the next, and a new habit is learned in days.
+            // A reported window raises the baseline only a little, so that one fraud does not hide the next. A lasting
+            // change is still learned within days.
             self.baseline
                 .learn(first.time_ms, usual.map_or(now, |usual| (1.5 * usual).max(now / factor / 4.0).min(now)));
             return unusual;
@@ -96,7 +98,7 @@ impl Window {
         (!evidence.is_empty()).then(|| Satisfied::of(first, evidence))
     }
 
-    /// Reports a window once, as soon as it exceeds its baseline: a fraud must not have the rest of the hour.
+    /// Reports a window once, as soon as it exceeds its baseline, so that a fraud cannot run until the window ends.
     fn unusual(
         &mut self,
         plan: &CorrelationPlan,
@@ -130,7 +132,7 @@ impl Window {
                 });
                 at.map_or(0.0, |(value, _)| if let Amount::Number(parts) = value { from_fixed(*parts) } else { 0.0 })
             }
-            // `with_share_within` judges each value.
+            // `with_share_within` evaluates each value.
             Measure::Share => 0.0,
         }
     }

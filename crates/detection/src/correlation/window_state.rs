@@ -1,15 +1,16 @@
 //! Window states. Each reads the entries of one key in event-time order and reports when a window is satisfied.
 //!
-//! The rule's threshold K bounds the state: it keeps only the newest entries that could still be part of a satisfied
-//! window. Reading only the kept entries yields the same state again, which is how it is restored. Each variant belongs
-//! to the [`Shape`] of the same name; a term is a set of rules that fulfils the condition.
+//! The rule's threshold K bounds the state: it retains only the newest entries that could still be part of a satisfied
+//! window. Each variant belongs to the [`Condition`] of the same name; a term is a set of rules that satisfies it.
+//!
+//! Invariant: replaying the retained entries and applying the [`ExtraState`] yields the same state, which is how it is
+//! restored.
 
 use super::absent::Absent;
 use super::baseline::Baseline;
 use super::entry::{Amount, Entry, OrderKey, Satisfied};
-use super::shape::{Shape, from_fixed};
 use super::window::{EVIDENCE_MAX, Window};
-use crate::rules::CorrelationPlan;
+use crate::rules::{CorrelationPlan, Shape, from_fixed};
 use crate::sigma::INTERVALS_MAX;
 use rustc_hash::FxBuildHasher;
 use serde::{Deserialize, Serialize};
@@ -37,9 +38,9 @@ pub(super) enum WindowState {
     Either { newest: BTreeMap<u32, Entry>, hit: Vec<u32> },
     /// The newest values and their sum.
     Sum { newest: VecDeque<Entry>, sum: i128 },
-    /// A window that is judged once it has ended.
+    /// A window that is evaluated once it has ended.
     Window(Window),
-    /// Entries whose windows are judged once they have ended.
+    /// Entries whose windows are evaluated once they have ended.
     Absent(Absent),
 }
 
@@ -48,7 +49,7 @@ pub(super) enum WindowState {
 pub(super) struct ExtraState {
     pub(super) count: u64,
     pub(super) sum: i128,
-    pub(super) judged: Option<OrderKey>,
+    pub(super) last_evaluated: Option<OrderKey>,
     /// Stored after the key's row, and only by a correlation that has one.
     #[serde(skip)]
     pub(super) baseline: Baseline,
@@ -94,6 +95,7 @@ impl WindowState {
                 if newest.len() > at_least {
                     newest.pop_front().iter().for_each(&mut *on_drop);
                 }
+                assert!(newest.len() <= at_least, "count window holds more entries than its threshold");
                 newest.len() == at_least
             }
             (Self::Distinct { newest, by_value }, Shape::Distinct { at_least }) => {
@@ -169,12 +171,12 @@ impl WindowState {
             }
             (Self::Overlap(newest), Shape::Overlap { at_least }) => {
                 let satisfied = add_interval(newest, entry, &within, on_drop) >= *at_least as usize;
-                // Intervals that had no room ended before the first kept one, and may overlap this one too.
+                // Evicted intervals ended before the first retained one, and may overlap this one too.
                 let reaches_back = newest.front().is_some_and(|first| start_ms(entry) < first.key.time_ms);
                 lost = u64::from(!satisfied && reaches_back && newest.len() == INTERVALS_MAX);
                 satisfied
             }
-            // Further rules only show that the key was active.
+            // A baseline measures only its first rule. Matches of the others just record that the key was active.
             (Self::Window(window), shape) if entry.key.slot > 0 && shape.times_usual().is_some() => {
                 window.baseline.learn(entry.key.time_ms, 0.0);
                 on_drop(entry);
@@ -203,7 +205,7 @@ impl WindowState {
             (Self::Absent(absent), Shape::Absent { terms, .. }) if absent.may_need(plan, &entry.key) => {
                 absent.step(plan, terms, entry, on_drop)
             }
-            // No open window needs it. The eager shapes below are rebuilt from their entries and the new one.
+            // No open window needs it. The eager states below are rebuilt from their entries and the new one.
             (Self::Window(_) | Self::Absent(_), _) => {
                 on_drop(entry);
                 0
@@ -243,7 +245,7 @@ impl WindowState {
         self.len() == other.len() && self.entries().map(|entry| entry.key).eq(other.entries().map(|entry| entry.key))
     }
 
-    /// For closed shapes: returns the next satisfied window that ended before `until_ms`.
+    /// For on-close conditions: returns the next satisfied window that ended before `until_ms`.
     pub(super) fn close(
         &mut self,
         plan: &CorrelationPlan,
@@ -332,10 +334,10 @@ impl WindowState {
             Self::Window(window) => ExtraState {
                 count: window.count,
                 sum: window.sum,
-                judged: window.judged,
+                last_evaluated: window.judged,
                 baseline: window.baseline.clone(),
             },
-            Self::Absent(absent) => ExtraState { judged: absent.judged, ..ExtraState::default() },
+            Self::Absent(absent) => ExtraState { last_evaluated: absent.judged, ..ExtraState::default() },
             _ => ExtraState::default(),
         }
     }
@@ -344,16 +346,16 @@ impl WindowState {
     pub(super) fn restore(&mut self, beyond: &ExtraState) {
         match self {
             Self::Window(window) => {
-                window.judged = beyond.judged;
+                window.judged = beyond.last_evaluated;
                 (window.count, window.sum, window.baseline) = (beyond.count, beyond.sum, beyond.baseline.clone())
             }
-            Self::Absent(absent) => absent.judged = beyond.judged,
+            Self::Absent(absent) => absent.judged = beyond.last_evaluated,
             _ => {}
         }
     }
 }
 
-/// Returns the value of an entry after its hash, so that a search need not read other texts.
+/// Returns an entry's value, preceded by its hash, so that a lookup rarely has to compare strings.
 fn hashed(entry: &Entry) -> (u64, Amount) {
     let value = entry.value.clone().unwrap_or(Amount::Number(0));
     (FxBuildHasher.hash_one(&value), value)
@@ -384,7 +386,7 @@ fn extend_sequence(
     complete
 }
 
-/// Adds the interval that an entry ends. Returns the highest number of kept intervals at one moment of it.
+/// Adds the interval that an entry ends. Returns the highest number of intervals that overlap at any time within it.
 fn add_interval(
     newest: &mut VecDeque<Entry>,
     entry: &Entry,

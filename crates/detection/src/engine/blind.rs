@@ -1,4 +1,7 @@
-//! Alerts about lost state. Users of the detector must know when a limit may have caused it to miss something.
+//! "Coverage degraded" alerts, which tell operators that a limit may have caused the detector to miss something.
+//!
+//! Invariant: a rule's first loss raises an alert at once. Further losses are added up, and reported at most once an
+//! hour.
 
 use super::{Detector, Effect, Loss};
 use crate::alert::{Alert, RuleReference, Severity};
@@ -85,7 +88,7 @@ pub fn coverage_degraded(tenant: Arc<str>, now_ms: u64, subject: &str, text: Str
         class_uid: 0,
         activity_id: 0,
         text,
-        // It joins the alerts about several rules to one incident.
+        // A common entity groups these alerts into one incident, whichever rules they are about.
         entities: BTreeSet::from([Entity { kind: EntityKind::User, name: "detector".into() }]),
     };
     let reference = RuleReference {

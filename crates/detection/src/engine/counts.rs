@@ -27,18 +27,18 @@ pub struct Counts {
     pub keys_evicted: u64,
     /// Entries of windows that were dropped because of a limit, with the same consequence.
     pub entries_lost: u64,
-    /// Entries that were finalised early because too many entries of one key waited for the watermark.
+    /// Entries that arrived too late to count, because their key had finalised later ones early to make room.
     pub early: u64,
-    /// Event ids and streams that were forgotten because of a limit.
+    /// Deduplication ids and streams that were evicted because of a limit.
     pub forgotten_early: u64,
     /// Late entries that were not reprocessed because of a limit.
     pub late_unseen: u64,
     /// Stored rows that could not be read.
     pub rows_lost: u64,
-    /// Values that were ignored because a correlation needs numbers and they are none.
+    /// Values that were ignored because they are not numbers and a correlation needs one.
     pub not_numbers: u64,
     /// Group keys in memory now.
     pub keys: u64,
-    /// Event ids remembered now.
+    /// Deduplication ids in memory now.
     pub remembered: u64,
 }

@@ -1,6 +1,7 @@
-//! Input of events, either normalised or as the bytes that were received.
+//! Input of events, either normalised or as the bytes that were received. Raw bytes are normalised only if the fast
+//! path cannot read them.
 //!
-//! Both paths must have the same effects. Raw bytes are normalised only if the fast path cannot read them.
+//! Invariant: a raw event has the same effects as its normalised form.
 
 use super::streams::Delay;
 use super::{Arrival, Detector, Effect};
@@ -17,7 +18,8 @@ impl Detector {
         self.raw_for(now_ms, raw, Owner::Itself, effects)
     }
 
-    /// Processes a raw event of `owner`, with the effects of [`Self::step`] on the result of [`events::normalise::normalise_for`].
+    /// Processes a raw event of `owner`, with the effects of [`Self::step`] on the result of
+    /// [`events::normalise::normalise_for`].
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised. Nothing else happens then.

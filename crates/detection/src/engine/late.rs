@@ -1,5 +1,7 @@
 //! Reprocessing of events that arrived too late for the state of a correlation. The detector names the time spans that
-//! must be read again; the caller reads their stored events and passes them to [`judge_again`].
+//! must be reprocessed; the caller reads their stored events and passes them to [`reprocess_span`].
+//!
+//! Invariant: a late event that needs reprocessing is either added to a span or reported as lost coverage.
 
 use super::{Detector, Effect, Input, Options};
 use crate::alert::Alert;
@@ -19,16 +21,16 @@ const LATE_EVENTS_MAX: usize = 256;
 /// Spans begin and end at multiples of this interval, so that events that are late together share a span.
 const STEP_MS: u64 = 60_000;
 
-/// A span of stored events that must be read again for a correlation.
+/// A time span whose stored events must be reprocessed for a correlation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReprocessSpans {
     /// The id of the correlation.
     pub rule: Arc<str>,
     /// The values by which the correlation groups. Its other groups are not affected.
     pub group: BTreeMap<String, String>,
-    /// The first moment to read.
+    /// The start of the span.
     pub from_ms: u64,
-    /// The last moment to read.
+    /// The end of the span, inclusive.
     pub to_ms: u64,
     /// The ids of the late events. These events are among the stored ones.
     pub events: BTreeSet<EventId>,
@@ -39,13 +41,13 @@ pub struct ReprocessSpans {
 }
 
 impl Detector {
-    /// Returns the spans that must be read again, since the last call. The caller must take them together with the
-    /// rows, and store both together.
+    /// Returns the spans to reprocess since the last call. The caller must take them together with the rows, and store
+    /// both together.
     pub fn take_late(&mut self) -> Vec<ReprocessSpans> {
         std::mem::take(&mut self.spans).into_values().collect()
     }
 
-    /// Requests the reprocessing of an entry that came too late for its group's state; see [`ReprocessSpans::apart`].
+    /// Requests the reprocessing of an entry that arrived too late for its group's state.
     pub(super) fn request_reprocess(
         &mut self,
         now_ms: u64,
@@ -55,7 +57,7 @@ impl Detector {
         effects: &mut Vec<Effect>,
     ) {
         let reach_ms = self.reaches[correlation];
-        // Spans with `apart` begin 1 ms earlier, so that a store keyed by the beginning does not merge the two kinds.
+        // Isolated spans start 1 ms earlier, so that a store keyed by the start does not merge the two kinds.
         let from_ms = (time_ms.saturating_sub(reach_ms) / STEP_MS * STEP_MS).saturating_sub(u64::from(apart));
         let to_ms = time_ms.saturating_add(reach_ms) / STEP_MS * STEP_MS + STEP_MS;
         let plan = self.rules.correlations[correlation].clone();
@@ -115,23 +117,22 @@ fn affected(rules: &RuleSet, span: &ReprocessSpans) -> BTreeSet<usize> {
 /// Returns what late events change, given all stored events of the span: alerts marked as `late`, and the earlier
 /// alerts that they supersede.
 ///
-/// The events are evaluated with and without the late ones. Both evaluations begin without state, so that the border of
-/// the span has the same effect on both. A window that is judged at its end is reported only if a late event lies in
-/// it.
+/// The events are evaluated with and without the late ones. Both evaluations start without state, so that the border of
+/// the span has the same effect on both. An on-close window is reported only if a late event lies in it.
 pub fn judge_again<'a>(rules: &RuleSet, options: &Options, span: &ReprocessSpans, events: &'a [Event]) -> Vec<Effect> {
-    let late = || events.iter().filter(|event| span.events.contains(&event.id));
-    let late_ms: Vec<u64> = late().map(|event| options.trusted_ms(event.time_ms, event.received_ms)).collect();
+    let late_events = events.iter().filter(|event| span.events.contains(&event.id));
+    let late_times: Vec<u64> = late_events.map(|event| options.trusted_ms(event.time_ms, event.received_ms)).collect();
     let with = evaluate(rules, options, events.iter());
     let without = evaluate(rules, options, events.iter().filter(|event| !span.events.contains(&event.id)));
     let affected = affected(rules, span);
-    // Other groups and correlations processed these events when they arrived, or request spans of their own. A closed
-    // shape (judged at the window's end) is affected only if a late event lies in the window.
+    // Other groups and correlations processed these events when they arrived, or request spans of their own. An
+    // on-close condition is affected only if a late event lies in the window.
     let is_affected = |alert: &Alert| {
         let is_group = alert.rule.id != span.rule || alert.group_key == span.group;
         let mut plans = affected.iter().map(|index| &rules.correlations[*index]).filter(|_| is_group);
         plans.find(|plan| plan.header.reference == alert.rule).is_some_and(|plan| {
             let end_ms = alert.first_ms.saturating_add(plan.timespan_ms);
-            !plan.shape.is_closed() || late_ms.iter().any(|late_ms| (alert.first_ms..=end_ms).contains(late_ms))
+            !plan.shape.is_closed() || late_times.iter().any(|time_ms| (alert.first_ms..=end_ms).contains(time_ms))
         })
     };
     let streams: BTreeMap<EventId, _> = if span.apart {
@@ -145,10 +146,10 @@ pub fn judge_again<'a>(rules: &RuleSet, options: &Options, span: &ReprocessSpans
         !span.apart || sources.len() > 1
     };
     let is_raised = |alert: &Alert| !without.contains_key(&alert.id) && is_affected(alert) && is_not_yet_raised(alert);
-    let late = |alert: &Arc<Alert>| Effect::Alert(Arc::new(Alert { late: true, ..alert.as_ref().clone() }));
-    let raised = with.values().filter(|alert| is_raised(alert)).map(late);
-    // An alert that holds only without the late events is superseded by the latest one of its rule and group that
-    // begins by its end and that the caller has or gets now.
+    let mark_late = |alert: &Arc<Alert>| Effect::Alert(Arc::new(Alert { late: true, ..alert.as_ref().clone() }));
+    let raised = with.values().filter(|alert| is_raised(alert)).map(mark_late);
+    // An alert that holds only without the late events is superseded. Its replacement is the latest alert of the same
+    // rule and group that starts no later than its end, and that the caller already has or gets now.
     let superseded =
         without.values().filter(|alert| !with.contains_key(&alert.id) && is_affected(alert)).filter_map(|old| {
             let is_known = |by: &&Arc<Alert>| without.contains_key(&by.id) || is_raised(by);

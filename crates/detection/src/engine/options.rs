@@ -22,9 +22,9 @@ pub struct Options {
     pub entries_max: usize,
     /// The approximate maximum memory of all correlations in bytes, with the same consequence.
     pub bytes_max: usize,
-    /// The maximum number of events that are remembered to drop duplicates. Beyond it the allowed lateness shrinks.
+    /// The maximum number of event ids that are stored to drop duplicates. Beyond it the allowed lateness shrinks.
     pub remembered_max: usize,
-    /// The time for which they are remembered in addition to the allowed lateness.
+    /// The time for which these ids are retained in addition to the allowed lateness.
     pub remembered_for_ms: u64,
 }
 

@@ -58,7 +58,7 @@ impl Quotas {
         (before >= alerts_max).then(|| Excess { first: (before == alerts_max).then(|| quota_alert(alerts_max, alert)) })
     }
 
-    /// Returns the counters that changed since the last call, by name; `None` stands for a dropped one.
+    /// Returns the counters that changed since the last call, by id; `None` stands for a dropped one.
     pub(super) fn take(&mut self) -> Vec<([u8; 16], Option<Counter>)> {
         let changed = std::mem::take(&mut self.changed);
         let row =
@@ -85,7 +85,7 @@ fn quota_alert(alerts_max: u32, alert: &Alert) -> Alert {
         time_ms: hour * HOUR_MS,
         class_uid: 0,
         activity_id: 0,
-        text: format!("\"{}\" raised {alerts_max} alerts in an hour; those beyond are counted only", alert.rule.title),
+        text: format!("\"{}\" raised {alerts_max} alerts in an hour; further ones are only counted", alert.rule.title),
         entities: BTreeSet::new(),
     };
     let rule = RuleReference {

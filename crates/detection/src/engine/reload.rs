@@ -1,4 +1,6 @@
-//! Replacement of a detector's rules between two of its steps. Correlations with the same meaning keep their state.
+//! Replacement of a detector's rules between two of its steps.
+//!
+//! Invariant: a correlation keeps its state if and only if its id and semantic hash are unchanged.
 
 use super::Detector;
 use crate::correlation::{Correlator, Name};
@@ -13,23 +15,23 @@ pub struct Reloaded {
     pub carried: usize,
     /// The number of their group keys.
     pub keys: usize,
-    /// The number of correlations that begin without state, because they are new or have another meaning.
+    /// The number of correlations that start without state, because they are new or their semantic hash changed.
     pub begun: usize,
-    /// The number of correlations whose state was dropped, because they were removed or have another meaning.
+    /// The number of correlations whose state was dropped, because they were removed or their semantic hash changed.
     pub dropped: usize,
 }
 
 impl Detector {
-    /// Returns a detector that evaluates other rules on the same events, for a rollout. It copies the state of the
-    /// streams and of the correlations that both have. `previous` is the detector that it replaces in that role: the
-    /// correlations that those two share continue with its state.
+    /// Returns a second detector that evaluates other rules on the same events, for a rollout. It copies the state of
+    /// the streams and of the correlations that both have. `previous` is the fork that it replaces: the correlations
+    /// that the two forks share continue with its state.
     #[must_use]
     pub fn beside(&self, rules: impl Into<Arc<RuleSet>>, previous: Option<&Self>) -> Self {
         let mut other = Self::new(rules, self.options.clone());
         other.streams = self.streams.clone();
         other.match_records = None;
         other.swept_ms = self.swept_ms;
-        // State refers to streams by number, so it carries over only if both number them alike.
+        // State refers to streams by id, so it carries over only if both detectors use the same ids.
         let previous = previous.filter(|old_shadow| old_shadow.streams.has_same_numbers(&self.streams));
         let all = self.correlators.iter().chain(previous.into_iter().flat_map(|old_shadow| &old_shadow.correlators));
         let known: BTreeMap<Name, &Correlator> = all.map(|known| (known.name(), known)).collect();
@@ -49,15 +51,15 @@ impl Detector {
         other
     }
 
-    /// Replaces the rules. A correlation with the same id and meaning keeps its state, even under a new title or level.
+    /// Replaces the rules. A correlation with the same id and semantic hash keeps its state, even under a new title.
     pub fn reload(&mut self, rules: impl Into<Arc<RuleSet>>) -> Reloaded {
         self.exchange(rules, None)
     }
 
-    /// Replaces the rules as [`Self::reload`] does. New correlations take their state from `beside` ([`Self::beside`]).
+    /// Replaces the rules as [`Self::reload`] does. New correlations take their state from `fork`; see [`Self::fork`].
     pub fn exchange(&mut self, rules: impl Into<Arc<RuleSet>>, beside: Option<&Self>) -> Reloaded {
         let rules: Arc<RuleSet> = rules.into();
-        // Correlations refer to streams by their numbers.
+        // State refers to streams by id, so the fork's state is usable only if it has the same ids.
         let offered: BTreeMap<Name, &Correlator> = beside
             .filter(|other| other.streams.has_same_numbers(&self.streams))
             .into_iter()
@@ -77,7 +79,7 @@ impl Detector {
                 other.begin_storing();
                 Some(other)
             };
-            // `name()` is a hash of id and meaning. Take this detector's state, else that of `beside`, else none.
+            // Look the state up by its id: in this detector, else in the fork, else start without any.
             self.correlators.push(match known.remove(&empty.name()).or_else(take_over) {
                 Some(mut old) => {
                     reloaded.carried += 1;
@@ -94,7 +96,7 @@ impl Detector {
         }
         reloaded.dropped = known.len();
         self.obsolete_rows.extend(known.into_values().flat_map(Correlator::into_stored_rows));
-        // Spans that must be read again move with their correlations.
+        // Spans to reprocess move with their correlations.
         let spans = std::mem::take(&mut self.spans).into_iter();
         let moved = spans
             .filter_map(|((index, group, from_ms), span)| Some(((*indexes.get(&ids[index])?, group, from_ms), span)));

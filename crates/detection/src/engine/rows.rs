@@ -1,7 +1,10 @@
 //! The detector's state as rows. The caller stores them together with the read position and the effects.
 //!
-//! Only state that cannot be derived is stored: streams, remembered events, and the keys of each correlation with their
-//! entries. Restoring evaluates the entries again and reports nothing twice. The first byte of a row's key is its kind.
+//! Only state that cannot be derived is stored: streams, deduplication ids, quotas, and the keys of each correlation
+//! with their entries. The first byte of a row's key is its kind.
+//!
+//! Invariant: a detector that is restored from all rows continues as if it had never stopped, and reports nothing
+//! twice. A damaged row of a correlation costs only its group key.
 
 use super::streams::{Remembered, Stream};
 use super::{Detector, Loss, Options};
@@ -29,7 +32,7 @@ pub struct Restored {
     pub carried: usize,
     /// The number of keys of these correlations.
     pub keys: usize,
-    /// The number of rows whose rule is gone or has another meaning. The next [`Detector::take_rows`] deletes them.
+    /// The number of rows whose rule was removed or changed. The next [`Detector::take_rows`] deletes them.
     pub dropped: usize,
     /// The number of rows that cannot be read or that lack another row, with all other rows of their keys. They are
     /// deleted in the same way, and the next tick reports the loss.
@@ -61,7 +64,7 @@ impl From<CodecError> for Refused {
 /// Identifies a group key: the index of its correlation and the hash of its values.
 type KeyId = (usize, Name);
 
-/// The part of a correlation's state that a name stands for.
+/// The part of a correlation's state that a state id stands for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     State,
@@ -86,7 +89,7 @@ impl Decoded {
     }
 }
 
-/// The row with the state that belongs to no stream and no correlation. `blind` holds the lost state of each rule.
+/// The row with the state that belongs to no stream and no correlation.
 #[derive(Debug, Serialize, Deserialize)]
 struct Clock {
     swept_ms: u64,
@@ -147,7 +150,7 @@ impl Detector {
         let mut decoded = Decoded { by_name: by_name.collect(), ..Decoded::default() };
         let mut restored = Restored::default();
         let mut damaged: BTreeSet<KeyId> = BTreeSet::new();
-        // Decode all rows first; remembered events and group keys wait in `decoded` until their other rows are read. A
+        // Decode all rows first: deduplication ids and group keys wait in `decoded` until their other rows are read. A
         // damaged row of a correlation (`ROW_KIND`) marks its group key, and any other is discarded alone.
         for (key, bytes) in &rows {
             match detector.read_row(&mut decoded, key, bytes) {
@@ -162,7 +165,7 @@ impl Detector {
                 },
             }
         }
-        // New streams must not reuse a number that a key refers to, even if that stream's row is lost.
+        // New streams must not reuse an id that a key refers to, even if that stream's row is lost.
         let number = decoded.keys.values().filter_map(Stored::highest_stream).max();
         let number = number.map_or(0, |number| number.saturating_add(1));
         detector.streams.next_number = detector.streams.next_number.max(number);
@@ -274,8 +277,8 @@ mod tests {
     #[track_caller]
     fn check<T: Serialize + for<'a> Deserialize<'a> + Debug>(row: &T, golden: &str) {
         let hex: String = encode(row).iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, golden, "a row that is written otherwise needs a number of its own, and its old form a reader");
-        let read: T = decode(&encode(row)).expect("what is written can be read");
+        assert_eq!(hex, golden, "row encoding changed: add a new row kind and keep decoding the old format");
+        let read: T = decode(&encode(row)).expect("encoded row decodes");
         assert_eq!(format!("{read:?}"), format!("{row:?}"));
     }
 

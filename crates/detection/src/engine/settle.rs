@@ -1,4 +1,6 @@
-//! Settling: evaluates in one pass the out-of-order events whose effects [`Detector::gather`] has deferred.
+//! Flushing: evaluates in one pass the out-of-order events that [`Detector::process_raw_batched`] has deferred.
+//!
+//! Invariant: a deferred event is evaluated before a later event can move the watermark past it.
 
 use super::{Detector, Effect, Source};
 
@@ -11,7 +13,7 @@ impl Detector {
         }
     }
 
-    /// Settles if an event at `time_ms` could move the watermark past a deferred event, whose results would then come
+    /// Flushes if an event at `time_ms` could move the watermark past a deferred event, whose results would then arrive
     /// too late for the correlations that they feed.
     pub(super) fn settle_before(&mut self, time_ms: u64, now_ms: u64, effects: &mut Vec<Effect>) {
         if time_ms >= self.unsettled_ms.saturating_add(self.options.allowed_lateness_ms) {

@@ -1,4 +1,4 @@
-//! The output of alerts: they are raised, held back by a quota, or only counted because their rule is in shadow.
+//! The output of alerts: they are raised, suppressed by a quota, or only counted because their rule is in shadow mode.
 
 use super::{Detector, Effect};
 use crate::alert::Alert;
@@ -22,7 +22,8 @@ impl Detector {
         &self.shadows
     }
 
-    /// Raises an alert unless its rule is in shadow, silent for the tenant or over its quota. Returns whether it did.
+    /// Raises an alert unless its rule is in shadow mode, disabled for the tenant or over quota. Returns whether it
+    /// did.
     pub(super) fn raise(&mut self, is_shadow: bool, alert: Arc<Alert>, effects: &mut Vec<Effect>) -> bool {
         if is_shadow {
             self.counts.shadowed += 1;
@@ -33,7 +34,7 @@ impl Detector {
             }
             return false;
         }
-        // A view holds a tenant's disabled (`silent`) rules and its quota. The platform's own alerts have neither.
+        // A view holds a tenant's disabled rules and its quota. The platform's own alerts have neither.
         let view = if alert.tenant == self.options.tenant { None } else { self.rules.tenancy.view(&alert.tenant) };
         if view.is_some_and(|view| view.silent.contains(&alert.rule.id)) {
             return false;

@@ -1,10 +1,12 @@
 //! Source streams: their watermarks, and the ids of recent events, by which duplicates are recognised.
 //!
-//! Only matching events with an identity are remembered (see [`identity`]), because they may arrive again at another
-//! position. Others need not be: a reader continues where it stopped, and a correlation holds each position once.
-//!
-//! The state depends on event times and times of receipt only, never on when a stream is read.
 //! A watermark is the event time up to which a stream counts as complete: its newest time minus the allowed lateness.
+//!
+//! Only matching events with a [`dedup_id`] are stored, because they may arrive again at another position. Others need
+//! not be: a reader continues where it stopped, and a correlation holds each position once.
+//!
+//! Invariant: a stream's watermark never decreases. The state depends only on event times and times of receipt, never
+//! on when a stream is read.
 
 use super::Options;
 use crate::correlation::{Delta, EvictionCounts, Pace, Watermark};
@@ -14,13 +16,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The maximum number of streams. Beyond it, those that were silent for the longest time are forgotten.
+/// The maximum number of streams. Beyond it, those that were idle for the longest time are evicted.
 pub(super) const STREAMS_MAX: usize = 16_384;
-/// The silence after which a stream is forgotten, so that hosts that come and go never reach that number.
+/// The idle time after which a stream expires, so that short-lived hosts do not add up to that number.
 const GONE_AFTER_MS: u64 = 30 * model::duration::DAY_MS;
-/// The number of streams that are forgotten at once, so that the search for them is rare.
+/// The number of streams that are evicted at once, so that the search for them is rare.
 const EVICTED_AT_ONCE: usize = 64;
-/// The minimum number of consecutive events without a newer timestamp before this is reported.
+/// The minimum number of consecutive events without a newer timestamp before a stream is reported as stalled.
 const STILL_MIN: u32 = 8;
 
 /// The field that holds the identity given to an event by its source.
@@ -63,7 +65,7 @@ impl Stream {
     }
 }
 
-/// A stream in memory, with the (event time, identity) of its remembered events.
+/// A stream in memory, with the event time and deduplication id of its recent events.
 #[derive(Clone, Debug)]
 struct Tracked {
     stream: Stream,
@@ -80,7 +82,7 @@ pub(super) struct Delay {
     pub(super) is_behind: bool,
 }
 
-/// An entry of the memory: the number of the stream, the event's time and its identity.
+/// A recent event: the id of its stream, its time and its deduplication id.
 pub(super) type Remembered = (u32, u64, EventId);
 
 #[derive(Clone, Debug)]
@@ -93,15 +95,15 @@ pub(super) struct Streams {
     remembered: usize,
     /// The reader's progress: everything received before this time was read.
     read_ms: u64,
-    /// A cache of [`Self::floor_ms`], with the number of the stream that determines it; `None` if it is invalid.
+    /// A cache of [`Self::floor_ms`], with the id of the stream that determines it; `None` if it is invalid.
     floor: Option<(u64, u32)>,
     pub(super) next_number: u32,
-    /// The numbers of streams by source partition and host.
+    /// The ids of streams by source partition and host.
     numbers: BTreeMap<Arc<str>, BTreeMap<Arc<str>, u32>>,
     known: BTreeMap<u32, Tracked>,
     changed: BTreeSet<u32>,
     forgotten: BTreeSet<u32>,
-    /// The changes to the remembered events since they were last stored.
+    /// The changes to the deduplication ids since they were last stored.
     memory: Delta<Remembered>,
     lost: EvictionCounts,
 }
@@ -127,7 +129,7 @@ impl Streams {
         }
     }
 
-    /// Returns whether another detector's streams have the same numbers.
+    /// Returns whether another detector's streams have the same ids.
     pub(super) fn has_same_numbers(&self, other: &Self) -> bool {
         self.numbers == other.numbers
     }
@@ -136,7 +138,7 @@ impl Streams {
         self.remembered
     }
 
-    /// Returns the watermark of a stream, or `None` if the stream was forgotten.
+    /// Returns the watermark of a stream, or `None` if the stream was evicted.
     pub(super) fn watermark(&self, number: u32) -> Option<Watermark> {
         let stream = &self.known.get(&number)?.stream;
         let projected_ms = stream.newest_ms.saturating_add(self.read_ms.saturating_sub(stream.moved_ms));
@@ -148,7 +150,7 @@ impl Streams {
         })
     }
 
-    /// Returns the earliest watermark of the steady streams. None of them is expected to deliver an older event.
+    /// Returns the earliest watermark of the live streams. None of them is expected to deliver an older event.
     pub(super) fn floor_ms(&mut self) -> u64 {
         let floor = self.floor.unwrap_or_else(|| {
             let steady = self.known.iter().filter(|(_, known)| self.pace(&known.stream) == Pace::Steady);
@@ -158,7 +160,7 @@ impl Streams {
         floor.0
     }
 
-    /// Returns the earliest watermark of the streams that are not behind. Silent streams advance with the clock.
+    /// Returns the earliest watermark of the streams that are not lagging. Idle streams advance with the clock.
     pub(super) fn slowest_ms(&self) -> u64 {
         let all = self.known.iter().filter(|(_, known)| !is_behind(&known.stream, self.behind_max_ms));
         let marks = all.filter_map(|(number, _)| self.watermark(*number));
@@ -182,7 +184,7 @@ impl Streams {
         self.read_ms > stream.moved_ms.saturating_add(after_ms)
     }
 
-    /// Records the arrival of an event. Returns the number of its stream and the event's delay.
+    /// Records the arrival of an event. Returns the id of its stream and the event's delay.
     pub(super) fn arrive(&mut self, received_ms: u64, name: &str, host: &str, time_ms: u64) -> (u32, Delay) {
         let number = match self.numbers.get(name).and_then(|hosts| hosts.get(host)) {
             Some(number) => *number,
@@ -210,11 +212,11 @@ impl Streams {
         (number, delay)
     }
 
-    /// Remembers a matching event by its own identity, if it has one. Returns whether the event arrived before.
+    /// Records the deduplication id of a matching event, if it has one. Returns whether the event arrived before.
     pub(super) fn is_duplicate(&mut self, number: u32, event: &impl Matched) -> bool {
         let time_ms = event.head().time_ms;
         let (Some(known), Some(identity)) = (self.known.get_mut(&number), identity(event)) else { return false };
-        // Events this old are no longer remembered.
+        // The ids of events this old are no longer retained.
         if time_ms < known.stream.watermark_ms.saturating_sub(self.remembered_for_ms) {
             return false;
         }
@@ -223,8 +225,8 @@ impl Streams {
         }
         self.memory.put((number, time_ms, identity));
         self.remembered += 1;
-        // Beyond the limit, forget this stream's oldest events and move its watermark past them: an event should rather
-        // count as late than be counted twice.
+        // Beyond the limit, evict this stream's oldest ids and move its watermark past them: it is better that an event
+        // counts as late than twice.
         while self.remembered > self.remembered_max {
             let Some(known) = self.known.get_mut(&number) else { break };
             let Some((time_ms, identity)) = known.remembered.pop_first() else { break };
@@ -239,12 +241,12 @@ impl Streams {
         false
     }
 
-    /// Returns what was forgotten because of limits since the last call.
+    /// Returns what was evicted because of limits since the last call.
     pub(super) fn take_lost(&mut self) -> EvictionCounts {
         std::mem::take(&mut self.lost)
     }
 
-    /// Advances a stream's watermark and forgets events that are far enough behind it.
+    /// Advances a stream's watermark and drops the deduplication ids that are far enough behind it.
     fn advance_watermark(&mut self, number: u32, watermark_ms: u64) {
         let Some(known) = self.known.get_mut(&number) else { return };
         known.stream.watermark_ms = known.stream.watermark_ms.max(watermark_ms);
@@ -268,8 +270,8 @@ impl Streams {
         }
     }
 
-    /// Records that everything received before `read_ms` was read. Streams that are silent or whose timestamps stand
-    /// still then stop holding windows open.
+    /// Records that everything received before `read_ms` was read. Idle and stalled streams then stop holding windows
+    /// open.
     pub(super) fn tick(&mut self, read_ms: u64) {
         self.read_ms = self.read_ms.max(read_ms);
         self.floor = None;
@@ -277,7 +279,7 @@ impl Streams {
         for number in gone.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.evict(number);
         }
-        // Report once a stream that is behind and whose events kept arriving long after its timestamps last advanced.
+        // Report once a lagging stream whose events kept arriving long after its timestamps last advanced.
         let stall_ms = self.idle_after_ms.saturating_add(self.lateness_ms);
         let is_newly_stalled = |stream: &Stream| {
             !stream.is_told
@@ -357,7 +359,7 @@ impl Streams {
         }
     }
 
-    /// Passes the changes since the last call to the callbacks: streams (`None` if evicted) and remembered events.
+    /// Passes the changes since the last call to the callbacks: streams (`None` if evicted) and deduplication ids.
     pub(super) fn take(
         &mut self,
         mut stream: impl FnMut(u32, Option<&Stream>),
@@ -380,7 +382,7 @@ impl Streams {
         self.put(number, stream, true);
     }
 
-    /// Restores a remembered event. Returns whether its stream is known.
+    /// Restores a deduplication id. Returns whether its stream is known.
     pub(super) fn remember(&mut self, (number, time_ms, id): Remembered) -> bool {
         let Some(known) = self.known.get_mut(&number) else { return false };
         self.remembered += usize::from(known.remembered.insert((time_ms, id)));
@@ -393,7 +395,7 @@ fn is_behind(stream: &Stream, behind_max_ms: u64) -> bool {
     stream.seen_ms.saturating_sub(stream.newest_ms) > behind_max_ms
 }
 
-/// Returns an event's identity: the one given by its source, or else its id if it has no position in a stream.
+/// Returns an event's deduplication id: a hash of its `metadata.uid`, or else its own id if it has no stream position.
 fn identity(event: &impl Matched) -> Option<EventId> {
     let uid = event.text(IDENTITY_FIELD).filter(|uid| !uid.is_empty());
     match uid {

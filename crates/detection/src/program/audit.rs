@@ -1,6 +1,7 @@
 //! The fast path for the platform's own audit events. It fills the same fields as [`events::normalise`].
+//!
 //! Rules see OCSF names, so each audit key is copied to the fields that rules use. `SlowPath` leaves the event to the
-//! normaliser. A `Kind::Escaped` text still has its JSON escapes; `array` is 0 for a value outside arrays.
+//! normaliser. An escaped value still has its JSON escapes; `array` is 0 for a value outside arrays.
 
 use super::intake::{Intake, Origin};
 use super::item::{Item, Kind, SlowPath};

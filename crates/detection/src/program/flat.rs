@@ -45,7 +45,7 @@ impl Steps {
     fn emit(&mut self, condition: &Condition, yes: u32, no: u32) -> u32 {
         match condition {
             Condition::Leaf(predicate, _) => {
-                let index = u32::try_from(self.0.len()).expect("rule files are bounded, so are their conditions");
+                let index = u32::try_from(self.0.len()).expect("step count fits u32, since rule files are bounded");
                 self.0.push(Step { predicate: *predicate, yes, no });
                 index
             }
@@ -57,7 +57,8 @@ impl Steps {
     }
 }
 
-/// A condition over predicates, cheap parts first. A leaf begins with its predicate; the last number is a cost.
+/// A condition over predicates, with cheap parts first. The last number of a variant is its cost, and the first of a
+/// leaf is its predicate.
 enum Condition {
     Leaf(u32, u32),
     Not(Box<Condition>),

@@ -3,8 +3,9 @@
 //! It accepts only events that it reads with certainty. All others are refused with `SlowPath` and go through
 //! [`events::normalise`], which alone explains why an event is rejected. Whenever two values could get the same name,
 //! as in `{"a.b":1,"a":{"b":2}}`, the normaliser must decide.
-//! Slots hold the values of each field that rules use. `is_present` means that a field has a value; `has` also accepts
-//! an empty list or an object. `array` is the number of the outermost array around a value, or 0 outside arrays.
+//!
+//! Slots hold the values of each field that rules use. A field also exists without a value if it is an empty list or an
+//! object. `array` is the number of the outermost array around a value, or 0 outside arrays.
 
 use super::item::{Item, Kind, SlowPath};
 use super::scan::{self, Sink};
@@ -158,7 +159,7 @@ impl Sink for Json<'_> {
 
     fn container(&mut self, path: &str, array: u32, is_object: bool) -> Result<(), SlowPath> {
         if let Some(data) = self.data {
-            // The container lies below the values of the event, or begins the values of a second event.
+            // The container is nested in the event data, or starts the data of a second event.
             if path.starts_with(data) || windows::DATA.iter().any(|data| data.strip_suffix('.') == Some(path)) {
                 return Err(SlowPath);
             }

@@ -1,14 +1,16 @@
-//! The rule compiler. Its programs serve live events, backtests and retro-hunts.
+//! The rule matcher: all rules on single events, compiled to be evaluated together. It serves live events, backtests
+//! and hunts.
 //!
-//! Rules are split by log source. Rules share identical tests on fields, so each test runs once for each event. Probes
-//! (prefilters) find the few rules that may match, and only these are evaluated. A program is immutable and shared; a
-//! [`Worker`] holds the state that changes while it runs. A program must agree with [`Rule::matches`] on every event.
+//! Rules are split by log source. They share identical tests on fields, so each test runs once for each event. Probes
+//! (combined prefilters) find the few rules that may match, and only these are evaluated. A [`RuleMatcher`] is
+//! immutable and shared; a [`MatchWorker`] holds the state that changes while it runs. The matcher must agree with
+//! [`Rule::matches`] on every event.
 //!
 //! A raw event takes one of two paths. On the fast path its bytes are scanned for the fields that rules test, and no
 //! [`Event`] is built. An event that the scanner cannot read exactly is normalised first, which is the slow path.
 //!
-//! Start at [`Program::run_raw_for`]. `scan`, `intake` and `audit` put an event's values into `slots`; `probe` finds
-//! candidate rules by their `prefilter`; `flat` and `predicate` evaluate them.
+//! Start at [`RuleMatcher::run_raw_for`]. `scan`, `intake` and `audit` put an event's values into `slots`; `probe`
+//! finds candidate rules by their `prefilter`; `steps` and `predicate` evaluate them.
 
 mod audit;
 mod escape;
@@ -73,7 +75,7 @@ struct Group {
     probes: Probes,
 }
 
-/// The size of a program, for reports.
+/// The size of a matcher, for reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ProgramSize {
     pub rules: usize,
@@ -91,7 +93,7 @@ pub struct ProgramSize {
     pub automata_bytes: usize,
 }
 
-/// The mutable state of a program in one thread. A worker fits only the program that made it.
+/// The mutable state of a matcher in one thread. A worker may only be used with the matcher that created it.
 #[derive(Debug, Default)]
 pub struct Worker {
     /// The latest records of auditd, which complete those that follow.
@@ -99,10 +101,10 @@ pub struct Worker {
     slots: Slots,
     /// The last result of each predicate.
     results: Vec<CachedResult>,
-    /// For each rule, the last event for which it was a candidate.
+    /// For each rule, the last generation in which it was a candidate.
     seen: Vec<u32>,
-    /// The number of the current event. Entries of `results` and `seen` with another number are stale, so neither
-    /// has to be cleared between events.
+    /// The number of the current event. Entries of `results` and `last_candidate_at` from another generation are stale,
+    /// so neither has to be cleared between events.
     event: u32,
     candidates: Vec<u32>,
     hits: Vec<u32>,
@@ -115,12 +117,12 @@ pub struct Worker {
     read_slowly: u64,
 }
 
-/// The result of a predicate in the lowest bit, and above it the number of the event for which it is valid.
+/// The result of a predicate in the lowest bit, and above it the generation for which it is valid.
 #[derive(Clone, Copy, Debug, Default)]
 struct CachedResult(u32);
 
 impl CachedResult {
-    /// The highest number of an event that fits.
+    /// The highest generation that fits.
     const EVENT_MAX: u32 = u32::MAX >> 1;
 
     fn new(event: u32, holds: bool) -> Self {
@@ -157,7 +159,7 @@ impl Worker {
     }
 }
 
-/// The result of running a program on a raw event.
+/// The result of matching a raw event.
 #[derive(Debug)]
 pub struct Scanned {
     /// The time of the event in milliseconds since 1970.
@@ -167,7 +169,8 @@ pub struct Scanned {
 }
 
 impl Program {
-    /// Compiles rules whose fields are numbered by `names`. `read` are the fields that are often read after a match.
+    /// Compiles rules whose fields are numbered by `names`. `read_names` are the fields that are often read after a
+    /// match.
     pub fn compile(rules: &[Rule], names: &FieldNames, read: &BTreeSet<&str>) -> Self {
         let mut names = names.clone();
         let system = SystemFields::new(&mut names);
@@ -180,7 +183,7 @@ impl Program {
         for (index, rule) in rules.iter().enumerate() {
             entries.push(steps.flatten(&rule.conditions, &mut predicates));
             let any = Node::Any(rule.conditions.clone());
-            let index = u32::try_from(index).expect("rules are bounded");
+            let index = u32::try_from(index).expect("rule count fits u32");
             groups.entry(&rule.source).or_default().push((index, prefilter::of(&any)));
         }
         predicates.seal();
@@ -276,7 +279,8 @@ impl Program {
         }
     }
 
-    /// Returns the raw event that has just taken the fast path. It has the worker's slots until [`Worker::reuse`].
+    /// Returns the raw event that has just taken the fast path. It holds the worker's slots until
+    /// [`MatchWorker::reclaim_slots`].
     pub(crate) fn scanned<'a>(
         &'a self,
         worker: &mut Worker,
@@ -347,7 +351,8 @@ impl Program {
         worker.candidates = candidates;
     }
 
-    /// Follows a rule's steps to `YES` or `NO`, the two highest numbers. Each leads to an earlier one, so this ends.
+    /// Follows a rule's steps to `MATCH` or `NO_MATCH`, the two highest numbers. Each step leads to an earlier one, so
+    /// the loop ends.
     fn holds(&self, worker: &mut Worker, entry: u32) -> bool {
         let mut at = entry;
         while at < NO {

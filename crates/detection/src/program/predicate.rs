@@ -1,5 +1,7 @@
 //! Predicates: tests on one field. Rules with the same test share its predicate.
-//! A folded text is case-folded; `slots.prepare_*` computes that form or the original before `slots.texts` returns it.
+//!
+//! "Folded" means case-folded. The slots compute a value's folded or original form in `prepare_*`, which must run
+//! before `slots.texts` can return it.
 
 use super::literal;
 use super::slots::Slots;
@@ -48,7 +50,7 @@ struct Alternatives {
     others: Vec<Matcher>,
 }
 
-/// All predicates of a program.
+/// All predicates of a matcher.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Predicates {
     all: Vec<Predicate>,
@@ -100,7 +102,7 @@ impl Predicates {
         if let Some(id) = self.known.get(&key) {
             return *id;
         }
-        let id = u32::try_from(self.all.len()).expect("rule files are bounded, so are their predicates");
+        let id = u32::try_from(self.all.len()).expect("predicate count fits u32, since rule files are bounded");
         let other = matchers
             .iter()
             .find_map(|matcher| if let Matcher::FieldReference { other, .. } = matcher { Some(*other) } else { None });

@@ -42,22 +42,22 @@ pub(super) enum Anchor {
     End,
 }
 
-/// Literal tests of which one must succeed, and the estimated chance that one does.
+/// Literal tests of which one must succeed, and the estimated probability that one does.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Prefilter {
     pub(super) tests: Vec<(FieldId, LiteralTest)>,
     chance: f64,
 }
 
-/// The estimated chance that a tested field exists.
+/// The estimated probability that a tested field exists.
 const PRESENT_CHANCE: f64 = 0.5;
-/// The estimated chance that a field equals a short text, which may be a number.
+/// The estimated probability that a field equals a short text, which may be a number.
 const SHORT_CHANCE: f64 = 0.04;
-/// The estimated chance that a field equals a longer text.
+/// The estimated probability that a field equals a longer text.
 const EXACT_CHANCE: f64 = 0.004;
 /// The penalty for a search through every value of an event, which costs more than a search through one field.
 const ANYWHERE_PENALTY: f64 = 0.2;
-/// The factor by which each further character lowers the chance of a text.
+/// The factor by which each further character lowers the probability of a text.
 const CHARACTER_CHANCE: f64 = 0.72;
 /// Words that do not make a text rarer, because they occur in most paths and command lines.
 const COMMON: [&str; 22] = [
@@ -160,7 +160,7 @@ fn of_matcher(field: FieldId, matcher: &Matcher) -> Option<Prefilter> {
 fn chance(test: &LiteralTest) -> f64 {
     match test {
         LiteralTest::Present => PRESENT_CHANCE,
-        // Each bit would halve the number of addresses, but most addresses in events belong to few networks.
+        // Each bit would halve the probability, but most addresses in events belong to a few networks.
         LiteralTest::Network(_, bits, _) => 0.5 * 0.8_f64.powi(i32::from(*bits)),
         LiteralTest::Exact(text) if text.len() < 6 => SHORT_CHANCE,
         LiteralTest::Exact(_) => EXACT_CHANCE,

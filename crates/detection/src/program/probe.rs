@@ -30,7 +30,7 @@ const PARTS: usize = 4;
 /// The minimum length of such a part.
 const PART_BYTES_MIN: usize = 24;
 
-/// The number of bytes at the edge of a text by which literals are looked up.
+/// The number of leading or trailing bytes by which prefixes and suffixes are looked up.
 const EDGE_BYTES: usize = 4;
 
 /// The literal tests on one field.
@@ -46,11 +46,11 @@ pub(super) struct Probe {
     ends: Edges,
 }
 
-/// Literals at the start or end of a text, by the bytes at that edge.
+/// Prefixes or suffixes with their rules, indexed by their leading or trailing bytes.
 #[derive(Clone, Debug, Default)]
 struct Edges(FxHashMap<[u8; EDGE_BYTES], Vec<(Box<str>, Box<[u32]>)>>);
 
-/// The rules of each network by (is IPv4, prefix length, prefix), and the distinct pairs of the first two.
+/// The rules of each network by (is IPv4, prefix length, prefix), and the distinct pairs of (is IPv4, prefix length).
 #[derive(Clone, Debug, Default)]
 struct Networks {
     lengths: Vec<(bool, u8)>,

@@ -20,7 +20,7 @@ const NUMBER_CHARACTERS_MAX: usize = 24;
 
 /// The number of eight-byte words that are searched for the end of a text before the general search is called.
 const NEAR_WORDS: usize = 4;
-/// The number of bytes that are checked between two decisions, so that many are checked at a time.
+/// The number of bytes that are checked without a branch, so that the check can be vectorised.
 const CHUNK_BYTES: usize = 512;
 
 /// Returns the position of the first quote or backslash. Most are near, so the first words are searched here before the
@@ -54,7 +54,7 @@ pub(crate) trait Sink {
 /// The optional JSON escapes that a line uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Escapes {
-    /// Whether the line has a `\u` escape; `slashes` is set for `\/`.
+    /// Whether the line has a `\u` escape; `has_slashes` is set for `\/`.
     pub(crate) numbers: bool,
     pub(crate) slashes: bool,
 }

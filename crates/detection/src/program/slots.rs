@@ -1,8 +1,9 @@
 //! The values of one event, by the fields that rules use. Text is unescaped and folded only on request.
 //!
-//! All text lies in one arena that begins with the event's line, so events need no allocation once the arena has grown.
-//! The values must be the same as in [`crate::sigma::View`].
-//! `FieldId::ANY` stands for all values, which keywords search. `whole` gives `4625` for `4625.0`; both forms are kept.
+//! All text lies in one arena that starts with the event's line, so events need no allocation once the arena has grown.
+//! The values must be the same as in [`crate::sigma::EventView`].
+//!
+//! `FieldId::ANY` stands for all values, which keywords search. A number such as `4625.0` is also stored as `4625`.
 
 mod forms;
 
@@ -40,7 +41,7 @@ pub(crate) struct FieldIndex {
 
 impl FieldIndex {
     pub(crate) fn new(names: &[Arc<str>], keeps_all: bool) -> Self {
-        let id = |position: usize| FieldId(u32::try_from(position).expect("field names are bounded"));
+        let id = |position: usize| FieldId(u32::try_from(position).expect("field count fits u32"));
         Self { ids: names.iter().enumerate().map(|(position, name)| (name.clone(), id(position))).collect(), keeps_all }
     }
     pub(crate) fn get(&self, name: &str) -> Option<FieldId> {
@@ -70,7 +71,7 @@ impl Slots {
         Self { slots: vec![EMPTY; fields], ..Self::default() }
     }
 
-    /// Clears the slots and begins an event with the given line.
+    /// Clears the slots and starts an event with the given line.
     pub(crate) fn begin(&mut self, line: &str) {
         for slot in self.dirty.drain(..) {
             self.slots[slot as usize] = EMPTY;
@@ -174,7 +175,7 @@ impl Slots {
 
     /// Appends an item to its field's list. An item without a field is seen only by keywords.
     fn link(&mut self, id: Option<FieldId>, item: Item, array: u32) {
-        let position = u32::try_from(self.items.len()).expect("values of an event are bounded");
+        let position = u32::try_from(self.items.len()).expect("value count of an event fits u32");
         self.items.push(item);
         let Some(FieldId(id)) = id else { return };
         let slot = &mut self.slots[id as usize];
@@ -278,7 +279,7 @@ impl Slots {
     }
 }
 
-/// Iterates over the items of one field, or over all items if `all` is set.
+/// Iterates over the indexes of one field's items, or of all items.
 struct Positions<'a> {
     items: &'a [Item],
     next: u32,

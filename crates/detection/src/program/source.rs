@@ -4,8 +4,8 @@
 //! If the event names no category, the values that determine it follow: for a Windows event the channel, id and type,
 //! for an OCSF event an empty text, the class and the activity.
 //!
-//! Windows events are flat (`Channel`, `EventID`) or nested in a shipper's layout (`winlog.channel`). In `Slots`, a
-//! field `is_present` if it has a value; `has` also accepts containers; `single` is its only value, if free of escapes.
+//! Windows events are flat (`Channel`, `EventID`) or nested in a shipper's layout (`winlog.channel`). A field that
+//! exists but has no value is an object or a list.
 
 use super::item::{Kind, SlowPath};
 use super::slots::Slots;
@@ -86,8 +86,8 @@ impl SourceFields {
 
     /// Writes the log source key of an event and copies its values to the names that the normaliser gives them.
     ///
-    /// The values of a nested event already have these names. For such an event `data` is the prefix of their full
-    /// names. Returns whether it is an event of Windows.
+    /// The values of a nested event already have these names. For such an event `data_prefix` is the prefix of their
+    /// full names. Returns whether it is a Windows event.
     pub(super) fn write(
         &self,
         slots: &mut Slots,
@@ -175,8 +175,8 @@ impl SourceFields {
         let is = |name: &str| channel.eq_ignore_ascii_case(name);
         let is_sysmon = is(windows::SYSMON);
         let is_other = is(windows::SYSMON_ON_LINUX) || is(windows::DEFENDER);
-        // The normaliser handles odd ids, logons, the channels of Sysmon on Linux and Defender, and flat Sysmon events
-        // without a time, whose values are only in the message.
+        // The normaliser handles malformed ids, logons, the channels of Sysmon on Linux and Defender, and flat Sysmon
+        // events without a time, whose values are only in the message.
         let is_logon = WINDOWS_LOGONS.iter().any(|logon| is_id(event_id, *logon));
         if !is_plain || is_logon || is_other || is_sysmon && !is_nested && !slots.is_present(self.sysmon_time) {
             return Err(SlowPath);

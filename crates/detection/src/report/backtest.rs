@@ -1,5 +1,5 @@
-//! Backtests: the alerts that rules would have raised for past events, and a forecast of future ones. Program and
-//! detector are those for live events.
+//! Backtests: the alerts that rules would have raised for past events, and a forecast of future ones. They use the same
+//! matcher and detector as live events.
 
 use crate::AlertId;
 use crate::engine::{Detector, Effect, Options};
@@ -11,7 +11,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The maximum number of alerts that are remembered, so that superseded ones can be subtracted.
+/// The maximum number of alerts that are tracked, so that superseded ones can be subtracted.
 const ALERTS_MAX: usize = 1_000_000;
 /// A time after all events, so that no past event is ahead of it.
 const NOW_MS: u64 = u64::MAX / 4;
@@ -108,7 +108,7 @@ impl<'a> Run<'a> {
         Self::within(rules, Options::default())
     }
 
-    /// Begins a backtest whose detector has these limits.
+    /// Starts a backtest whose detector has these limits.
     pub fn within(rules: &'a RuleSet, limits: Options) -> Self {
         // The lateness is unlimited, because no past event is late.
         let options = Options { allowed_lateness_ms: u64::MAX / 8, ..limits };
@@ -157,7 +157,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Frees the state of the past when it is about to reach a limit, so that any number of events in order fits.
+    /// Frees old state when the detector is about to reach a limit, so that any number of ordered events fits.
     fn make_room(&mut self, time_ms: u64) {
         if time_ms < self.finished_ms {
             self.detector.unseen(NOW_MS, &"streams".into(), 1, &mut self.effects);

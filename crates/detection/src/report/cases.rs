@@ -131,7 +131,7 @@ pub fn test(rules: &RuleSet, files: &[(String, String)]) -> TestReport {
             }
             let mut result = run(rules, &names, file, &case);
             if let Some(rule) = case.near.iter().find(|rule| !alerting.contains(rule) || case.expect.contains(rule)) {
-                result.error = Some(format!("near {rule}, which raises no alerts or is expected"));
+                result.error = Some(format!("'{rule}' is listed under near, but raises no alerts or is also expected"));
             }
             report.cases.push(result);
             // A tenant's alert is expected as `tenant/rule`.
@@ -174,7 +174,7 @@ fn run(rules: &RuleSet, names: &Names<'_>, file: &str, case: &Case) -> CaseResul
             for raw in events {
                 match normalise(&raw) {
                     Ok(event) => detector.step(NOW_MS, Input::Event(event), &mut effects),
-                    Err(reject) => result.error = Some(format!("an event is rejected: {}", reject.reason)),
+                    Err(reject) => result.error = Some(format!("event rejected: {}", reject.reason)),
                 }
             }
         }
@@ -208,7 +208,7 @@ fn events(case: &Case) -> Result<Vec<RawEvent>, String> {
         at_ms = at_ms.saturating_add(step.after_s.saturating_mul(1_000));
         for number in 0..step.count.unwrap_or(1) {
             if events.len() as u64 >= EVENTS_MAX || size_bytes > EVENTS_BYTES_MAX {
-                return Err("more events than a case may have".to_owned());
+                return Err("too many or too large events in the case".to_owned());
             }
             let (source, text) = body(step, at_ms, number)?;
             size_bytes += text.len();
@@ -240,6 +240,6 @@ fn body(step: &Step, at_ms: u64, number: u64) -> Result<(SourceKind, String), St
             body.as_object_mut().ok_or("json must be a mapping")?.entry("time").or_insert_with(|| at_ms.into());
             Ok((SourceKind::Ndjson, fill(&body.to_string())))
         }
-        _ => Err("each event is one of audit, syslog and json".to_owned()),
+        _ => Err("each event needs exactly one of audit, syslog and json".to_owned()),
     }
 }

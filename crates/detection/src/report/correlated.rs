@@ -1,12 +1,12 @@
 //! Explains why a correlation fired for some events, or what was missing: the matches of its rules, and the closest
 //! that each group came. A real detector decides whether it fired; the results of groups are for display only.
+//!
 //! A feed is a rule or correlation whose matches are counted, and a group has the matches with equal group-by values.
 
 use crate::alert::Alert;
-use crate::correlation::{Measure, Shape, from_fixed, to_fixed};
 use crate::engine::{Detector, Effect, Input, Options};
 use crate::matched::text_of;
-use crate::rules::{CorrelationPlan, Feed, Origin, RuleSet};
+use crate::rules::{CorrelationPlan, Feed, Measure, Origin, RuleSet, Shape, from_fixed, to_fixed};
 use events::Event;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -240,10 +240,6 @@ impl Describer<'_> {
         slots.into_iter().map(|slot| self.name(slot)).collect::<Vec<_>>().join(", ")
     }
 
-    fn counts_rules(&self) -> bool {
-        self.plan.feeds.iter().all(|feed| feed.value_fields.is_empty())
-    }
-
     fn waits_for(&self) -> String {
         let terms = |terms: &[Vec<u32>]| {
             let each: Vec<String> = terms.iter().take(GROUPS_MAX).map(|one| self.names(one.iter().copied())).collect();
@@ -252,8 +248,8 @@ impl Describer<'_> {
         match &self.plan.shape {
             Shape::Count { at_least } => format!("at least {at_least} events"),
             Shape::First => "an event without another in the timespan before it".to_owned(),
-            Shape::Overlap { at_least } => format!("at least {at_least} intervals at one moment"),
-            Shape::Distinct { at_least } if self.counts_rules() => format!("at least {at_least} of the rules"),
+            Shape::Overlap { at_least } => format!("at least {at_least} overlapping intervals"),
+            Shape::Distinct { at_least } if self.plan.counts_rules() => format!("at least {at_least} of the rules"),
             Shape::Distinct { at_least } => format!("at least {at_least} different values"),
             Shape::Sum { at_least } => format!("values that sum up to {}", from_fixed(*at_least)),
             Shape::Ordered { terms: all } => format!("in this order: {}", terms(all)),
@@ -286,7 +282,8 @@ impl Describer<'_> {
             })
         };
         let distinct = |window: &[Entry]| {
-            let value = |entry: &Entry| if self.counts_rules() { entry.slot.to_string() } else { entry.value.clone() };
+            let value =
+                |entry: &Entry| if self.plan.counts_rules() { entry.slot.to_string() } else { entry.value.clone() };
             window.iter().map(value).collect::<BTreeSet<_>>().len()
         };
         match &self.plan.shape {
@@ -296,7 +293,7 @@ impl Describer<'_> {
             }
             Shape::Distinct { at_least } => {
                 let most = windows().map(distinct).max().unwrap_or(0);
-                let what = if self.counts_rules() { "rules" } else { "values" };
+                let what = if self.plan.counts_rules() { "rules" } else { "values" };
                 format!("at most {most} of {at_least} different {what} within the timespan")
             }
             Shape::Sum { at_least } => {
@@ -311,7 +308,7 @@ impl Describer<'_> {
                 };
                 let at_first_end =
                     |window: &[Entry]| window.iter().filter(|entry| has_begun(entry, window[0].time_ms)).count();
-                format!("at most {} of {at_least} intervals at one moment", most(windows(), at_first_end))
+                format!("at most {} of {at_least} overlapping intervals", most(windows(), at_first_end))
             }
             Shape::Ordered { terms } => self.furthest(windows(), terms, true),
             Shape::Either { terms } => self.furthest(windows(), terms, false),
@@ -324,12 +321,12 @@ impl Describer<'_> {
             }
             Shape::Window { measure: Measure::Distinct, .. } => {
                 format!(
-                    "from {} to {} different ones in a window",
+                    "from {} to {} distinct values or rules in a window",
                     least(tumbling(entries, self.plan), distinct),
                     most(tumbling(entries, self.plan), distinct)
                 )
             }
-            Shape::Window { .. } => format!("{} windows were judged", tumbling(entries, self.plan).count()),
+            Shape::Window { .. } => format!("{} windows were evaluated", tumbling(entries, self.plan).count()),
             Shape::Absent { .. } => {
                 let seen: BTreeSet<u32> = entries.iter().map(|entry| entry.slot).collect();
                 format!("matched: {}", self.names(seen))
@@ -337,7 +334,7 @@ impl Describer<'_> {
         }
     }
 
-    /// Describes the term (a set of rules that fulfils the condition) that came closest, and what it lacked.
+    /// Describes the term (a set of rules that satisfies the condition) that came closest, and what was missing.
     fn furthest<'e>(&self, windows: impl Iterator<Item = &'e [Entry]>, terms: &[Vec<u32>], ordered: bool) -> String {
         let mut best: Option<(usize, Vec<u32>)> = None;
         for window in windows {
@@ -358,7 +355,7 @@ impl Describer<'_> {
         if missing.is_empty() {
             return format!("all {followed} rules matched within the timespan");
         }
-        let what = if ordered { "then was missing" } else { "missing were" };
+        let what = if ordered { "next in order" } else { "missing" };
         let missing = if ordered { self.name(missing[0]).to_owned() } else { self.names(missing) };
         format!("at most {followed} rules matched within the timespan; {what}: {missing}")
     }

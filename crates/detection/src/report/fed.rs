@@ -1,23 +1,25 @@
 //! Finds correlations that can never fire: too few of their rules can match, the fields that they use do not exist, or
 //! no number lies within their bounds.
-//! A feed is a rule that the correlation counts, a slot its number there, a term a set of slots that suffices to fire.
+//!
+//! A feed is a rule that the correlation counts, and its slot is its number there. A term is a set of slots that is
+//! enough to fire.
 
 use super::known::{Known, is_known, schema_of};
 use super::never::FindingKind;
-use crate::correlation::{Measure, Shape, within};
-use crate::rules::{CorrelationPlan, Feed, Origin, RuleSet};
+use crate::rules::{CorrelationPlan, Feed, Measure, Origin, RuleSet, Shape, within};
 use crate::sigma::Bound;
 use events::event::TENANT_FIELD;
 use std::collections::BTreeSet;
 
-/// Returns the problems of correlations, with their positions. `dead` tells for each rule whether it never matches.
+/// Returns the findings about correlations, each with the correlation's index. `never_matches` has a flag for each
+/// rule.
 pub(super) fn findings(rules: &RuleSet, known: &Known, dead: &[bool]) -> Vec<(usize, FindingKind)> {
     let mut found = Vec::new();
     let mut dead_correlations: Vec<bool> = Vec::new();
     for (index, plan) in rules.correlations.iter().enumerate() {
         found.extend(plan.odd_aliases.iter().map(|why| (index, FindingKind::OddAlias { why: why.clone() })));
         let mut unknown = BTreeSet::new();
-        // `matching` has the slots of rules that can match; `live` has those whose events also have the fields.
+        // `matching` has the slots of rules that can match; `usable` has those whose events also have the fields.
         let mut live = BTreeSet::new();
         let mut matching = BTreeSet::new();
         for feed in &plan.feeds {
@@ -57,11 +59,11 @@ fn unknown_fields(plan: &CorrelationPlan, feed: &Feed, rules: &RuleSet, known: &
         .collect()
 }
 
-/// Returns whether a correlation can fire if only the `live` rules match.
+/// Returns whether a correlation can fire if only the rules in these slots match.
 fn is_enough(plan: &CorrelationPlan, live: &BTreeSet<u32>) -> bool {
     let all = |term: &[u32]| term.iter().all(|slot| live.contains(slot));
     match &plan.shape {
-        Shape::Distinct { at_least } if tells_rules_apart(plan) => live.len() >= *at_least as usize,
+        Shape::Distinct { at_least } if plan.counts_rules() => live.len() >= *at_least as usize,
         Shape::Ordered { terms } | Shape::Either { terms } => terms.iter().any(|term| all(term)),
         // At least one rule must match, because a group that was never seen has no window.
         Shape::Absent { terms, .. } => !live.is_empty() && terms.iter().any(|term| all(&term.positive)),
@@ -70,17 +72,13 @@ fn is_enough(plan: &CorrelationPlan, live: &BTreeSet<u32>) -> bool {
     }
 }
 
-fn tells_rules_apart(plan: &CorrelationPlan) -> bool {
-    plan.feeds.iter().all(|feed| feed.value_fields.is_empty())
-}
-
 /// Returns whether any possible value of a window's measure lies within the bounds.
 fn is_possible(plan: &CorrelationPlan, measure: Measure, bounds: &[Bound]) -> bool {
     let rules = plan.feeds.iter().map(|feed| feed.slot).collect::<BTreeSet<_>>().len() as f64;
     let (least, most, is_whole) = match measure {
         // A window begins with an event, so it has at least one.
         Measure::Events => (1.0, f64::INFINITY, true),
-        Measure::Distinct if !tells_rules_apart(plan) => (1.0, f64::INFINITY, true),
+        Measure::Distinct if !plan.counts_rules() => (1.0, f64::INFINITY, true),
         Measure::Distinct => (1.0, rules, true),
         Measure::InOrder => (0.0, plan.slots.len() as f64, true),
         Measure::Share => (f64::MIN_POSITIVE, 100.0, false),

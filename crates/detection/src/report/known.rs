@@ -1,4 +1,4 @@
-//! The fields that events of each log source are known to have.
+//! The catalog of known events: their log sources, and the fields that each can have. Checks of rules compare with it.
 
 use crate::sigma::{LogSourceFilter, Rule};
 use events::normalise::OWN_PRODUCT;
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of log sources that are learnt from events.
 const SOURCES_MAX: usize = 10_000;
 
-/// The known properties of events. An empty list means that nothing is known.
+/// The log sources and fields that events are known to have. An empty list means that nothing is known.
 #[derive(Clone, Debug, Default)]
 pub struct Known {
     /// The log sources of events.

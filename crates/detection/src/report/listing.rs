@@ -1,7 +1,6 @@
 //! Lists of rules, and of tenants with their limits.
 
-use crate::correlation::{Measure, Shape};
-use crate::rules::{CorrelationPlan, RuleSet, View};
+use crate::rules::{CorrelationPlan, Measure, RuleSet, Shape, View};
 use crate::sigma::{Audience, Header};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,8 +52,7 @@ pub fn listing<'a>(rules: &'a RuleSet, tenant: Option<&str>) -> Vec<Listed<'a>> 
 
 /// Returns the type as the author wrote it.
 fn kind(plan: &CorrelationPlan) -> &'static str {
-    let has_values = plan.feeds.iter().any(|feed| !feed.value_fields.is_empty());
-    let distinct = if has_values { "value_count" } else { "temporal" };
+    let distinct = if plan.counts_rules() { "temporal" } else { "value_count" };
     match &plan.shape {
         Shape::Count { .. } | Shape::Window { measure: Measure::Events, .. } => "event_count",
         Shape::Distinct { .. } | Shape::Window { measure: Measure::Distinct, .. } => distinct,

@@ -1,6 +1,8 @@
 //! Finds rules that can never match, by a backtracking search for predicate results that satisfy the condition and do
 //! not contradict each other. It assumes that every field has one value; in doubt it reports that a rule can match.
-//! The condition is compiled to steps: each tests a predicate on one field and goes to another step, `YES` or `NO`.
+//!
+//! The condition is compiled to steps: each tests a predicate on one field, and goes to another step, `MATCH` or
+//! `NO_MATCH`.
 
 use crate::program::flat::{NO, Steps, YES};
 use crate::program::predicate::Predicates;
@@ -22,7 +24,7 @@ pub(super) enum Verdict {
     Contradiction,
 }
 
-/// Returns whether a rule can match events without the `absent` fields.
+/// Returns whether a rule can match events that do not have the given fields.
 pub(super) fn verdict(rule: &Rule, absent: &BTreeSet<FieldId>) -> Verdict {
     let mut predicates = Predicates::default();
     let mut steps = Steps::default();

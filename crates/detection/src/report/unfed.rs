@@ -1,4 +1,4 @@
-//! Finds the rules that cannot match the events which arrive, for lack of their log source or of a field.
+//! Finds inactive rules: those that cannot match the arriving events, because their log source or a field is missing.
 
 use super::check::unknown_fields;
 use super::fed;
@@ -14,11 +14,11 @@ pub struct Unfed<'a> {
     pub header: &'a Header,
     /// The log source that it reads.
     pub source: &'a LogSourceFilter,
-    /// The fields that it needs and those events lack. Empty if there are no such events.
+    /// The fields that it needs and that those events do not have. Empty if the log source itself is missing.
     pub fields: Vec<String>,
 }
 
-/// Returns the rules and correlations that cannot match events of `known.sources` with the known fields.
+/// Returns the rules and correlations that cannot match any event of the catalog.
 pub fn unfed<'a>(rules: &'a RuleSet, known: &Known) -> Vec<Unfed<'a>> {
     let lacks: Vec<Option<Vec<String>>> = rules.rules().iter().map(|rule| lack(rule, rules, known)).collect();
     let dead: Vec<bool> = lacks.iter().map(Option::is_some).collect();
@@ -26,7 +26,7 @@ pub fn unfed<'a>(rules: &'a RuleSet, known: &Known) -> Vec<Unfed<'a>> {
     for (rule, fields) in rules.rules().iter().zip(lacks) {
         found.extend(fields.map(|fields| Unfed { header: &rule.header, source: &rule.source, fields }));
     }
-    // The fields that each correlation lacks itself; none if the fault is with its rules.
+    // The missing fields of each inactive correlation; none if it is inactive because its rules are.
     let mut starved: BTreeMap<usize, Vec<String>> = BTreeMap::new();
     for (index, kind) in fed::findings(rules, known, &dead) {
         match kind {
@@ -50,7 +50,8 @@ pub fn unfed<'a>(rules: &'a RuleSet, known: &Known) -> Vec<Unfed<'a>> {
     found
 }
 
-/// Returns the fields that a rule lacks, which are none if it lacks its log source; `None` if it can match.
+/// Returns the missing fields that keep a rule from matching, or an empty list if its log source is missing. Returns
+/// `None` if it can match.
 fn lack(rule: &Rule, rules: &RuleSet, known: &Known) -> Option<Vec<String>> {
     if !known.sources.iter().any(|source| rule.source.admits(source)) {
         return Some(Vec::new());

@@ -20,7 +20,7 @@ impl Bitmap {
         self.0.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Copies the bits of `other` whose index is `selected`. They are renumbered consecutively, beginning at `from`.
+    /// Copies the bits of `other` whose index is `selected`. They are renumbered consecutively, starting at `offset`.
     pub(crate) fn add(&mut self, from: usize, other: &Self, selected: &[bool]) {
         for (new, (index, _)) in selected.iter().enumerate().filter(|(_, is_selected)| **is_selected).enumerate() {
             self.set(from + new, other.has(index));

@@ -81,7 +81,7 @@ impl Builder {
         for plan in &mut self.set.correlations[group.correlations.clone()] {
             let plan = Arc::make_mut(plan);
             if std::mem::take(&mut plan.header.across_regions) {
-                let what = "across_regions in rules for tenants: it stays in each region".to_owned();
+                let what = "across_regions in rules for tenants (they run in each region separately)".to_owned();
                 self.errors.push(error_at(&plan.header, Reason::Unsupported { what }));
             }
             plan.header.audience = audience.clone();
@@ -114,7 +114,7 @@ impl Builder {
         let correlations = self.set.correlations.len();
         let mut taken: Taken = visible.iter().flat_map(|group| group.taken.clone()).collect();
         let others = self.read(files, pipeline, &mut taken, rules_max);
-        // Rules below the index `rules` are shared, `own` are the tenant's, and copies are appended after them.
+        // Rules below `first_rule` are shared. The tenant's own follow, and its copies are appended after them.
         let own = rules..self.set.rules.len();
         self.set.rule_alerts.resize(self.set.rules.len(), true);
         // Maps each shared rule that a filter narrows to the tenant's private copy.
@@ -147,10 +147,11 @@ impl Builder {
         self.replace(&copies, &mut taken, visible, view);
         // Linking silences the rules that feed a correlation. A tenant must not silence shared rules: restore them.
         let alerts: Vec<bool> = self.set.rule_alerts[..rules].to_vec();
-        let saved: Vec<bool> = self.set.correlations.iter().map(|plan| plan.alerts).collect();
+        let saved_correlations: Vec<bool> = self.set.correlations.iter().map(|plan| plan.alerts).collect();
         resolve(&mut self.set, others.correlations, &mut taken, &mut self.errors);
         self.set.rule_alerts[..rules].copy_from_slice(&alerts);
-        for (plan, saved) in self.set.correlations.iter_mut().zip(saved).filter(|(plan, saved)| plan.alerts != *saved) {
+        let plans = self.set.correlations.iter_mut().zip(saved_correlations);
+        for (plan, saved) in plans.filter(|(plan, saved)| plan.alerts != *saved) {
             Arc::make_mut(plan).alerts = saved;
         }
         own.for_each(|index| view.set(index, true));
@@ -235,7 +236,7 @@ impl Builder {
             };
             self.cost_bytes += before - budget.left();
             let Some(index) = index else { break };
-            // The compiled program contains the condition once for each rule.
+            // The matcher contains the condition once for each rule.
             let cost_bytes = condition.node.size() * PART_COST_BYTES;
             let is_full = self.set.rules[index].filters() >= FILTERS_OF_RULE_MAX;
             if is_full || self.cost_bytes + cost_bytes > COST_BYTES_MAX {

@@ -1,7 +1,8 @@
-//! The built-in rules beside the user's. A name of the user always wins, so that a release may add any name.
+//! The built-in rules beside the user's. If names clash, the user's rule gets the name, so that a release may add any
+//! name.
 //!
-//! Built-in rules refer only to each other, and each file only to itself. One that loses its name runs on as
-//! `builtin.NAME`, so a user's rule never changes or ends a built-in detection unless it replaces the whole file.
+//! Built-in rules refer only to rules in their own file. One that loses its name keeps running as `builtin.NAME`, so a
+//! user's rule never changes or disables a built-in detection unless it replaces the whole file.
 
 use super::build::{Builder, Group, Taken, load_texts};
 use super::{Origin, RULES_MAX, RuleSet, keys_of, resolve};
@@ -12,7 +13,7 @@ use std::sync::Arc;
 
 /// The prefix with which a name always means the built-in rule.
 pub const BUILT_IN_PREFIX: &str = "builtin.";
-/// Built-in rules, each with one that a later release has split off. A user's filter or count of the first has both.
+/// Pairs of a built-in rule and one that was split off from it. A user's filter or count of the first covers both.
 const SPLITS: [(&str, &str); 1] = [("ssh_connection_failed", "ssh_key_refused")];
 
 /// A rule or file of the user that has the name of a built-in one.
@@ -78,7 +79,7 @@ impl Builder {
         self.yield_names(&Group { taken, rules, correlations }, |_, _| false);
     }
 
-    /// Renames the built-in rules whose names a group of the platform has, except where `is_same` holds for the two.
+    /// Renames the built-in rules whose names clash with those of a platform group, unless `is_same` holds for the two.
     pub(crate) fn yield_names(&mut self, group: &Group, is_same: fn(&Header, &Header) -> bool) {
         let origins = group.rules.clone().map(Origin::Rule).chain(group.correlations.clone().map(Origin::Correlation));
         for origin in origins {
@@ -100,7 +101,7 @@ impl Builder {
         }
     }
 
-    /// Notes the alerts that no longer come because a file is replaced.
+    /// Records which alerting rules no longer run because the user replaced their file.
     fn note_replaced(&mut self, (file, text): (String, String), taken: &Taken) {
         let detecting = load_texts(vec![(file.clone(), text)]).0.detecting();
         let lost = Vec::from_iter(detecting.iter().filter(|name| !taken.contains_key(*name)).map(|name| &**name));
@@ -136,7 +137,7 @@ fn with_splits(mut indexes: Vec<usize>, of_pack: &Taken) -> Vec<usize> {
     indexes
 }
 
-/// Adds what was split off the rules that a correlation counts, unless it tells its rules apart.
+/// Adds the split-off rules to a correlation that counts their originals, unless it distinguishes its rules.
 fn count_splits(correlation: &mut Correlation, names: &Taken) {
     use CorrelationKind::{Count, EventCount, FirstSeen, Value, ValueCount};
     let counts =

@@ -1,4 +1,5 @@
-//! Comparison of rule sets, either by the meaning of their rules or by everything that was compiled.
+//! Hashes by which rule sets are compared: the fingerprint covers the rules' logic, and the content hash also their
+//! settings.
 
 use super::bitmap::Bitmap;
 use super::{Origin, RuleSet, View};
@@ -6,8 +7,8 @@ use crate::id::{Digest, SemanticHash};
 use crate::sigma::{Audience, Header};
 
 impl RuleSet {
-    /// Returns a hash of the meaning of all rules, regardless of their order. Rules of sets with the same fingerprint
-    /// raise the same alerts. Quotas, tenants' views and the texts of alerts are not part of it.
+    /// Returns a hash of the ids and semantic hashes of all rules, regardless of their order. Rules of sets with the
+    /// same fingerprint raise the same alerts. Quotas, tenants' views and the texts of alerts are not part of it.
     pub fn fingerprint(&self) -> SemanticHash {
         fingerprint(self.headers().map(key_of).collect())
     }
@@ -35,8 +36,8 @@ impl RuleSet {
         SemanticHash::of(hash)
     }
 
-    /// Returns the rules and correlations that another set lacks or that mean something else there, with all rules that
-    /// feed them. The result can run beside the other set without repeating its work.
+    /// Returns the rules and correlations that are new or have another semantic hash than in `other`, with all rules
+    /// that feed them. The result can run beside the other set without repeating its work.
     #[must_use]
     pub fn beyond(&self, other: &Self) -> Self {
         let known: std::collections::BTreeSet<(&str, SemanticHash)> = other.headers().map(key_of).collect();
@@ -64,12 +65,12 @@ impl RuleSet {
     }
 }
 
-/// Returns the id and the meaning of a rule.
+/// Returns the id and the semantic hash of a rule.
 pub(crate) fn key_of(header: &Header) -> (&str, SemanticHash) {
     (&header.reference.id, header.reference.semantic_hash)
 }
 
-/// Returns a hash of the meaning of these rules, regardless of their order.
+/// Returns a hash of these ids and semantic hashes, regardless of their order.
 pub(super) fn fingerprint(mut rules: Vec<(&str, SemanticHash)>) -> SemanticHash {
     rules.sort_unstable();
     let mut hash = Digest::new("holdfast rule set 1");

@@ -1,6 +1,6 @@
 //! Parts of rule sets that change independently of each other, and rule sets combined from such parts.
 //!
-//! Rules and correlations that are linked in at least one of two sets form one part, because the meaning of a
+//! Rules and correlations that are linked in at least one of two sets form one part, because the semantic hash of a
 //! correlation depends on the rules that feed it.
 
 use super::fingerprint::{fingerprint, key_of};
@@ -11,17 +11,17 @@ use crate::id::SemanticHash;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A part that has another meaning in the next set.
+/// A part whose fingerprint differs in the next set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The ids of its rules and correlations in both sets.
     pub ids: BTreeSet<Arc<str>>,
-    /// Its fingerprint in this set; `now` is that in the next set.
+    /// Its fingerprint in this set; `new_fingerprint` is that in the next set.
     pub before: SemanticHash,
     pub now: SemanticHash,
-    /// The meaning of each of its rules in the next set.
+    /// The semantic hash of each of its rules in the next set.
     pub meanings: BTreeSet<(Arc<str>, SemanticHash)>,
-    /// The rules that raise alerts only in the next set: they are new, have another meaning, or only fed others before.
+    /// The rules that raise alerts only in the next set: they are new or changed, or only fed others before.
     pub raises: BTreeSet<Arc<str>>,
 }
 
@@ -33,7 +33,7 @@ struct Part<'a> {
 }
 
 impl RuleSet {
-    /// Returns the parts that have another meaning in the next set.
+    /// Returns the parts whose fingerprint differs in the next set.
     pub fn differences(&self, next: &Self) -> Vec<Difference> {
         let mut numbers: BTreeMap<&str, usize> = BTreeMap::new();
         for header in self.headers().chain(next.headers()) {

@@ -3,6 +3,9 @@
 //! Such a correlation reads match records instead of events, so events stay in their region. In every region, the rules
 //! that feed it send the necessary fields of each match as an [`events::MatchRecord`]. Each such rule gets a twin: a
 //! generated rule that matches its match records and feeds the correlation in its place.
+//!
+//! Invariant: after [`RuleSet::across_regions`], such a correlation is fed only by twins and by other such
+//! correlations, so it counts a local match only through its match record.
 
 use super::{Origin, RuleSet};
 use crate::sigma::{Document, FieldNames, Rule, parse};
@@ -70,7 +73,7 @@ fn twin_of(rule: &Rule, names: &mut FieldNames) -> Rule {
     // JSON is valid YAML.
     let (documents, errors) = parse(&header.file, &document.to_string(), names);
     let Some(Document::Rule(mut twin)) = documents.into_iter().next() else {
-        unreachable!("a rule of one condition is well formed: {errors:?}")
+        unreachable!("generated twin rule does not parse: {errors:?}")
     };
     twin.header.line = header.line;
     twin.header.shadow = header.shadow;

@@ -1,7 +1,8 @@
 //! Shards: a rule set divided so that linked rules stay together.
 //!
-//! The shard of a rule depends only on the rules that are linked to it, so adding other rules moves nothing. A shard
-//! must never hold a correlation without all rules that feed it.
+//! The shard of a rule depends only on the rules that are linked to it, so adding other rules moves nothing.
+//!
+//! Invariant: a shard holds a correlation only together with all rules that feed it.
 
 use super::{Feed, Origin, RuleSet};
 use crate::id::Digest;
@@ -9,7 +10,8 @@ use crate::sigma::renumber::Renumbering;
 use std::sync::Arc;
 
 impl RuleSet {
-    /// Returns the rules of shard `number` (from 0) of `of` shards. The result is empty if there is no such shard.
+    /// Returns the rules of one of `shard_count` shards, numbered from 0. The result is empty if there is no such
+    /// shard.
     ///
     /// Rules and correlations that refer to each other, directly or through others, belong to the same shard. The hash
     /// of their smallest id selects it.
@@ -135,5 +137,5 @@ fn shard_of(id: &str, of: u32) -> u32 {
     let mut hash = Digest::new("holdfast rules shard 1");
     hash.part(id.as_bytes());
     let number = u64::from_le_bytes(hash.first::<8>());
-    u32::try_from(number % u64::from(of)).expect("it is less than a u32")
+    u32::try_from(number % u64::from(of)).expect("remainder of a u32 fits u32")
 }

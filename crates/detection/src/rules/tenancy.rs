@@ -86,7 +86,7 @@ impl Tenancy {
         }
     }
 
-    /// Copies the tenants' views of the marked rules of another set. Here these rules have positions from `from` on.
+    /// Copies the tenants' views of the selected rules of another set. In this set their indexes start at `offset`.
     pub(super) fn add(&mut self, from: usize, other: &Self, marks: &[bool]) {
         for (name, view) in &other.named {
             let initial = self.others.clone().unwrap_or_else(|| View { rules: Bitmap::default(), ..view.clone() });

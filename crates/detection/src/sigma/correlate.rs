@@ -18,7 +18,7 @@ pub(super) fn correlation(file: &Arc<str>, line: u32, root: &Mapping, value: &Va
     let body = value.as_mapping().ok_or_else(|| wrong("correlation", "a mapping"))?;
     let list = |key: &str| match body.get(key) {
         None | Some(Value::Null) => Ok(Vec::new()),
-        Some(value) => strings(value).ok_or_else(|| wrong(key, "a text or a list of texts")),
+        Some(value) => strings(value).ok_or_else(|| wrong(key, "a string or a list of strings")),
     };
     let mut rules = list("rules")?;
     if rules.is_empty() {
@@ -40,11 +40,13 @@ pub(super) fn correlation(file: &Arc<str>, line: u32, root: &Mapping, value: &Va
     let kind = correlation_kind(kind, body.get("condition"), &rules)?;
     let aliases = match body.get("aliases") {
         None | Some(Value::Null) => BTreeMap::new(),
-        Some(aliases) => self::aliases(aliases).ok_or_else(|| wrong("aliases", "fields by alias and rule"))?,
+        Some(aliases) => {
+            self::aliases(aliases).ok_or_else(|| wrong("aliases", "a mapping of alias, rule and field"))?
+        }
     };
     let defaults = match body.get("defaults") {
         None | Some(Value::Null) => BTreeMap::new(),
-        Some(defaults) => texts(defaults).ok_or_else(|| wrong("defaults", "a text for each field"))?,
+        Some(defaults) => texts(defaults).ok_or_else(|| wrong("defaults", "a mapping from field to string"))?,
     };
     // The specification's schema has this key at the top level; some rules have it inside `correlation`.
     let generate = flag(root, "generate")? || flag(body, "generate")?;
@@ -104,7 +106,7 @@ fn correlation_kind(kind: &str, condition: Option<&Value>, rules: &[String]) -> 
             };
             aggregate(of)
         }
-        "first_seen" if condition.is_some() => Err(wrong("condition", "left out for first_seen")),
+        "first_seen" if condition.is_some() => Err(wrong("condition", "omitted for first_seen")),
         "first_seen" => Ok(CorrelationKind::FirstSeen),
         "overlap" => match at_least(&required_bounds()?)? {
             Some(at_least) if at_least as usize <= INTERVALS_MAX => {
@@ -112,7 +114,7 @@ fn correlation_kind(kind: &str, condition: Option<&Value>, rules: &[String]) -> 
             }
             _ => Err(wrong("condition", "a field and gte with a number from 1 to 256")),
         },
-        _ => Err(wrong("type", "a type of correlation")),
+        _ => Err(wrong("type", "a known correlation type")),
     }
 }
 
@@ -134,7 +136,7 @@ fn temporal(
     if condition.is_some_and(|condition| !condition.is_mapping()) {
         return Err(wrong("condition", "bounds, or an expression over rules"));
     }
-    // Without bounds all rules must match. Bounds other than one minimum are judged at the window's end.
+    // Without bounds all rules must match. Bounds other than one minimum are evaluated at the window's end.
     let at_least = match bounds.filter(|bounds| !bounds.is_empty()) {
         None => rule_count,
         Some(bounds) => match at_least(&bounds)? {

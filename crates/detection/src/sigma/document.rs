@@ -94,14 +94,14 @@ fn document(
 fn source_of(root: &Mapping) -> Result<LogSourceFilter, Failure> {
     let source = root.get("logsource").ok_or_else(|| missing("logsource"))?;
     let source = source.as_mapping().ok_or_else(|| wrong("logsource", "a mapping"))?;
-    log_source(source).map_err(|key| wrong(&key, "a text"))
+    log_source(source).map_err(|key| wrong(&key, "a string"))
 }
 
 fn rule(file: &Arc<str>, line: u32, root: &Mapping, ctx: &mut ParseContext<'_>) -> Result<Rule, Failure> {
     let before = ctx.budget.left();
     for (key, advice) in [("generate", " (use alerts)"), ("across_regions", "")] {
         if root.contains_key(key) {
-            let what = format!("{key} in a rule that is no correlation{advice}");
+            let what = format!("{key} outside a correlation{advice}");
             return Err(at(key)(Reason::Unsupported { what }));
         }
     }
@@ -114,7 +114,7 @@ fn rule(file: &Arc<str>, line: u32, root: &Mapping, ctx: &mut ParseContext<'_>) 
     let selections = selections("detection", detection, &[], ctx)?;
     let texts = detection.get("condition").ok_or_else(|| missing("condition"))?;
     let texts = strings(texts).filter(|texts| !texts.is_empty());
-    let texts = texts.ok_or_else(|| wrong("condition", "a text or a list of texts"))?;
+    let texts = texts.ok_or_else(|| wrong("condition", "a string or a list of strings"))?;
     let conditions = texts
         .iter()
         .map(|text| condition::read(text, &selections, ctx.budget).map_err(at("condition")))

@@ -37,7 +37,7 @@ impl Effect {
         }
     }
 
-    /// Adds the changes to the hash of a rule's meaning.
+    /// Adds the changes to a rule's semantic hash.
     pub(super) fn add_to_hash(&self, hash: &mut Digest) {
         for part in &self.0 {
             hash.part(part.as_bytes());

@@ -45,7 +45,7 @@ pub(super) fn forms(tokens: &[Token], encodings: &[Encoding]) -> Result<Vec<Vec<
     for text in texts(tokens)? {
         for bytes in encode(&text, encodings) {
             if bytes.is_empty() {
-                return Err("long enough that something of it is the same whatever stands around it");
+                return Err("long enough to encode independently of the surrounding text");
             }
             let text = String::from_utf8(bytes).map_err(|_| "ASCII, or encoded with base64 as well")?;
             forms.push(text.chars().map(Token::Literal).collect());
@@ -61,7 +61,7 @@ fn texts(tokens: &[Token]) -> Result<Vec<String>, &'static str> {
         match token {
             Token::Literal(character) => texts.iter_mut().for_each(|text| text.push(*character)),
             Token::Dash if texts.len() * DASHES.len() * tokens.len() > WIDENED_CHARACTERS_MAX => {
-                return Err("shorter, or of fewer dashes");
+                return Err("shorter, or have fewer dashes");
             }
             Token::Dash => {
                 let with = |text: &String| DASHES.map(|dash| format!("{text}{dash}"));

@@ -29,19 +29,19 @@ pub enum Reason {
         cause: String,
     },
     /// A folder and its subfolders hold more files than [`crate::rules::FILES_MAX`].
-    #[error("more rule files than one folder may hold: the last by name are left out")]
+    #[error("too many rule files in the folder: the last ones by name are skipped")]
     TooManyFiles,
     /// A folder is a link, which may lead anywhere and even form a loop.
-    #[error("a link to a folder is not followed")]
+    #[error("symbolic links to folders are not followed")]
     LinkedFolder,
     /// The file is larger than [`super::FILE_SIZE_BYTES_MAX`], or its YAML aliases expand it too far.
     #[error("the file is too large")]
     TooLarge,
     /// Patterns and conditions need more memory than [`super::budget::FILE_COST_BYTES_MAX`] for one file, or more than
     /// a rule set may need.
-    #[error("its patterns and conditions come to too much")]
+    #[error("patterns and conditions exceed the memory limit")]
     TooCostly,
-    #[error("not YAML: {cause}")]
+    #[error("invalid YAML: {cause}")]
     NotYaml {
         /// The error of the parser.
         cause: String,
@@ -59,10 +59,10 @@ pub enum Reason {
     #[error("modifier {modifier} cannot be used here")]
     ModifierConflict { modifier: String },
     /// A placeholder has no values. It would never match, so its negation would match everything.
-    #[error("nothing is given for the placeholder %{name}%")]
+    #[error("placeholder %{name}% has no values")]
     UnfilledPlaceholder { name: String },
     /// A pipeline drops all of a selection or of a part of one, which would then match everything.
-    #[error("the pipeline drops all of {name}")]
+    #[error("the pipeline drops every field of '{name}'")]
     Emptied {
         /// The selection.
         name: String,
@@ -77,16 +77,16 @@ pub enum Reason {
     #[error("{text} is not a network in CIDR notation")]
     BadCidr { text: String },
     /// A condition cannot be parsed.
-    #[error("the condition does not parse at {at:?}")]
+    #[error("syntax error in the condition at {at:?}")]
     BadCondition {
         /// The word at which parsing stopped.
         at: String,
     },
     /// A condition names a selection that does not exist.
-    #[error("the condition names {name}, which no selection is called")]
+    #[error("unknown selection '{name}'")]
     UnknownSelection { name: String },
     /// An extended condition does not name one of the correlation's rules, which would be silenced for no reason.
-    #[error("the condition does not name {name}, which is among its rules")]
+    #[error("rule '{name}' is listed but not used in the condition")]
     UnnamedRule {
         /// Its id or name.
         name: String,
@@ -102,43 +102,43 @@ pub enum Reason {
     #[error("{what} is not supported")]
     Unsupported { what: String },
     /// A pipeline refuses rules for this log source.
-    #[error("the pipeline refuses it: {why}")]
+    #[error("refused by the pipeline: {why}")]
     Refused {
         /// The reason given in the pipeline.
         why: String,
     },
     /// A filter targets a rule that is not a rule on single events.
-    #[error("filters {name}, which is a correlation")]
+    #[error("cannot filter '{name}': it is a correlation")]
     NotFilterable {
         /// The id or name.
         name: String,
     },
     /// There are more rules than [`crate::rules::RULES_MAX`].
-    #[error("more rules than one set holds")]
+    #[error("too many rules in the rule set")]
     TooMany,
     /// The tenant has more rules than its quota allows. Copies of rules that its filters narrow count too.
-    #[error("more than the {max} rules that the tenant may have")]
+    #[error("tenant exceeds its quota of {max} rules")]
     OverQuota { max: usize },
     /// The configuration of packs and tenants is invalid.
     #[error("{why}")]
     Configuration { why: String },
     /// A correlation refers to a rule that is not loaded.
-    #[error("refers to {name}, which no rule is called")]
+    #[error("unknown rule '{name}'")]
     UnknownRule {
         /// The id or name.
         name: String,
     },
     /// A correlation refers to a rule that was refused.
-    #[error("refers to {name}, which is refused")]
+    #[error("depends on rule '{name}', which was refused")]
     RefusedRule {
         /// The id or name.
         name: String,
     },
     /// Correlations refer to each other in a cycle.
-    #[error("refers to itself through other correlations")]
+    #[error("correlations refer to each other in a cycle")]
     Circular,
     /// Another rule already has this id or name.
-    #[error("{name} is taken by another rule")]
+    #[error("duplicate rule id or name '{name}'")]
     Duplicate {
         /// The id or name.
         name: String,

@@ -17,7 +17,7 @@ pub(super) trait Formula: Sized {
     fn not(part: Self) -> Self;
 }
 
-/// Parses a condition. `leaf` parses each operand: it consumes its words or reports the word that does not fit.
+/// Parses a condition. `parse_operand` consumes the words of one operand, or reports the word that does not fit.
 pub(super) fn read<F: Formula>(text: &str, leaf: impl FnMut(&mut Words<'_>) -> Result<F, Reason>) -> Result<F, Reason> {
     if text.len() > CONDITION_BYTES_MAX {
         return Err(Reason::TooLong);
@@ -71,7 +71,7 @@ impl<'a> Words<'a> {
 
     /// Returns the error for a next word that does not fit.
     pub(super) fn unexpected(&self) -> Reason {
-        Reason::BadCondition { at: self.peek().unwrap_or("its end").to_owned() }
+        Reason::BadCondition { at: self.peek().unwrap_or("end of input").to_owned() }
     }
 
     /// Consumes the next word if it is `word`, in any case.
@@ -101,7 +101,7 @@ fn split(text: &str) -> Vec<&str> {
     words
 }
 
-/// A recursive descent parser: `any` reads `or`, which binds weakest, `all` reads `and`, and `one` reads the rest.
+/// A recursive descent parser. `or` binds weakest, then `and`, then `not`.
 struct Parser<'a, L> {
     words: Words<'a>,
     leaf: L,

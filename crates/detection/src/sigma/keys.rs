@@ -42,9 +42,9 @@ pub(super) fn header(
 ) -> Result<Header, Failure> {
     let text = |key: &str| match root.get(key) {
         None | Some(Value::Null) => Ok(None),
-        Some(Value::String(text)) if is_too_long(text) => Err(wrong(key, "a text of at most 256 characters")),
+        Some(Value::String(text)) if is_too_long(text) => Err(wrong(key, "a string of at most 256 characters")),
         Some(Value::String(text)) if !text.trim().is_empty() => Ok(Some(Arc::<str>::from(text.trim()))),
-        Some(_) => Err(wrong(key, "a text")),
+        Some(_) => Err(wrong(key, "a string")),
     };
     let title = text("title")?.ok_or_else(|| missing("title"))?;
     let name = text("name")?;
@@ -59,7 +59,7 @@ pub(super) fn header(
     let tags = match root.get("tags") {
         None | Some(Value::Null) => Vec::new(),
         Some(Value::Sequence(tags)) if tags.iter().filter_map(Value::as_str).any(is_too_long) => {
-            return Err(wrong("tags", "a list of texts of at most 256 characters"));
+            return Err(wrong("tags", "a list of strings of at most 256 characters"));
         }
         Some(Value::Sequence(tags)) => tags.iter().filter_map(Value::as_str).map(Arc::from).collect(),
         Some(_) => return Err(wrong("tags", "a list")),

@@ -1,7 +1,7 @@
 //! Conditions as trees of tests on fields, and their reference evaluator.
 //!
-//! The evaluator tries every matcher on every value and caches nothing. It is slow and simple, so it serves as the
-//! reference for compiled programs and explains their results.
+//! The evaluator tries every value matcher on every value and caches nothing. It is slow and simple, so it serves as
+//! the reference for the compiled `RuleMatcher` and explains its results.
 
 use super::pattern::Pattern;
 use super::time_part::TimePart;
@@ -196,7 +196,7 @@ impl fmt::Display for Matcher {
             Self::Exists(true) => f.write_str("exists"),
             Self::Exists(false) => f.write_str("does not exist"),
             Self::Folded(pattern) => pattern.fmt(f),
-            Self::Cased(pattern) => write!(f, "{pattern} (case counts)"),
+            Self::Cased(pattern) => write!(f, "{pattern} (case-sensitive)"),
             Self::Regex(regex) => write!(f, "matches /{regex}/"),
             Self::Cidr(network) => write!(f, "is in {network}"),
             Self::Compare(order, bound) => write!(f, "{} {bound}", order.sign()),

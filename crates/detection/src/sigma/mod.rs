@@ -4,8 +4,8 @@
 //! does not affect the other documents of its file.
 //!
 //! Start at `document`, which splits a file into rules, filters and correlations. `selection`, `modifier` and
-//! `condition` compile a rule to the tree of `matcher`; `correlate` parses correlations. A rule's "meaning" is its
-//! semantic hash, which changes only if its logic does.
+//! `condition` compile a rule to a `tree` of tests; `correlate` parses correlations. A rule's semantic hash changes
+//! only if its logic does.
 
 pub(crate) mod budget;
 mod condition;
@@ -53,7 +53,7 @@ pub const VALUES_MAX: usize = 20_000;
 /// The properties of a rule apart from its detection.
 #[derive(Clone, Debug)]
 pub struct Header {
-    /// The rule's id (or name, or title), title, meaning and tags.
+    /// The rule's id (or name, or title), title, semantic hash and tags.
     pub reference: RuleReference,
     /// The rule's `name`, by which correlations may refer to it.
     pub name: Option<Arc<str>>,
@@ -87,7 +87,7 @@ pub enum Audience {
     Tenant(Arc<str>),
 }
 
-/// The log source that a rule is for. A part that is absent admits every value.
+/// The log source that a rule is for. A missing part matches every value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct LogSourceFilter {
     pub product: Option<Arc<str>>,
@@ -106,7 +106,7 @@ impl LogSourceFilter {
             && among(&self.service, &mut source.services.iter().map(AsRef::as_ref))
     }
 
-    /// Returns whether every event that `other` admits is also admitted here.
+    /// Returns whether every event that `other` matches is also matched by this filter.
     pub fn contains(&self, other: &Self) -> bool {
         let holds = |wanted: &Option<Arc<str>>, label: &Option<Arc<str>>| match (wanted, label) {
             (None, _) => true,
@@ -164,7 +164,7 @@ pub enum CorrelationKind {
     },
     /// An event whose group had none within the timespan before it.
     FirstSeen,
-    /// A minimum number of intervals at one moment. Each begins at the time in `field` and ends at that of its event.
+    /// A minimum number of overlapping intervals. Each starts at the time in `field` and ends at that of its event.
     Overlap { field: String, at_least: u32 },
 }
 

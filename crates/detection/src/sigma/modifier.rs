@@ -96,7 +96,7 @@ fn test_any_name(names: &[FieldId], all: bool, groups: Vec<Vec<Matcher>>) -> Nod
     if all { Node::All(parts) } else { Node::Any(parts) }
 }
 
-/// Compiles a test on one field. `all` requires a match for every value; one form of each value is enough.
+/// Compiles a test on one field. With `requires_all` every value must match; one form of each value is enough.
 fn test(field: FieldId, all: bool, groups: Vec<Vec<Matcher>>) -> Node {
     if all && groups.iter().any(|forms| forms.len() != 1) {
         let tests = groups.into_iter().map(|matchers| Node::Field(Test { field, all: false, matchers }));
@@ -135,7 +135,7 @@ fn compile_value(
         _ => {}
     }
     let text = match value {
-        Value::Null if is_keyword => return Err(wrong("text")),
+        Value::Null if is_keyword => return Err(wrong("a string")),
         Value::Null => {
             matchers.push(Matcher::Null);
             return Ok(());
@@ -143,7 +143,7 @@ fn compile_value(
         Value::String(text) => text.clone(),
         Value::Bool(flag) => flag.to_string(),
         Value::Number(number) => number.to_string(),
-        Value::Sequence(_) | Value::Mapping(_) | Value::Tagged(_) => return Err(wrong("a text, a number or null")),
+        Value::Sequence(_) | Value::Mapping(_) | Value::Tagged(_) => return Err(wrong("a string, a number or null")),
     };
     // Fill `%placeholders%`, then apply the pipeline's replacements of values, except to regular expressions.
     let texts = if modifiers.expand { placeholder::expand(&text, modifiers.regex.is_some(), ctx)? } else { vec![text] };
@@ -239,7 +239,7 @@ fn patterns(
         }
         let pattern = Pattern::new(&tokens, cased);
         if matches!(&pattern, Pattern::Glob(tokens) if tokens.len() > GLOB_CHARACTERS_MAX) {
-            return Err(wrong("of at most 2048 characters where it has wildcards inside"));
+            return Err(wrong("at most 2048 characters long if it has inner wildcards"));
         }
         matchers.push(if cased { Matcher::Cased(pattern) } else { Matcher::Folded(pattern) });
     }

@@ -68,7 +68,7 @@ pub(super) enum Filling<'a> {
 impl Pipeline {
     /// Returns the pipeline from Sigma's names to those of OCSF.
     pub fn ocsf() -> Self {
-        Self::read(&"ocsf.yml".into(), TO_OCSF).expect("the pipeline that comes with the program is tested")
+        Self::read(&"ocsf.yml".into(), TO_OCSF).expect("built-in OCSF pipeline is valid")
     }
 
     /// Parses a pipeline.
@@ -238,7 +238,7 @@ fn parse(value: &Value) -> Result<Pipeline, Failure> {
             "vars" => {
                 let variables = value.as_mapping().ok_or_else(|| wrong("vars", "a mapping"))?;
                 for (name, values) in variables {
-                    let name = name.as_str().ok_or_else(|| wrong("vars", "a mapping with texts as keys"))?;
+                    let name = name.as_str().ok_or_else(|| wrong("vars", "a mapping with string keys"))?;
                     let values = texts(values).filter(|values| (1..=PLACEHOLDER_VALUES_MAX).contains(&values.len()));
                     let values = values.ok_or_else(|| wrong(name, "a value or a list of 1 to 10000"))?;
                     pipeline.variables.insert(name.to_owned(), values);
@@ -257,7 +257,7 @@ fn parse(value: &Value) -> Result<Pipeline, Failure> {
 
 fn transformation(value: &Value) -> Result<Transformation, Failure> {
     let step = value.as_mapping().ok_or_else(|| wrong("transformations", "a list of mappings"))?;
-    let text = |key: &'static str| step.get(key).and_then(Value::as_str).ok_or_else(|| wrong(key, "a text"));
+    let text = |key: &'static str| step.get(key).and_then(Value::as_str).ok_or_else(|| wrong(key, "a string"));
     let action = match text("type")? {
         "field_name_mapping" => Action::Rename(renaming(step.get("mapping"))?),
         "field_name_prefix" => Action::Prefix(text("prefix")?.to_owned()),
@@ -268,7 +268,7 @@ fn transformation(value: &Value) -> Result<Transformation, Failure> {
             let regex = regex.map_err(|error| (text("regex").unwrap_or_default().to_owned(), bad_regex(&error)))?;
             Action::Replace(regex, text("replacement")?.to_owned())
         }
-        "change_logsource" => Action::Source(log_source(step).map_err(|key| wrong(&key, "a text"))?),
+        "change_logsource" => Action::Source(log_source(step).map_err(|key| wrong(&key, "a string"))?),
         "value_placeholders" => Action::FillPlaceholders,
         "wildcard_placeholders" => Action::AnyPlaceholder,
         "add_condition" => {
@@ -309,7 +309,7 @@ fn transformation(value: &Value) -> Result<Transformation, Failure> {
     for condition in step.get("rule_conditions").and_then(Value::as_sequence).unwrap_or(&Vec::new()) {
         let condition = condition.as_mapping().ok_or_else(|| wrong("rule_conditions", "a list of mappings"))?;
         match condition.get("type").and_then(Value::as_str) {
-            Some("logsource") => sources.push(log_source(condition).map_err(|key| wrong(&key, "a text"))?),
+            Some("logsource") => sources.push(log_source(condition).map_err(|key| wrong(&key, "a string"))?),
             other => return Err(unsupported("rule condition", other.unwrap_or("without a type"))),
         }
     }
@@ -318,8 +318,8 @@ fn transformation(value: &Value) -> Result<Transformation, Failure> {
         let is_known = condition.get("type").and_then(Value::as_str) == Some("include_fields");
         let is_of_values = matches!(action, Action::Values(_) | Action::Replace(..));
         let named = condition.get("fields").and_then(strings).filter(|_| is_known && is_of_values);
-        fields
-            .extend(named.ok_or_else(|| wrong("field_name_conditions", "include_fields, of a replacement of values"))?);
+        let expected = "include_fields, in map_string or replace_string";
+        fields.extend(named.ok_or_else(|| wrong("field_name_conditions", expected))?);
     }
     Ok(Transformation { action, sources, fields })
 }
@@ -336,7 +336,7 @@ fn renaming(value: Option<&Value>) -> Result<BTreeMap<String, Vec<String>>, Fail
             Some((from.as_str()?.to_owned(), to?))
         })
         .collect::<Option<_>>()
-        .ok_or_else(|| wrong("mapping", "names by name"))
+        .ok_or_else(|| wrong("mapping", "a mapping from a name to one or more names"))
 }
 
 fn texts(value: &Value) -> Option<Vec<String>> {

@@ -79,7 +79,7 @@ impl Rule {
         self.extras.push(extra);
     }
 
-    /// Adds a filter's condition, compiled for this rule, and includes the filter in the rule's meaning.
+    /// Adds a filter's condition, compiled for this rule, and includes the filter in the rule's semantic hash.
     pub(crate) fn narrow(&mut self, filter: &Filter, condition: Arc<Selection>) {
         self.add(Extra { kind: ExtraKind::Filter, selection: condition });
         let mut hash = Digest::new("holdfast sigma rule filtered 1");
@@ -150,7 +150,7 @@ impl Filter {
     fn read(&self, ctx: &mut ParseContext<'_>) -> Result<Node, Failure> {
         let selections = selections("filter", &self.body.fields, &["rules"], ctx)?;
         let text = self.body.fields.get("condition").ok_or_else(|| missing("condition"))?;
-        let text = text.as_str().ok_or_else(|| wrong("condition", "a text"))?;
+        let text = text.as_str().ok_or_else(|| wrong("condition", "a string"))?;
         condition::read(text, &selections, ctx.budget).map_err(at("condition"))
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn selections(
 ) -> Result<Selections, Failure> {
     let mut selections = Selections::new();
     for (name, value) in body {
-        let name = name.as_str().ok_or_else(|| wrong(section, "a mapping with texts as keys"))?;
+        let name = name.as_str().ok_or_else(|| wrong(section, "a mapping with string keys"))?;
         match name {
             "condition" => {}
             "timeframe" => return Err(at(name)(Reason::Unsupported { what: "timeframe".to_owned() })),
@@ -56,7 +56,7 @@ pub(super) fn mapping(name: &str, fields: &Mapping, ctx: &mut ParseContext<'_>) 
     }
     let mut nodes = Vec::with_capacity(fields.len());
     for (key, value) in fields {
-        let key = key.as_str().ok_or_else(|| wrong(name, "a mapping with texts as keys"))?;
+        let key = key.as_str().ok_or_else(|| wrong(name, "a mapping with string keys"))?;
         nodes.extend(modifier::field(key, value, ctx).map_err(at(key))?);
     }
     if nodes.is_empty() {

@@ -31,7 +31,7 @@ impl FieldNames {
         if let Some(id) = self.ids.get(name) {
             return *id;
         }
-        let id = FieldId(u32::try_from(self.names.len()).expect("rule files are bounded, so are their fields"));
+        let id = FieldId(u32::try_from(self.names.len()).expect("field count fits u32, since rule files are bounded"));
         let name: Arc<str> = name.into();
         self.names.push(Arc::clone(&name));
         self.ids.insert(name, id);

@@ -47,7 +47,7 @@ fn entries_of_one_moment_do_not_wait_without_end() {
     let rules = rules(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 100000}"]);
     let mut detector = Detector::new(rules, Options::default());
     let effects = step(&mut detector, (0..66_000).map(|n| event(n, 0, "a", "ann")));
-    assert_eq!(detector.counts().early, 66_000 - 65_537, "these came after their moment was finalised");
+    assert_eq!(detector.counts().early, 66_000 - 65_537, "these arrived after their timestamp was finalised");
     assert!(is_told(&effects));
 }
 
@@ -211,7 +211,7 @@ fn no_row_grows_with_the_windows_that_a_correlation_counts() {
         .iter()
         .filter_map(|effect| if let Effect::Alert(alert) = effect { Some(alert.events.len()) } else { None })
         .collect();
-    assert_eq!(sizes, BTreeSet::from([101, 1_000]), "a window of a thousand, and two of which a hundred are known");
+    assert_eq!(sizes, BTreeSet::from([101, 1_000]), "x0 lists 1,000 events; x1 lists 100 and 1 of its two windows");
     let largest = detector.take_rows().iter().filter_map(|(_, row)| Some(row.as_ref()?.len())).max();
     assert!(largest.unwrap() < 64 * 1024, "{largest:?} bytes");
 }

@@ -53,7 +53,7 @@ struct Drawn {
     again: Option<(Again, u64)>,
     restarts: bool,
     ticks: bool,
-    /// Whether what it changes is evaluated together with later events.
+    /// Whether it is processed as part of a batch, so that its effects may be deferred.
     gathers: bool,
 }
 
@@ -89,7 +89,7 @@ fn drawn() -> impl Strategy<Value = Vec<Drawn>> {
     proptest::collection::vec(one, 1..80)
 }
 
-/// A deliberate fault, which the comparison must find.
+/// A deliberate bug, which the comparison must find.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Plant {
     Nothing,
@@ -101,7 +101,7 @@ enum Plant {
     Unrecognised,
     /// Time advances by the clock although the reader is behind.
     Clock,
-    /// Gathered events are not settled before a restart.
+    /// Batched events are not flushed before a restart.
     Unsettled,
 }
 
@@ -132,7 +132,7 @@ fn deliver(drawn: &[Drawn], plant: Plant) -> (Vec<Event>, Vec<Come>) {
         come.push(Come { event: Event { received_ms, ..event }, restarts, ticks, gathers });
     }
     // A copy comes after its original.
-    come.sort_by_key(|come| (come.event.received_ms, come.event.position.clone().unwrap().sequence));
+    come.sort_by_key(|delivery| (delivery.event.received_ms, delivery.event.position.clone().unwrap().sequence));
     (happened, come)
 }
 
@@ -196,7 +196,7 @@ fn as_delivered(come: Vec<Come>, plant: Plant) -> BTreeSet<AlertId> {
         }
     }
     detector.finish(u64::MAX, &mut effects);
-    assert!(plant != Plant::Nothing || detector.take_late().is_empty(), "nothing came too late");
+    assert!(plant != Plant::Nothing || detector.take_late().is_empty(), "no event needs reprocessing");
     current(effects)
 }
 
@@ -225,7 +225,7 @@ fn a_planted_bug_is_caught() {
     }
 }
 
-/// A group whose only stream is silent advances with the clock, but not beyond the correlations that feed it.
+/// A group whose only stream is idle advances with the clock, but not beyond the correlations that feed it.
 #[test]
 fn a_window_that_is_yet_to_be_judged_is_counted_with_those_before_it() {
     let all = [

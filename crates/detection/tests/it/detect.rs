@@ -147,9 +147,9 @@ fn what_is_wrong_is_told_with_file_line_and_reason() {
     assert_eq!(rules.rules().len(), 1);
     let told: Vec<String> = errors.iter().map(ToString::to_string).collect();
     assert_eq!(told[0], "r.yml:11: unknown modifier nonsense");
-    assert!(told[1].starts_with("r.yml:14: not YAML") || told[1].starts_with("r.yml:15: not YAML"), "{told:?}");
-    assert_eq!(told[2], "r.yml:27: the condition names t, which no selection is called");
-    assert_eq!(told[3], "r.yml:16: refers to nobody, which no rule is called");
+    assert!(told[1].starts_with("r.yml:14: invalid YAML") || told[1].starts_with("r.yml:15: invalid YAML"), "{told:?}");
+    assert_eq!(told[2], "r.yml:27: unknown selection 't'");
+    assert_eq!(told[3], "r.yml:16: unknown rule 'nobody'");
     let circle = "title: a\nname: a\ncorrelation: {type: temporal, rules: [b], timespan: 1m}\n---\ntitle: b\nname: b\n\
                   correlation: {type: temporal, rules: [a], timespan: 1m}\n";
     let (_, errors) = load_texts(vec![("c.yml".into(), circle.into())]);
@@ -288,7 +288,7 @@ fn a_real_log_yields_its_brute_force_attacks() {
     let logins = events.iter().filter(|event| event.class_uid == 3002).count();
     let net = feed(&mut Detector::new(rules, Options::default()), events.clone());
     let brute: Vec<_> = net.alerts.values().filter(|alert| &*alert.rule.id == "ssh_brute_force").collect();
-    eprintln!("{} lines, {logins} on logins, {} alerts, {} told", events.len(), brute.len(), net.told);
+    eprintln!("{} lines, {logins} on logins, {} alerts, {} effects", events.len(), brute.len(), net.told);
     assert_eq!(events.len(), 2_000);
     // An independent count over the same lines: bursts of five within five minutes by address.
     assert_eq!(brute.len(), support::bursts(&events));
@@ -366,7 +366,7 @@ proptest! {
     }
 }
 
-/// Returns the effects of failed logins from one address, one per second, spread over `people` users, with ticks in
+/// Returns the effects of failed logins from one address, one per second, spread over several users, with ticks in
 /// between.
 fn tried(logins: u64, people: u64) -> Vec<Effect> {
     let (rules, _) = load_dir(&pack());

@@ -64,10 +64,10 @@ fn correlations_that_can_never_fire_are_reported() {
     let expect: BTreeMap<&str, Vec<String>> = [
         ("typo", vec!["src_endpoint.ipp true"]),
         ("no_value", vec!["usr.name true"]),
-        ("half", vec!["the alias who does not say which field of b it stands for", "who false"]),
+        ("half", vec!["alias 'who' has no field for rule 'b'", "who false"]),
         (
             "other",
-            vec!["nothing uses the alias idle", "the alias who names a field of b, which is not among its rules"],
+            vec!["alias 'idle' is unused", "alias 'who' refers to rule 'b', which the correlation does not list"],
         ),
         ("of_dead", vec!["NeverFed"]),
         ("both", vec!["NeverFed"]),
@@ -108,9 +108,9 @@ fn an_explanation_says_why_a_correlation_fired_or_what_was_missing() {
     let told = explained("type: event_count, rules: [a, b], group-by: [actor.user.name], condition: {gte: 3}", &seen);
     assert_eq!((told.fired, told.groups[0].best.as_str()), (0, "at most 2 of 3 events within the timespan"));
     let told = explained("type: temporal_ordered, rules: [b, a, c], group-by: [actor.user.name]", &seen);
-    assert_eq!(told.groups[0].best, "at most 1 rules matched within the timespan; then was missing: a");
+    assert_eq!(told.groups[0].best, "at most 1 rules matched within the timespan; next in order: a");
     let told = explained("type: temporal, rules: [a, b, c], condition: a and b and c", &seen);
-    assert_eq!(told.groups[0].best, "at most 2 rules matched within the timespan; missing were: c");
+    assert_eq!(told.groups[0].best, "at most 2 rules matched within the timespan; missing: c");
     let told = explained("type: value_count, rules: a, condition: {field: actor.user.name, gte: 2}", &seen);
     assert_eq!(told.groups[0].best, "at most 1 of 2 different values within the timespan");
     let told = explained("type: event_count, rules: a, condition: {eq: 5}", &seen);

@@ -143,7 +143,7 @@ fn an_overlap_warns_of_an_interval_that_reaches_back_beyond_those_kept() {
     let call = |start_s: u64, end_s| (end_s, end_s, json!({"start": crate::support::NOW_MS + start_s * 1_000}));
     let calls = |last_start_s| (0..300).map(move |at| call(at * 10, at * 10 + 5)).chain([call(last_start_s, 3_100)]);
     let overlap = "type: overlap, condition: {field: start, gte: 3}";
-    assert_eq!(warnings(overlap, calls(0)), ["\"c\" may miss something: 1 entries of windows forgotten"]);
+    assert_eq!(warnings(overlap, calls(0)), ["\"c\" may miss something: 1 window entries evicted"]);
     assert_eq!(warnings(overlap, calls(2_000)), [""; 0]);
 }
 

@@ -35,7 +35,7 @@ fn a_case_that_asks_for_a_long_event_many_times_is_refused_before_it_grows() {
         format!("- {{name: n, expect: [], events: [{{json: {{x: {text}}}, count: 100000}}]}}\n")
     };
     let told = |size| report::test(&RuleSet::default(), &[("c.yml".to_owned(), case(size))]).cases.remove(0).error;
-    assert_eq!(told(1_000_000).as_deref(), Some("more events than a case may have"));
+    assert_eq!(told(1_000_000).as_deref(), Some("too many or too large events in the case"));
     assert_eq!(told(100), None);
 }
 
@@ -56,17 +56,17 @@ fn what_a_small_text_asks_for_is_bounded() {
     // A condition that names many selections many times.
     let selections: String = (0..15_000).map(|n| format!("  s{n}: {{x: 1}}\n")).collect();
     let condition = vec!["1 of s*"; 5_000].join(" or ");
-    refused(&rule(&format!("{selections}  condition: {condition}")), "come to too much");
+    refused(&rule(&format!("{selections}  condition: {condition}")), "exceed the memory limit");
     // Many regular expressions that each compile to a large program, and single ones beyond the limits.
     let regexes: Vec<String> = (0..5_000).map(|n| format!("'(a{n}{{9}}){{99}}'")).collect();
-    refused(&rule(&format!("  s: {{x|re: [{}]}}\n  condition: s", regexes.join(","))), "come to too much");
+    refused(&rule(&format!("  s: {{x|re: [{}]}}\n  condition: s", regexes.join(","))), "exceed the memory limit");
     refused(&rule("  s: {x|re: '((a{99}){99}){99}'}\n  condition: s"), "bad regular expression");
     refused(&rule(&format!("  s: {{x|re: '{}'}}\n  condition: s", "a".repeat(5_000))), "longer than 4096 bytes");
     // A pattern that compares each of its characters with each of the text.
     refused(&rule(&format!("  s: {{x: '{}'}}\n  condition: s", "a?".repeat(2_000))), "at most 2048 characters");
     refused(
         &rule(&format!("  s: {{x|windash|base64offset|contains: '{}'}}\n  condition: s", " -a".repeat(20))),
-        "of fewer dashes",
+        "fewer dashes",
     );
     refused(
         &rule(&format!("  s: {{x|{}base64: a}}\n  condition: s", "base64offset|".repeat(30))),
@@ -93,7 +93,7 @@ fn a_sequence_of_many_rules_is_refused_before_its_ways_are_made() {
             "title: c\ncorrelation: {{type: temporal_ordered, rules: [{list}], timespan: 1m, condition: {{gte: {count}}}}}\n"
         )
     };
-    refused(&(rules.clone() + &of(128)), "more than 1024 sets of rules");
+    refused(&(rules.clone() + &of(128)), "more than 1024 combinations of rules");
     for count in [1, 255, 256] {
         let (set, errors) = load_texts(vec![("r.yml".into(), rules.clone() + &of(count))]);
         assert!(errors.is_empty() && set.correlations().len() == 1, "{count}: {errors:?}");

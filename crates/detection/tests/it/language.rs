@@ -40,7 +40,7 @@ fn a_placeholder_that_nothing_is_given_for_refuses_its_rule() {
             "title: t\nlogsource: {{}}\ndetection:\n  all: {{a: 1}}\n  filter:\n    {selection}\n  condition: {condition}\n"
         )
     };
-    let unfilled = "r.yml:6: nothing is given for the placeholder %home%";
+    let unfilled = "r.yml:6: placeholder %home% has no values";
     for (selection, condition) in [
         ("place|expand: '%home%'", "not filter"),
         ("place|expand: '%home%'", "all and not filter"),
@@ -67,7 +67,7 @@ fn an_escaped_percent_sign_is_no_placeholder() {
     assert_eq!(hits(&rules, &json!({"field": "%plainx"})), [0]);
     assert!(hits(&rules, &json!({"field": "\\%plainx"})).is_empty());
     let (_, errors) = load(text, NOTHING);
-    assert_eq!(errors, ["r.yml:4: nothing is given for the placeholder %name%"]);
+    assert_eq!(errors, ["r.yml:4: placeholder %name% has no values"]);
 }
 
 /// The modifiers, tested in pairs with a value that fits.
@@ -189,7 +189,7 @@ fn encoded_values_are_those_that_the_text_means() {
         ("x|base64: 'a*b'", "r.yml:5: x|base64 must be without wildcards, which have no meaning in encoded text"),
         (
             "x|base64offset|contains: a",
-            "r.yml:5: x|base64offset|contains must be long enough that something of it is the same whatever stands around it",
+            "r.yml:5: x|base64offset|contains must be long enough to encode independently of the surrounding text",
         ),
         ("x|utf16: ab", "r.yml:5: x|utf16 must be ASCII, or encoded with base64 as well"),
         ("x|wide: ä", "r.yml:5: x|wide must be ASCII, or encoded with base64 as well"),
@@ -206,8 +206,8 @@ fn what_would_match_everything_is_refused() {
         ("s: {}, condition: s", NOTHING, "s must be a mapping of at least one field"),
         ("s: [{}, {x: 1}], condition: s", NOTHING, "s must be a mapping of at least one field"),
         ("s: [], condition: s", NOTHING, "s must be a mapping or a list"),
-        ("s: {x: 1}, t: {Noise: 1}, condition: s and not t", noise, "the pipeline drops all of t"),
-        ("s: [{x: 1}, {Noise: 1}], condition: s", noise, "the pipeline drops all of s"),
+        ("s: {x: 1}, t: {Noise: 1}, condition: s and not t", noise, "the pipeline drops every field of 't'"),
+        ("s: [{x: 1}, {Noise: 1}], condition: s", noise, "the pipeline drops every field of 's'"),
     ] {
         let (rules, errors) = load(&rule(detection), pipeline);
         assert_eq!((rules.rules().len(), errors), (0, vec![format!("r.yml:3: {expect}")]), "{detection}");
@@ -239,7 +239,7 @@ fn a_filter_says_what_it_is_for() {
     let found: Vec<_> = report.findings.iter().map(|finding| (finding.rule.as_str(), &finding.kind)).collect();
     assert_eq!((report.filters, found), (1, vec![("f", &FindingKind::NarrowsNothing)]));
     let broken = filter("  rules: [r]\n").replace("condition: only\n", "condition: only and more\n");
-    assert_eq!(load(&broken, NOTHING).1, ["r.yml:11: the condition names more, which no selection is called"]);
+    assert_eq!(load(&broken, NOTHING).1, ["r.yml:11: unknown selection 'more'"]);
 }
 
 const RENAMES: &str = "transformations:\n  - {type: field_name_mapping, mapping: {User: actor.user.name, Bytes: traffic.bytes, Path: [one.path, two.path]}}\n";
@@ -334,7 +334,7 @@ fn generate_is_of_correlations_and_alerts_of_any_rule() {
         assert_eq!(alerts(&rules, &[json!({"x": 1})]), expect, "{rule_more}{beside}{inside}");
     }
     for (text, expect) in [
-        (rule("generate: true\n"), "r.yml:4: generate in a rule that is no correlation (use alerts) is not supported"),
+        (rule("generate: true\n"), "r.yml:4: generate outside a correlation (use alerts) is not supported"),
         (rule("shadow: 'yes'\n"), "r.yml:4: shadow must be true or false"),
         (rule("alerts: 'true'\n"), "r.yml:4: alerts must be true or false"),
         (rule("") + &correlation("generate: 'true'\n", ""), "r.yml:8: generate must be true or false"),
@@ -360,7 +360,7 @@ fn an_extended_condition_names_all_of_its_rules_and_may_do_so_alone() {
     assert_eq!(alerts(&alone, &[json!({"x": "a"}), json!({"x": "b"})]), ["t"]);
     assert_eq!(
         load(&text("rules: [a, b, c], ", "a and b"), NOTHING).1,
-        ["r.yml:18: the condition does not name c, which is among its rules"]
+        ["r.yml:18: rule 'c' is listed but not used in the condition"]
     );
 }
 
@@ -376,9 +376,9 @@ fn lines_and_reasons_are_those_of_the_mistake() {
     assert_eq!(
         errors,
         [
-            "r.yml:6: the condition names t, which no selection is called",
-            "r.yml:20: refers to nobody, which no rule is called",
-            "r.yml:16: refers to below, which is refused",
+            "r.yml:6: unknown selection 't'",
+            "r.yml:20: unknown rule 'nobody'",
+            "r.yml:16: depends on rule 'below', which was refused",
         ]
     );
 }
@@ -389,7 +389,8 @@ fn a_title_id_or_tag_that_every_alert_would_carry_for_nothing_is_refused() {
         format!("title: t\n{key}: {value}\nlogsource: {{}}\ndetection: {{s: {{f: 1}}, condition: s}}\n")
             .replace("title: t\ntitle:", "title:")
     };
-    for (key, expected) in [("title", "a text"), ("id", "a text"), ("name", "a text"), ("tags", "a list of texts")] {
+    let cases = [("title", "a string"), ("id", "a string"), ("name", "a string"), ("tags", "a list of strings")];
+    for (key, expected) in cases {
         let value = |length: usize| {
             let text = "ä".repeat(length);
             if key == "tags" { format!("[{text}]") } else { text }

@@ -93,7 +93,7 @@ fn what_no_state_can_take_in_is_judged_again_from_stored_events() {
         let whole = feed(&mut Detector::new(rules, Options { allowed_lateness_ms: 1_000_000, ..options() }), events);
         assert!(
             late.iter().all(|alert| whole.alerts.contains_key(&alert.id)),
-            "{correlation}: the same as if it had come in time"
+            "{correlation}: same alerts as with timely delivery"
         );
     }
 }
@@ -194,7 +194,7 @@ fn what_comes_after_its_key_was_forgotten_is_judged_again_from_stored_events() {
     for second in 0..400 {
         detector.step(events[0].received_ms + second * 1_000, Input::Tick, &mut Vec::new());
     }
-    assert_eq!(detector.counts().keys, 0, "nothing that belongs to it should come any more");
+    assert_eq!(detector.counts().keys, 0, "the idle key has expired");
     // The same holds after a failover.
     let rows = detector.take_rows().into_iter().filter_map(|(key, row)| Some((key, row?)));
     let mut detector = Detector::restore(rules(THREE), options(), rows).unwrap().0;
@@ -258,7 +258,7 @@ fn a_log_that_is_replayed_raises_what_it_holds_once() {
     for lane in lanes {
         let is_within = |event: &&Event| (lane.from_ms..=lane.to_ms).contains(&event.time_ms);
         let stored: Vec<Event> = events.iter().filter(is_within).cloned().collect();
-        assert!(judge_again(&rules, &options(), &lane, &stored).is_empty(), "of its own events all was told");
+        assert!(judge_again(&rules, &options(), &lane, &stored).is_empty(), "its alerts were already raised");
     }
 }
 

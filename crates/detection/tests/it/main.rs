@@ -1,5 +1,5 @@
 //! Integration tests of the detection crate, in one program to save link time.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod agree;
 mod bounds;

@@ -20,7 +20,7 @@ fn classes(category: &str) -> &'static [&'static str] {
         "" => &["3002"],
         name if name.starts_with("file_") => &["1001"],
         name if name.starts_with("registry_") => &["201001", "201002"],
-        other => panic!("{other}: say which classes its events are of"),
+        other => panic!("no OCSF classes are listed for category {other}"),
     }
 }
 

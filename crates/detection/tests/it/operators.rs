@@ -32,7 +32,7 @@ fn rules(count: usize, correlation: &str) -> RuleSet {
     rules
 }
 
-/// A match: the second, the rule and a value.
+/// A matching event: its time in seconds, the index of its rule, and a value.
 type Seen = (u64, usize, i64);
 
 fn event(place: usize, (second, rule, value): Seen) -> Event {
@@ -71,7 +71,7 @@ fn counts_within_bounds_are_judged_window_by_window() {
     check(1, "type: event_count, condition: {eq: 3}", five, &[&[0, 10, 20]]);
     check(1, "type: event_count, condition: {neq: 3}", five, &[&[100], &[170]]);
     check(1, "type: event_count, condition: {gte: 2, lt: 4}", five, &[&[0, 10, 20]]);
-    // The window includes its last moment.
+    // The window includes its end.
     check(1, "type: event_count, condition: {eq: 2}", &[(0, A, 1), (60, A, 1), (61, A, 1)], &[&[0, 60]]);
 }
 
@@ -197,7 +197,7 @@ fn a_window_of_a_stream_that_fell_silent_is_judged() {
     for second in 0..300 {
         detector.step(at_ms + second * 1_000, Input::Tick, &mut effects);
         let is_due = second > 120;
-        assert!(is_due || effects.is_empty(), "told after {second} s, before the window and the lateness were over");
+        assert!(is_due || effects.is_empty(), "alert after {second} s, before the window and the lateness had passed");
     }
     assert_eq!(effects.len(), 1);
     assert_eq!(detector.counts().keys, 0);

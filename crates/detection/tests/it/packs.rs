@@ -73,7 +73,7 @@ fn tenants_are_counted_apart_and_the_platform_sees_them_together() {
     let rules = load_clean(TWO_PACKS, &[]);
     let alerts = run(&rules, [denials("acme", 0, 2), denials("globex", 2, 2)].concat());
     assert_eq!((count(&alerts, "acme", "denied"), count(&alerts, "globex", "denied")), (2, 2));
-    assert_eq!(count(&alerts, "acme", "often") + count(&alerts, "globex", "often"), 0, "two and two are not three");
+    assert_eq!(count(&alerts, "acme", "often") + count(&alerts, "globex", "often"), 0, "counted for each tenant");
     assert_eq!(count(&alerts, "platform", "probe"), 1);
     let alerts = run(&rules, [denials("acme", 0, 3), denials("globex", 3, 2)].concat());
     assert_eq!((count(&alerts, "acme", "often"), count(&alerts, "globex", "often")), (1, 0));
@@ -209,7 +209,7 @@ fn more_rules_than_a_tenant_may_have_are_refused_with_file_and_line() {
     };
     let own = own("one") + &own("two");
     let (rules, errors) = load(&toml, &[("tenants/acme/f.yml", &own)]).unwrap();
-    assert_eq!(errors, ["tenants/acme/f.yml:6: more than the 1 rules that the tenant may have"]);
+    assert_eq!(errors, ["tenants/acme/f.yml:6: tenant exceeds its quota of 1 rules"]);
     assert_eq!(rules.rules_of_tenant("acme"), 3);
 }
 
@@ -252,15 +252,15 @@ fn shared_predicates_are_compiled_once_for_all_tenants() {
 fn what_is_wrong_with_the_file_is_told_with_its_line() {
     for (toml, expect) in [
         ("[[pack]]\nname = \"a\"\nfolders = [\"shared\"]\ncolour = 1\n", "packs.toml:4: unknown field `colour`"),
-        ("[[pack]]\nname = \"a\"\nfolders = [\"nowhere\"]\n", "packs.toml:1: nowhere: there is no such folder"),
+        ("[[pack]]\nname = \"a\"\nfolders = [\"nowhere\"]\n", "packs.toml:1: nowhere: no such folder"),
         ("[[pack]]\nname = 7\n", "packs.toml:2: invalid type"),
         (
             "\n[[pack]]\nname = \"a\"\nfolders = []\n[[pack]]\nname = \"a\"\nfolders = []\n",
-            "packs.toml:5: two packs are called a",
+            "packs.toml:5: duplicate pack name 'a'",
         ),
         ("[[tenant]]\nname = \"a\"\n\n[[tenant]]\nname = \"a\"\n", "packs.toml:4: tenant a is listed twice"),
-        ("[[tenant]]\nname = \"a\"\ndisable = [\"x\"]\n", "packs.toml:1: tenant a sees no rule x"),
-        ("[[tenant]]\nname = \"a\"\nrules = \"x.yml\"\n", "packs.toml:1: x.yml: there is nothing"),
+        ("[[tenant]]\nname = \"a\"\ndisable = [\"x\"]\n", "packs.toml:1: tenant a: unknown rule 'x'"),
+        ("[[tenant]]\nname = \"a\"\nrules = \"x.yml\"\n", "packs.toml:1: x.yml: no such file or folder"),
         ("[[pack]]\nname = \"a\"\nfolders = [\"shared\"]\npipelines = [\"p.yml\"]\n", "packs.toml:1: p.yml: "),
         ("[tenants]\nrules = 4\n", "packs.toml:2: unknown field `rules`"),
     ] {

@@ -138,16 +138,16 @@ proptest! {
 fn what_is_of_one_region_stays_there_and_what_travels_is_no_event() {
     let events: Vec<Event> = (0..3).map(|n| event(n, n * 1_000, 1, true)).collect();
     let (tuples, raised) = sent(rules().across_regions(), &events);
-    assert_eq!(raised, BTreeSet::from(["here".to_owned()]), "correlations of one region go on as before");
-    assert_eq!(tuples.len(), 6, "one for each match of a rule, however many correlations are about it");
+    assert_eq!(raised, BTreeSet::from(["here".to_owned()]), "local correlations still raise alerts");
+    assert_eq!(tuples.len(), 6, "one record for each match, however many correlations use the rule");
     let text = serde_json::to_string(&tuples).unwrap();
     assert!(text.contains("u1") && text.contains("10.0.0."), "{text}");
     assert!(!text.contains("secret words"), "{text}");
     let (tuples, _) = sent(rules(), &events);
-    assert!(tuples.is_empty(), "alone, nothing travels");
+    assert!(tuples.is_empty(), "a single region sends no records");
     let mut beside = Detector::new(rules().across_regions(), Options::default()).beside(rules().across_regions(), None);
     events.into_iter().for_each(|event| beside.step(NOW_MS, Input::Event(event), &mut Vec::new()));
-    assert_eq!(beside.take_tuples(), [], "what runs beside another leaves sending to it");
+    assert_eq!(beside.take_tuples(), [], "a fork sends no records");
 }
 
 #[test]
@@ -174,5 +174,5 @@ fn only_correlations_of_the_platform_look_across_regions() {
     let (rules, errors) = detection::packs::load(folder.path()).unwrap();
     assert_eq!(errors.len(), 4, "{errors:?}");
     assert!(errors[0].to_string().contains("across_regions in rules for tenants"), "{errors:?}");
-    assert_eq!(rules.clone().across_regions().rules().len(), rules.rules().len(), "they are judged in each region");
+    assert_eq!(rules.clone().across_regions().rules().len(), rules.rules().len(), "tenants' rules get no twins");
 }

@@ -179,7 +179,7 @@ fn a_pipeline_renames_fills_adds_and_refuses() {
     assert_eq!(hits(&rules, &body("actor.user.name", "bob")), [0]);
     assert!(hits(&rules, &body("User", "bob")).is_empty() && hits(&rules, &body("user.name", "eve")).is_empty());
     let (_, errors) = load(&rule.replace("product: p", "product: macos"), &pipeline);
-    assert_eq!(errors[0].to_string(), "r.yml:2: the pipeline refuses it: no macOS here");
+    assert_eq!(errors[0].to_string(), "r.yml:2: refused by the pipeline: no macOS here");
     let source = LogSourceFilter { product: Some("p".into()), ..LogSourceFilter::default() };
     assert_eq!(pipeline.event_names(&source, "User"), ["actor.user.name", "user.name"]);
     assert_eq!(pipeline.rule_names(&source, "user.name"), ["User"]);
@@ -254,7 +254,7 @@ fn conditions_of_correlations_are_read_whole() {
     assert_eq!(kind_of("temporal", "  condition: a and (b or not c)"), expect);
     assert_eq!(kind_of("temporal", "  condition: {expression: a and (b or not c)}"), expect);
     assert_eq!(kind_of("temporal", "  condition: a and d"), Err(Reason::UnknownSelection { name: "d".to_owned() }));
-    assert_eq!(kind_of("temporal", "  condition: a and"), Err(Reason::BadCondition { at: "its end".to_owned() }));
+    assert_eq!(kind_of("temporal", "  condition: a and"), Err(Reason::BadCondition { at: "end of input".to_owned() }));
     assert!(
         kind_of("value_sum", "  condition: {gt: 1}").is_err()
             && kind_of("event_count", "  condition: {more: 1}").is_err()

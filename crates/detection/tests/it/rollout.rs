@@ -130,11 +130,11 @@ fn before_its_forecast_a_set_is_neither_promoted_nor_discarded_for_volume() {
         assert_eq!(run.step(0, propose(new)), [Effect::Shadow(new)]);
         assert_eq!(run.step(HOUR_MS, seen(1_000)), []);
         assert_eq!(run.step(30 * HOUR_MS, Input::Tick), []);
-        assert_eq!(run.step(30 * HOUR_MS, forecast(old, 24_000)), [], "of another set");
+        assert_eq!(run.step(30 * HOUR_MS, forecast(old, 24_000)), [], "forecast of another set");
         assert_eq!(run.rollout.active(), old);
         let effects = run.step(30 * HOUR_MS, forecast(new, expected));
         if is_fine {
-            assert_eq!(effects, [Effect::Promote(new)], "noisy, as was to be expected");
+            assert_eq!(effects, [Effect::Promote(new)], "volume is within the forecast");
         } else {
             assert!(matches!(&effects[..], [Effect::Discard { why: Fault::Volume { .. }, .. }]), "{effects:?}");
         }
@@ -163,7 +163,7 @@ fn a_set_without_a_forecast_goes_all_the_same_when_it_fails_or_is_wanted_no_long
             matches!(&effects[..], [Effect::Discard { why, .. }] if why.is_intended() == is_intended),
             "{effects:?}"
         );
-        assert_eq!(run.step(2, forecast(run.new, 10)), [], "it comes too late");
+        assert_eq!(run.step(2, forecast(run.new, 10)), [], "forecast of a discarded set");
         assert_eq!((run.rollout.active(), run.rollout.phase()), (run.old, &Phase::Steady));
     }
 }
@@ -182,12 +182,12 @@ fn a_set_with_refused_documents_is_not_rolled_out_and_a_newer_one_replaces_one_i
     let refused = Input::Propose { set: run.new, refused: 2 };
     assert!(matches!(run.step(0, refused)[..], [Effect::Discard { why: Fault::Refused { documents: 2 }, .. }]));
     run.propose(0, run.new, 1);
-    assert_eq!(run.propose(1, run.new, 1), [], "told twice");
+    assert_eq!(run.propose(1, run.new, 1), [], "repeated proposal");
     let newer = rules("logout").fingerprint();
     let effects = run.propose(2, newer, 1);
     assert_eq!(effects, [Effect::Discard { set: run.new, why: Fault::Replaced }, Effect::Shadow(newer)]);
     assert!(matches!(run.step(3, Input::Abandon)[..], [Effect::Discard { why: Fault::Abandoned, .. }]));
-    assert_eq!(run.propose(4, run.old, 1), [], "it is in charge");
+    assert_eq!(run.propose(4, run.old, 1), [], "set is already active");
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_change_that_is_taken_back_leaves_the_shadow_and_the_watch() {
     assert_eq!((run.step(2 * HOUR_MS, Input::Tick), run.rollout.phase()), (Vec::new(), &Phase::Steady));
     run.propose(2 * HOUR_MS, run.new, 10);
     run.step(3 * HOUR_MS, Input::Tick);
-    assert_eq!(run.propose(3 * HOUR_MS, run.new, 10), [], "it is watched");
+    assert_eq!(run.propose(3 * HOUR_MS, run.new, 10), [], "set is already watched");
     let back = Effect::RollBack { from: run.new, to: run.old, why: Fault::TakenBack };
     assert_eq!(run.propose(4 * HOUR_MS, run.old, 10), [back]);
     assert_eq!((run.rollout.active(), run.rollout.phase()), (run.old, &Phase::Steady));
@@ -238,7 +238,7 @@ fn a_set_in_shadow_counts_what_its_backtest_forecasts_while_the_old_one_raises()
         }
     }
     assert_eq!((effects.len(), detectors[1].shadows()["r"].alerts), (50, 50));
-    assert_eq!(detectors[1].rules().fingerprint(), new.fingerprint(), "shadow is not part of what a set means");
+    assert_eq!(detectors[1].rules().fingerprint(), new.fingerprint(), "shadow mode keeps the fingerprint");
 }
 
 proptest! {

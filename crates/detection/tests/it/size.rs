@@ -12,7 +12,7 @@ use support::unpacked;
 const PACK: &str = "sigma/sigmahq-rules.tar.gz";
 const RULES_BYTES_MAX: u64 = 150 * 1024 * 1024;
 /// The arguments for a process that runs only the test below. Other tests would add to the memory.
-const ALONE: [&str; 4] = ["size::a_large_public_pack_fits_into_its_memory", "--exact", "--ignored", "--nocapture"];
+const ALONE: [&str; 4] = ["size::large_public_pack_fits_memory_budget", "--exact", "--ignored", "--nocapture"];
 
 /// Returns the private memory of this process.
 fn memory_bytes() -> u64 {
@@ -29,7 +29,7 @@ fn thread_ms() -> Option<u64> {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn a_large_public_pack_fits_into_its_memory() {
+fn large_public_pack_fits_memory_budget() {
     if !std::env::args().skip(1).eq(ALONE) {
         let ended = Command::new(std::env::current_exe().unwrap()).args(ALONE).output().unwrap();
         let said = String::from_utf8_lossy(&ended.stdout) + String::from_utf8_lossy(&ended.stderr);

@@ -106,7 +106,7 @@ fn options() -> Options {
     }
 }
 
-/// Returns all effects. Restarts at the drawn places if `restarts` is set.
+/// Returns all effects. Restarts after the marked steps if `restarts` is set.
 fn run(drawn: &[Drawn], restarts: bool, spoil: impl Fn(&mut BTreeMap<Vec<u8>, Vec<u8>>)) -> Vec<Effect> {
     let mut detector = Detector::new(rules(), options());
     let mut effects = Vec::new();
@@ -233,8 +233,8 @@ fn damage_costs_only_the_key_it_is_in_and_is_told() {
     }
 }
 
-/// Changes the rules at the drawn places: one detector reloads them, another one restarts with them. Both must have the same
-/// state and the same effects.
+/// Changes the rules after the marked steps: one detector reloads them, another one restarts with them. Both must have
+/// the same state and the same effects.
 fn reload_and_restart(drawn: &[Drawn]) {
     let mut detectors = [Detector::new(rules(), options()), Detector::new(rules(), options())];
     let mut effects = [Vec::new(), Vec::new()];
@@ -347,7 +347,7 @@ proptest! {
                 is_other = !is_other;
                 let before = detector.beside(now.beyond(&next).in_shadow(), None);
                 let reloaded = detector.exchange(next.clone(), Some(&beside));
-                prop_assert_eq!(reloaded.begun, 0, "all of it ran beside");
+                prop_assert_eq!(reloaded.begun, 0, "the fork had the state of all new correlations");
                 beside = before;
                 for (key, row) in detector.take_rows() {
                     match row {

@@ -1,5 +1,6 @@
 //! The three forms of a value: unescaped, case-folded, and case-folded with JSON escapes (the JSON form). Each is
 //! appended to the arena on first request, because most values are never looked at.
+//!
 //! The arena is one string: the event's JSON line up to `line_end`, then derived texts. An item is a range of it.
 
 use super::Slots;
@@ -120,8 +121,8 @@ impl Slots {
         };
     }
 
-    /// Returns whether an item's text is already its JSON form, apart from case: it is a word (number, flag or null),
-    /// or lies in the line and has no `\u` or `\/` escape.
+    /// Returns whether an item's text is already its JSON form, apart from case: it is a number, a boolean or null, or
+    /// it lies in the line and has no `\u` or `\/` escape.
     fn is_json_form(&self, item: Item) -> bool {
         let start = item.start as usize;
         let end = item.end as usize;

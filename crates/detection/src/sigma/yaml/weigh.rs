@@ -116,10 +116,10 @@ mod tests {
         let ones = vec!["1"; 4_000].join(",");
         let many = vec!["*a"; 4_000].join(",");
         assert!(is_refused(&format!("x: &a [{ones}]\ny: [{many}]\n")));
-        assert!(is_refused(&format!("x: &a {}\ny: [{many}]\n", "a".repeat(4_000))), "also where it is one text");
-        assert!(is_refused(&format!("x: &a [{ones}]\ny: !tag [{many}]\n")), "also under a tag");
-        assert!(is_refused(&format!("x: &a {{k: [{ones}]}}\n? [{many}]\n: 1\n")), "also in a key");
+        assert!(is_refused(&format!("x: &a {}\ny: [{many}]\n", "a".repeat(4_000))), "alias of a long string");
+        assert!(is_refused(&format!("x: &a [{ones}]\ny: !tag [{many}]\n")), "aliases under a tag");
+        assert!(is_refused(&format!("x: &a {{k: [{ones}]}}\n? [{many}]\n: 1\n")), "aliases in a key");
         assert!(!is_refused(&format!("x: &a [{ones}]\ny: *a\nz: 'a & b * c'\n")));
-        assert!(!is_refused("x: &a [*a, *b\n"), "what is no YAML is for the parser to say");
+        assert!(!is_refused("x: &a [*a, *b\n"), "invalid YAML is left to the parser");
     }
 }

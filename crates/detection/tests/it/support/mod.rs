@@ -129,7 +129,7 @@ impl Case {
     pub fn events(&self) -> Vec<Event> {
         let mut events = Vec::new();
         let mut at_ms = 0;
-        // A long case begins earlier, because the time of an event from the future is not believed.
+        // A long case starts earlier, because timestamps in the future are clamped.
         let length_s =
             self.events.iter().map(|step| step.after_s + step.count.unwrap_or(1) * step.every_s.unwrap_or(1));
         let start_ms = NOW_MS - (length_s.sum::<u64>() * 1_000).max(10_000_000);
@@ -154,7 +154,7 @@ impl Case {
                         body["time"] = json!(start_ms + at_ms);
                         from(SourceKind::Ndjson, sequence, body.to_string())
                     }
-                    _ => panic!("{}: each event is one of audit, syslog and json", self.name),
+                    _ => panic!("{}: each event needs exactly one of audit, syslog and json", self.name),
                 });
                 at_ms += step.every_s.unwrap_or(1) * 1_000;
             }

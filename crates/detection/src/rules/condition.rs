@@ -1,9 +1,11 @@
 //! The condition of a correlation, compiled from its rule.
 //!
-//! Conditions that more events can only fulfil, never undo, are *eager*: they are reported as soon as they hold. All
-//! others are *closed*: a window is judged once the watermark has passed its end. Conditions over rules are put in
+//! A condition that more events can only satisfy, never falsify, is *eager*: it is reported as soon as it holds. All
+//! others are *on-close*: a window is evaluated once the watermark has passed its end. Conditions over rules are put in
 //! disjunctive normal form: a list of terms, of which one must hold. A term names rules by slot, their number in the
 //! correlation.
+//!
+//! Invariant: a compiled condition has at most `TERMS_MAX` terms; a rule that needs more is refused.
 
 use crate::sigma::{Aggregate, Bound, Comparison, CorrelationKind, Reason, RuleExpression};
 use std::collections::BTreeSet;
@@ -32,11 +34,11 @@ pub(crate) enum Shape {
     Absent { terms: Vec<Term>, ordered: bool },
     /// An entry without another in the timespan before it.
     First,
-    /// A minimum number of intervals at one moment. An entry's value is the beginning of one, and its time the end.
+    /// A minimum number of overlapping intervals. An entry's value is the start of an interval, and its time the end.
     Overlap { at_least: u32 },
 }
 
-/// The quantity by which a window is judged.
+/// The quantity by which a window is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Measure {
     /// The number of entries.
@@ -97,7 +99,7 @@ impl Shape {
         })
     }
 
-    /// Returns whether windows are judged only after the watermark has passed their end.
+    /// Returns whether windows are evaluated only after the watermark has passed their end.
     pub(crate) fn is_closed(&self) -> bool {
         matches!(self, Self::Window { .. } | Self::Absent { .. })
     }
@@ -145,13 +147,13 @@ pub(crate) fn within(bounds: &[Bound], measure: f64) -> bool {
         Comparison::LessOrEqual => measure <= bound.value,
         Comparison::Equal => measure == bound.value,
         Comparison::NotEqual => measure != bound.value,
-        // The baseline of the key decides.
+        // This bound is checked separately, against the key's baseline.
         Comparison::TimesUsual => true,
     })
 }
 
 fn too_many() -> Reason {
-    Reason::Unsupported { what: format!("a condition that more than {TERMS_MAX} sets of rules fulfil") }
+    Reason::Unsupported { what: format!("a condition with more than {TERMS_MAX} combinations of rules") }
 }
 
 /// Returns all combinations of `count` of the rules, each in the order of the list.
@@ -180,10 +182,10 @@ fn combinations(slots: &[u32], count: usize) -> Result<Vec<Vec<u32>>, Reason> {
 fn expression(condition: &RuleExpression, ordered: bool, slots: &[u32]) -> Result<Shape, Reason> {
     let mut terms = to_terms(condition, false, slots)?;
     let all = terms.clone();
-    // A term that contains another term adds nothing.
+    // A term that contains another term is redundant.
     terms.retain(|term| !all.iter().any(|other| other != term && other.is_subset(term)));
     if terms.is_empty() {
-        return Err(Reason::Unsupported { what: "a condition that nothing can fulfil".to_owned() });
+        return Err(Reason::Unsupported { what: "an unsatisfiable condition".to_owned() });
     }
     // Selects the slots of a term that must match (`true`) or must not (`false`).
     let of =
@@ -197,7 +199,7 @@ fn expression(condition: &RuleExpression, ordered: bool, slots: &[u32]) -> Resul
     Ok(if ordered { Shape::Ordered { terms } } else { Shape::Either { terms } })
 }
 
-/// Returns the terms of a condition, or of its negation if `not` is set. A term is a set of (slot, is negated).
+/// Returns the terms of a condition, or of its negation if `is_negated`. A term is a set of (slot, is negated).
 fn to_terms(condition: &RuleExpression, not: bool, slots: &[u32]) -> Result<BTreeSet<BTreeSet<(u32, bool)>>, Reason> {
     let parts = match condition {
         RuleExpression::Rule(index) => return Ok(BTreeSet::from([BTreeSet::from([(slots[*index], not)])])),
