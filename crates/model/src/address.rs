@@ -131,7 +131,7 @@ impl From<Address> for String {
     }
 }
 
-/// Returns the address at which a socket that is bound to `bound` is reached from its own machine.
+/// Returns the address at which a socket bound to `bound` is reached locally: `0.0.0.0` and `::` become loopback.
 pub fn loopback_if_any(bound: SocketAddr) -> SocketAddr {
     match bound.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => (std::net::Ipv4Addr::LOCALHOST, bound.port()).into(),

@@ -1,21 +1,21 @@
-//! Buckets of recordings. A bucket is a table that only the topic of recordings reads and writes, so that grants,
-//! residency, replication, retention periods and erasures apply to it as to any other.
+//! Buckets of recordings. A bucket is a table that only the `recordings` crate reads and writes, so that grants,
+//! residency, replication, retention periods and erasures apply to it as to any other table.
 
 use crate::{Field, FieldId, FieldKind, Index, Merge, Table, TableId};
 use serde::{Deserialize, Serialize};
 
 /// The only field that a bucket declares, for grants and categories of data. No field of another table has this id.
 pub const FIELD: FieldId = FieldId::new(0);
-/// The number of fields, from 1 on, over which the sort key of a row is spread: an index sorts by 256 bytes of each.
+/// A row's sort key is split over the fields 1 to `SORT_FIELDS`, because an index sorts by only 256 bytes of each.
 pub const SORT_FIELDS: u16 = 5;
 /// The id of a bucket's only index.
 pub const INDEX: u16 = 0;
-/// The platform's bucket for the files of a region's archive of events. It is no table, and each region has its own.
+/// The platform's bucket for the files of the event archive. It is not a table, and each region has its own.
 pub const ARCHIVE: TableId = TableId::new(u32::MAX - 2);
 /// The longest retention of a version: a hundred years, as in S3.
 pub const RETENTION_DAYS_MAX: u32 = 36_500;
 
-/// New variants go last.
+/// The versioning state of a bucket, as in S3. New variants go last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Versioning {
@@ -33,16 +33,16 @@ pub enum Versioning {
 pub enum LockMode {
     /// A custodian can shorten or bypass it.
     Governance,
-    /// Nobody can.
+    /// Nobody can shorten or bypass it.
     Compliance,
 }
 
-/// The retention of new versions that do not bring their own.
+/// The retention of new versions that do not specify one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefaultRetention {
     pub mode: LockMode,
     pub days: u32,
-    /// Whether it was given in years of 365 days, and is shown so.
+    /// Whether the client gave the period in years of 365 days; it is then shown in years too.
     pub is_in_years: bool,
 }
 
@@ -59,7 +59,7 @@ pub struct BucketSettings {
 }
 
 impl BucketSettings {
-    /// Checks that these settings may follow `old`. The error is the reason why not.
+    /// Checks that the settings may change from `old` to these.
     pub fn check(&self, old: &Self) -> Result<(), &'static str> {
         let days = self.default_retention.map(|retention| retention.days);
         match self.versioning {
@@ -78,15 +78,15 @@ impl BucketSettings {
 /// The longest times for which a bucket keeps and locks versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketLimits {
-    /// The number of days that a new retention may reach ahead.
+    /// The maximum length of a new retention, in days.
     pub longest_lock_days: Option<u32>,
     pub lifecycle: Vec<LifecycleRule>,
-    /// The age at which files move to their region's object store. It has a change and a stored form of its own.
+    /// The age at which files move to their region's object store. A separate command sets and stores it.
     #[serde(skip)]
     pub move_out_days: Option<u32>,
 }
 
-/// A rule for the names with a prefix. Of several that match, the shortest time counts.
+/// A rule for the objects whose names have a prefix. If several rules match, the shortest period applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LifecycleRule {
     pub id: String,
@@ -96,7 +96,7 @@ pub struct LifecycleRule {
     pub expire_days: Option<u32>,
     /// The time after which a version that has a successor is purged.
     pub noncurrent_days: Option<u32>,
-    /// The age at which an upload in parts is aborted.
+    /// The age at which a multipart upload is aborted.
     pub abort_days: Option<u32>,
     /// Whether a delete marker that hides nothing is purged.
     pub purges_markers: bool,
@@ -107,12 +107,12 @@ impl BucketLimits {
         self.lifecycle.iter().filter(|rule| rule.is_enabled && name.starts_with(&rule.prefix))
     }
 
-    /// Returns the shortest of the times that the rules give a name, in milliseconds.
+    /// Returns the shortest period that the matching rules set for an object name, in milliseconds.
     pub fn time_ms(&self, name: &str, days: fn(&LifecycleRule) -> Option<u32>) -> Option<u64> {
         self.rules(name).filter_map(days).min().map(|days| u64::from(days) * crate::duration::DAY_MS)
     }
 
-    /// The error is the reason why the limits do not suit a bucket.
+    /// Checks that the limits are valid for a bucket with these settings.
     pub fn check(&self, settings: &BucketSettings) -> Result<(), &'static str> {
         let rules = || self.lifecycle.iter();
         let times = |rule: &LifecycleRule| [rule.expire_days, rule.noncurrent_days, rule.abort_days];
@@ -156,7 +156,7 @@ impl BucketLimits {
     }
 }
 
-/// Checks a bucket's name by the rules of S3. The error is the reason.
+/// Checks a bucket's name against the rules of S3.
 pub fn check_name(name: &str) -> Result<(), &'static str> {
     let is_end = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let is_label = |label: &str| {
@@ -172,10 +172,12 @@ pub fn check_name(name: &str) -> Result<(), &'static str> {
          IP address")
 }
 
+/// Returns the only field that a bucket declares.
 pub fn field() -> Field {
     Field { id: FIELD, name: "recording".into(), kind: FieldKind::Bytes, merge: Merge::Lww }
 }
 
+/// Returns a bucket's only index, which orders rows by their sort key.
 pub fn index() -> Index {
     Index { id: INDEX, fields: (1..=SORT_FIELDS).map(|id| FieldId::new(id).into()).collect(), unique: false }
 }

@@ -1,4 +1,4 @@
-//! Some columns of many records: their encoded values, row after row.
+//! Selected columns of many records, as encoded values in row order.
 //!
 //! Reports read millions of records, so [`Rows::push_stored`] copies values out of a stored record without building it.
 
@@ -37,20 +37,21 @@ impl<'a> Cell<'a> {
     }
 }
 
-/// A value of the record at hand.
+/// The source of one column's value in the current record.
 #[derive(Clone)]
 enum Found {
     Nothing,
-    /// Its place in the stored record.
+    /// The byte range of the value in the stored record.
     Stored(Range<usize>),
+    /// A decoded value, which has to be encoded again.
     Merged(Value),
 }
 
-/// Collects rows.
+/// Collects records as rows of encoded cells.
 pub struct Rows {
     /// The field of each column, each at most once; `None` for the key.
     columns: Vec<Option<FieldId>>,
-    /// The fields of which a stored record must have one to exist for the reader; `None` for any.
+    /// The fields that the reader may see; `None` for all. A stored record with none of them is skipped.
     visible: Option<BTreeSet<FieldId>>,
     found: Vec<Found>,
     pub cells: Vec<u8>,
@@ -74,8 +75,8 @@ impl Rows {
         self.append(key, &[]);
     }
 
-    /// Adds a stored record without changed fields, if it exists for the reader. Returns `None` and adds nothing if it
-    /// was ever deleted or is damaged: the caller then decodes it.
+    /// Adds an encoded record, if it exists for the reader. No field of its table may have changed type or merge rule.
+    /// Returns `None` and adds nothing if the record was ever deleted or is damaged: the caller then decodes it.
     pub fn push_stored(&mut self, key: &str, stored: &[u8]) -> Option<()> {
         let mut rest = stored.strip_prefix(&[VERSION])?;
         let mut exists = false;

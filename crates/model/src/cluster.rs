@@ -122,7 +122,7 @@ impl Cluster {
     }
 
     pub fn to_toml(&self) -> String {
-        toml::to_string_pretty(self).expect("the description has only types that TOML has")
+        toml::to_string_pretty(self).expect("cluster description serialises as TOML")
     }
 
     /// Checks the rules that span regions and nodes.
@@ -175,7 +175,7 @@ impl Cluster {
         for link in &self.links {
             for end in [&link.from, &link.to] {
                 if self.region_named(end).is_none() {
-                    return invalid(format!("link names region '{end}', which is not there"));
+                    return invalid(format!("link names unknown region '{end}'"));
                 }
             }
         }

@@ -4,22 +4,22 @@
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The encoding version written today, and the only one.
+/// The current encoding version, and so far the only one.
 pub const VERSION: u8 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The input is empty.
-    #[error("nothing to decode")]
+    #[error("cannot decode empty input")]
     Empty,
-    /// The data was written by a version that this program does not know.
-    #[error("encoded by version {found}; this program reads up to {VERSION}")]
+    /// The data has an unknown encoding version.
+    #[error("unsupported encoding version {found}; this release reads up to {VERSION}")]
     Version { found: u8 },
     /// The bytes are not a value of the expected type.
-    #[error("the bytes are damaged or of another kind")]
+    #[error("encoded value is damaged or of another type")]
     Malformed,
     /// The input continues after the value.
-    #[error("{count} bytes too many")]
+    #[error("{count} trailing bytes after the encoded value")]
     Trailing { count: usize },
 }
 

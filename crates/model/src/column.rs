@@ -1,4 +1,4 @@
-//! The columns of indexes and orders: a field, the form in which its value is taken, and a direction.
+//! The columns of indexes and sort orders: a field, the form in which its value is compared, and a direction.
 
 use crate::fold::{fold, words};
 use crate::{FieldId, FieldKind, Value};
@@ -36,7 +36,7 @@ impl Form {
         matches!(self, Self::Each | Self::Words)
     }
 
-    /// Checks that a field of this kind has the form. The error is the reason why not.
+    /// Checks that the form applies to a field of this kind.
     pub fn suits(self, kind: FieldKind) -> Result<(), String> {
         let needed = match self {
             Self::Plain => kind,
@@ -98,7 +98,7 @@ impl Column {
         (self.field, self.form) == (other.field, other.form)
     }
 
-    /// Returns the column as it is written, given the name of its field.
+    /// Returns the text form of the column, given the name of its field.
     pub const fn named(self, field: &str) -> ColumnName<'_> {
         ColumnName { field, form: self.form, descending: self.descending }
     }
@@ -120,12 +120,12 @@ impl TryFrom<u32> for Column {
     type Error = &'static str;
 
     fn try_from(bits: u32) -> Result<Self, Self::Error> {
-        let form = *Form::ALL.get((bits >> 17) as usize).ok_or("the form of a column is unknown")?;
+        let form = *Form::ALL.get((bits >> 17) as usize).ok_or("unknown column form")?;
         Ok(Self { field: FieldId::new(bits as u16), form, descending: bits & (1 << 16) != 0 })
     }
 }
 
-/// A column as it is written: `name`, `fold(name) desc`, `each(phones)`.
+/// The text form of a column: `name`, `fold(name) desc`, `each(phones)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ColumnName<'a> {
     pub field: &'a str,
@@ -134,7 +134,7 @@ pub struct ColumnName<'a> {
 }
 
 impl<'a> ColumnName<'a> {
-    /// Parses a column. Anything else counts as the name of a field, which no table has.
+    /// Parses a column. Malformed text is taken as a field name, so that the caller reports an unknown field.
     pub fn parse(text: &'a str) -> Self {
         let (name, descending) = match text.trim().rsplit_once(' ') {
             Some((name, word)) if word.eq_ignore_ascii_case("desc") => (name.trim_end(), true),

@@ -4,6 +4,9 @@
 //! total, and `removed`, the total that a deletion or a new value had seen. The value is the sum of the differences.
 //!
 //! Each account except [`Account::Base`] has one writer, so merging takes the total with the highest sequence.
+//!
+//! Invariant: merging an account's totals is commutative and idempotent, so regions that have received the same changes
+//! compute the same value.
 
 use crate::{Origin, RegionId};
 use serde::{Deserialize, Serialize};
@@ -14,11 +17,11 @@ pub type Totals = BTreeMap<Account, RunningTotal>;
 
 /// A share of a counter. [`Account::Own`] is encoded like a bare `Origin`, which feature versions 1 and 2 store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(into = "Stored", try_from = "Stored")]
+#[serde(into = "StoredAccount", try_from = "StoredAccount")]
 pub enum Account {
-    /// The increments of an origin, less the stock that it has handed to other regions.
+    /// The increments of an origin, minus the stock that it has transferred to other regions.
     Own(Origin),
-    /// The stock (units of a counter that never falls below zero) that an origin has handed to a region.
+    /// The stock (units of a counter that never falls below zero) that an origin has transferred to a region.
     Handed(Origin, RegionId),
     /// The value that the counter was last set to. Its `sequence` is the HLC of that write, so that the later one wins.
     Base,
@@ -48,7 +51,7 @@ impl Account {
         match self {
             Self::Base if added.sequence > removed.sequence => added.total,
             Self::Base => 0,
-            // A region that joins a snapshot can remove increments that have not arrived here yet.
+            // A region that merges a snapshot can remove increments that have not arrived here yet.
             Self::Own(_) | Self::Handed(..) if added.sequence < removed.sequence => 0,
             // Totals continue after a deletion and wrap around at 2^64.
             Self::Own(_) | Self::Handed(..) => added.total.wrapping_sub(removed.total),
@@ -77,9 +80,9 @@ impl Account {
 /// The stored form of an [`Account`]. The first number has the writer's region in bits 0 to 15, the variant in bits 16
 /// and 17, and the receiving region above; the second is the incarnation. postcard encodes all widths alike.
 #[derive(Serialize, Deserialize)]
-struct Stored(u64, u16);
+struct StoredAccount(u64, u16);
 
-impl From<Account> for Stored {
+impl From<Account> for StoredAccount {
     fn from(account: Account) -> Self {
         let (kind, receiver) = match account {
             Account::Own(_) => (0, 0),
@@ -91,16 +94,16 @@ impl From<Account> for Stored {
     }
 }
 
-impl TryFrom<Stored> for Account {
+impl TryFrom<StoredAccount> for Account {
     type Error = &'static str;
 
-    fn try_from(Stored(code, incarnation): Stored) -> Result<Self, Self::Error> {
+    fn try_from(StoredAccount(code, incarnation): StoredAccount) -> Result<Self, Self::Error> {
         let writer = Origin::new(RegionId::new(code as u16), incarnation);
         match ((code >> 16) & 3, u16::try_from(code >> 18)) {
             (0, Ok(0)) => Ok(Self::Own(writer)),
             (1, Ok(to)) => Ok(Self::Handed(writer, RegionId::new(to))),
             (2, Ok(0)) if writer == Origin::default() => Ok(Self::Base),
-            _ => Err("an unknown account of a counter"),
+            _ => Err("unknown counter account"),
         }
     }
 }

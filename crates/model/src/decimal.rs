@@ -8,18 +8,18 @@ use std::str::FromStr;
 /// Maximum number of digits after the point.
 pub const SCALE_MAX: u8 = 18;
 /// Maximum number of digits before the point.
-pub const WHOLE_DIGITS_MAX: usize = 20;
+pub const INTEGER_DIGITS_MAX: usize = 20;
 
 /// A decimal number. `1.50` and `1.5` differ under `==`, but are equal under [`Decimal::cmp_value`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decimal {
-    /// All digits as a whole number.
+    /// All digits as an integer: the value is `digits / 10^scale`.
     digits: i128,
     /// The number of digits after the point.
     scale: u8,
 }
 
-/// The text is no decimal number, or has too many digits.
+/// The text is not a decimal number, or has too many digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotDecimal;
 
@@ -67,11 +67,11 @@ impl FromStr for Decimal {
         if scale < 0 && significant > 0 {
             // The cap bounds the allocation; a capped number still fails the check below.
             let zeros = usize::try_from(-scale).map_err(|_| NotDecimal)?;
-            digits.extend(std::iter::repeat_n('0', zeros.min(WHOLE_DIGITS_MAX + 1)));
+            digits.extend(std::iter::repeat_n('0', zeros.min(INTEGER_DIGITS_MAX + 1)));
         }
         scale = scale.max(0);
         let significant = i32::try_from(digits.trim_start_matches('0').len()).map_err(|_| NotDecimal)?;
-        if scale > i32::from(SCALE_MAX) || significant - scale > WHOLE_DIGITS_MAX as i32 {
+        if scale > i32::from(SCALE_MAX) || significant - scale > INTEGER_DIGITS_MAX as i32 {
             return Err(NotDecimal);
         }
         let magnitude: i128 = digits.parse().map_err(|_| NotDecimal)?;
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn other_texts_and_too_many_digits_are_refused() {
-        let many = format!("1{}", "0".repeat(WHOLE_DIGITS_MAX));
+        let many = format!("1{}", "0".repeat(INTEGER_DIGITS_MAX));
         let fine = format!("0.{}1", "0".repeat(usize::from(SCALE_MAX)));
         for text in ["", ".", "1.", ".5", "-", "1,5", "1 000", "0x1", "1e", "1e99999", "1e30", "NaN", &many, &fine] {
             assert_eq!(read(text), None, "{text}");

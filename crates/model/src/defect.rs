@@ -3,7 +3,7 @@
 //! Each defect is a constant in the module `defects` of the lowest crate that has a branch for it, so that a new one
 //! does not rebuild every crate.
 //!
-//! Only the simulator and tests turn on the feature `defects`; the packaged program contains none of them.
+//! Only the simulator and tests enable the feature `defects`; the released binary contains none of them.
 
 /// The defect that is planted in a node, if any. Without the feature `defects` it is empty and cannot be set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,12 +7,12 @@ use crate::{Field, FieldId, FieldKind, Merge, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A field whose type or merge rule was changed.
+/// The history of a field whose type or merge rule was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evolved {
-    /// All types that it has had, the present one last.
+    /// All types that the field has had, the current one last.
     pub kinds: Vec<FieldKind>,
-    /// The slots of its values in records, the present one last. The first one has the id of the field.
+    /// The slots of its values in records, the current one last. The first one has the id of the field.
     #[serde(rename = "places")]
     pub slots: Vec<Slot>,
 }
@@ -31,7 +31,7 @@ pub struct Slot {
 pub type EvolvedFields = BTreeMap<FieldId, Evolved>;
 
 impl Evolved {
-    /// Begins the history of a field that has not changed yet.
+    /// Creates the history of a field that has not changed yet.
     pub fn of(field: &Field) -> Self {
         let slot = Slot { id: field.id, merge: field.merge, kind: field.kind };
         Self { kinds: vec![field.kind], slots: vec![slot] }
@@ -47,7 +47,8 @@ impl Evolved {
         }
     }
 
-    /// Gives the field another type or merge rule. Values that merge differently from then on get the slot `next`.
+    /// Changes the field's type or merge rule. If its values merge differently from now on, they get the slot
+    /// `next_id`.
     pub fn change(&mut self, next: FieldId, kind: FieldKind, merge: Merge) {
         if self.kinds.last() != Some(&kind) {
             self.kinds.push(kind);
@@ -61,7 +62,7 @@ impl Evolved {
 
     /// Returns the slot of new values.
     pub fn present(&self) -> Slot {
-        *self.slots.last().expect("a field has a slot")
+        *self.slots.last().expect("field history has at least one slot")
     }
 }
 

@@ -6,11 +6,11 @@ use crate::{FieldId, Record, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A filter. It holds or does not: there is no third value for null. New variants go last.
+/// A filter. It is true or false: unlike in SQL, null gives no third result. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Filter {
     Test(Test),
-    /// All of these hold, which is so if there are none.
+    /// True if all of these match, and so if the list is empty.
     All(Vec<Filter>),
     Any(Vec<Filter>),
     Not(Box<Filter>),
@@ -18,13 +18,13 @@ pub enum Filter {
     Key(Compare, String),
 }
 
-/// A comparison that holds if any value of a field in this form fulfils it.
+/// A comparison that is true if any of the field's values in this form satisfies it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Test {
     pub field: FieldId,
     pub form: Form,
     pub compare: Compare,
-    /// The value to compare with, which is in the form already.
+    /// The value to compare with, already converted to `form`.
     pub value: Value,
 }
 
@@ -36,10 +36,10 @@ impl Test {
 }
 
 impl Filter {
-    /// The filter that every record fulfils.
+    /// The filter that matches every record.
     pub const EVERYTHING: Self = Self::All(Vec::new());
 
-    /// Returns whether a record, as readers see it, fulfils the filter.
+    /// Returns whether a record, as readers see it, matches the filter.
     pub fn holds(&self, key: &str, record: &Record) -> bool {
         self.evaluate(key, record, &mut BTreeMap::new())
     }
@@ -64,7 +64,7 @@ impl Filter {
         }
     }
 
-    /// `known` keeps converted values, so that a long `IN` folds a text only once.
+    /// `cache` holds converted values, so that a long `IN` folds a text only once.
     fn evaluate(&self, key: &str, record: &Record, known: &mut BTreeMap<(FieldId, Form), Vec<Value>>) -> bool {
         match self {
             Self::Test(Test { field, form, compare, value }) => {

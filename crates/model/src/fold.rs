@@ -1,4 +1,4 @@
-//! Folding: the form of a text in which case and accents do not count, and its words.
+//! Text folding (removal of case and accents), and splitting into words.
 //!
 //! Indexes store the results, so they must be the same on every node and in every release.
 
@@ -66,8 +66,8 @@ mod tests {
         assert_eq!(words("हिन्दी नाम").len(), 2);
     }
 
-    /// A later Unicode assigns further characters. `fold` and `words` must go on treating those as unassigned, or
-    /// indexes keep entries that no write removes.
+    /// A later Unicode version assigns more characters. `fold` and `words` must continue to treat those as unassigned,
+    /// or indexes retain entries that no write removes.
     #[test]
     fn the_tables_are_those_with_which_indexes_were_built() {
         assert_eq!((unicode_normalization::UNICODE_VERSION, char::UNICODE_VERSION), ((18, 0, 0), (17, 0, 0)));

@@ -13,8 +13,8 @@ pub const TEXT_BYTES_MAX: usize = 256;
 pub const INDEXES_MAX: usize = 16;
 /// Maximum number of fields of an index.
 pub const INDEX_FIELDS_MAX: usize = 8;
-/// The byte in a multi-valued column of the one entry of a record that has too many values for an entry each. It is the
-/// tag of no type. Every search in the column reads these entries too.
+/// Marks the single overflow entry of a record that has too many values in a multi-valued column to index each one. No
+/// type has this tag. Every search in the column reads the overflow entries too.
 pub const OVERFLOW_TAG: u8 = 0x7f;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +52,7 @@ impl Index {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compare {
     Equal,
-    /// The value is another one, or there is none.
+    /// The value differs, or is null.
     NotEqual,
     Less,
     LessOrEqual,
@@ -71,14 +71,14 @@ pub struct Condition {
 }
 
 impl Condition {
-    /// Returns whether a record fulfils the condition.
+    /// Returns whether a record satisfies the condition.
     pub fn holds(&self, record: &Record) -> bool {
         self.compare.holds(&value_of(record, self.field), &self.value)
     }
 }
 
 impl Compare {
-    /// Compares the value `found` with `value`. Null equals only null, and is neither less nor greater.
+    /// Compares `actual` with `value`. Null equals only null, and is neither less nor greater than anything.
     pub fn holds(self, found: &Value, value: &Value) -> bool {
         let order = || order(found, value);
         match self {
@@ -140,7 +140,7 @@ pub fn append(bytes: &mut Vec<u8>, value: &Value) {
     }
 }
 
-/// Appends a value of a column, which is in its form already.
+/// Appends a value that is already converted to the column's form, inverted if the column is descending.
 pub fn append_in(bytes: &mut Vec<u8>, column: Column, value: &Value) {
     let at = bytes.len();
     append(bytes, value);

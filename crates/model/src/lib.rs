@@ -3,7 +3,7 @@
 //! Read [`Table`] and [`Field`] first, then [`Record`] and [`Value`]. [`Hlc`] and [`VersionVector`] order writes,
 //! [`cluster::Cluster`] describes regions and nodes, and [`codec`] encodes everything that is stored or sent.
 //!
-//! Pure code: it computes and validates, and never uses a clock, a disk or a socket. Other crates implement the traits
+//! The crate only computes and validates; it never uses a clock, a disk or a socket. Other crates implement the traits
 //! [`time::Clock`] and [`entropy::Entropy`].
 
 pub mod address;

@@ -61,8 +61,8 @@ impl FieldState {
             }
         }
     }
-    /// Returns the remaining total of a counter by account, after deletions. The sum may exceed the 64-bit range,
-    /// because regions count independently. Readers then see the nearest limit of the range.
+    /// Returns the balance of each account of a counter, after deletions. The sum may exceed the 64-bit range, because
+    /// regions count independently. Readers then see it clamped to that range.
     pub fn parts(&self) -> impl Iterator<Item = (Account, i64)> {
         let totals = match self {
             Self::Counter { added, removed, .. } => Some((added, removed)),
@@ -86,7 +86,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// The field with the time at which a copied record was last written in its source. Tables count theirs from 1.
+    /// The hidden field with the time at which a copied record was last written in its source. Declared fields start at
+    /// 1.
     pub const WRITTEN: FieldId = FieldId::new(0);
 
     /// Returns the visible fields: those written after the latest deletion.

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The highest number of entries of a tenant, closed ones included. Every node keeps them in memory. Beyond it
-/// closed entries are purged, and without any, new ones are refused.
+/// Maximum number of entries of a tenant, including closed ones; every node holds them in memory. At the limit closed
+/// entries are purged, and if there are none, new entries are refused.
 pub const ENTRIES_MAX: usize = 50_000;
-/// The number of pieces of evidence that an entry keeps for each topic. The audit log has all.
+/// Maximum number of pieces of evidence that an entry retains per topic. The audit log has all of them.
 pub const EVIDENCE_KEPT: usize = 12;
 /// The time after which a person has to acknowledge an unchanged entry again.
 pub const ACKNOWLEDGEMENT_MS: u64 = 366 * DAY_MS;
@@ -61,7 +61,7 @@ pub mod safeguard {
     pub const RECIPIENTS: &str = "recipients";
     /// Writes keep the recovery point of the tenant's class; the field `mode` is `wait` or `refuse`.
     pub const RECOVERY_POINT: &str = "recovery-point";
-    /// Of the platform: the members of the field `group` sign releases off, and nodes start no other program.
+    /// Of the platform: the members of the field `group` sign releases off, and nodes start no other binary.
     pub const RELEASES: &str = "releases";
     /// Of the platform: keys rotate, pagers and firewalls are tested, reports are signed, and cut-off regions stop.
     pub const BASELINE: &str = "baseline";
@@ -71,7 +71,7 @@ pub mod safeguard {
     pub const GRANTS: &str = "grants";
     /// Of the platform: a tenant's agreement bounds its retention, and decides who keeps its backups.
     pub const RETENTION: &str = "retention";
-    /// Those with which a safe cluster begins. Nodes before feature version 4 ignore them.
+    /// The safeguards with which a safe cluster starts. Nodes before feature version 4 ignore them.
     pub const SAFE: [&str; 4] = [BASELINE, BUDGETS, GRANTS, RETENTION];
 }
 
@@ -100,9 +100,9 @@ pub struct Evidence {
     pub text: String,
     /// The SHA-256 of the document, in hexadecimal.
     pub sha256: Option<String>,
-    /// Whether it found the subject in order.
+    /// Whether the check passed.
     pub is_passed: bool,
-    /// The time that it speaks for, in Unix milliseconds.
+    /// The time to which the evidence refers, in Unix milliseconds.
     pub dated_ms: u64,
     /// The time from which it is too old, in Unix milliseconds.
     pub expires_ms: u64,
@@ -125,9 +125,9 @@ pub struct Entry {
     pub by: Option<UserId>,
     /// The second person who approved this version.
     pub approved_by: Option<UserId>,
-    /// The time at which it was closed: returned, mended, ended. It stays until the registers are full.
+    /// The time at which the entry was closed (returned, fixed, ended). It is retained until the registers are full.
     pub closed_ms: Option<u64>,
-    /// The evidence, ordered by the time that it speaks for.
+    /// The evidence, ordered by `dated_ms`.
     pub evidence: Vec<Evidence>,
     /// The time at which each person last acknowledged this version, in Unix milliseconds.
     pub acknowledged: BTreeMap<UserId, u64>,
@@ -193,12 +193,12 @@ impl Entry {
         self.is_open() && self.content.expires_ms.is_none_or(|expires_ms| now_ms < expires_ms)
     }
 
-    /// Returns the evidence on a topic that speaks for the latest time.
+    /// Returns the evidence on a topic with the latest `dated_ms`.
     pub fn latest(&self, topic: &str) -> Option<&Evidence> {
         self.evidence.iter().rfind(|evidence| evidence.topic == topic)
     }
 
-    /// Returns whether the latest evidence on a topic has passed, and is young enough.
+    /// Returns whether the latest evidence on a topic has passed and has not expired.
     pub fn is_attested(&self, topic: &str, now_ms: u64) -> bool {
         self.latest(topic).is_some_and(|evidence| evidence.is_passed && now_ms < evidence.expires_ms)
     }

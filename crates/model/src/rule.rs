@@ -7,7 +7,7 @@ use crate::{Field, FieldKind, Merge, TableId, Value};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
-/// The highest number of values that a rule lists.
+/// Maximum number of allowed values in a rule.
 pub const ALLOWED_MAX: usize = 256;
 /// The size limit of a pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1024;
@@ -20,7 +20,7 @@ pub struct FieldRule {
     /// The smallest value. A counter allows only 0, which makes it stock: it never falls below zero.
     pub minimum: Option<Value>,
     pub maximum: Option<Value>,
-    /// The least length: characters of a text, bytes, items of a list, members of a map.
+    /// The minimum length: characters of a text, bytes, items of a list, members of a map.
     pub min_length: Option<u32>,
     pub max_length: Option<u32>,
     /// A regular expression that the whole text matches.
@@ -39,7 +39,7 @@ impl FieldRule {
         merge == Merge::Counter && self.minimum.is_some()
     }
 
-    /// Checks that the rules suit the field and each other.
+    /// Checks that the rules apply to the field and do not contradict each other.
     pub fn suits(&self, field: &Field) -> Result<(), String> {
         let kind = field.kind;
         let is_counter = field.merge == Merge::Counter;

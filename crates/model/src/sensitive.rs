@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 pub const PAYMENT: &str = "payment";
 /// The category for which a recipient gets national insurance and social security numbers unmasked.
 pub const GOVERNMENT_ID: &str = "government-id";
-/// The beginning of the text that stands for a number, as in `[masked card]`.
+/// The start of the placeholder for a number, as in `[masked card]`.
 pub const MASKED: &str = "[masked ";
 /// The possible lengths of a card number, in digits (ISO/IEC 7812-1).
 const CARD_DIGITS: std::ops::RangeInclusive<usize> = 13..=19;
@@ -34,7 +34,8 @@ const IBAN_LENGTHS: [(usize, &str); 17] = [
     (32, "LC"),
 ];
 
-/// A kind of number: its name, its category, and the length of one at the beginning of a text that is not empty.
+/// A kind of number: its name, its category, and a function that returns the length of such a number at the start of a
+/// non-empty text.
 type Pattern = (&'static str, &'static str, fn(&[u8]) -> Option<usize>);
 
 const PATTERNS: [Pattern; 4] = [
@@ -44,7 +45,7 @@ const PATTERNS: [Pattern; 4] = [
     ("social security number", GOVERNMENT_ID, social_security_length),
 ];
 
-/// Masks the numbers that one recipient may not get.
+/// Masks the numbers that a recipient is not allowed to receive.
 pub struct Inspection {
     patterns: Vec<Pattern>,
     /// The kinds of numbers that were masked so far.
@@ -52,14 +53,14 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    /// Returns the inspection for a recipient that is registered for these categories.
+    /// Returns a masker for all categories except these, for which the recipient is registered.
     pub fn except<'a>(categories: impl IntoIterator<Item = &'a str>) -> Self {
         let allowed: Vec<&str> = categories.into_iter().collect();
         let patterns = PATTERNS.into_iter().filter(|(_, category, _)| !allowed.contains(category)).collect();
         Self { patterns, found: BTreeSet::new() }
     }
 
-    /// Returns an inspection that masks nothing.
+    /// Returns a masker that masks nothing.
     pub fn none() -> Self {
         Self::except([PAYMENT, GOVERNMENT_ID])
     }
@@ -90,7 +91,7 @@ impl Inspection {
         copied > 0
     }
 
-    /// Masks the numbers in all texts, numbers and names of a value. Returns whether there were any.
+    /// Masks the numbers in all strings, numbers and keys of a JSON value. Returns whether there were any.
     pub fn json(&mut self, value: &mut Value) -> bool {
         let mut is_masked = false;
         match value {
@@ -114,7 +115,7 @@ impl Inspection {
         is_masked
     }
 
-    /// Returns the kinds of numbers that were masked, in words.
+    /// Returns the kinds of numbers that were masked, separated by commas.
     pub fn summary(&self) -> String {
         self.found.iter().copied().collect::<Vec<_>>().join(", ")
     }
@@ -124,7 +125,7 @@ impl Inspection {
         let begins_word = match before {
             // A line of JSON has escapes such as `\n`.
             [.., b'\\', _] | [] => true,
-            // The fraction of a number is no card.
+            // Digits after a decimal point are not a card number.
             [.., b'0'..=b'9', b'.'] => !rest[0].is_ascii_digit(),
             [.., last] => !last.is_ascii_alphanumeric(),
         };

@@ -1,7 +1,8 @@
-//! The messages between a node and `holdfast-search` during a query in SQL over a tenant's tables.
+//! The messages between a node and the executor (`holdfast-search`) during an SQL query over a tenant's tables.
 //!
-//! The node sends the [`Query`], and from then on only responds to the program's [`Request`]s. The program has no
-//! other way to records, so it gets no more than the caller may see. Both are of one version: nothing here is stored.
+//! The node sends the [`Query`], and from then on only responds to the executor's [`Request`]s. The executor has no
+//! other access to records, so it gets no more than the caller may see. Both sides are of the same release, and nothing
+//! here is stored.
 
 pub mod array;
 pub mod port;
@@ -15,20 +16,20 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
-/// The argument with which the program is started for such a query.
+/// The argument with which the executor is started for such a query.
 pub const ARGUMENT: &str = "tables";
-/// The exit status of a program whose time is over.
+/// The exit code of an executor that has timed out.
 pub const TIMEOUT_STATUS: i32 = 124;
 /// The size limit of a message, in bytes.
 const FRAME_BYTES_MAX: usize = 2 * port::RESULT_BYTES_MAX;
 
-/// The meaning of the expressions in which releases differ.
+/// The semantics of the expressions whose results differ between releases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Dialect {
     #[default]
     Postgresql,
-    /// The right results of the releases up to the third.
+    /// The results of the first three releases, except where those were wrong.
     Legacy,
 }
 
@@ -54,14 +55,14 @@ pub struct Query {
     /// The result ends after this many rows, or before the row with which its values exceed `result_bytes_max`.
     pub rows_max: usize,
     pub result_bytes_max: usize,
-    /// Set for a query from PostgreSQL's port, whose result is never cut.
+    /// Set for a query from the PostgreSQL port, whose result is never truncated.
     pub session: Option<port::Session>,
 }
 
-/// A message of the program.
+/// A message from the executor to the node.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub enum Request {
-    /// May precede the names. The node responds with a [`port::CatalogTable`] for each table that the caller may read.
+    /// Optional, before `Tables`. The node responds with a [`port::CatalogTable`] for each table the caller may read.
     Catalog,
     /// Names the tables of the query. The node responds with a [`Schema`] for each.
     Tables(Vec<String>),
@@ -76,7 +77,7 @@ pub enum Request {
 pub struct Schema {
     /// The key, and then the fields.
     pub columns: Vec<(String, FieldKind)>,
-    /// A guess of the number of records, by which joins keep the smaller table in memory.
+    /// An estimate of the number of records, so that joins hold the smaller table in memory.
     pub size_rows: usize,
 }
 
@@ -85,7 +86,7 @@ pub struct Schema {
 pub struct Scan {
     pub table: usize,
     pub columns: Vec<usize>,
-    /// Conditions that all rows of interest fulfil. The node may return others too.
+    /// Conditions that all wanted rows satisfy. The node may return other rows too.
     pub conditions: Vec<Condition>,
     /// The [`Batch::more`] of the previous rows.
     pub after: Option<Vec<u8>>,
@@ -115,7 +116,7 @@ pub struct Answer {
     pub is_truncated: bool,
     /// The number of one table's records whose values a row can have.
     pub records_per_row: usize,
-    /// Takes the place of the columns and rows for PostgreSQL's port.
+    /// Replaces `columns` and `rows` for a query from the PostgreSQL port.
     pub texts: Option<port::TextResult>,
 }
 
@@ -136,7 +137,7 @@ pub fn receive<T: DeserializeOwned>(input: &mut impl Read) -> io::Result<T> {
     decode(&read_frame(input)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// Writes bytes after their number.
+/// Writes bytes with a length prefix.
 pub fn write_frame(output: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     let size_bytes = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     output.write_all(&size_bytes.to_le_bytes())?;
@@ -149,7 +150,7 @@ pub fn read_frame(input: &mut impl Read) -> io::Result<Vec<u8>> {
     input.read_exact(&mut size)?;
     let size_bytes = u32::from_le_bytes(size) as usize;
     if size_bytes > FRAME_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the message is too large"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "SQL executor message is too large"));
     }
     let mut bytes = vec![0; size_bytes];
     input.read_exact(&mut bytes)?;

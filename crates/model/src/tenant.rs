@@ -18,14 +18,15 @@ pub struct Tenant {
     pub tables: Vec<Table>,
 }
 
-/// The limits on the requests of a tenant's users. They hold on each node.
+/// The limits on the requests of a tenant's users. Each node enforces them separately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
     /// The number of requests in a second.
     pub requests_per_second: Option<u32>,
     /// The size of requests and responses in a second, in bytes.
     pub bytes_per_second: Option<u64>,
-    /// The size of its recordings in a region, without further copies. Stored after the others, and only if it is set.
+    /// The size of the tenant's recordings in a region, counting one copy. Stored after the other limits, and only if
+    /// set.
     #[serde(skip)]
     pub stored_bytes: Option<u64>,
 }

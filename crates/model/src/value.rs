@@ -31,7 +31,7 @@ pub enum Value {
     Map(String),
 }
 
-/// An error of converting a JSON value to a field value.
+/// An error in converting a JSON value to a field value.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
     /// The field needs another JSON type.
@@ -66,7 +66,7 @@ pub enum ValueError {
     /// The number is not a decimal, or has too many digits.
     #[error(
         "'{found}' is not a decimal number: at most {whole} digits before the point and {scale} after it, such as 12.50",
-        whole = decimal::WHOLE_DIGITS_MAX,
+        whole = decimal::INTEGER_DIGITS_MAX,
         scale = decimal::SCALE_MAX
     )]
     NotDecimal {
@@ -164,8 +164,8 @@ fn exact_decimal(number: &serde_json::Number) -> Result<Decimal, ValueError> {
     decimal(&text)
 }
 
-/// Refuses an integer that a float would round. Many languages print large floats as integers, with zeros for the last
-/// digits, so only the digits before these count.
+/// Rejects an integer that a float would round. Many languages print large floats as integers padded with zeros, so
+/// trailing zeros are ignored.
 pub fn check_float(number: &str) -> Result<(), ValueError> {
     let whole = number.trim_start_matches(['-', '+', '0']);
     let digits = whole.trim_end_matches('0');

@@ -1,4 +1,4 @@
-//! PostgreSQL's text of an array with one dimension, such as `{a,"b c",NULL}`.
+//! PostgreSQL's text format for one-dimensional arrays, such as `{a,"b c",NULL}`.
 
 const SPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
 
@@ -14,7 +14,7 @@ pub fn print(elements: &[Option<String>]) -> String {
     format!("{{{}}}", elements.iter().map(element).collect::<Vec<_>>().join(","))
 }
 
-/// Returns `None` for a text that is no such array.
+/// Returns `None` if the text is not a one-dimensional array.
 pub fn parse(text: &str) -> Option<Vec<Option<String>>> {
     let mut rest = text.trim_matches(SPACE).strip_prefix('{')?.strip_suffix('}')?.trim_matches(SPACE);
     let mut elements = Vec::new();

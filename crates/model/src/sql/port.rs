@@ -1,7 +1,7 @@
-//! The queries of PostgreSQL's port and their results, on the way between the port, a route and `holdfast-search`.
+//! Queries from the PostgreSQL port and their results, as passed between the port, the API route and `holdfast-search`.
 //!
-//! The node of the port may relay a query to one of another release, so a [`Statement`] and the description of a
-//! [`TextResult`] travel as JSON.
+//! The node with the port may relay a query to a node of another release, so a [`Statement`] and the description of a
+//! [`TextResult`] are sent as JSON.
 
 use crate::FieldKind;
 use serde::{Deserialize, Serialize};
@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 /// The limits of a result. Beyond them the query fails.
 pub const ROWS_MAX: usize = 1_000_000;
 pub const RESULT_BYTES_MAX: usize = 128 << 20;
-/// The size limit of a statement. Those that tools generate are longer than the route's.
+/// Maximum size of a statement. It exceeds the SQL route's limit, because tools generate long statements.
 pub const SQL_BYTES_MAX: usize = 64 << 10;
-/// The longest time of a query, which leaves a margin to the limit of all requests.
+/// Maximum timeout of a query. It leaves a margin below the timeout of all requests.
 pub const TIME_MS_MAX: u64 = 25_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,9 +33,9 @@ pub struct Session {
     pub parameter_types: Vec<u32>,
     /// Whether only the types are wanted. The parameters are null then.
     pub is_described_only: bool,
-    /// By their names in lower case.
+    /// The session's settings, by lower-case name.
     pub settings: BTreeMap<String, String>,
-    /// The route sets these two.
+    /// The API route sets `user` and `database`.
     pub user: String,
     pub database: String,
 }
@@ -53,7 +53,7 @@ pub struct CatalogTable {
 pub struct TextResult {
     /// The name and the type of each column.
     pub columns: Vec<(String, u32)>,
-    /// The declared types, or else those that the places of the parameters suggest.
+    /// The declared type of each parameter, or else the type inferred from its context.
     pub parameter_types: Vec<u32>,
     pub row_count: usize,
     /// The cells of all rows, as in a `DataRow` of the protocol: each follows its length, and null has the length -1.
@@ -64,7 +64,7 @@ pub struct TextResult {
 impl TextResult {
     /// Appends the description to the cells, which are too large to be copied.
     pub fn into_body(mut self) -> Vec<u8> {
-        let description = serde_json::to_vec(&self).expect("it has only texts and numbers");
+        let description = serde_json::to_vec(&self).expect("result description serialises as JSON");
         self.cells.extend_from_slice(&description);
         self.cells.extend((description.len() as u32).to_be_bytes());
         self.cells
@@ -84,7 +84,7 @@ pub fn put_cell(cells: &mut Vec<u8>, cell: Option<&[u8]>) {
     cells.extend_from_slice(cell.unwrap_or_default());
 }
 
-/// Takes the first cell off `cells`. Returns `None` if there is none, or if it is damaged.
+/// Takes the first cell off `cells`: `Some(None)` for null. Returns `None` if there is no cell, or if it is damaged.
 pub fn take_cell<'a>(cells: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let (size_bytes, rest) = cells.split_first_chunk()?;
     let size_bytes = usize::try_from(i32::from_be_bytes(*size_bytes)).ok();

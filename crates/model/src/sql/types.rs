@@ -1,6 +1,6 @@
-//! PostgreSQL's types, by the numbers (OIDs) that its protocol and its catalog have for them.
+//! PostgreSQL's types, identified by the OIDs that its protocol and catalog use.
 
-/// The type of a parameter that takes its type from its place.
+/// The type of a parameter whose type is inferred from its context.
 pub const UNSPECIFIED: u32 = 0;
 pub const BOOL: u32 = 16;
 pub const BYTEA: u32 = 17;
@@ -28,7 +28,7 @@ pub struct Type {
     pub oid: u32,
     pub array_oid: u32,
     pub name: &'static str,
-    /// The name in the SQL standard, where that is another.
+    /// The name in the SQL standard, if it has one; otherwise the same as `name`.
     pub sql_name: &'static str,
     /// -1 if it varies.
     pub size_bytes: i16,

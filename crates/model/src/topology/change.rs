@@ -4,10 +4,10 @@ use super::Layout;
 use crate::{GroupId, NodeId, PartitionId, RegionId, TenantId};
 use serde::{Deserialize, Serialize};
 
-/// New variants go last.
+/// The operation that a topology change performs. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// Gives a node that has joined its replicas. It begins by itself once the node runs.
+    /// Assigns replicas to a node that has joined. It starts automatically once the node runs.
     Admit(NodeId),
     Drain(NodeId),
     Undrain(NodeId),
@@ -36,21 +36,21 @@ pub enum Change {
     SetHealing(super::extension::Healing),
 }
 
-/// The author of the changes that the cluster begins by itself. It is no valid login.
+/// The author of the changes that the cluster starts by itself. It is not a valid login.
 pub const HEALER: &str = "(healing)";
 
 /// The change that is in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Running {
-    /// The epoch with which it began.
+    /// The epoch in which it started.
     pub id: u64,
     pub change: Change,
     /// A description for people, such as `remove node eu-2`.
     pub title: String,
-    /// The login of the person who began it, or [`HEALER`].
+    /// The login of the person who started it, or [`HEALER`].
     pub by: String,
     pub began_ms: u64,
-    /// The number of the present stage, from 0. Each kind of change has its own stages.
+    /// The number of the current stage, from 0. Each kind of change has its own stages.
     pub stage: u8,
     /// The layout before it, to which a cancellation returns.
     pub before: Layout,

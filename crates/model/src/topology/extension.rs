@@ -1,5 +1,5 @@
-//! The members of a topology that the first format lacks. They are stored only once they differ from their defaults,
-//! which needs all nodes upgraded.
+//! The fields of a topology that its first stored format does not have. They are stored only once they differ from
+//! their defaults, which requires all nodes to be upgraded.
 
 use crate::duration::MINUTE_MS;
 use crate::{GroupId, NodeId, RegionId, TenantId};
@@ -11,7 +11,8 @@ pub struct Extension {
     pub healing: Healing,
     /// The nodes that healing has drained, also after their return.
     pub outages: BTreeMap<NodeId, Outage>,
-    /// The first voters of each added group, until it is known to exist. They must agree, whatever the layout becomes.
+    /// The initial voters of each added group, until it is known to exist. They are fixed here because all of them must
+    /// create the group with the same members, even if the layout changes meanwhile.
     pub founders: BTreeMap<(RegionId, GroupId), BTreeSet<NodeId>>,
     /// A tenant that grows faster than it is copied, with the delay of each of its writes in milliseconds.
     pub slowed: Option<(TenantId, u64)>,
@@ -33,7 +34,7 @@ impl Default for Healing {
     }
 }
 
-/// New variants go last.
+/// The state of a node that healing has drained. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outage {
     /// The node is undrained once it runs steadily.

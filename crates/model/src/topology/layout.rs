@@ -1,4 +1,4 @@
-//! The wanted voters of each group, and the wanted group of each partition.
+//! The target voters of each group, and the target group of each partition.
 
 use crate::cluster::Cluster;
 use crate::{GroupId, NodeId, PartitionId, RegionId};
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// The number of voters of a data group, and of a region's voters in the control group, if it has enough nodes.
 pub const COPIES: usize = 3;
-/// The most data groups of a region.
+/// Maximum number of data groups in a region.
 pub const GROUPS_MAX: u16 = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

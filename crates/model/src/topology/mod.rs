@@ -1,8 +1,11 @@
-//! The topology: the nodes and regions that a cluster has now, and the wanted place of each replica and partition.
+//! The topology: the current nodes and regions of a cluster, and the target placement of each replica and partition.
 //!
-//! The control group stores it, and each change raises its epoch. Until a cluster is adopted, its topology has the epoch
-//! 0 and follows from the description: every node votes in every group. Groups move towards the [`Layout`] by
-//! themselves, so it says where data shall be, and never proves where it is.
+//! The control group stores it, and each change increments its epoch. Until a cluster is adopted, its topology has
+//! epoch 0 and is derived from `cluster.toml`: every node votes in every group. Groups converge on the [`Layout`] by
+//! themselves, so it says where data should be, and never proves where it is.
+//!
+//! Invariant: a topology whose extension has only default values is encoded in the first format, so nodes of older
+//! releases can decode it.
 
 mod change;
 mod extension;
@@ -32,12 +35,12 @@ pub struct Topology {
     /// The version; 0 until the cluster is adopted.
     #[serde(skip)]
     pub epoch: u64,
-    /// The present regions and nodes, also those that join or leave.
+    /// The current regions and nodes, including those that are joining or leaving.
     pub cluster: Cluster,
-    /// The description at the adoption. Log entries from before it were applied with it, and must be again.
+    /// The description at the time of adoption. Earlier log entries were applied with it, and must be replayed with it.
     pub founding: Cluster,
     pub members: BTreeMap<NodeId, Member>,
-    /// The states of the regions that do not simply serve.
+    /// The regions that are joining, fenced or leaving. All others are serving.
     pub regions: BTreeMap<RegionId, RegionState>,
     pub layout: Layout,
     /// The groups in which some region may still have a partition, besides the one in the layout.
@@ -58,7 +61,7 @@ pub struct Topology {
     pub extension: Extension,
 }
 
-/// Begins the second format, in which the extension precedes all of the first. That begins with the epoch.
+/// Takes the place of the epoch at the start of the second format; the extension and the first format follow it.
 const EXTENDED: u64 = u64::MAX;
 
 impl Serialize for Topology {
@@ -90,7 +93,7 @@ impl<'de> de::Visitor<'de> for EitherFormat {
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut parts: A) -> Result<Topology, A::Error> {
         #[derive(Deserialize)]
         struct Rest(#[serde(with = "Topology")] Topology);
-        let short = || de::Error::custom("the topology ends early");
+        let short = || de::Error::custom("truncated topology");
         let (extension, epoch) = match parts.next_element()?.ok_or_else(short)? {
             EXTENDED => parts.next_element()?.ok_or_else(short)?,
             epoch => (Extension::default(), epoch),
@@ -149,7 +152,7 @@ impl Topology {
         self.members.get(&node).map(|member| member.state)
     }
 
-    /// Returns whether a node is drained because it was taken for dead.
+    /// Returns whether healing has drained a node because it seemed dead.
     pub fn is_evacuated(&self, node: NodeId) -> bool {
         matches!(self.extension.outages.get(&node), Some(Outage::First | Outage::Repeated))
     }
@@ -172,19 +175,19 @@ impl Topology {
         self.cluster.region(region).into_iter().flat_map(|region| &region.nodes).map(|node| node.id).collect()
     }
 
-    /// Returns the name of a present or former node, or else its id.
+    /// Returns the name of a current or former node, or else its id.
     pub fn node_name(&self, id: NodeId) -> String {
         let present = self.cluster.node(id).map(|(_, node)| &node.name);
         present.or_else(|| Some(&self.former_nodes.get(&id)?.name)).map_or_else(|| id.to_string(), String::clone)
     }
 
-    /// Returns the name of a present or former region, or else its id.
+    /// Returns the name of a current or former region, or else its id.
     pub fn region_name(&self, id: RegionId) -> String {
         let present = self.cluster.region(id).map(|region| &region.name);
         present.or_else(|| Some(&self.former_regions.get(&id)?.name)).map_or_else(|| id.to_string(), String::clone)
     }
 
-    /// Returns the number of data groups in each region. The description has only those of the first day.
+    /// Returns the number of data groups in each region. `cluster.groups` is only the initial number.
     pub fn groups(&self) -> u16 {
         self.layout.replicas.last_key_value().map_or(self.cluster.groups, |((_, last), _)| last.get() + 1)
     }
@@ -193,12 +196,12 @@ impl Topology {
         (0..self.groups()).map(GroupId::new)
     }
 
-    /// Returns the group that shall have a partition, in every region.
+    /// Returns the target group of a partition, which is the same in every region.
     pub fn group_of(&self, partition: PartitionId) -> GroupId {
         self.layout.moved.get(&partition).copied().unwrap_or_else(|| partition.group(self.cluster.groups))
     }
 
-    /// Returns the wanted voters of a group, the preferred leader first. The region does not matter for control.
+    /// Returns the target voters of a group, the preferred leader first. `region` is ignored for the control group.
     pub fn voters(&self, region: RegionId, group: GroupId) -> &[NodeId] {
         match group {
             GroupId::CONTROL => &self.layout.control,
@@ -206,7 +209,7 @@ impl Topology {
         }
     }
 
-    /// Returns the wanted members of a group. All nodes follow the control group and their region's home group.
+    /// Returns the target members of a group. Every node is in the control group and in its region's home group.
     pub fn wanted_members(&self, region: RegionId, group: GroupId) -> BTreeSet<NodeId> {
         match group {
             GroupId::CONTROL => self.members.keys().copied().collect(),
@@ -215,8 +218,8 @@ impl Topology {
         }
     }
 
-    /// Returns the nodes of a region in the order in which to ask them for a group: its wanted voters first. Those are
-    /// rotated by `turn`, to spread the load.
+    /// Returns the nodes of a region in the order in which to try them for a group: its target voters first. Those are
+    /// rotated by `rotation`, to spread the load.
     pub fn candidates(&self, region: RegionId, group: GroupId, turn: usize) -> Vec<NodeId> {
         let mut nodes = self.voters(region, group).to_vec();
         let count = nodes.len().max(1);

@@ -1,4 +1,4 @@
-//! The life of a node in the topology: invited by a token, a member, and on record after its removal.
+//! The life cycle of a node in the topology: its join token, its membership, and the record of its removal.
 
 use crate::NodeId;
 use serde::{Deserialize, Serialize};
@@ -21,9 +21,9 @@ pub struct Member {
     pub state: NodeState,
     /// The failure domain. The replicas of a group are in different ones if possible.
     pub rack: Option<String>,
-    /// The node whose replicas a joining one takes, and which is removed then.
+    /// The node whose replicas this joining node takes over, and which is then removed.
     pub replaces: Option<NodeId>,
-    /// The report of a leaving node.
+    /// Set once a leaving node has reported the destruction of its key.
     pub destruction: Option<KeyDestruction>,
 }
 
@@ -36,7 +36,7 @@ pub struct JoinToken {
     pub zone: String,
     pub rack: Option<String>,
     pub replaces: Option<NodeId>,
-    /// The login of the person who asked for it.
+    /// The login of the person who requested the token.
     pub by: String,
     pub expires_ms: u64,
     /// The node that has used it, with the hash of its public key. Only that key may repeat the request.
@@ -57,7 +57,8 @@ pub struct FormerNode {
 /// The record that the disk of a removed node cannot be read any more. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyDestruction {
-    /// The node has reported it, with the names of the keys. It has none if its data was not encrypted.
+    /// The node has reported the destruction. `keys` names the destroyed keys; it is empty if the data was not
+    /// encrypted.
     Reported { at_ms: u64, keys: Vec<String> },
     /// A person has stated that the disk is destroyed.
     Attested { at_ms: u64, by: String, evidence: String },

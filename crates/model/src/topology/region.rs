@@ -1,14 +1,17 @@
-//! The states of regions, and the record of those that are gone.
+//! The states of regions, and the record of removed ones.
+//!
+//! Invariant: a change counts as lost only if its region was forgotten and it is beyond the cut of every region of its
+//! tenant.
 
 use super::Topology;
 use crate::{NodeId, Origin, PartitionId, RegionId, Tenant, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The changes of a fenced region that each other region had when it stopped taking them, by region and partition.
+/// For each other region and partition, the changes that it had received when it stopped pulling from a fenced region.
 pub type Cuts = BTreeMap<RegionId, BTreeMap<PartitionId, VersionVector>>;
 
-/// The state of a region that does not simply serve. New variants go last.
+/// The state of a region that is not serving. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegionState {
     /// It fetches the platform's data, and serves no client yet. Its first node has created its groups.
@@ -38,7 +41,7 @@ pub struct Losses {
     pub missing: BTreeMap<TenantId, MissingChanges>,
     /// The tenants that had no other region.
     pub only_there: BTreeSet<TenantId>,
-    /// The number of changes beyond the cut that it brought along, if it has returned.
+    /// The number of changes beyond the cut that the region delivered after it returned; `None` until then.
     pub late_changes: Option<u64>,
 }
 

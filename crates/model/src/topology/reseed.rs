@@ -1,4 +1,8 @@
-//! The topology with which a restored cluster starts. Its nodes know only their description, and its logs begin anew.
+//! The topology with which a restored cluster starts. Its nodes know only `cluster.toml`, and its Raft logs start
+//! empty.
+//!
+//! Invariant: the new epoch is higher than those of the restored topology and of the last backup, and every node or
+//! region of those two that the new description omits is recorded as former, so that its id is never reused.
 
 use super::{COPIES, Cuts, FormerNode, FormerRegion, Layout, Residence, Topology};
 use crate::cluster::Cluster;
@@ -22,8 +26,8 @@ impl Topology {
         }
         next.layout = Layout { moved: self.layout.moved.clone(), ..next.spread(self.groups().max(latest.groups())) };
         next.extension.healing = latest.extension.healing;
-        // Each region is back at another stage of its own moves, so a partition that has ever moved may be in any
-        // group.
+        // Each region is restored at a different stage of its own moves, so a partition that has ever moved may be in
+        // any group.
         let moved = [self, latest].into_iter().flat_map(|one| one.layout.moved.keys().chain(one.unsettled.keys()));
         for partition in moved.copied().collect::<BTreeSet<PartitionId>>() {
             let wanted = next.group_of(partition);
@@ -35,11 +39,10 @@ impl Topology {
         Ok(next)
     }
 
-    /// Keeps refusing the nodes and authorities that the last backup refuses. Its online authorities retire too: their
-    /// signature was safe only with the pinned keys, which the new machines do not have.
+    /// Carries over the revoked nodes and retired authorities of the last backup. Its online authorities are retired
+    /// too: their signature was safe only together with the pinned keys, which the new machines do not have.
     ///
-    /// # Errors
-    /// This topology has a node whose key may be in other hands.
+    /// This topology has a node whose key may be compromised.
     pub fn keep_distrust(&mut self, before: &Self, latest: &Self) -> Result<(), String> {
         for root in [before, latest].into_iter().flat_map(|one| one.trust.retired.iter().chain(&one.trust.online)) {
             if !self.trust.retired.contains(root) {
@@ -56,9 +59,9 @@ impl Topology {
         }
     }
 
-    /// Takes a tenant over from the topology `before` the restore. Returns those of its regions that are left.
+    /// Carries a tenant's residence over from the topology `before` the restore. Returns its regions that still exist.
     ///
-    /// A change of its regions ends where it is: regions that were copying the tenant erase their copy.
+    /// A move in progress is abandoned: regions that were copying the tenant erase their copy.
     pub fn resettle(&mut self, before: &Self, tenant: &Tenant) -> Vec<RegionId> {
         let exists = |region: &RegionId| self.cluster.region(*region).is_some();
         let regions: Vec<RegionId> = tenant.allowed_regions.iter().copied().filter(exists).collect();
@@ -122,7 +125,7 @@ impl Topology {
         voters
     }
 
-    /// Records the nodes and regions that the description lacks, so that their ids are never used again.
+    /// Records the nodes and regions that the description omits, so that their ids are never reused.
     fn record_former(&mut self, before: &Self, latest: &Self, now_ms: u64) {
         let mut nodes = before.former_nodes.clone();
         let mut regions = before.former_regions.clone();

@@ -1,4 +1,7 @@
-//! The progress of a change of a tenant's regions, and what earlier ones have left behind.
+//! The progress of a tenant's move between regions, and the state that earlier moves have left.
+//!
+//! Invariant: a region receives the content of a tenant's changes only if the tenant allows that region, or a move is
+//! filling it.
 
 use super::Topology;
 use crate::{Origin, RegionId, Tenant, TenantId, VersionVector};
@@ -7,13 +10,13 @@ use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Residence {
-    /// The epoch of the topology in which the tenant got its present regions, or a barrier was lifted.
+    /// The topology epoch in which the tenant got its current regions, or a barrier was lifted.
     pub epoch: u64,
-    /// The regions that copy the tenant, and serve it to nobody yet.
+    /// The regions that are copying the tenant, and do not serve it yet.
     pub filling: BTreeSet<RegionId>,
-    /// The regions that serve the tenant no more, and have not confirmed that they have erased it.
+    /// The regions that no longer serve the tenant, and have not yet confirmed its erasure.
     pub leaving: BTreeSet<RegionId>,
-    /// The present regions that got the tenant as a copy.
+    /// The current regions that received the tenant by a move.
     pub added: BTreeSet<RegionId>,
     /// The regions that have ever left the tenant. Their audit logs still have values of its records.
     pub former: BTreeSet<RegionId>,
@@ -25,9 +28,9 @@ pub struct Residence {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// The epoch in which it began.
+    /// The epoch in which the move started.
     pub id: u64,
-    /// The coming regions, the home first.
+    /// The target regions, the home region first.
     pub to: Vec<RegionId>,
     /// Set once the new regions are filled.
     pub barrier: Option<Barrier>,
@@ -58,8 +61,8 @@ impl Topology {
         self.receives(tenant, region) || self.residences.get(&tenant.id).is_some_and(|of| of.former.contains(&region))
     }
 
-    /// Returns whether a change precedes the tenant's last move. A region that copies the tenant needs only its header,
-    /// and no change log may have more.
+    /// Returns whether a change precedes the tenant's last move. A region that copies the tenant needs only the header
+    /// of such a change, and its content may no longer be in any change log.
     pub fn precedes_move(&self, tenant: TenantId, origin: Origin, sequence: u64) -> bool {
         self.residences.get(&tenant).is_some_and(|residence| sequence <= residence.cut.get(origin))
     }

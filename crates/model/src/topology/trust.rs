@@ -21,7 +21,7 @@ pub struct Trust {
     /// The online authority that issues the certificates of the API. It changes later, because clients must trust it.
     pub api_issuer: Fingerprint,
     pub rotation: Option<AuthorityRotation>,
-    /// The authorities that count no more, even if a node's configuration has them.
+    /// The authorities that are no longer trusted, even if a node's configuration lists them.
     pub retired: Vec<Root>,
     /// The pinned key of each node's link.
     pub keys: BTreeMap<NodeId, Fingerprint>,
@@ -56,10 +56,10 @@ pub enum CertificateUse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SignedBy {
     Online(Fingerprint),
-    /// One that `holdfast init` created.
+    /// An offline authority that `holdfast init` created.
     Offline,
     Retired,
-    /// One of the operator, who also renews the certificate.
+    /// The operator's own authority; the operator also renews the certificate.
     Foreign,
 }
 
