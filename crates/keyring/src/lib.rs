@@ -24,7 +24,7 @@ pub use secret::Secret;
 pub use signing::{Signature, SigningKey, VerifyingKey};
 pub use stream::StreamKey;
 
-/// An error of reading a key or a signature from its stored form.
+/// An error in decoding a key or a signature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The text is not standard base64.

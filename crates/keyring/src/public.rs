@@ -19,7 +19,7 @@ pub enum Algorithm {
 pub struct PublicKey(ParsedPublicKey);
 
 impl PublicKey {
-    /// Reads a `SubjectPublicKeyInfo` in DER, or the bare point of a curve. Returns `None` if it is no key of the
+    /// Parses a `SubjectPublicKeyInfo` in DER, or a bare curve point. Returns `None` if it is not a key of this
     /// algorithm.
     pub fn parse(algorithm: Algorithm, bytes: &[u8]) -> Option<Self> {
         let algorithm: &'static dyn VerificationAlgorithm = match algorithm {

@@ -29,7 +29,7 @@ pub struct SealKey {
 
 /// The sealed value cannot be opened with this key and context.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("does not open")]
+#[error("decryption failed")]
 pub struct DoesNotOpen;
 
 impl SealKey {
