@@ -11,7 +11,7 @@ use std::io;
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 pub(crate) const SEALED_BYTES: usize = CHUNK_BYTES + TAG_SIZE_BYTES;
 
-/// Returns the head followed by the encrypted chunks. Empty content has one empty chunk.
+/// Returns the header followed by the encrypted chunks. Empty content has one empty chunk.
 pub(crate) fn seal(secret: &Secret, head: &Head, content: &[u8]) -> Vec<u8> {
     let key = ChunkKey::new(secret);
     let count = content.len().div_ceil(CHUNK_BYTES).max(1);
@@ -27,7 +27,7 @@ pub(crate) fn seal(secret: &Secret, head: &Head, content: &[u8]) -> Vec<u8> {
     sealed
 }
 
-/// Decrypts the bytes that follow the head.
+/// Decrypts the bytes that follow the header.
 pub(crate) fn unseal(secret: &Secret, sealed: &[u8]) -> io::Result<Vec<u8>> {
     let key = ChunkKey::new(secret);
     let count = sealed.len().div_ceil(SEALED_BYTES);
@@ -40,5 +40,5 @@ pub(crate) fn unseal(secret: &Secret, sealed: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 pub(crate) fn damaged(_: DoesNotOpen) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "a part of it is damaged or missing: it does not open")
+    io::Error::new(io::ErrorKind::InvalidData, "cannot decrypt file: a chunk is damaged or missing")
 }

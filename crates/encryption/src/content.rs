@@ -61,7 +61,7 @@ impl Content {
         sealed.saturating_sub(sealed.div_ceil(SEALED_BYTES as u64) * TAG_SIZE_BYTES as u64)
     }
 
-    /// Fills `bytes` with the content from offset `at` on.
+    /// Fills `bytes` with the content from `offset` on.
     ///
     /// # Errors
     /// The file has fewer bytes, is damaged, or cannot be read.
@@ -100,7 +100,7 @@ pub fn secret_of(path: &Path, files: &Files) -> io::Result<Option<Secret>> {
 pub struct Reader {
     content: Content,
     at: u64,
-    /// The plaintext of the last chunk read. It is valid only while `number` is set.
+    /// The plaintext of the last chunk read. It is valid only while `chunk_number` is set.
     chunk: Vec<u8>,
     number: Option<u64>,
 }

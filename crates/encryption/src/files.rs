@@ -28,7 +28,7 @@ impl Files {
         self.0.as_ref().map(StoreKey::hold)
     }
 
-    /// Generates the key and the head of a new file. Returns `None` without a store key.
+    /// Generates the key and the header of a new file. Returns `None` without a store key.
     pub fn begin(&self, layout: Layout) -> Option<(Secret, Head)> {
         self.0.as_ref().map(|key| key.begin(layout))
     }
@@ -41,7 +41,7 @@ impl Files {
         match &self.0 {
             Some(key) => key.open(layout, prefix),
             None if is_marked(prefix) => {
-                let refused = "it is encrypted, and no root key was given";
+                let refused = "file is encrypted, and no root key was given";
                 Err(io::Error::new(io::ErrorKind::PermissionDenied, refused))
             }
             None => Ok(None),

@@ -1,5 +1,5 @@
-//! The beginning of every encrypted file: a marker, the layout of the rest, and the file's key, wrapped by the node's
-//! store key or by the key of a tenant.
+//! The header of every encrypted file: a marker, the layout of the rest, and the file's key, wrapped by the node's
+//! store key or by a tenant's key.
 
 use crate::records::Records;
 use keyring::seal::OVERHEAD_BYTES;
@@ -17,15 +17,15 @@ pub const HEAD_BYTES: usize = MARKER.len() + 1 + SECRET_SIZE_BYTES + OVERHEAD_BY
 
 pub type Head = [u8; HEAD_BYTES];
 
-/// The layout of an encrypted file after its head. A changed layout gets a new number.
+/// The layout of an encrypted file after its header. A changed layout gets a new number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Layout {
-    /// The files of RocksDB: a page with the head, then content under a stream cipher ([`keyring::StreamKey`]).
+    /// RocksDB's files: a page with the header, then content under a stream cipher ([`keyring::StreamKey`]).
     Stream = 1,
     /// Files that are written once: sealed chunks ([`crate::content`]).
     Chunks = 2,
-    /// Nothing follows: the key in the head is that of a tenant.
+    /// Nothing follows: the header holds a tenant's key.
     TenantKey = 3,
 }
 
@@ -38,13 +38,13 @@ pub struct StoreKey {
 }
 
 pub(crate) struct Shared {
-    /// The permanent secret, from which `permanent`, `names` and the keys of append-only files are derived.
+    /// The permanent secret, from which `permanent`, `name_key` and the keys of append-only files are derived.
     secret: Secret,
     permanent: WrappingKey,
     names: SealKey,
     /// The versions for databases and keys of tenants, the newest last. There are several during a rotation.
     pub(crate) versions: RwLock<Vec<WrappingKey>>,
-    /// Held for reading by [`StoreKey::hold`], and for writing while a rotation rewrites heads.
+    /// Held for reading by [`StoreKey::hold`], and for writing while a rotation rewrites headers.
     pub(crate) rotation_lock: RwLock<()>,
     pub(crate) entropy: Arc<dyn Entropy>,
 }
@@ -91,13 +91,13 @@ impl StoreKey {
         self.shared.versions.read().iter().map(|version| version.id.clone()).collect()
     }
 
-    /// Blocks key rotation. Hold it from creating a head until it is written, from reading one until it is unwrapped,
-    /// and while renaming or linking a file: a rotation that misses a file destroys its key.
+    /// Blocks key rotation. Hold the guard from creating a header until it is written, from reading one until it is
+    /// unwrapped, and while renaming or linking a file: a rotation that misses a file destroys its key.
     pub fn hold(&self) -> Hold<'_> {
         self.shared.rotation_lock.read_recursive()
     }
 
-    /// Generates the key of a new file, and returns it with the head to write.
+    /// Generates the key of a new file, and returns it with the header to write.
     pub fn begin(&self, layout: Layout) -> (Secret, Head) {
         let secret = Secret::generate(&*self.shared.entropy);
         let head = self.head(layout, &secret);
@@ -119,17 +119,16 @@ impl StoreKey {
 
     /// Returns the key of a file that begins with these bytes, or `None` if it is not encrypted.
     ///
-    /// # Errors
-    /// The head is damaged, or belongs to another key or to another layout.
+    /// The header is damaged, or belongs to another key or to another layout.
     pub fn open(&self, layout: Layout, prefix: &[u8]) -> io::Result<Option<Secret>> {
         if !is_marked(prefix) {
             return Ok(None);
         }
         let versions = self.shared.versions.read();
         let mut keys = self.tenant.as_deref().into_iter().chain(versions.iter()).chain([&self.shared.permanent]);
-        let refused = "it is encrypted under another store key or a destroyed key, or its first bytes are damaged";
-        let refused = || io::Error::new(io::ErrorKind::InvalidData, refused);
-        keys.find_map(|key| key.open(layout, prefix)).map(Some).ok_or_else(refused)
+        let message = "file is encrypted under another store key or a destroyed key, or its header is damaged";
+        let invalid = || io::Error::new(io::ErrorKind::InvalidData, message);
+        keys.find_map(|key| key.open(layout, prefix)).map(Some).ok_or_else(invalid)
     }
 
     /// Returns the key for names on the disk.
@@ -160,7 +159,7 @@ pub(crate) fn id_of(secret: &Secret) -> String {
     hex::encode(&secret.derive("id").as_bytes()[..8])
 }
 
-/// Returns the marker and the layout byte. They begin the head, and are the associated data of the wrapped key.
+/// Returns the marker and the layout byte. They start the header, and are the associated data of the wrapped key.
 fn label(layout: Layout) -> [u8; MARKER.len() + 1] {
     let mut label = [layout as u8; MARKER.len() + 1];
     label[..MARKER.len()].copy_from_slice(&MARKER);

@@ -1,4 +1,4 @@
-//! The file beside a node's data that has its store key, wrapped by the root key.
+//! The file in a node's data folder that holds its store key, wrapped by the root key.
 //!
 //! While the root key is being replaced, the file holds the store key twice: [`KeyFile::add`] wraps it under the new
 //! root key too, and [`KeyFile::keep_only`] drops the old copy. So the node starts after a crash at any step.
@@ -22,7 +22,7 @@ const VERSION: u32 = 2;
 /// Binds a wrapped key to its use.
 const PURPOSE: &[u8] = b"holdfast store key";
 
-/// An error of reading or changing the key file. Each message says what to do.
+/// An error in reading or changing the key file. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     /// The store key is not wrapped under the given root key.
@@ -131,7 +131,7 @@ impl KeyFile {
         };
         let unwrap = |text: &String| {
             let secret = STANDARD.decode(text).ok().and_then(|key| root.wraps.unwrap(&key, PURPOSE).ok());
-            let reason = "it does not open with its root key".into();
+            let reason = "its root key does not decrypt it".into();
             secret.ok_or_else(|| KeyError::Damaged { path: path(), reason })
         };
         Ok((unwrap(&wrapped.store_key)?, wrapped.versions.iter().map(unwrap).collect::<Result<_, _>>()?))
@@ -147,7 +147,7 @@ impl KeyFile {
         self.stored.root_key.as_deref()
     }
 
-    /// Notes the file with the root key, for tools that only know the data folder.
+    /// Records the path of the root key's file, for tools that only know the data folder.
     ///
     /// # Errors
     /// The key file cannot be written.
@@ -169,8 +169,7 @@ impl KeyFile {
 
     /// Removes the copies of the store key that are wrapped under other root keys.
     ///
-    /// # Errors
-    /// It does not open the store key, or the file cannot be written.
+    /// `root` does not open the store key, or the file cannot be written.
     pub fn keep_only(&mut self, root: &RootKey) -> Result<(), KeyError> {
         self.unwrap(root)?;
         self.stored.wrapped.retain(|wrapped| wrapped.root == root.id());
@@ -195,7 +194,8 @@ impl KeyFile {
     }
 
     fn write(&self) -> Result<(), KeyError> {
-        let text = serde_json::to_string_pretty(&self.stored).expect("texts have a JSON form");
+        let text = serde_json::to_string_pretty(&self.stored).expect("key file serialises as JSON");
+        // Opened before the rename, so that the replaced content can still be wiped after it.
         let old = OpenOptions::new().write(true).open(&self.path).ok();
         replace_secret(&self.path, text).and_then(|()| old.map_or(Ok(()), wipe)).map_err(failed(&self.path))
     }
@@ -210,8 +210,8 @@ pub fn lock(data: &Path) -> Result<File, KeyError> {
     File::open(data).and_then(|folder| folder.lock().map(|()| folder)).map_err(failed(data))
 }
 
-/// Overwrites a file with keys and deletes it durably, and so the copy that an interrupted [`replace_secret`] has left.
-/// A file that is gone already is no error.
+/// Zeroes a key file and deletes it durably, together with the temporary copy that an interrupted [`replace_secret`]
+/// may have left. A missing file is not an error.
 ///
 /// # Errors
 /// An I/O error.

@@ -1,6 +1,6 @@
 //! Encryption at rest: the keys of a node's disk, and the formats of encrypted files.
 //!
-//! The operator's [`RootKey`] wraps the node's [`StoreKey`], which [`key_file`] keeps beside the data. The store key
+//! The operator's [`RootKey`] wraps the node's [`StoreKey`], which [`key_file`] stores beside the data. The store key
 //! wraps the keys of tenants, and each file has its own key in its [`head`], wrapped by its tenant's key or by the
 //! store key. So replacing a key rewrites no data ([`rotation`]).
 //!

@@ -1,4 +1,5 @@
-//! Records in files that are appended to. Each is sealed alone, so that damage costs only the records it hits.
+//! Encrypts the records of append-only files. Each is sealed separately, so that damage affects only the records it
+//! hits.
 
 use keyring::SealKey;
 use keyring::seal::{DoesNotOpen, OVERHEAD_BYTES, VERSION};

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// The time that a command has to print the key.
+/// The time within which a command must print the key.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of bytes read from the file or the command.
 const TEXT_BYTES_MAX: u64 = 4096;
@@ -53,7 +53,7 @@ pub enum RootSource {
     Command(Vec<String>),
 }
 
-/// The reason why there is no root key. Each message says what to do.
+/// An error in reading the root key. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum NoRootKey {
     /// The file cannot be read.
@@ -65,11 +65,11 @@ pub enum NoRootKey {
     /// Other users may read the file.
     #[error("{path}: every user of this machine may read the root key: run `chmod o= {path}`, and rotate the key")]
     Exposed { path: String },
-    /// The text is no key.
-    #[error("{place}: no root key: it must be 32 random bytes as base64, as `openssl rand -base64 32` prints them")]
+    /// The text is not a key.
+    #[error("{location}: no root key: it must be 32 random bytes as base64, as `openssl rand -base64 32` prints them")]
     NotAKey {
         /// The file or the command.
-        place: String,
+        location: String,
     },
     /// The command failed.
     #[error("the command for the root key, {command}: {reason}")]
@@ -79,10 +79,10 @@ pub enum NoRootKey {
 impl RootSource {
     /// Reads the key.
     ///
-    /// # Errors
-    /// There is none, or other users of this machine may read it.
+    /// The key is missing or malformed, or other users of this machine may read it.
     pub fn read(&self) -> Result<RootKey, NoRootKey> {
-        let secret = Secret::from_base64(&self.text()?).map_err(|_| NoRootKey::NotAKey { place: self.to_string() })?;
+        let secret =
+            Secret::from_base64(&self.text()?).map_err(|_| NoRootKey::NotAKey { location: self.to_string() })?;
         Ok(RootKey::new(secret))
     }
 
@@ -129,7 +129,7 @@ fn run_command(command: &[String]) -> Result<String, String> {
     let mut child = Command::new(program);
     let child = child.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).spawn();
     let mut child = child.map_err(|error| error.to_string())?;
-    let output = child.stdout.take().expect("the output was asked for");
+    let output = child.stdout.take().expect("stdout is piped");
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         let mut text = String::new();

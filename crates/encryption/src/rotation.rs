@@ -1,8 +1,10 @@
 //! Replaces the version of a store key while its files are in use, and destroys the old one.
 //!
-//! Each file keeps its own key; only its head, the first bytes with that key wrapped, is rewritten under the new
-//! version. Heads of deleted files are not, so their remains on the disk become undecryptable. The old version is
-//! destroyed only after all new heads are durable.
+//! Each file keeps its own key; only its header, which holds that key wrapped, is rewritten under the new version.
+//! Headers of deleted files are not rewritten, so their remains on the disk become undecryptable.
+//!
+//! Invariant: the new version is durable before any header uses it, and old versions are destroyed only after all new
+//! headers are durable. So every existing file stays readable after a crash at any step.
 
 use crate::head::{HEAD_BYTES, Head, Layout, StoreKey, WrappingKey};
 use crate::key_file::KeyFile;
@@ -51,7 +53,7 @@ impl StoreKey {
         Ok(Rotated { key, destroyed })
     }
 
-    /// Rewrites the head of a database file or of a tenant's key. Versions wrap no other files, so those are skipped.
+    /// Rewrites the header of a database file or of a tenant's key. Versions wrap no other files, so those are skipped.
     fn rewrap(&self, path: &Path) -> io::Result<()> {
         let mut head = [0; HEAD_BYTES];
         if path.is_dir() || File::open(path)?.read_at(&mut head, 0)? < HEAD_BYTES {
@@ -62,11 +64,11 @@ impl StoreKey {
         else {
             return Ok(());
         };
-        // A head lies within one sector, which a disk writes whole or not at all.
+        // A header lies within one sector, which a disk writes atomically.
         File::options().write(true).open(path)?.write_all_at(&new, 0)
     }
 
-    /// Returns the head under the newest version, or `None` if it already is, or does not unwrap as this layout.
+    /// Returns the header wrapped under the newest version; `None` if it already is, or does not unwrap as this layout.
     fn rewrapped(&self, layout: Layout, head: &Head) -> Option<Head> {
         if self.shared.versions.read().last()?.open(layout, head).is_some() {
             return None;
@@ -75,7 +77,7 @@ impl StoreKey {
     }
 }
 
-/// Makes all heads durable, and all deletions: a file that came back after a power failure would not open.
+/// Makes all headers durable, and all deletions: a file that reappeared after a power failure would not decrypt.
 fn sync(folders: &[PathBuf]) -> io::Result<()> {
     for folder in folders {
         // Syncing file by file would miss one that is renamed meanwhile.

@@ -1,4 +1,4 @@
-//! Keys for tests, of this crate and of others. Never for a node.
+//! Fixed keys for the tests of this crate and of others. A real node must never use them.
 
 use crate::{Files, StoreKey};
 use keyring::Secret;

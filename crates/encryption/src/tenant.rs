@@ -1,4 +1,7 @@
 //! Keys of tenants. Each is in a file of its own, wrapped by the store key, and wraps the keys of that tenant's files.
+//!
+//! Invariant: generating a tenant's key never replaces an existing one, which would make that tenant's files
+//! unreadable.
 
 use crate::files::Files;
 use crate::head::{Layout, StoreKey, WrappingKey};
@@ -20,7 +23,7 @@ impl Files {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(self.clone()),
             head => head?,
         };
-        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the key of a tenant is damaged");
+        let damaged = || io::Error::new(io::ErrorKind::InvalidData, "tenant key file is damaged");
         let secret = key.open(Layout::TenantKey, &head)?.ok_or_else(damaged)?;
         Ok(Self::encrypted(StoreKey { tenant: Some(Arc::new(WrappingKey::new(&secret))), ..key.clone() }))
     }
