@@ -21,7 +21,7 @@ fn main() {
     let directory = std::env::args().nth(1).map_or_else(|| scratch.path().to_owned(), Into::into);
     let engine = RocksEngine::open(directory.join("bench"), Options::default()).expect("it opens");
     for group in 0..GROUPS {
-        engine.space(&format!("g{group}"), &KEYSPACES).expect("the space opens");
+        engine.space(&format!("g{group}"), &KEYSPACES).expect("the store opens");
     }
     println!("idle with {GROUPS} groups: {} MB resident", resident_mb());
     for submitters in [1, 64, 256] {
@@ -84,28 +84,28 @@ fn submit(engine: &RocksEngine, number: u16) -> Vec<Duration> {
 }
 
 fn space(engine: &RocksEngine) {
-    let space = engine.space("g0", &KEYSPACES).expect("the space opens");
+    let space = engine.space("g0", &KEYSPACES).expect("the store opens");
     let started = now();
     for row in 0..ROWS {
         let mut batch = Batch::default();
         for keyspace in 0..8 {
             batch.put(Keyspace(keyspace), row.to_be_bytes(), vec![keyspace; 100]);
         }
-        space.write(batch).expect("the space takes writes");
+        space.write(batch).expect("the store takes writes");
     }
-    println!("space: {:.0} batches of 8 rows per second", ROWS as f64 / started.elapsed().as_secs_f64());
+    println!("state store: {:.0} batches of 8 rows per second", ROWS as f64 / started.elapsed().as_secs_f64());
     let started = now();
     space.flush().expect("a flush");
-    println!("space: flush of 8 keyspaces in {:.1} ms", started.elapsed().as_secs_f64() * 1e3);
+    println!("state store: flush of 8 keyspaces in {:.1} ms", started.elapsed().as_secs_f64() * 1e3);
     let started = now();
     let checkpoint = space.checkpoint().expect("a checkpoint");
     let files = checkpoint.files().expect("its files").len();
-    println!("space: checkpoint of {files} files in {:.1} ms", started.elapsed().as_secs_f64() * 1e3);
+    println!("state store: checkpoint of {files} files in {:.1} ms", started.elapsed().as_secs_f64() * 1e3);
     let started = now();
     for row in 0..ROWS {
         assert!(space.get(Keyspace(3), &row.to_be_bytes()).expect("readable").is_some());
     }
-    println!("space: {:.0} gets per second", ROWS as f64 / started.elapsed().as_secs_f64());
+    println!("state store: {:.0} gets per second", ROWS as f64 / started.elapsed().as_secs_f64());
 }
 
 /// Returns the resident memory of this process.

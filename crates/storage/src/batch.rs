@@ -1,4 +1,4 @@
-//! Writes that take effect together, in the form in which a log entry carries them.
+//! Atomic batches of writes, encoded as a log entry carries them.
 
 use std::io;
 
@@ -8,7 +8,7 @@ const VARINT_BYTES_MAX: usize = 10;
 /// Set in the keyspace byte of a range deletion. Keyspace numbers are smaller.
 const RANGE_FLAG: u8 = 0x80;
 
-/// One write: the keyspace, the key, and what becomes of it.
+/// One write: the keyspace, the key, and the operation on it.
 pub type Write<'a> = (Keyspace, &'a [u8], Update<'a>);
 
 /// The operation on a key.
@@ -74,7 +74,7 @@ impl Batch {
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(value.unwrap_or_default());
     }
-    /// Appends the writes of an encoded batch. An error means that the bytes are no batch; nothing is appended then.
+    /// Appends the writes of an encoded batch. If the bytes are malformed, returns an error and appends nothing.
     pub fn append(&mut self, encoded: &[u8]) -> io::Result<()> {
         check(encoded)?;
         self.bytes.extend_from_slice(encoded);
@@ -98,7 +98,7 @@ impl Batch {
 
 fn check(mut encoded: &[u8]) -> io::Result<()> {
     while !encoded.is_empty() {
-        take_write(&mut encoded).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "not a batch of writes"))?;
+        take_write(&mut encoded).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "malformed write batch"))?;
     }
     Ok(())
 }

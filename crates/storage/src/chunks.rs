@@ -27,7 +27,7 @@ type Range<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 const FORMAT: u8 = 1;
 /// The size limit of the encoded rows of a chunk, in bytes. Reading one of them decompresses all.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
-/// The most that the encoding of a row in a chunk adds to its key and value, in bytes.
+/// The maximum overhead of an encoded row in a chunk, beyond its key and value.
 const ROW_HEAD_BYTES: usize = 5;
 const ZSTD_LEVEL: i32 = 1;
 /// Size limit of one scan of the inner store. A row limit is not enough, since a chunk has an unknown number of rows.
@@ -50,7 +50,7 @@ fn key_bytes(logs: Logs, keyspace: Keyspace) -> Option<usize> {
 
 /// Returns a batch with the same effect, in which each run of at least `rows_min` new rows of a log is a chunk.
 pub fn pack(batch: Batch, logs: Logs, rows_min: usize) -> io::Result<Batch> {
-    assert!(rows_min > 1, "a single row may be too large for a chunk");
+    assert!(rows_min > 1, "rows_min must be at least 2: a single row may be too large for a chunk");
     let is_log_put = |(keyspace, key, update): &Write<'_>| {
         key_bytes(logs, *keyspace) == Some(key.len()) && matches!(update, Update::Put(_))
     };
@@ -93,7 +93,7 @@ fn fits(run: &Batch, last: &[u8], (_, key, update): &Write<'_>) -> bool {
 fn unpack(chunk: &[u8]) -> io::Result<Batch> {
     let damaged =
         |why: String| io::Error::new(io::ErrorKind::InvalidData, format!("a chunk of rows is damaged: {why}"));
-    let [FORMAT, frame @ ..] = chunk else { return Err(damaged("its format is unknown".into())) };
+    let [FORMAT, frame @ ..] = chunk else { return Err(damaged("unknown format".into())) };
     DECOMPRESSOR
         .with_borrow_mut(|context| context.decompress(frame, CHUNK_BYTES_MAX))
         .and_then(Batch::decode)
@@ -182,13 +182,13 @@ impl StateStore for Chunked {
         }
         let mut recent = self.recent.lock();
         let (_, rows) = match recent.take().filter(|(chunk, _)| *chunk == value) {
-            Some(known) => recent.insert(known),
+            Some(hit) => recent.insert(hit),
             None => {
                 let rows = unpack(&value)?;
                 recent.insert((value, rows))
             }
         };
-        let row = rows.writes().find(|(_, known, _)| *known == key);
+        let row = rows.writes().find(|(_, row_key, _)| *row_key == key);
         Ok(row.and_then(|(_, _, update)| update.value()).map(<[u8]>::to_vec))
     }
 
@@ -211,8 +211,8 @@ impl StateStore for Chunked {
         let Some(key_bytes) = key_bytes(self.logs, keyspace) else {
             return self.inner.scan_within(keyspace, from, to, reverse, limit, bytes_max);
         };
-        // Reads pages of stored rows and chunks until `found` is full or the range ends. A chunk is stored under its
-        // last row, so `upper` is widened to include one that straddles `to`.
+        // Reads pages of stored rows and chunks until the collector is full or the range ends. A chunk is stored under
+        // its last row, so `upper` is widened to include one that straddles `to`.
         let mut found = ScanResult { rows: Vec::new(), range: (from, to), limit, left_bytes: bytes_max };
         let mut lower = from.map(<[u8]>::to_vec);
         let mut upper = to.map(|to| after_chunks(to, key_bytes));
@@ -287,7 +287,7 @@ impl StateStore for Chunked {
     }
 }
 
-/// The rows of a scan so far.
+/// Collects the rows of a scan, up to its limits.
 struct ScanResult<'a> {
     rows: Vec<Row>,
     range: Range<'a>,

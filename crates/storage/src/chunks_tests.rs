@@ -99,7 +99,7 @@ fn a_chunk_ends_with_its_size_and_before_another_byte_of_the_key_changes() {
 
 #[test]
 fn a_stored_chunk_is_golden() {
-    // The head of a frame with 12 bytes and of its only block, which is not compressed; then two rows.
+    // The header of a frame with 12 bytes, and that of its only block, which is not compressed; then two rows.
     let frame = [0x28, 0xb5, 0x2f, 0xfd, 0x20, 12, 0x61, 0, 0, 1, 2, 2, 0, 7, b'a', 1, 2, 2, 0, 9, b'b'];
     let inner = space();
     let mut batch = Batch::default();
@@ -137,7 +137,7 @@ fn a_deleted_row_is_in_no_chunk_any_more() {
     assert_eq!(stored, singles.chain([vec![1, 43, 0]]).collect::<Vec<_>>());
 }
 
-/// A store that gives a scan one stored row at a time, and then cuts it if it is a chunk, as an erasure would.
+/// A store that returns one stored row per scan, and then splits it if it is a chunk, as a concurrent erasure would.
 struct Cutting(Arc<dyn StateStore>);
 
 impl StateStore for Cutting {
@@ -193,6 +193,6 @@ fn a_chunk_that_is_cut_during_a_scan_gives_its_rows_once() {
             numbers.reverse();
         }
         assert_eq!(numbers, (250..520).collect::<Vec<_>>(), "reverse: {reverse}");
-        assert_eq!(all(&*inner).len(), 270 - 3, "each of three chunks was cut");
+        assert_eq!(all(&*inner).len(), 270 - 3, "each of the three chunks was split");
     }
 }

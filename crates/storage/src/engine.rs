@@ -56,16 +56,16 @@ pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The log shared by all groups of a node: one writer, one sync per batch, callbacks in order.
 pub trait Log: Send + Sync + 'static {
-    /// Queues writes. They become durable in the order of submission across all groups. `done` is called in the same
+    /// Queues writes. They become durable in the order of submission across all groups. `on_done` is called in the same
     /// order, after the sync that covers the writes. With `sync: false` the writes may wait for the next sync, and
-    /// `done` may be called as soon as they are written.
+    /// `on_done` may be called as soon as they are written.
     fn submit(&self, writes: Vec<LogWrite>, sync: bool, done: Done);
 
     /// Returns entries with `from <= index < to`, up to `bytes_max` bytes, but at least one if there is one. Queued
     /// writes are not visible.
     fn entries(&self, group: GroupId, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<(u64, Vec<u8>)>>;
 
-    /// Returns the first and last index present.
+    /// Returns the first and last index in the group's log, or `None` if it is empty.
     fn bounds(&self, group: GroupId) -> io::Result<Option<(u64, u64)>>;
 
     /// Reads a small named value.
@@ -86,21 +86,22 @@ pub struct LogCounters {
     pub bytes: u64,
 }
 
-/// Takes the key and the value of a row.
+/// A callback that receives the key and the value of each row.
 pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// A value that was computed from a range of rows.
 pub type Computed = Arc<dyn Any + Send + Sync>;
 
-/// The cached value for the beginning of a range.
+/// The result of looking up the start of a range in the projection cache.
 #[derive(Default)]
 pub struct Cached {
-    /// The end of the value's range. Without a value, a range that is computed now should end there.
+    /// The end of the cached value's range. On a miss, the caller should end the range that it computes there.
     pub end: Option<Vec<u8>>,
     pub value: Option<Computed>,
 }
 
-/// Keeps computed values until a row of their range is written. Equal names must mean the same computation.
+/// Caches projections (values computed from a range of rows) until a row in the range is written. Equal names must mean
+/// the same computation.
 pub trait Projections {
     fn get(&self, name: &[u8], range: Range<&[u8]>) -> Cached;
 
@@ -140,8 +141,8 @@ pub trait StateStore: Send + Sync + 'static {
         bytes_max: usize,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>>;
 
-    /// Calls `each` with the rows from `from` on that are before `to`, in key order, until it breaks. For scans of whole
-    /// tables: an engine need not copy the rows, and keeps them out of its caches.
+    /// Calls `visitor` with the rows in `from..to`, in key order, until it breaks. For scans of whole tables: an engine
+    /// need not copy the rows, and keeps them out of its caches.
     fn visit(&self, keyspace: Keyspace, from: &[u8], to: &[u8], each: &mut Visitor<'_>) -> io::Result<()> {
         visit_scanned(self, keyspace, (from, to), each)
     }
@@ -169,13 +170,13 @@ pub trait StateStore: Send + Sync + 'static {
         self.frozen()
     }
 
-    /// Starts to replace the whole content with a checkpoint from another node. One without files is empty.
+    /// Starts to replace the whole content with a checkpoint from another node. One without files empties the store.
     fn install(&self) -> io::Result<Box<dyn Install>>;
 
     /// Returns the approximate number of bytes used, for status and metrics.
     fn size_bytes(&self) -> u64;
 
-    /// Returns the size of the keys and values from `from` on that are before `to`. An engine for large data estimates.
+    /// Returns the size of the keys and values in `from..to`. An engine may estimate it for large ranges.
     fn range_bytes(&self, keyspace: Keyspace, from: &[u8], to: &[u8]) -> io::Result<u64> {
         scanned_bytes(self, keyspace, (from, to), u64::MAX)
     }
@@ -185,7 +186,7 @@ pub trait StateStore: Send + Sync + 'static {
 const MEASURED_BYTES: usize = 256 << 10;
 const MEASURED_ROWS: usize = 4_096;
 
-/// Visits a range by scanning it piece by piece.
+/// Visits a range by scanning it page by page.
 pub(crate) fn visit_scanned<S: StateStore + ?Sized>(
     space: &S,
     keyspace: Keyspace,
@@ -242,12 +243,13 @@ pub trait Checkpoint: Send + Sync + 'static {
     fn read(&self, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>>;
 }
 
-/// A checkpoint that is being received.
+/// Receives the files of a checkpoint, and then replaces the state store's content with them.
 pub trait Install: Send {
     /// Resumes after an interruption: drops the received files that are incomplete, or not among `files`.
     fn retain(&mut self, files: &[FileMeta]) -> io::Result<()>;
 
-    /// Returns whether this node already has an identical file, so that the peer need not send it.
+    /// Reuses an identical local or already received file, if there is one. Returns `true` if the peer need not send
+    /// it.
     fn has(&mut self, file: &FileMeta) -> io::Result<bool>;
     /// Appends bytes to a received file, and creates it on the first call.
     fn append(&mut self, name: &str, bytes: &[u8]) -> io::Result<()>;

@@ -1,7 +1,7 @@
 //! Storage of a node: keyspaces, atomic batches, one shared log, checkpoints.
 //!
-//! Read the traits first: an [`Engine`] has one [`Log`] for all groups and a [`StateStore`] (a "space") for each,
-//! written in [`Batch`]es. [`RocksEngine`] is for production, [`MemoryEngine`] for the simulator; both pass [`suite`].
+//! Read the traits first: an [`Engine`] has one [`Log`] for all groups and a [`StateStore`] for each, written in
+//! [`Batch`]es. [`RocksEngine`] is for production, [`MemoryEngine`] for the simulator; both pass [`suite`].
 //!
 //! Knows nothing of Raft, regions, tenants or records. A failed `fsync` is never retried.
 

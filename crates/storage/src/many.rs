@@ -36,7 +36,8 @@ pub(crate) fn adaptive(keys: &[Vec<u8>], bytes_max: usize, get: Get<'_>) -> Valu
     Ok(values)
 }
 
-/// Returns whether this thread may have read from a disk since it last asked. A busy processor is slow too.
+/// Returns whether this thread may have read from disk since the last call. Timing alone cannot tell, because a busy
+/// processor is slow too.
 fn has_read_disk() -> bool {
     thread_local!(static READ_BYTES: Cell<u64> = const { Cell::new(0) });
     let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
@@ -63,7 +64,7 @@ fn in_parallel(keys: &[Vec<u8>], bytes_max: usize, get: Get<'_>, threads: usize)
         // If a thread cannot be spawned, the others read its share.
         let others: Vec<_> = (0..threads).flat_map(|_| thread::Builder::new().spawn_scoped(scope, read)).collect();
         let mut found = read();
-        found.extend(others.into_iter().flat_map(|other| other.join().expect("reading does not panic")));
+        found.extend(others.into_iter().flat_map(|other| other.join().expect("reader thread panicked")));
         found
     });
     found.sort_unstable_by_key(|(index, _)| *index);

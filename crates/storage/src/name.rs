@@ -14,7 +14,7 @@ pub(crate) fn check(name: &str) -> io::Result<()> {
         return Ok(());
     }
     let shown: String = name.chars().take(NAME_LENGTH_MAX).collect();
-    Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{shown:?} is not a name of a file or space")))
+    Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{shown:?} is not a valid file or state store name")))
 }
 
 #[cfg(test)]

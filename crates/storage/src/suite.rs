@@ -53,7 +53,7 @@ pub fn commit<B: Fixture>(fixture: &B, writes: Vec<LogWrite>) -> io::Result<()> 
     let (sender, receiver) = mpsc::channel();
     fixture.engine().log().submit(writes, true, Box::new(move |result| drop(sender.send(result))));
     fixture.settle();
-    receiver.recv().expect("an engine that lives calls back")
+    receiver.recv().expect("the engine calls back")
 }
 
 /// Returns an `Append` in which each entry's content names its group and index.
@@ -90,7 +90,7 @@ fn send(checkpoint: &dyn Checkpoint, install: &mut dyn Install, file: &FileMeta)
     let mut offset = 0;
     while offset < file.size_bytes {
         let bytes = checkpoint.read(&file.name, offset, CHUNK_BYTES)?;
-        assert!(!bytes.is_empty() && bytes.len() <= CHUNK_BYTES, "a checkpoint gives what it has, and no more");
+        assert!(!bytes.is_empty() && bytes.len() <= CHUNK_BYTES, "a read returns 1 to CHUNK_BYTES bytes");
         install.append(&file.name, &bytes)?;
         offset += bytes.len() as u64;
     }
@@ -110,7 +110,7 @@ fn bounds<B: Fixture>(fixture: &B, group: GroupId) -> Option<(u64, u64)> {
 }
 
 fn open<B: Fixture>(fixture: &B, name: &str) -> Arc<dyn StateStore> {
-    fixture.engine().space(name, &KEYSPACES).expect("the space opens")
+    fixture.engine().space(name, &KEYSPACES).expect("the store opens")
 }
 
 fn put(space: &dyn StateStore, keyspace: Keyspace, rows: impl IntoIterator<Item = (u32, &'static str)>) {
@@ -118,7 +118,7 @@ fn put(space: &dyn StateStore, keyspace: Keyspace, rows: impl IntoIterator<Item 
     for (key, value) in rows {
         batch.put(keyspace, key.to_be_bytes(), value);
     }
-    space.write(batch).expect("the space takes writes");
+    space.write(batch).expect("the store takes writes");
 }
 
 fn entries_come_back_in_order_and_within_the_bounds<B: Fixture>(fixture: &mut B) {
@@ -151,9 +151,9 @@ fn truncated_and_purged_entries_are_gone_in_their_group_only<B: Fixture>(fixture
     commit(fixture, vec![LogWrite::PurgeUpto { group: GROUPS[1], upto: 5 }]).expect("a commit");
     commit(fixture, vec![LogWrite::TruncateAfter { group: GROUPS[2], after: None }]).expect("a commit");
     for life in 0..2 {
-        assert_eq!(bounds(fixture, GROUPS[0]), Some((1, 20)), "life {life}");
-        assert_eq!(bounds(fixture, GROUPS[1]), Some((6, 15)), "life {life}");
-        assert_eq!(bounds(fixture, GROUPS[2]), None, "life {life}");
+        assert_eq!(bounds(fixture, GROUPS[0]), Some((1, 20)), "run {life}");
+        assert_eq!(bounds(fixture, GROUPS[1]), Some((6, 15)), "run {life}");
+        assert_eq!(bounds(fixture, GROUPS[2]), None, "run {life}");
         assert_eq!(indices(&*fixture.engine().log(), GROUPS[1], 0, u64::MAX, usize::MAX), (6..=15).collect::<Vec<_>>());
         assert!(indices(&*fixture.engine().log(), GROUPS[2], 0, u64::MAX, usize::MAX).is_empty());
         fixture.restart();
@@ -210,7 +210,7 @@ fn callbacks_come_in_the_order_of_submission<B: Fixture>(fixture: &mut B) {
         log.submit(vec![append(group, number + 1..=number + 1)], number % 5 != 0, Box::new(done));
     }
     fixture.settle();
-    let order: Vec<_> = (0..200).map(|_| receiver.recv().expect("an engine that lives calls back")).collect();
+    let order: Vec<_> = (0..200).map(|_| receiver.recv().expect("the engine calls back")).collect();
     assert_eq!(order, (0..200).map(|number| (number, true)).collect::<Vec<_>>());
 }
 
@@ -247,7 +247,7 @@ fn keys_are_scanned_in_order_between_bounds<B: Fixture>(fixture: &mut B) {
     assert_eq!(space.get(DATA, &key(4)).expect("readable"), Some(b"v".to_vec()));
     assert_eq!(space.get(DATA, &key(3)).expect("readable"), None);
     assert_eq!(space.get(META, &key(3)).expect("readable"), Some(b"other".to_vec()));
-    assert!(all(&*open(fixture, "g1"), DATA).is_empty(), "spaces are separate");
+    assert!(all(&*open(fixture, "g1"), DATA).is_empty(), "state stores are separate");
     assert!(space.get(Keyspace(3), b"").is_err() && space.scan(Keyspace(3), Unbounded, Unbounded, false, 1).is_err());
 }
 
@@ -263,7 +263,7 @@ fn a_batch_takes_effect_in_order_and_as_a_whole<B: Fixture>(fixture: &mut B) {
     (0..10).for_each(|number| batch.put(DATA, format!("d{number}"), ""));
     batch.delete_range(DATA, "d0", "d9");
     batch.put(DATA, "d5", "later");
-    space.write(batch).expect("the space takes writes");
+    space.write(batch).expect("the store takes writes");
     let expect = [("b", ""), ("c", "last"), ("d5", "later"), ("d9", "")];
     assert_eq!(all(&*space, DATA), expect.map(|(key, value)| (key.into(), value.into())));
     assert_eq!(all(&*space, META), [(b"a".to_vec(), b"2".to_vec())]);
@@ -302,7 +302,7 @@ fn a_checkpoint_is_frozen_and_can_be_installed<B: Fixture>(fixture: &mut B) {
     let sent = ship(&*checkpoint, target.install().expect("an install")).expect("the checkpoint arrives");
     assert!(sent > 0);
     assert_eq!([DATA, META, Keyspace(2)].map(|keyspace| all(&*target, keyspace)), frozen);
-    put(&*target, META, [(2, "the space takes writes again")]);
+    put(&*target, META, [(2, "the store takes writes again")]);
     target.flush().expect("a flush");
     drop((checkpoint, source, target));
     fixture.restart();
@@ -337,7 +337,7 @@ fn a_checkpoint_without_files_empties_the_store<B: Fixture>(fixture: &mut B) {
     assert_eq!(read(&*space), [true, true], "the rows are in the caches now");
     space.install().expect("an install").finish(&[]).expect("no file is missing");
     assert_eq!(read(&*space), [false, false]);
-    put(&*space, DATA, [(2, "the space takes writes again")]);
+    put(&*space, DATA, [(2, "the store takes writes again")]);
     space.flush().expect("a flush");
     drop(space);
     fixture.restart();
@@ -354,7 +354,7 @@ fn a_range_is_measured_before_and_after_a_flush<B: Fixture>(fixture: &mut B) {
         blake3::Hasher::new().update(&key.to_be_bytes()).finalize_xof().fill(&mut value);
         batch.put(DATA, key.to_be_bytes(), value);
     }
-    space.write(batch).expect("the space takes writes");
+    space.write(batch).expect("the store takes writes");
     for _ in 0..2 {
         assert_eq!((measure(10, 20), measure(2_000, 3_000)), (10_000, 0), "small ranges are exact");
         assert!((800_000..1_300_000).contains(&measure(500, 1_500)), "{}", measure(500, 1_500));
@@ -373,7 +373,7 @@ fn a_frozen_state_stays_as_it_was_and_takes_no_writes<B: Fixture>(fixture: &mut 
     batch.put(DATA, "key", "value");
     assert!(frozen.write(batch).is_err(), "a frozen state takes no writes");
     drop(frozen);
-    assert_eq!(all(&*space, DATA).len(), 3, "the state itself goes on");
+    assert_eq!(all(&*space, DATA).len(), 3, "the store itself has changed");
 }
 
 fn a_snapshot_outlasts_writes_and_a_checkpoint<B: Fixture>(fixture: &mut B) {
@@ -393,7 +393,7 @@ fn a_snapshot_outlasts_writes_and_a_checkpoint<B: Fixture>(fixture: &mut B) {
     let mut batch = Batch::default();
     batch.delete_range(DATA, keys[10].clone(), keys[20].clone());
     batch.put(META, "key", "value");
-    space.write(batch.clone()).expect("the space takes writes");
+    space.write(batch.clone()).expect("the store takes writes");
     put(&*space, DATA, [(1, "new"), (100, "new")]);
     // This fills an engine's cache with the new rows, and the snapshot must not put the old ones there.
     let after = read(&*space.snapshot().expect("a snapshot"));

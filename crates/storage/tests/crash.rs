@@ -42,7 +42,7 @@ fn writer_process() {
     let Ok(directory) = std::env::var(DIRECTORY) else { return };
     let engine = RocksEngine::open(&directory, Options { memtable_bytes: MEMTABLE_BYTES, ..options() });
     let engine = engine.expect("it opens");
-    let space = engine.space("state", &KEYSPACES).expect("the space opens");
+    let space = engine.space("state", &KEYSPACES).expect("the store opens");
     let log = engine.log();
     let (tell, told) = mpsc::sync_channel(IN_FLIGHT);
     let mut next: BTreeMap<GroupId, u64> = BTreeMap::new();
@@ -63,13 +63,13 @@ fn writer_process() {
         let vote = LogWrite::Meta { group, key: "vote", value: index.to_be_bytes().to_vec() };
         log.submit(vec![append, vote], true, Box::new(done));
         if round >= IN_FLIGHT {
-            told.recv().expect("callbacks come");
+            told.recv().expect("callback runs");
         }
         applied += 1;
         let mut batch = Batch::default();
         batch.put(ROWS, applied.to_be_bytes(), vec![applied as u8; ROW_BYTES]);
         batch.put(META, "applied", applied.to_be_bytes());
-        space.write(batch).expect("the space takes writes");
+        space.write(batch).expect("the store takes writes");
         if applied.is_multiple_of(150) {
             space.flush().expect("a flush");
             println!("flushed 0 {applied}");
@@ -81,7 +81,7 @@ fn number(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(bytes.try_into().expect("eight bytes"))
 }
 
-/// Everything that the writing process reported.
+/// The acknowledgements and flushes that the writing process has printed.
 #[derive(Default)]
 struct Said {
     acknowledged: BTreeMap<u16, u64>,
@@ -132,7 +132,7 @@ fn check(directory: &Path, said: &Said) {
         let vote = log.meta(group, "vote").expect("readable").expect("there is a vote");
         assert_eq!(number(&vote), last, "what is written together is there together");
     }
-    let space = engine.space("state", &KEYSPACES).expect("the space opens");
+    let space = engine.space("state", &KEYSPACES).expect("the store opens");
     let applied = space.get(META, b"applied").expect("readable").map_or(0, |bytes| number(&bytes));
     assert!(applied >= said.flushed, "{} was flushed, {applied} is there", said.flushed);
     let rows = space.scan(ROWS, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).expect("readable");

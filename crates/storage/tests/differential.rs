@@ -52,11 +52,11 @@ fn operation() -> impl Strategy<Value = Operation> {
 fn commit(engine: &dyn Engine, write: LogWrite) {
     let (tell, told) = mpsc::channel();
     engine.log().submit(vec![write], true, Box::new(move |result| tell.send(result).expect("the test waits")));
-    told.recv().expect("the engine lives").expect("the disk takes writes");
+    told.recv().expect("the engine calls back").expect("the disk takes writes");
 }
 
 fn space(engine: &dyn Engine, number: usize) -> Arc<dyn StateStore> {
-    engine.space(SPACES[number], &KEYSPACES).expect("the space opens")
+    engine.space(SPACES[number], &KEYSPACES).expect("the store opens")
 }
 
 fn apply(engine: &dyn Engine, operation: &Operation) {
@@ -89,12 +89,12 @@ fn apply(engine: &dyn Engine, operation: &Operation) {
                     None => batch.delete(Keyspace(*keyspace), [*key]),
                 }
             }
-            space(engine, *number).write(batch).expect("the space takes writes");
+            space(engine, *number).write(batch).expect("the store takes writes");
         }
         Operation::DeleteRange { space: number, keyspace, from, to } => {
             let mut batch = Batch::default();
             batch.delete_range(Keyspace(*keyspace), [*from], [*to]);
-            space(engine, *number).write(batch).expect("the space takes writes");
+            space(engine, *number).write(batch).expect("the store takes writes");
         }
         Operation::Flush { space: number } => space(engine, *number).flush().expect("a flush"),
         Operation::Copy { from, to } => {

@@ -1,5 +1,5 @@
-//! Encrypted data directories: nothing in them can be read without the key, old data is taken over, and checkpoints go
-//! between nodes with different keys.
+//! Encrypted data directories: nothing in them can be read without the key, plaintext data is migrated, and checkpoints
+//! transfer between nodes with different keys.
 
 use encryption::key_file::KeyFile;
 use encryption::suite::{Counting, encrypted};
@@ -23,11 +23,11 @@ fn open(directory: &Path, files: Files) -> Result<RocksEngine, OpenError> {
 
 fn submit(engine: &RocksEngine, write: LogWrite) {
     let (tell, told) = mpsc::channel();
-    engine.log().submit(vec![write], true, Box::new(move |result| tell.send(result.is_ok()).expect("heard")));
+    engine.log().submit(vec![write], true, Box::new(move |result| tell.send(result.is_ok()).expect("the test waits")));
     assert!(told.recv().expect("it calls back"));
 }
 
-/// Writes the mark to the log, and as key and value to a space.
+/// Writes the marker to the log, and as key and value to a state store.
 fn write(engine: &RocksEngine, index: u64) -> Arc<dyn StateStore> {
     submit(engine, LogWrite::Append { group: GROUP, entries: vec![(index, MARK.into())] });
     let space = engine.space("g0", &["rows"]).expect("it opens");
@@ -41,7 +41,7 @@ fn rows(space: &dyn StateStore) -> usize {
     space.scan(ROWS, Unbounded, Unbounded, false, usize::MAX).expect("readable").len()
 }
 
-/// Returns the files below a folder that contain the mark.
+/// Returns the files below a folder that contain the marker.
 fn marked(folder: &Path) -> Vec<String> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder).expect("readable") {
@@ -93,7 +93,7 @@ fn data_from_before_is_read_and_becomes_encrypted() {
     let engine = open(directory.path(), encrypted(1)).expect("it opens");
     let space = write(&engine, 2);
     assert_eq!((rows(&*space), engine.log().bounds(GROUP).expect("readable")), (2, Some((1, 2))));
-    assert!(!marked(directory.path()).is_empty(), "what nobody rewrote is as it was");
+    assert!(!marked(directory.path()).is_empty(), "old tables are still plaintext");
     for table in engine.plain_tables().expect("readable") {
         engine.encrypt(&table).expect("it is rewritten");
     }
@@ -138,7 +138,7 @@ fn deleted_rows_and_purged_entries_are_in_no_file_after_a_compaction() {
     assert!([".sst", "MANIFEST", "/log/"].iter().all(|place| found.contains(place)), "{found}");
     assert!(engine.compact_spaces(&[], &|| false).is_err());
     let outdated =
-        [engine.compact_spaces(&[], &|| true).expect("compacted"), engine.compact_log().expect("too")].concat();
+        [engine.compact_spaces(&[], &|| true).expect("compacted"), engine.compact_log().expect("compacted")].concat();
     assert!(outdated.iter().any(|path| path.exists()), "the checkpoint has the row");
     drop(checkpoint);
     assert_eq!(outdated.iter().find(|path| path.exists()), None);
@@ -154,7 +154,8 @@ fn a_compaction_waits_for_snapshots_that_see_deleted_rows() {
     let mut batch = Batch::default();
     batch.delete(ROWS, format!("{MARK} 1"));
     space.write(batch).expect("writable");
-    // The snapshot outlives the first question, which would be followed by the first piece of the compaction.
+    // The older snapshot is dropped only at the second check; a compaction that did not wait would start after the
+    // first.
     let asked = std::cell::Cell::new(0);
     let newer = std::cell::OnceCell::new();
     let goes_on = || {

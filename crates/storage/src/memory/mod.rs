@@ -2,7 +2,7 @@
 //!
 //! Start at [`MemoryEngine`]. Nothing happens on its own: a queued write becomes durable when the test calls
 //! [`MemoryEngine::sync`], and a crash loses exactly what no sync or flush has covered. The same calls in the same
-//! order give the same results. `state` has the data; `log` and `space` implement the traits on it.
+//! order give the same results. `state` has the data; `log` and `state_store` implement the traits on it.
 
 mod log;
 mod space;
@@ -42,7 +42,7 @@ impl MemoryEngine {
         Self { core: Arc::new(Core { state: Mutex::new(state) }) }
     }
 
-    /// Begins or ends syncing every submission at once.
+    /// Sets whether every submission is synced at once.
     pub fn sync_at_once(&self, is_on: bool) {
         self.core.state.lock().syncs_at_once = is_on;
     }
@@ -79,7 +79,7 @@ impl MemoryEngine {
         let mut next = State::default();
         {
             let mut state = self.core.state.lock();
-            assert!(!state.is_dead, "a crashed engine has no disk to restart from");
+            assert!(!state.is_dead, "engine has already crashed");
             state.is_dead = true;
             dropped.append(&mut state.queue);
             let mut durable = state.log.durable.clone();

@@ -32,7 +32,8 @@ impl MemorySpace {
         operation(space_of(&mut state, &self.name))
     }
 
-    /// Like `with`, for operations that need space on the disk. `operation` also receives whether the disk fakes syncs.
+    /// Like `with_store`, for operations that write to the disk. `operation` also receives whether the disk fakes
+    /// syncs.
     fn with_disk<T>(&self, operation: impl FnOnce(&mut SpaceState, bool) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.core.state.lock();
         state.check_room()?;
@@ -42,7 +43,7 @@ impl MemorySpace {
 }
 
 fn space_of<'a>(state: &'a mut State, name: &str) -> &'a mut SpaceState {
-    state.spaces.get_mut(name).expect("a space is never removed while its disk exists")
+    state.spaces.get_mut(name).expect("state stores are never removed")
 }
 
 impl StateStore for MemorySpace {
@@ -165,7 +166,7 @@ fn encode_keyspace((name, rows): (&String, &Rows)) -> io::Result<(String, Vec<u8
 
 fn decode_keyspace(bytes: &[u8]) -> io::Result<Rows> {
     let file: KeyspaceFile = postcard::from_bytes(bytes)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("not a keyspace: {error}")))?;
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("malformed keyspace file: {error}")))?;
     Ok(Arc::new(file.rows.into_iter().map(|(key, value)| (key.clone(), checked::wrap(&key, &value))).collect()))
 }
 
@@ -236,7 +237,7 @@ impl Install for MemoryInstall {
         let mut wanted = files.to_vec();
         wanted.sort_by(|a, b| a.name.cmp(&b.name));
         if local != wanted {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the files are not those of the checkpoint"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "received files do not match the checkpoint"));
         }
         let decoded = self.files.iter().map(|(name, bytes)| Ok((name.as_str(), decode_keyspace(bytes)?)));
         let mut received: BTreeMap<&str, Rows> = decoded.collect::<io::Result<_>>()?;

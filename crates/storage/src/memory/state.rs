@@ -112,7 +112,7 @@ impl SpaceState {
     pub(super) fn open(&mut self, keyspaces: &[&'static str]) -> io::Result<()> {
         let known = self.keyspaces.len().min(keyspaces.len());
         if keyspaces.len() > usize::from(u8::MAX) || self.keyspaces[..known] != keyspaces[..known] {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the space has other keyspaces"));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the state store has other keyspaces"));
         }
         for name in &keyspaces[known..] {
             crate::name::check(name)?;
@@ -146,7 +146,7 @@ impl SpaceState {
 }
 
 fn no_keyspace() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidInput, "the space has no such keyspace")
+    io::Error::new(io::ErrorKind::InvalidInput, "unknown keyspace")
 }
 
 /// Maximum number of queued submissions; further ones are refused.
@@ -246,7 +246,7 @@ impl State {
     /// Counts a write to a state store towards [`MemoryEngine::cut_after`]. Returns whether it is durable at once.
     pub(super) fn count_write(&mut self) -> io::Result<bool> {
         let Some(left) = &mut self.writes_left else { return Ok(false) };
-        *left = left.checked_sub(1).ok_or_else(|| io::Error::other("the power is gone"))?;
+        *left = left.checked_sub(1).ok_or_else(|| io::Error::other("simulated power cut"))?;
         Ok(true)
     }
 

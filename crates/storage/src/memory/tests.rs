@@ -58,16 +58,16 @@ fn a_crash_drops_what_no_sync_covered_and_calls_nobody() {
     assert_eq!(bounds(&next), Some((1, 1)));
     let dead = submit(&engine, 4, true);
     assert!(dead.recv().is_err() && engine.log().bounds(GROUP).is_err() && engine.sync() == 0);
-    assert_eq!(bounds(&next), Some((1, 1)), "the dead do not write");
+    assert_eq!(bounds(&next), Some((1, 1)), "a crashed engine writes nothing");
 }
 
 #[test]
 fn a_crash_may_keep_what_was_queued_but_never_acknowledged() {
     let engine = MemoryEngine::new();
-    let told: Vec<_> = (1..=3).map(|index| submit(&engine, index, true)).collect();
+    let receivers: Vec<_> = (1..=3).map(|index| submit(&engine, index, true)).collect();
     let next = engine.crash_keeping(2);
     assert_eq!(bounds(&next), Some((1, 2)));
-    assert!(told.iter().all(|told| told.recv().is_err()));
+    assert!(receivers.iter().all(|told| told.recv().is_err()));
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_space_goes_back_to_its_last_flush_as_a_whole() {
     put(&*space, "a", "lost");
     put(&*space, "b", "lost");
     let next = engine.crash();
-    assert!(space.get(DATA, b"a").is_err(), "a dead handle");
+    assert!(space.get(DATA, b"a").is_err(), "a handle from before the crash fails");
     let space = next.space("g3", &["data", "added-later"]).unwrap();
     assert_eq!(suite::all(&*space, DATA), [(b"a".to_vec(), b"flushed".to_vec())]);
     assert!(next.space("g3", &["other"]).is_err());
@@ -115,9 +115,9 @@ fn a_full_disk_fails_everything_until_the_node_restarts() {
     let space = engine.space("g3", &["data"]).unwrap();
     commit(&MemoryBed(engine.clone()), vec![append(GROUP, 1..=1)]).unwrap();
     engine.full(true);
-    let told: Vec<_> = (2..=4).map(|index| submit(&engine, index, true)).collect();
+    let receivers: Vec<_> = (2..=4).map(|index| submit(&engine, index, true)).collect();
     engine.sync_some(1);
-    assert!(told.iter().all(|told| told.recv().unwrap().is_err()), "nothing behind the error succeeds");
+    assert!(receivers.iter().all(|told| told.recv().unwrap().is_err()), "no write after the error succeeds");
     assert!(engine.failed().is_some() && space.flush().is_err() && space.checkpoint().is_err());
     engine.full(false);
     assert!(submit(&engine, 5, true).recv().unwrap().is_err(), "a failed disk is not trusted again");
@@ -142,5 +142,5 @@ fn a_flipped_bit_is_reported_and_never_read() {
     assert_eq!(next.log().entries(GROUP, 3, 4, usize::MAX).unwrap().len(), 1);
     let space = next.space("g3", &["data"]).unwrap();
     assert_eq!(space.get(DATA, b"a").unwrap_err().kind(), io::ErrorKind::InvalidData);
-    assert!(space.checkpoint().is_err(), "damage is not shipped");
+    assert!(space.checkpoint().is_err(), "damaged data is not put into a checkpoint");
 }

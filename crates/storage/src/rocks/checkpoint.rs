@@ -1,4 +1,6 @@
 //! A frozen copy of a state store: hard links to its tables and a copy of the files that list them.
+//!
+//! Invariant: the files of a checkpoint never change, whatever is written to or installed in the store later.
 
 use super::core::Core;
 use super::disk::{self, Removal};

@@ -1,4 +1,7 @@
 //! Removes deleted rows from the files. RocksDB keeps them until a compaction happens to reach them, which may be never.
+//!
+//! Invariant: after a full compaction succeeds, rows deleted before it remain only in the files whose paths it returns
+//! (and in keyspaces that the caller excluded).
 
 use super::error::io_error;
 use super::generation::{self, CHECKPOINT_PREFIX};
@@ -103,7 +106,7 @@ fn replaced(db: &DB, family: &str, before: &[LiveFile]) -> io::Result<Vec<PathBu
     let live: BTreeSet<String> = tables(db, family)?.into_iter().map(|table| table.name).collect();
     let path = |table: &LiveFile| db.path().join(table.name.trim_start_matches('/'));
     match before.iter().find(|table| live.contains(&table.name)) {
-        Some(table) => Err(io::Error::other(format!("{}: it could not be written again", path(table).display()))),
+        Some(table) => Err(io::Error::other(format!("{}: table was not rewritten", path(table).display()))),
         None => Ok(before.iter().map(path).collect()),
     }
 }
@@ -116,7 +119,8 @@ fn renew_manifest(db: &DB) -> io::Result<()> {
         env::set_option(db, c"max_manifest_space_amp_pct", growth)
     };
     limit(c"1", c"0")?;
-    // The limit applies at the next flush. The default family has no rows, so this changes nothing else.
+    // The limit applies at the next flush, which needs a write. The default family has no rows, so this changes no
+    // data.
     let mut unlogged = WriteOptions::default();
     unlogged.disable_wal(true);
     let flushed = db.delete_opt(b"", &unlogged).and_then(|()| db.flush()).map_err(io_error);

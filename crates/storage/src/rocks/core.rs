@@ -33,7 +33,7 @@ pub(super) struct Core {
 impl Core {
     pub(super) fn name_of(&self, keyspace: Keyspace) -> io::Result<&'static str> {
         let name = self.keyspaces.get(usize::from(keyspace.0)).copied();
-        name.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the space has no such keyspace"))
+        name.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "unknown keyspace"))
     }
 
     /// Returns a directory number that no other checkpoint or install of this state store uses.
@@ -111,9 +111,9 @@ impl Scan<'_> {
     }
 }
 
-/// Returns the error of a write to an earlier state.
+/// Returns the error for a write to a frozen view or a snapshot.
 pub(super) fn read_only() -> io::Error {
-    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "this state is frozen")
+    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "this view of the state store is read-only")
 }
 
 /// Returns the first key inside the range.
@@ -143,21 +143,27 @@ fn next_key(key: &[u8]) -> Vec<u8> {
 /// The interval at which a wait for snapshots checks whether it is cancelled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The open snapshots of a state store.
+/// Tracks the open snapshots of a state store.
 #[derive(Default)]
 pub(super) struct Readers {
-    /// Snapshots are numbered as they are opened: the next number, and the numbers of those that are still open.
-    pub(super) open: Mutex<(u64, BTreeSet<u64>)>,
+    pub(super) open: Mutex<OpenSnapshots>,
     pub(super) closed: Condvar,
+}
+
+/// Snapshots are numbered in the order in which they are opened.
+#[derive(Default)]
+pub(super) struct OpenSnapshots {
+    pub(super) next_number: u64,
+    pub(super) numbers: BTreeSet<u64>,
 }
 
 impl Readers {
     /// Waits until the snapshots that are open now are closed. Returns `Interrupted` once `should_continue` is false.
     pub(super) fn wait_until_closed(&self, should_continue: &dyn Fn() -> bool) -> io::Result<()> {
-        let next = self.open.lock().0;
+        let next = self.open.lock().next_number;
         loop {
             let mut open = self.open.lock();
-            if open.1.first().is_none_or(|oldest| *oldest >= next) {
+            if open.numbers.first().is_none_or(|oldest| *oldest >= next) {
                 return Ok(());
             }
             self.closed.wait_for(&mut open, POLL_INTERVAL);

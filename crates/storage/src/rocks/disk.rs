@@ -23,7 +23,7 @@ pub(super) fn replace_file(path: &Path, content: &str) -> io::Result<()> {
     file.write_all(content.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;
-    sync_directory(path.parent().expect("a file is in a directory"))
+    sync_directory(path.parent().expect("file path has a parent"))
 }
 
 /// Returns the content of a small file, or `None` if it does not exist.
@@ -35,7 +35,7 @@ pub(super) fn read_small(path: &Path) -> io::Result<Option<String>> {
     }
 }
 
-/// Returns the sorted names of a directory's entries. Skips names that are not UTF-8, which this program never creates.
+/// Returns the sorted names of a directory's entries. Skips names that are not UTF-8, which Holdfast never creates.
 pub(super) fn names(dir: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -73,7 +73,7 @@ impl Drop for Removal {
         }
         if let Err(error) = fs::remove_dir_all(&self.path) {
             // The next start removes it.
-            tracing::warn!(path = %self.path.display(), %error, "a directory could not be removed");
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove directory");
         }
     }
 }

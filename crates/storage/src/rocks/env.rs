@@ -1,6 +1,6 @@
-//! RocksDB's environment with encryption, and a call that its Rust crate lacks. The only unsafe code: `env.cc` calls
-//! back with the pointers given to it here, to get a file's key (`begin`, `open`), encrypt or decrypt (`apply`), free a
-//! file's key or the store key (`end`, `release`), and block or unblock key rotation (`hold`, `resume`).
+//! RocksDB's environment with encryption, and a call that its Rust crate lacks. This is the crate's only unsafe code:
+//! `env.cc` calls back with the pointers given to it here, to get a file's key, encrypt or decrypt, free a file's key
+//! or the store key, and block or unblock key rotation.
 //!
 //! Each pointer comes from `Box::into_raw`, and goes back once: RocksDB frees a file's key with the
 //! file, and the store key with the environment. Both are only read in between, so any thread may use them.
@@ -92,7 +92,7 @@ unsafe extern "C" fn release(store_key: *mut StoreKey) {
 }
 
 unsafe extern "C" fn hold(store_key: *const StoreKey) -> *mut Hold<'static> {
-    // SAFETY: the hold ends within the call of the environment that takes it, so before the store key is freed.
+    // SAFETY: the guard is dropped within the environment's call that takes it, so before the store key is freed.
     Box::into_raw(Box::new(unsafe { &*store_key }.hold()))
 }
 

@@ -1,4 +1,4 @@
-//! Errors of opening a data directory, one variant per decision that the caller can take.
+//! Errors in opening a data directory, with one variant per decision that the caller can take.
 
 use std::fmt;
 use std::io;
@@ -16,12 +16,12 @@ impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Log => f.write_str("the log"),
-            Self::Space(name) => write!(f, "the space {name}"),
+            Self::Space(name) => write!(f, "the state store {name}"),
         }
     }
 }
 
-/// An error of opening a data directory or a part of it.
+/// An error in opening a data directory or a part of it.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Acknowledged data is missing or changed. Rejoin as a new member; never continue with the remaining data.

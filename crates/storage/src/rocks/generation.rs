@@ -1,5 +1,8 @@
 //! One database directory of a state store. Installing a checkpoint creates a new generation beside the current one and
 //! then updates the pointer file.
+//!
+//! Invariant: the pointer file only ever names a complete database, and is replaced atomically. After a crash a store
+//! has either its old or its new content.
 
 use super::disk::{self, Removal};
 use super::error::{OpenError, Part, io_error};
@@ -37,10 +40,10 @@ pub(super) struct Generation {
     pub(super) directory: Removal,
     pub(super) number: u64,
     pub(super) rows: [RowCache; CACHED.len()],
-    /// The node's cache, which has ranges of the first of those keyspaces.
+    /// The node's projection cache, which covers only the first of the cached keyspaces.
     pub(super) ranges: Arc<RangeCache>,
     pub(super) owner: Owner,
-    /// Held during a write, because the range cache relies on writes ending in the order in which they begin.
+    /// Held during a write, because the range cache relies on writes finishing in the order in which they start.
     pub(super) writing: Mutex<()>,
     /// The large ranges that were deleted and not compacted yet: the end of each, by keyspace and first key.
     pub(super) deleted: Mutex<BTreeMap<(&'static str, Vec<u8>), Vec<u8>>>,
@@ -190,7 +193,7 @@ pub(super) fn current(space: &Path, part: &Part) -> Result<Option<u64>, OpenErro
     if let Some(kept) = &kept
         && !kept.join("CURRENT").exists()
     {
-        return Err(damaged(format!("{} is not there or not complete", kept.display())));
+        return Err(damaged(format!("{} is missing or incomplete", kept.display())));
     }
     for name in disk::names(space)? {
         let path = space.join(&name);
@@ -201,7 +204,7 @@ pub(super) fn current(space: &Path, part: &Part) -> Result<Option<u64>, OpenErro
         let has_rows = || disk::names(&path).map(|files| files.iter().any(|file| is_immutable(file)));
         // Without a pointer, only an empty generation can be left by a crash; one with tables has lost its pointer.
         if kept.is_none() && name.starts_with(PREFIX) && has_rows()? {
-            return Err(damaged(format!("there is data in {name}, and no {POINTER} beside it")));
+            return Err(damaged(format!("{name} has data, but {POINTER} is missing")));
         }
         drop(Removal::of(path));
     }

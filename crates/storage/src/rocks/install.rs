@@ -1,6 +1,9 @@
 //! Receives a checkpoint into a new database directory (a generation) beside the current one, then switches over to it.
 //!
 //! Files are hashed and synced as they arrive, so that finishing is fast even for a large checkpoint.
+//!
+//! Invariant: the store switches only after every file has the expected size and digest and is durable. Until then it
+//! keeps its old content.
 
 use super::core::Core;
 use super::disk::{self, Removal};
@@ -51,7 +54,7 @@ impl RocksInstall {
         let mut wanted: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
         wanted.sort_unstable();
         if !wanted.iter().eq(self.files.keys()) {
-            return Err(invalid("the files received are not those of the checkpoint".into()));
+            return Err(invalid("received files do not match the checkpoint".into()));
         }
         let keys = &self.space.shared.options.files;
         for file in files {
@@ -61,7 +64,7 @@ impl RocksInstall {
                 Received::Written(None) => generation::digest_file(&path, keys)?,
             };
             if StreamFile::open(&path, keys)?.size_bytes()? != file.size_bytes || digest != file.digest {
-                return Err(invalid(format!("{} arrived with another content", file.name)));
+                return Err(invalid(format!("{} has the wrong size or digest", file.name)));
             }
         }
         disk::sync_directory(self.directory.path())
@@ -118,7 +121,7 @@ impl Install for RocksInstall {
     fn append(&mut self, name: &str, bytes: &[u8]) -> io::Result<()> {
         crate::name::check(name)?;
         if matches!(self.files.get(name), Some(Received::Linked(_))) {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name} is here already")));
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("cannot append to reused file {name}")));
         }
         if self.files.len() >= CHECKPOINT_FILES_MAX && !self.files.contains_key(name) {
             return Err(invalid("the checkpoint has too many files".into()));
@@ -131,11 +134,11 @@ impl Install for RocksInstall {
                 self.files.insert(name.to_owned(), Received::Written(None)).is_none().then(blake3::Hasher::new);
             self.open = Some(Open { name: name.to_owned(), file, hasher });
         }
-        let open = self.open.as_mut().expect("it was opened above");
+        let open = self.open.as_mut().expect("file was opened above");
         if let Some(hasher) = &mut open.hasher {
             hasher.update(bytes);
         }
-        // After a failure the hash has more than the file.
+        // After a failed write the hasher has seen bytes that the file lacks, so its digest is discarded.
         open.file.append(bytes).inspect_err(|_| open.hasher = None)
     }
 
@@ -144,13 +147,13 @@ impl Install for RocksInstall {
         self.check(files)?;
         let Self { space, number, directory, .. } = *self;
         let installed = Generation::open(directory, number, &space.keyspaces, &space.part, &space.shared)
-            .map_err(|error| invalid(format!("the checkpoint does not open: {error}")))?;
+            .map_err(|error| invalid(format!("cannot open received checkpoint: {error}")))?;
         installed.cache_digests(files);
         disk::sync_directory(&space.directory)?;
         space.shared.check()?;
 
         // If this fails, it is unknown which of the two generations a restart would find, so the engine stops.
-        space.fail_on_error("moving to a checkpoint of", generation::point_to(&space.directory, number))?;
+        space.fail_on_error("switching to a checkpoint of", generation::point_to(&space.directory, number))?;
         installed.directory.keep();
         // Readers queue behind a waiting writer, and would stall the runtime for as long as a flush holds the lock.
         let mut generation = loop {

@@ -1,7 +1,7 @@
 //! The log shared by all groups: one thread writes, and one sync covers everything that is waiting.
 //!
-//! Writes reach the disk, and callbacks run, in the order of submission, because a vote must never overtake an append.
-//! After the first error every submission fails.
+//! Invariant: writes reach the disk, and callbacks run, in the order of submission, because a vote must never overtake
+//! an append. No callback reports success before the sync, and after the first error every submission fails.
 
 use super::error::{OpenError, Part, io_error};
 use super::options::Shared;
@@ -39,8 +39,9 @@ struct Core {
     db: DB,
     shared: Arc<Shared>,
     queue: Mutex<Queue>,
-    /// `arrived` wakes the writer when the queue gets work; `taken` wakes submitters that wait for room in it.
+    /// Wakes the writer when the queue gets work.
     arrived: Condvar,
+    /// Wakes submitters that wait for room in the queue.
     taken: Condvar,
     syncs: AtomicU64,
     entries: AtomicU64,
@@ -119,6 +120,7 @@ impl Log for RocksLog {
         }
         queue.size_bytes += size_bytes;
         queue.waiting.push_back(submission);
+        // The writer sleeps only while the queue is empty.
         if queue.waiting.len() == 1 {
             self.core.arrived.notify_one();
         }
@@ -177,7 +179,7 @@ impl Core {
                 self.shared.fail(format!("writing the log: {error}"));
             }
             for submission in batch {
-                (submission.done)(result.as_ref().copied().map_err(|e| io::Error::new(e.kind(), e.to_string())));
+                (submission.done)(result.as_ref().copied().map_err(copy_error));
             }
         }
     }
@@ -250,6 +252,11 @@ impl Drop for FailOnPanic<'_> {
             self.0.fail("the log's writer panicked".into());
         }
     }
+}
+
+/// `io::Error` is not `Clone`, and every submission of a failed batch needs its own.
+fn copy_error(error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), error.to_string())
 }
 
 fn add(batch: &mut WriteBatch, write: &LogWrite) {

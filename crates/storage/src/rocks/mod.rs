@@ -3,7 +3,7 @@
 //! The directory holds `FORMAT`, `LOCK`, the shared log in `log/` and each state store in `spaces/NAME/`. If
 //! acknowledged data is missing, opening fails and the caller decides how to recover.
 //!
-//! Start at [`RocksEngine::open`], then read `log` and `space`, which implement the traits.
+//! Start at [`RocksEngine::open`], then read `log` and `state_store`, which implement the traits.
 
 mod checkpoint;
 mod compact;
@@ -44,9 +44,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Content of the `FORMAT` file. The number changes with every change of the format that older versions cannot read.
-const FORMAT: &str = "holdfast-storage 1\n";
-/// The beginning of `FORMAT` for encrypted data; the name of the store key follows.
+/// The format file's content for unencrypted data. The number changes whenever older releases cannot read the format.
+const PLAIN_FORMAT: &str = "holdfast-storage 1\n";
+/// The start of the format file for encrypted data; the fingerprint of the store key follows.
 const ENCRYPTED: &str = "holdfast-storage 2 ";
 
 /// The storage of one node.
@@ -68,19 +68,20 @@ impl RocksEngine {
         disk::create_directory(&log_directory)?;
         disk::create_directory(&directory.join("spaces"))?;
         let format = format(&options.files);
-        if found == Contents::Plain && format != FORMAT {
+        if found == Contents::Plain && format != PLAIN_FORMAT {
             // Versions that know no encryption must refuse the data before the first file is encrypted.
             disk::replace_file(&directory.join("FORMAT"), &format)?;
         }
         let shared = Arc::new(Shared::new(options, lock));
         let log = Arc::new(RocksLog::open(&log_directory, shared.clone())?);
+        // Written last: a directory with a format file but without a complete log counts as damaged.
         if found == Contents::Nothing {
             disk::replace_file(&directory.join("FORMAT"), &format)?;
         }
         Ok(Self { directory, shared, log, spaces: Mutex::default() })
     }
 
-    /// Returns the folders that have databases below them.
+    /// Returns the directories that contain databases.
     pub fn folders(&self) -> [PathBuf; 2] {
         ["log", "spaces"].map(|name| self.directory.join(name))
     }
@@ -105,7 +106,8 @@ impl RocksEngine {
         let mut spaces = self.spaces.lock();
         if let Some(open) = spaces.get(name) {
             if open.keyspaces() != keyspaces {
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, "the space is open with others").into());
+                let message = "state store is open with other keyspaces";
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, message).into());
             }
             return Ok(Arc::new(open.clone()));
         }
@@ -159,7 +161,7 @@ enum Contents {
 }
 
 fn format(files: &Files) -> String {
-    files.key().map_or_else(|| FORMAT.to_owned(), |key| format!("{ENCRYPTED}{}\n", key.id()))
+    files.key().map_or_else(|| PLAIN_FORMAT.to_owned(), |key| format!("{ENCRYPTED}{}\n", key.id()))
 }
 
 /// Classifies the directory. Fails if its key is not given, if another version wrote it, or if its log is missing.
@@ -171,12 +173,12 @@ fn inspect(directory: &Path, files: &Files) -> Result<Contents, OpenError> {
             return Err(OpenError::OtherKey { wanted: wanted.trim_end().to_owned(), given: key.id() });
         }
         (Some(_), Some(_)) => Contents::Encrypted,
-        (None, _) if format == FORMAT => Contents::Plain,
-        (None, _) => return Err(OpenError::Format { found: format, expected: FORMAT }),
+        (None, _) if format == PLAIN_FORMAT => Contents::Plain,
+        (None, _) => return Err(OpenError::Format { found: format, expected: PLAIN_FORMAT }),
     };
     let log = directory.join("log");
     if !log.join("CURRENT").exists() {
-        let detail = format!("{} is not there or not complete", log.display());
+        let detail = format!("{} is missing or incomplete", log.display());
         return Err(OpenError::Damaged { part: Part::Log, detail });
     }
     Ok(found)

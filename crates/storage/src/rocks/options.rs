@@ -75,18 +75,18 @@ pub(super) struct Shared {
 
 /// Size of a block of rows, the unit of compression.
 const BLOCK_BYTES: usize = 16 << 10;
-/// The keyspace whose rows are read one by one, in any order. Each read unpacks a whole block, which LZ4 does several
-/// times faster than Zstandard.
+/// The keyspace with records, which are read one by one in any order. Each read decompresses a whole block, which LZ4
+/// does several times faster than Zstandard.
 pub(super) const READ_AT_RANDOM: &str = "data";
-/// The keyspace with the entries of indexes, which are read at random too.
+/// The keyspace with index entries, which are read at random too. Its name is part of the stored format.
 const INDEXES: &str = "duty";
 /// The keyspace with the positions of a group, which every request reads.
 pub(super) const POSITIONS: &str = "meta";
-/// The keyspaces that have a row cache, and its number of rows.
+/// The keyspaces that have a row cache, each with its number of slots.
 pub(super) const CACHED: [(&str, usize); 3] = [(READ_AT_RANDOM, 16 << 10), (INDEXES, 1 << 10), (POSITIONS, 1 << 10)];
 /// Size of a block in the keyspaces that are read at random.
 const SMALL_BLOCK_BYTES: usize = 4 << 10;
-/// The keyspace whose values do not compress.
+/// The keyspace with the hashes of Merkle trees, which do not compress.
 const HASHES: &str = "audit_node";
 /// Keeps the levels of the Merkle tree, the first byte of each key, in separate files. Otherwise each flush would overlap
 /// the ones before it, and old hashes would be written again and again.
@@ -109,7 +109,7 @@ const WINDOW_BITS: i32 = -14;
 const MEMTABLE_FILTER_SHARE: f64 = 0.01;
 /// The number of the cache's shards, each with its own lock, as a power of two.
 const CACHE_SHARD_BITS: i32 = 2;
-/// The range cache may take this part of the block cache's size, in addition to it.
+/// The range cache's capacity is the block cache's divided by this, and comes on top of it.
 const RANGE_CACHE_PARTS: usize = 4;
 /// Small, so that a rarely used keyspace does not allocate a megabyte.
 const ARENA_BLOCK_BYTES: usize = 64 << 10;
@@ -120,7 +120,7 @@ const WAL_BYTES_MAX: u64 = 64 << 20;
 const LOG_FLUSHES: i32 = 32;
 /// So large that the log has one level below its flushes, and that their size starts no compaction.
 const LOG_LEVEL_BYTES: u64 = 2 << 30;
-/// Maximum size of RocksDB's own message log.
+/// Maximum size of RocksDB's own info log.
 const MESSAGE_FILE_BYTES_MAX: usize = 1 << 20;
 
 /// Returns a cache with few shards, so that the unpartitioned bloom filter of an old file fits into one shard.

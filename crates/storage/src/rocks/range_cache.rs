@@ -1,7 +1,8 @@
 //! A node's cache of values that were computed from ranges of rows, such as the columns of a report.
 //!
-//! Invariant: no write after an entry's `since` has touched its range, because a write removes the entries of its keys
-//! before it changes the database. So all snapshots from that version on have the same rows there, and share its value.
+//! Invariant: no write after an entry's `valid_since` has touched its range, because a write removes the entries of its
+//! keys before it changes the database. So all snapshots from that version on have the same rows there, and share its
+//! value.
 //!
 //! A snapshot that is older than the latest write cannot know whether its rows are current. It only registers the
 //! range, and a later snapshot supplies the value.
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::Range;
 
-/// A write looks up each of its keys in each projection of its database.
+/// Maximum number of projections. It is small because a write looks up each of its keys in each projection.
 const PROJECTIONS_MAX: usize = 32;
 /// The size of an entry without its keys and its value.
 const ENTRY_BYTES: usize = 128;
@@ -73,7 +74,7 @@ impl RangeCache {
         Self { capacity_bytes, projections: Mutex::new(Vec::new()) }
     }
 
-    /// Returns what is cached of the beginning of a range.
+    /// Looks up the entry that starts at the start of a range.
     pub(super) fn get(&self, version: Version, name: &[u8], range: Range<&[u8]>) -> Cached {
         let mut all = self.projections.lock();
         let Some(projection) = take(&mut all, version.owner, name) else { return Cached::default() };
@@ -91,7 +92,7 @@ impl RangeCache {
         cached
     }
 
-    /// Offers the value that a snapshot has for a range. `begun` returns the number of writes that have begun.
+    /// Offers a snapshot's value for a range. `writes_started` returns the number of writes that have started.
     pub(super) fn insert(
         &self,
         version: Version,
@@ -128,7 +129,8 @@ impl RangeCache {
         all.extend(Some(projection).filter(|projection| !projection.entries.is_empty()));
     }
 
-    /// Removes the entries that a write touches. It must count as begun, and must not have changed the database yet.
+    /// Removes the entries that a write touches. The write must count as started, but not have changed the database
+    /// yet.
     pub(super) fn evict<'a>(&self, owner: Owner, updates: &(impl Iterator<Item = (&'a [u8], Update<'a>)> + Clone)) {
         self.projections.lock().retain_mut(|projection| {
             if projection.owner == owner {

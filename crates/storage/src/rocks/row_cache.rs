@@ -1,6 +1,6 @@
 //! A direct-mapped cache of small rows that were read recently, and of keys that have no row.
 //!
-//! RocksDB's own row cache does not work beside deleted ranges, and does not remember that a key has no row.
+//! RocksDB's own row cache does not work with range deletions, and does not remember that a key has no row.
 //!
 //! A write evicts its keys before it changes the database, and a value is cached only if no write overlapped its read.
 //! So the cache never returns an old value after another reader has seen the new one in the database.
@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-/// The largest row that is kept, in bytes of key and value.
+/// The largest row that is cached, in bytes of key and value.
 const ROW_BYTES_MAX: usize = 2 << 10;
 
-/// The number of ranges that are kept until the next write.
+/// Maximum number of ranges that are cached until the next write.
 const RANGES_MAX: usize = 256;
 
 pub(super) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
@@ -22,11 +22,9 @@ pub(super) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 /// The cache of one keyspace.
 pub(super) struct RowCache {
     slots: Box<[Mutex<Option<Box<Row>>>]>,
-    /// The number of writes that have begun.
     begun: AtomicU64,
-    /// The number of writes that have ended.
     ended: AtomicU64,
-    /// Small ranges by their first and last key, as they are in one version.
+    /// A version, and small ranges as of that version, by their first and last key.
     ranges: Mutex<(u64, BTreeMap<[Vec<u8>; 2], Rows>)>,
 }
 
@@ -68,17 +66,16 @@ impl RowCache {
         Ok(value)
     }
 
-    /// Returns the version of a snapshot that is taken next. It shares the cache until another write has begun.
+    /// Returns the version of a snapshot that is taken next. It shares the cache until another write has started.
     pub(super) fn version(&self) -> u64 {
         self.ended.load(SeqCst)
     }
 
-    /// Returns the number of writes that have begun.
     pub(super) fn begun(&self) -> u64 {
         self.begun.load(SeqCst)
     }
 
-    /// Returns the result of a read of the latest state, if that was the state of a version throughout.
+    /// Runs `read` on the latest state, and returns its result only if that state was at `version` throughout.
     pub(super) fn while_at<T>(&self, version: u64, read: impl FnOnce() -> T) -> Option<T> {
         let is_latest = || self.begun.load(SeqCst) == version;
         is_latest().then(read).filter(|_| is_latest())
@@ -151,7 +148,7 @@ mod tests {
         for (key, stored) in [(b"a", Some(&b"old"[..])), (b"b", None)] {
             get(&cache, key, stored);
             put(&cache, b"another", || {});
-            assert_eq!(cache.get(key, || panic!("it is known")).unwrap().as_deref(), stored);
+            assert_eq!(cache.get(key, || panic!("the row should be cached")).unwrap().as_deref(), stored);
             put(&cache, key, || {});
             assert_eq!(get(&cache, key, Some(b"new")).unwrap(), b"new");
         }

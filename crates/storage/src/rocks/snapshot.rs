@@ -1,4 +1,4 @@
-//! The state of a store at one moment, for the reads of one request.
+//! A point-in-time view of a state store, for the reads of one request.
 //!
 //! The snapshots between two writes are equal, and share the row cache.
 
@@ -15,7 +15,7 @@ use std::io;
 use std::ops::{self, Bound};
 use std::sync::Arc;
 
-/// A scan whose compressed size exceeds this part of the block cache leaves that alone.
+/// A scan bypasses the block cache if its compressed size exceeds the cache's size divided by this.
 const CACHE_PARTS: u64 = 8;
 
 self_cell::self_cell!(
@@ -36,9 +36,9 @@ struct Reader {
 impl Reader {
     fn of(space: Arc<Core>) -> Self {
         let mut open = space.readers.open.lock();
-        let number = open.0;
-        open.0 += 1;
-        open.1.insert(number);
+        let number = open.next_number;
+        open.next_number += 1;
+        open.numbers.insert(number);
         drop(open);
         Self { space, number }
     }
@@ -46,27 +46,44 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        self.space.readers.open.lock().1.remove(&self.number);
+        self.space.readers.open.lock().numbers.remove(&self.number);
         self.space.readers.closed.notify_all();
     }
 }
 
-/// A snapshot, and its version in each row cache.
-/// The order of the parts matters: RocksDB's snapshot is released before it stops counting as open.
 #[derive(Clone)]
-pub(super) struct RocksSnapshot(Arc<(OwnedSnapshot, Reader)>, [u64; CACHED.len()]);
+pub(super) struct RocksSnapshot {
+    inner: Arc<SnapshotInner>,
+    /// The snapshot's version in each row cache.
+    versions: [u64; CACHED.len()],
+}
+
+struct SnapshotInner {
+    // Field order matters: RocksDB's snapshot is released before it stops counting as open.
+    snapshot: OwnedSnapshot,
+    guard: Reader,
+}
 
 impl RocksSnapshot {
     pub(super) fn of(space: Arc<Core>) -> Self {
-        let reader = Reader::of(space);
-        let generation = Arc::clone(&reader.space.generation.read());
+        let guard = Reader::of(space);
+        let generation = Arc::clone(&guard.space.generation.read());
         let versions = generation.rows.each_ref().map(RowCache::version);
-        Self(Arc::new((OwnedSnapshot::new(generation, |generation| generation.db.snapshot()), reader)), versions)
+        let snapshot = OwnedSnapshot::new(generation, |generation| generation.db.snapshot());
+        Self { inner: Arc::new(SnapshotInner { snapshot, guard }), versions }
+    }
+
+    fn generation(&self) -> &Generation {
+        self.inner.snapshot.borrow_owner()
+    }
+
+    fn store(&self) -> &Core {
+        &self.inner.guard.space
     }
 
     fn cache(&self, name: &str) -> Option<(&RowCache, u64)> {
         let at = CACHED.iter().position(|one| one.0 == name)?;
-        Some((&self.0.0.borrow_owner().rows[at], self.1[at]))
+        Some((&self.generation().rows[at], self.versions[at]))
     }
 
     fn get_uncached(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
@@ -77,30 +94,29 @@ impl RocksSnapshot {
 
     /// Returns the database, the name of a keyspace in it, and the options with which it is read.
     fn read_context(&self, keyspace: Keyspace) -> io::Result<(&Generation, &'static str, ReadOptions)> {
-        let (snapshot, reader) = &*self.0;
         let mut options = ReadOptions::default();
-        options.set_snapshot(snapshot.borrow_dependent());
-        Ok((snapshot.borrow_owner().as_ref(), reader.space.name_of(keyspace)?, options))
+        options.set_snapshot(self.inner.snapshot.borrow_dependent());
+        Ok((self.generation(), self.store().name_of(keyspace)?, options))
     }
 }
 
 impl Projections for RocksSnapshot {
     fn get(&self, name: &[u8], range: ops::Range<&[u8]>) -> Cached {
-        let generation = self.0.0.borrow_owner();
-        generation.ranges.get(Version { owner: generation.owner, writes: self.1[0] }, name, range)
+        let generation = self.generation();
+        generation.ranges.get(Version { owner: generation.owner, writes: self.versions[0] }, name, range)
     }
 
     fn insert(&self, name: &[u8], range: ops::Range<&[u8]>, value: (Computed, usize)) {
-        let generation = self.0.0.borrow_owner();
-        let version = Version { owner: generation.owner, writes: self.1[0] };
+        let generation = self.generation();
+        let version = Version { owner: generation.owner, writes: self.versions[0] };
         generation.ranges.insert(version, || generation.rows[0].begun(), name, range, value);
     }
 }
 
 impl StateStore for RocksSnapshot {
     fn get(&self, keyspace: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let generation = self.0.0.borrow_owner();
-        let name = self.0.1.space.name_of(keyspace)?;
+        let generation = self.generation();
+        let name = self.store().name_of(keyspace)?;
         let latest =
             |(rows, version): (&RowCache, u64)| rows.while_at(version, || rows.get(key, || generation.get(name, key)));
         self.cache(name).and_then(latest).unwrap_or_else(|| self.get_uncached(keyspace, key))
@@ -138,7 +154,7 @@ impl StateStore for RocksSnapshot {
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(to);
         let sizes = generation.db.get_approximate_sizes_cf(&generation.family(name), &[Range::new(from, to)]);
-        options.fill_cache(sizes.iter().sum::<u64>() < self.0.1.space.shared.options.cache_bytes as u64 / CACHE_PARTS);
+        options.fill_cache(sizes.iter().sum::<u64>() < self.store().shared.options.cache_bytes as u64 / CACHE_PARTS);
         let mut rows = generation.db.raw_iterator_cf_opt(&generation.family(name), options);
         rows.seek_to_first();
         while rows.item().is_some_and(|(key, value)| each(key, value).is_continue()) {
@@ -148,7 +164,7 @@ impl StateStore for RocksSnapshot {
     }
 
     fn projections(&self, keyspace: Keyspace) -> Option<&dyn Projections> {
-        self.0.1.space.name_of(keyspace).is_ok_and(|name| name == CACHED[0].0).then_some(self)
+        self.store().name_of(keyspace).is_ok_and(|name| name == CACHED[0].0).then_some(self)
     }
 
     fn write(&self, _: Batch) -> io::Result<()> {
@@ -176,8 +192,8 @@ impl StateStore for RocksSnapshot {
         0
     }
 
-    /// Estimates from the present tables, and leaves out the rows in memory.
+    /// Estimates from the current tables, and leaves out the rows in memory.
     fn range_bytes(&self, keyspace: Keyspace, from: &[u8], to: &[u8]) -> io::Result<u64> {
-        Ok(table_bytes(self.0.0.borrow_owner(), self.0.1.space.name_of(keyspace)?, from, to))
+        Ok(table_bytes(self.generation(), self.store().name_of(keyspace)?, from, to))
     }
 }

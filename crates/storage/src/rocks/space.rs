@@ -24,9 +24,9 @@ pub const KEYSPACES_MAX: usize = 64;
 /// An estimate of how much larger RocksDB's `WriteBatch` is than the encoded [`Batch`], in bytes.
 const BATCH_HEAD_BYTES: usize = 1024;
 
-/// A range with less than this in tables is measured by reading it, in bytes. Its other rows are in memory.
+/// A range with fewer bytes than this in tables is measured by a scan, because its other rows may be in memory.
 const ESTIMATED_BYTES_MIN: u64 = 256 << 10;
-/// The size at which that reading stops, in bytes.
+/// The size at which that scan stops, in bytes.
 const SCANNED_BYTES_MAX: u64 = 64 << 20;
 /// The size of a deleted range that is worth a compaction of its own, in bytes.
 const RECLAIMED_BYTES_MIN: u64 = 16 << 20;
@@ -87,7 +87,8 @@ fn check_keyspaces(keyspaces: &[&'static str]) -> io::Result<()> {
     for (number, name) in keyspaces.iter().enumerate() {
         crate::name::check(name)?;
         if *name == "default" || keyspaces[..number].contains(name) || number >= KEYSPACES_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} cannot be a keyspace here")));
+            let message = format!("keyspace {name:?} is reserved, repeated or beyond the limit");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
     }
     Ok(())
@@ -150,6 +151,7 @@ impl StateStore for RocksSpace {
         let rows = &generation.rows;
         let write = || generation.db.write_opt(writes, &options);
         let writing = generation.writing.lock();
+        // Nested, so that every cache has evicted the keys before the database changes.
         let written = rows[0].write(first.clone(), || {
             generation.ranges.evict(generation.owner, &first);
             rows[1].write(second, || rows[2].write(third, write))

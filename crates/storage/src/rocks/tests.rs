@@ -1,4 +1,4 @@
-//! These tests are compiled twice: once for encrypted data, in a module whose name says so.
+//! Tests of the RocksDB engine. They are compiled twice: as `tests` without encryption, and as `encrypted` with it.
 
 use super::*;
 use crate::suite::{self, Fixture};
@@ -69,7 +69,7 @@ fn last_file(directory: &Path, ending: &str) -> PathBuf {
     directory.join(names.iter().rfind(|name| name.ends_with(ending)).expect("there is such a file"))
 }
 
-/// Changes a bit of a file's content, behind the page with its key.
+/// Flips a bit in a file's content, after its key page.
 fn flip(path: &Path, at: impl FnOnce(usize) -> usize) {
     let mut bytes = fs::read(path).unwrap();
     let start = stream_file::content(&bytes, &files()).unwrap().1;
@@ -132,7 +132,7 @@ fn after_a_crash_the_last_entry_is_there_or_its_damage_is_noticed() {
     let crashed = fs::read(&wal).unwrap();
     bed.engine = None;
     let end = fs::read(&wal).unwrap().len();
-    assert_eq!(crashed.len() > end, files().key().is_some(), "an encrypted log has zeros ahead until it is closed");
+    assert_eq!(crashed.len() > end, files().key().is_some(), "an encrypted log is prefilled until it is closed");
     let mut damaged = crashed.clone();
     damaged[end - 5] ^= 1;
     fs::write(&wal, damaged).unwrap();
@@ -211,7 +211,7 @@ fn a_damaged_space_is_named_and_the_others_open() {
         harm(&space::directory_of(bed.directory.path(), "g0"));
         bed.restart();
         let error = bed.engine().open_space("g0", &["data"]).err().expect("the damage is noticed");
-        let OpenError::Damaged { part, .. } = &error else { panic!("harm {number}: {error}") };
+        let OpenError::Damaged { part, .. } = &error else { panic!("corruption {number}: {error}") };
         assert_eq!(*part, Part::Space("g0".into()));
         let space = bed.engine().space("g1", &["data"]).unwrap();
         assert_eq!(suite::all(&*space, DATA).len(), 100);
@@ -317,7 +317,7 @@ fn after_an_error_nothing_is_reported_as_done() {
     bed.engine().shared.fail("a test".into());
     assert!(commit(&bed, vec![append(GROUP, 2..=2)]).is_err());
     assert!(space.flush().is_err() && space.write(Batch::default()).is_err() && space.checkpoint().is_err());
-    assert_eq!(strikes.try_iter().count(), 1, "the hook is told once");
+    assert_eq!(strikes.try_iter().count(), 1, "the handler is called once");
     assert_eq!(bounds(bed.engine()), Some((1, 1)));
 }
 
@@ -413,7 +413,7 @@ fn a_callback_may_submit_and_may_hold_the_last_handle() {
         std::thread::yield_now();
         engine.ok()
     });
-    assert_eq!(bounds(&engine.expect("it is found, or this never ends")).unwrap().0, 1);
+    assert_eq!(bounds(&engine.expect("the iterator is endless")).unwrap().0, 1);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! RocksDB's threads for flushes and compactions, which all databases of the process share.
 //!
-//! Replicas write the same rows, so they flush at the same moment. With the usual priority, requests would wait for that.
+//! Replicas write the same rows, so they all flush at the same time. At normal priority that would delay requests.
 
 use rustix::process::{getpriority_process, setpriority_process};
 use std::sync::Once;

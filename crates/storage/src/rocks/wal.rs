@@ -1,9 +1,10 @@
 //! Repair of the end of RocksDB's write-ahead log after a crash.
 //!
 //! RocksDB can either drop everything after a bad record or refuse to open. Both are wrong after a crash in the middle
-//! of a write. The log writer syncs every write before it starts the next, so only the last write can be incomplete,
-//! and it was never acknowledged: this module cuts it off. Until that write is synced, any of its pages may be missing
-//! on disk while later ones are there. All other damage is left for RocksDB to refuse.
+//! of a write. Until that write is synced, any of its pages may be missing on disk while later ones are there.
+//!
+//! Invariant: only a write that was never acknowledged is cut off. The log writer syncs every write before it starts
+//! the next, so only the last write can be incomplete; all other damage is reported.
 //!
 //! An encrypted log is prefilled with zeros beyond its end (`env.cc`). Its records look random, so a few zeros are
 //! enough to tell where nothing was written.
@@ -42,9 +43,9 @@ const METADATA_KINDS: [u8; 3] = [9, 10, 130];
 pub(super) enum Tail {
     /// Only complete records.
     Whole,
-    /// Complete records in the first `keep` bytes, then prefilled zeros.
+    /// Complete records in the first `valid_bytes`, then prefilled zeros.
     Prefilled { keep: usize },
-    /// Complete records in the first `keep` bytes, then an unfinished write.
+    /// Complete records in the first `valid_bytes`, then an unfinished write.
     Torn { keep: usize },
     /// Damage at this byte offset that an interrupted write cannot explain.
     Damaged { at: usize },
@@ -76,7 +77,7 @@ pub(super) fn repair(dir: &Path, keys: &Files) -> io::Result<()> {
             Tail::Prefilled { keep } => keep,
             // Only the newest file can end in an unfinished write.
             Tail::Torn { keep } if number == last => {
-                tracing::warn!(path = %path.display(), cut_bytes = length - keep, "cut off a write that never finished");
+                tracing::warn!(path = %path.display(), cut_bytes = length - keep, "truncated an unfinished write");
                 keep
             }
             Tail::Torn { keep: at } | Tail::Damaged { at } => {
@@ -122,7 +123,7 @@ pub(super) fn examine(bytes: &[u8], stored: &[u8], is_encrypted: bool) -> Tail {
             let Some(last) = stored[keep..].iter().rposition(|byte| *byte != 0) else {
                 return Tail::Prefilled { keep };
             };
-            // The written bytes end before the header at `at` does.
+            // The written bytes end before the header at `offset` does.
             if keep + last + 1 < at + HEADER_BYTES {
                 return Tail::Torn { keep };
             }
@@ -173,8 +174,8 @@ fn parse(header: &[u8; HEADER_BYTES]) -> (u32, usize, u8) {
     (sum, usize::from(u16::from_le_bytes([l0, l1])), kind)
 }
 
-/// Decides whether the invalid record at `at` is an unfinished write or damage. Each page of `page_bytes` was either
-/// written or not.
+/// Decides whether the invalid record at `offset` is an unfinished write or damage. Each page of `page_bytes` was
+/// either written or not.
 fn torn_or_damaged(bytes: &[u8], stored: &[u8], page_bytes: usize, at: usize, keep: usize) -> Tail {
     // The file ends within the header, or within a payload whose length is plausible and not itself damaged.
     let extends_past_end = match bytes[at..].split_first_chunk::<HEADER_BYTES>() {
@@ -204,7 +205,7 @@ fn checksum_fits_any_length(sum: u32, kind: u8, rest: &[u8]) -> bool {
     }) || running_sum == sum
 }
 
-/// Returns whether a page from `at` on holds only zeros: the file had grown, but the content was not written.
+/// Returns whether a page from `offset` on holds only zeros: the file had grown, but the content was not written.
 fn has_unwritten_page(bytes: &[u8], page_bytes: usize, at: usize) -> bool {
     let mut from = at;
     while from < bytes.len() {
@@ -218,7 +219,7 @@ fn has_unwritten_page(bytes: &[u8], page_bytes: usize, at: usize) -> bool {
     false
 }
 
-/// Returns whether the record at `at` has only zeros in its first or its last page, however few of its bytes lie there.
+/// Returns whether the record at `offset` has only zeros in its first or last page, however few of its bytes lie there.
 fn has_unwritten_edge(bytes: &[u8], stored: &[u8], page_bytes: usize, at: usize) -> bool {
     let Some((header, rest)) = bytes[at..].split_first_chunk::<HEADER_BYTES>() else { return false };
     let (sum, length, kind) = parse(header);

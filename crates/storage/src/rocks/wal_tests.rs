@@ -46,7 +46,7 @@ fn content(size: usize, seed: u8) -> Vec<u8> {
     (0..size).map(|at| ((at as u8).wrapping_mul(31) ^ seed) | 1).collect()
 }
 
-/// Encrypts a file, puts zeros behind it, lets `harm` change what is stored, and examines the result.
+/// Encrypts a file, appends prefilled zeros, lets `corrupt` change the stored bytes, and classifies the result.
 fn prefilled(file: &[u8], harm: impl FnOnce(&mut [u8])) -> Tail {
     let mut key = vec![0; file.len() + BLOCK_BYTES];
     blake3::Hasher::new().finalize_xof().fill(&mut key);
@@ -66,8 +66,8 @@ fn a_write_over_zeros_may_stop_within_its_header() {
     }
 }
 
-/// Writes a record after one of `before` bytes, and loses each combination of its pages. `key` encrypts the file, which
-/// then has zeros ahead.
+/// Writes a record after one of `before` bytes, and drops each combination of its pages. `key` encrypts the file, which
+/// is then prefilled with zeros.
 fn check_lost_pages(before: usize, size: usize, key: Option<&[u8]>) {
     let (mut file, ends) = file_of(&[content(before, 1), content(size, 2)]);
     let keep = ends[0];
