@@ -81,7 +81,7 @@ async fn calls(link: &Arc<QuicLink>, size_bytes: usize, in_flight: usize, each: 
         let body = body.clone();
         tasks.spawn(async move {
             for _ in 0..each {
-                link.call(TWO, Service::Raft, body.clone(), Duration::from_secs(10)).await.expect("answers");
+                link.call(TWO, Service::Raft, body.clone(), Duration::from_secs(10)).await.expect("responds");
             }
         });
     }

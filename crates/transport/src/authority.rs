@@ -30,7 +30,7 @@ pub const SHORT_VALIDITY: Duration = Duration::from_secs(30 * DAY.as_secs());
 pub const LONG_VALIDITY: Duration = Duration::from_secs(820 * DAY.as_secs());
 /// The size of an uncompressed point of P-256.
 const PUBLIC_KEY_BYTES: usize = 65;
-/// Certificates are valid from this long before their issue, for clocks that are behind.
+/// Certificates are backdated by this much, for clocks that are behind.
 const SKEW: Duration = Duration::from_secs(60 * 60);
 
 /// A certificate and its private key, as PEM.
@@ -41,7 +41,7 @@ pub struct Issued {
     pub key_pem: String,
 }
 
-/// An error of loading an authority or issuing a certificate.
+/// An error in loading an authority or issuing a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum AuthorityError {
     /// The certificate is not that of a cluster's authority.
@@ -68,7 +68,7 @@ pub enum AuthorityError {
 pub struct PublicKey(SubjectPublicKeyInfo);
 
 impl PublicKey {
-    /// Takes the key of a signing request, whose signature proves possession. All else in it is ignored.
+    /// Extracts the key of a signing request, whose signature proves possession. The rest of the request is ignored.
     pub fn of_request(request_pem: &str) -> Result<Self, AuthorityError> {
         let key =
             CertificateSigningRequestParams::from_pem(request_pem).map_err(|_| AuthorityError::Request)?.public_key;
@@ -194,8 +194,8 @@ impl Authority {
         self.sign(self.for_api(params(now_ms, SHORT_VALIDITY, entropy), hosts)?, &key.0)
     }
 
-    /// Returns a short-lived certificate with the key and the names of another one, which is not verified. That of an
-    /// API server also gets the name `api`.
+    /// Returns a short-lived certificate with the key and names of another one, which is not verified. An API server's
+    /// certificate also gets the name `api`.
     pub fn extend(
         &self,
         certificate_pem: &str,
@@ -233,7 +233,7 @@ impl Authority {
         let name = online.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
         let name = name.filter(|_| cluster_of(online_pem).as_ref() == Some(&self.cluster));
         let mut params = authority_params(&self.cluster, name.ok_or(AuthorityError::Certificate)?, 0, now_ms, entropy)?;
-        // Servers that take this authority for their clients' must not accept the online one's.
+        // A server that trusts this authority for client certificates must not accept those of the online one.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
         Ok(params.signed_by(&PublicKey::of_certificate(online_pem)?.0, &self.issuer)?.pem())
@@ -253,7 +253,7 @@ impl Authority {
     fn for_api(&self, mut params: CertificateParams, hosts: &[Host]) -> Result<CertificateParams, AuthorityError> {
         params.distinguished_name.push(DnType::CommonName, format!("Holdfast API of {}", self.cluster));
         let hosts = [&[Host::Name("localhost".into())], hosts, &[Host::Name("s3.localhost".into())]].concat();
-        // Clients of S3 put the bucket before the name. They accept no wildcard before a single label.
+        // S3 clients prefix the host name with the bucket. They accept no wildcard before a single label.
         let wildcards = hosts.iter().filter_map(|host| match host {
             Host::Name(name) if name.contains('.') && !name.starts_with('*') => Some(Host::Name(format!("*.{name}"))),
             _ => None,
@@ -271,7 +271,7 @@ impl Authority {
         Ok(params)
     }
 
-    /// Adds the names of another certificate, and to those of an API server also `api`.
+    /// Adds the names of another certificate to `params`, plus `api` if that is an API server's certificate.
     fn like(
         &self,
         params: CertificateParams,
@@ -377,7 +377,7 @@ mod tests {
         assert_eq!(Identity::of_certificate(&der), Ok(eu_1()));
         assert!(crate::expires_ms(new.certificate_pem.as_bytes()) > crate::expires_ms(old.certificate_pem.as_bytes()));
 
-        let addresses = ["10.1.0.11".parse().expect("one"), "2001:db8::1".parse().expect("one")];
+        let addresses = ["10.1.0.11".parse().expect("IPv4"), "2001:db8::1".parse().expect("IPv6")];
         let old = authority.issue_api_server(&["eu-1.example.com"], &addresses, NOW_MS, &Counting).expect("issues");
         let new = authority.renew(&old.certificate_pem, later_ms, &Counting).expect("renews");
         let names = |pem: &str| {

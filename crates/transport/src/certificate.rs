@@ -41,7 +41,7 @@ pub(crate) fn fingerprint(public_key: &[u8]) -> Fingerprint {
     blake3::derive_key("holdfast public key 1", public_key)
 }
 
-/// Returns the readable certificates of a PEM text, and nothing else of it.
+/// Returns the valid certificates in a PEM text. Everything else in it, such as private keys, is dropped.
 pub fn roots(pem: &str) -> Vec<Root> {
     let root = |part: &str| {
         let certificate = format!("{}\n", &part[part.find(BEGIN)?..]);
@@ -50,8 +50,9 @@ pub fn roots(pem: &str) -> Vec<Root> {
     pem.split_inclusive(END).filter_map(root).collect()
 }
 
-/// Returns whether one of the authorities has signed a certificate, whether or not it has expired. All are PEM.
-/// Cross-certificates do not count: what an online authority signs is not of the offline one.
+/// Returns whether one of the authorities has signed a certificate, even an expired one. All are PEM.
+/// Cross-certificates are ignored, so a certificate from an online authority does not count as one from the offline
+/// authority.
 pub fn is_issued_by(pem: &str, authorities: &str) -> bool {
     let mut chain: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
     chain.retain(|one| !is_cross_der(one));
@@ -93,7 +94,7 @@ pub(crate) fn chains_to(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> 
     let Some((own, others)) = chain.split_first() else { return false };
     let (Some(summary), Ok(own)) = (Summary::of_der(own), ParsedCertificate::try_from(own)) else { return false };
     let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms.all;
-    // An intermediate may begin later than the certificate, or end earlier.
+    // Tries both ends of the validity period, because an intermediate may start later than the leaf, or end earlier.
     [summary.until_ms, summary.from_ms].into_iter().any(|at_ms| {
         let then = UnixTime::since_unix_epoch(Duration::from_millis(at_ms));
         verify_server_cert_signed_by_trust_anchor(&own, roots, others, then, algorithms).is_ok()

@@ -15,7 +15,7 @@ use model::NodeId;
 
 const MAGIC: &[u8; 8] = b"holdfast";
 const VERSION: u8 = 1;
-/// Length of the start of a stream: its kind and service.
+/// Length of a stream's header: its kind and service.
 pub(crate) const OPENING_BYTES: usize = 2;
 /// Length of the header of a frame.
 pub(crate) const LENGTH_BYTES: usize = 4;
@@ -23,7 +23,7 @@ pub(crate) const LENGTH_BYTES: usize = 4;
 pub(crate) const HELLO_BYTES_MAX: usize = 64;
 /// Maximum size of a frame for which memory is allocated before it arrives.
 const RESERVED_BYTES_MAX: usize = 1024 * 1024;
-/// Room behind such a frame for the rest of its last packet.
+/// Extra capacity after such a frame, for the rest of its last packet.
 const RESERVED_SLACK_BYTES: usize = 8 * 1024;
 
 /// A violation of the protocol by the other side. The stream is closed and counted.
@@ -31,7 +31,7 @@ const RESERVED_SLACK_BYTES: usize = 8 * 1024;
 pub(crate) enum FrameError {
     #[error("a frame of {size_bytes} bytes is too large")]
     TooLarge { size_bytes: usize },
-    #[error("malformed")]
+    #[error("malformed frame")]
     Malformed,
 }
 
@@ -105,7 +105,7 @@ impl Decoder {
     }
 
     /// Returns the kind and service, once received.
-    pub(crate) fn opening(&mut self) -> Result<Option<Opening>, FrameError> {
+    pub(crate) fn next_header(&mut self) -> Result<Option<Opening>, FrameError> {
         let Some(&[kind, service]) = self.buffer.first_chunk() else {
             return Ok(None);
         };
@@ -124,7 +124,7 @@ impl Decoder {
     }
 
     /// Returns the next frame, once received.
-    pub(crate) fn frame(&mut self) -> Result<Option<Bytes>, FrameError> {
+    pub(crate) fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
         self.frame_after(0)
     }
 
@@ -139,7 +139,7 @@ impl Decoder {
     }
 
     /// Returns the response to a call, once received.
-    pub(crate) fn response(&mut self) -> Result<Option<Response>, FrameError> {
+    pub(crate) fn next_response(&mut self) -> Result<Option<Response>, FrameError> {
         match self.buffer.first() {
             None => Ok(None),
             Some(0) => Ok(self.frame_after(1)?.map(Response::Done)),
@@ -160,7 +160,8 @@ fn announced(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     if size_bytes > FRAME_BYTES_MAX { Err(FrameError::TooLarge { size_bytes }) } else { Ok(Some(size_bytes)) }
 }
 
-/// The dialler's first message. `boot` is a random id of its process, and `expected` the node that it means to reach.
+/// The dialler's first message. `boot_id` is a random id of its process, and `expected` the node that it wants to
+/// reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub boot: u64,
@@ -176,7 +177,7 @@ impl Hello {
     }
 
     pub(crate) fn decode(frame: &[u8]) -> Option<Self> {
-        let (boot, rest) = boot_decode(frame)?;
+        let (boot, rest) = decode_boot_id(frame)?;
         let (expected, rest) = rest.split_first_chunk()?;
         let expected = NodeId::new(u64::from_be_bytes(*expected));
         let is_bulk = matches!(rest, [1]);
@@ -185,52 +186,52 @@ impl Hello {
 }
 
 /// Encodes the welcome, which is the response to a hello.
-pub(crate) fn welcome_encode(boot: u64) -> Vec<u8> {
+pub(crate) fn encode_welcome(boot: u64) -> Vec<u8> {
     [MAGIC.as_slice(), &[VERSION], &boot.to_be_bytes()].concat()
 }
 
-pub(crate) fn welcome_decode(frame: &[u8]) -> Option<u64> {
-    boot_decode(frame).filter(|(_, rest)| rest.is_empty()).map(|(boot, _)| boot)
+pub(crate) fn decode_welcome(frame: &[u8]) -> Option<u64> {
+    decode_boot_id(frame).filter(|(_, rest)| rest.is_empty()).map(|(boot, _)| boot)
 }
 
-fn boot_decode(frame: &[u8]) -> Option<(u64, &[u8])> {
+fn decode_boot_id(frame: &[u8]) -> Option<(u64, &[u8])> {
     let rest = frame.strip_prefix(MAGIC)?.strip_prefix(&[VERSION])?;
     let (boot, rest) = rest.split_first_chunk()?;
     Some((u64::from_be_bytes(*boot), rest))
 }
 
-/// Decodes received bytes in chunks of `piece` bytes.
+/// Decodes received bytes in chunks of `chunk_bytes`.
 #[cfg(fuzzing)]
-pub fn fuzz(bytes: &[u8], piece: usize) {
+pub fn fuzz(bytes: &[u8], chunk_bytes: usize) {
     let mut stream = Decoder::default();
     let mut call = Decoder::default();
-    let mut opening = None;
-    let mut ended = false;
-    for bytes in bytes.chunks(piece.max(1)) {
+    let mut header = None;
+    let mut has_failed = false;
+    for bytes in bytes.chunks(chunk_bytes.max(1)) {
         stream.push(bytes);
         call.push(bytes);
-        let _ = call.response();
-        if ended {
+        let _ = call.next_response();
+        if has_failed {
             continue;
         }
-        if opening.is_none() {
-            match stream.opening() {
-                Ok(found) => opening = found,
-                Err(_) => ended = true,
+        if header.is_none() {
+            match stream.next_header() {
+                Ok(decoded) => header = decoded,
+                Err(_) => has_failed = true,
             }
         }
-        while opening.is_some() && !ended {
-            match stream.frame() {
+        while header.is_some() && !has_failed {
+            match stream.next_frame() {
                 Ok(Some(frame)) => {
                     if let Some(hello) = Hello::decode(&frame) {
                         assert_eq!(hello.encode(), frame);
                     }
-                    if let Some(boot) = welcome_decode(&frame) {
-                        assert_eq!(welcome_encode(boot), frame);
+                    if let Some(boot) = decode_welcome(&frame) {
+                        assert_eq!(encode_welcome(boot), frame);
                     }
                 }
                 Ok(None) => break,
-                Err(_) => ended = true,
+                Err(_) => has_failed = true,
             }
         }
     }
@@ -245,10 +246,10 @@ mod tests {
     fn a_frame_too_large_is_refused_by_its_length_alone() {
         let mut decoder = Decoder::default();
         decoder.push(&u32::MAX.to_be_bytes());
-        assert_eq!(decoder.frame(), Err(FrameError::TooLarge { size_bytes: u32::MAX as usize }));
+        assert_eq!(decoder.next_frame(), Err(FrameError::TooLarge { size_bytes: u32::MAX as usize }));
         let mut decoder = Decoder::default();
         decoder.push(&(FRAME_BYTES_MAX as u32).to_be_bytes());
-        assert_eq!(decoder.frame(), Ok(None));
+        assert_eq!(decoder.next_frame(), Ok(None));
     }
 
     #[test]
@@ -257,8 +258,8 @@ mod tests {
         for hello in [hello, Hello { is_bulk: false, ..hello }] {
             assert_eq!(Hello::decode(&hello.encode()), Some(hello));
         }
-        assert_eq!(welcome_decode(&welcome_encode(5)), Some(5));
-        assert_eq!(welcome_decode(&hello.encode()), None);
+        assert_eq!(decode_welcome(&encode_welcome(5)), Some(5));
+        assert_eq!(decode_welcome(&hello.encode()), None);
         assert!(hello.encode().len() + LENGTH_BYTES <= HELLO_BYTES_MAX);
     }
 
@@ -279,9 +280,9 @@ mod tests {
             for bytes in wire.chunks(chunk) {
                 decoder.push(bytes);
                 if opening.is_none() {
-                    opening = decoder.opening().expect("well formed");
+                    opening = decoder.next_header().expect("well formed");
                 }
-                while opening.is_some() && let Some(frame) = decoder.frame().expect("well formed") {
+                while opening.is_some() && let Some(frame) = decoder.next_frame().expect("well formed") {
                     read.push(frame.to_vec());
                 }
             }
@@ -299,7 +300,7 @@ mod tests {
             for bytes in wire.chunks(chunk) {
                 prop_assert_eq!(&response, &None);
                 decoder.push(bytes);
-                response = decoder.response().expect("well formed");
+                response = decoder.next_response().expect("well formed");
             }
             prop_assert_eq!(response, Some(Response::Done(body)));
         }
@@ -313,11 +314,11 @@ mod tests {
                 for decoder in [&mut framed, &mut answered, &mut opened] {
                     decoder.push(&chunk);
                 }
-                let _ = framed.frame();
-                let _ = answered.response();
-                let _ = opened.opening();
+                let _ = framed.next_frame();
+                let _ = answered.next_response();
+                let _ = opened.next_header();
                 let _ = Hello::decode(&chunk);
-                let _ = welcome_decode(&chunk);
+                let _ = decode_welcome(&chunk);
             }
         }
     }

@@ -62,26 +62,26 @@ pub enum IdentityError {
     /// The cluster's description has no such node in this region and zone.
     #[error("no such node in this cluster: {node} in {region}, zone '{zone}'")]
     NotDescribed { node: NodeId, region: RegionId, zone: String },
-    /// The node was in the cluster once. It recognises this text, so the text must never change.
+    /// The node was removed from the cluster. It recognises this text in the refusal, so the text must never change.
     #[error("{0} was removed from this cluster")]
     Removed(NodeId),
-    /// Another process with the node's certificate is connected. The newcomer recognises this text.
+    /// Another process with the node's certificate is connected. The second process recognises this text too.
     #[error("{0} runs already")]
     Running(NodeId),
     /// The node is refused with any certificate.
     #[error("the key of {0} is revoked")]
     Revoked(NodeId),
-    /// The certificate is of an authority that counts only for pinned keys.
+    /// The certificate is from an online authority, and its key is not the node's pinned key.
     #[error("not the key that the cluster knows of {0}")]
     NotPinned(NodeId),
     /// The chain would pass a certificate of an online authority off as one of the offline authority.
     #[error("a cross-certificate does not count between nodes")]
     CrossSigned,
-    /// Another node answers at this address.
+    /// Another node responds at this address.
     #[error("expected {expected}, found {found}")]
     OtherNode {
         expected: NodeId,
-        /// The node that answers.
+        /// The node that responds.
         found: NodeId,
     },
 }
@@ -124,7 +124,7 @@ impl Identity {
         })
     }
 
-    /// Checks whether this node may communicate with `other`. `allowed` returns whether a peer is part of the cluster.
+    /// Checks whether this node may communicate with `other`. `is_allowed` returns whether a peer is in the cluster.
     pub fn accepts(&self, other: &Self, allowed: impl FnOnce(&Peer) -> bool) -> Result<(), IdentityError> {
         if other.cluster != self.cluster {
             return Err(IdentityError::OtherCluster { theirs: other.cluster.clone() });
@@ -140,7 +140,7 @@ impl Identity {
     }
 }
 
-/// Returns whether a cluster's description contains this node in this region and zone. Links take it as `allowed`.
+/// Returns whether a cluster's description has this node in this region and zone. Links take it as `is_allowed`.
 pub fn is_described(cluster: &Cluster, peer: &Peer) -> bool {
     cluster.node(peer.node).is_some_and(|(region, node)| region.id == peer.region && node.zone == peer.zone)
 }

@@ -1,4 +1,4 @@
-//! The side of a node that joins: its token, its keys, and the verification of the server that it asks.
+//! The joining node's side of a join: its token, its keys, and the verification of the server that it contacts.
 
 use crate::authority::AuthorityError;
 use crate::certificate::Summary;
@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 const PREFIX: &str = "hf1-";
 
-/// The permission to join, with the server that takes it. It has no `Debug`, because it is a secret.
+/// A join token as the operator passes it to a new node: the secret, and the server that accepts it. It has no `Debug`,
+/// so that the secret is never logged.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     pub secret: [u8; 32],

@@ -44,14 +44,14 @@ pub struct Peer {
     pub zone: String,
 }
 
-/// An error of a call or a stream. After `Unreachable` the request was not executed. The same is true after `Refused`
+/// An error in a call or a stream. After `Unreachable` the request was not executed. The same is true after `Refused`
 /// if the service refuses before it does anything. After the other errors it may have been executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     /// There is no connection, and nothing was sent.
     #[error("node {0} is unreachable")]
     Unreachable(NodeId),
-    /// The answer did not arrive in time.
+    /// The response did not arrive in time.
     #[error("node {0} did not respond in time")]
     Timeout(NodeId),
     /// The connection broke, or the other side closed the stream.
@@ -71,14 +71,14 @@ pub enum LinkError {
 /// The network of a node.
 #[async_trait]
 pub trait Link: Send + Sync + 'static {
-    /// Sends a request and waits for the response. The `deadline` is on silence, not on size: the time in which the
-    /// bytes of a large request or response keep arriving does not count.
+    /// Sends a request and waits for the response. `idle_timeout` limits the time without progress, so the time in
+    /// which the bytes of a large request or response keep arriving does not count.
     async fn call(&self, to: NodeId, service: Service, request: Bytes, deadline: Duration) -> Result<Bytes, LinkError>;
 
     /// Opens a stream of frames in both directions.
     async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError>;
 
-    /// Connects to all peers, and returns why it refuses some for their release.
+    /// Connects to all peers, and returns a reason for each one whose feature version is incompatible.
     async fn find_mismatches(&self) -> Vec<String> {
         Vec::new()
     }
@@ -122,7 +122,7 @@ pub trait Handler: Send + Sync + 'static {
     async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes>;
     /// Serves a stream until it ends.
     async fn stream(&self, peer: &Peer, service: Service, stream: Box<dyn FrameStream>);
-    /// Learns of a refused connection: the cluster's authority has signed the certificate of a peer that the cluster's
-    /// description does not have in that region and zone.
+    /// Called when a connection is refused because the peer has a certificate from the cluster's authority, but the
+    /// cluster's description does not have it in that region and zone.
     async fn undescribed(&self, _peer: &Peer, _address: IpAddr) {}
 }

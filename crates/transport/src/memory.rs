@@ -79,22 +79,22 @@ impl MemoryNetwork {
     pub fn rename_host(&self, from: NodeId, to: NodeId) {
         let mut state = self.world.state();
         if let Some(process) = state.processes.remove(&from) {
-            *process.host.lock().expect("no holder panics") = to;
+            *process.host.lock().expect("lock poisoned") = to;
             state.processes.insert(to, process);
         }
     }
 
-    /// Lets the name of a node stand for a machine's address. Existing connections stay.
+    /// Makes a node's DNS name resolve to another machine. Existing connections stay.
     pub fn point_name(&self, node: NodeId, host: NodeId) {
         self.world.state().names.insert(node, host);
     }
 
-    /// Sets whether look-ups fail. A process then dials the last answer that it got, if it has one.
+    /// Sets whether DNS lookups fail. A process then dials the address that it has cached, if any.
     pub fn silence_name_server(&self, is_silent: bool) {
         self.world.state().is_name_server_silent = is_silent;
     }
 
-    /// Returns a signal for the process on a machine: that a peer has refused it, because its node runs already.
+    /// Returns a signal that is set once a peer refuses the process on this machine as a duplicate of a running node.
     pub fn twin_signal(&self, host: NodeId) -> Option<watch::Receiver<bool>> {
         self.world.state().processes.get(&host).map(|process| process.is_twin.subscribe())
     }
@@ -178,7 +178,7 @@ impl Link for MemoryLink {
                 Refusal::TooLarge(size_bytes) => LinkError::TooLarge { size_bytes },
             }),
             Ok(Err(_)) => {
-                // A message was lost. By `closed`, QUIC would have resent it or dropped the connection.
+                // A message was lost. By `closed_at`, QUIC would have resent it or dropped the connection.
                 let closed = Instant::now() + 2 * IDLE_TIMEOUT;
                 sleep_until(end.min(closed)).await;
                 Err(if closed < end { LinkError::Closed(to) } else { LinkError::Timeout(to) })
@@ -203,7 +203,7 @@ impl Link for MemoryLink {
     }
 
     fn serve(&self, handler: Arc<dyn Handler>) {
-        *self.process.handler.lock().expect("no holder panics") = Some(handler);
+        *self.process.handler.lock().expect("lock poisoned") = Some(handler);
     }
 
     async fn close(&self) {

@@ -92,7 +92,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct QuicOptions {
     /// The UDP address to listen on.
     pub address: SocketAddr,
-    /// The newest feature version of this program. That of a peer may differ by one.
+    /// The newest feature version of this binary. A peer's may differ by one.
     pub feature_version: u8,
     /// The certificate of this node, which contains its identity.
     pub certificate_pem: String,
@@ -131,7 +131,7 @@ pub struct QuicLink {
 }
 
 impl QuicLink {
-    /// Starts to listen. Calls work at once; incoming ones are answered after [`Link::serve`]. Needs a Tokio runtime.
+    /// Starts to listen. Calls work at once; incoming ones are handled after [`Link::serve`]. Needs a Tokio runtime.
     pub fn bind(options: QuicOptions) -> Result<Self, QuicError> {
         let (key, identity, reset_key) = tls::read_credentials(&options.certificate_pem, &options.key_pem)?;
         let credentials = tls::Credentials::new(key);
@@ -180,7 +180,7 @@ impl QuicLink {
         Ok(identity)
     }
 
-    /// Runs later bulk connections on other threads: their encryption, their sending and their handlers.
+    /// Runs later bulk connections on another runtime: their encryption, their sending and their handlers.
     pub fn run_bulk_on(&self, threads: Handle) {
         self.shared.bulk_threads.get_or_init(|| threads);
     }
@@ -202,7 +202,7 @@ impl QuicLink {
 
     /// Removes a node that has left the cluster, and closes its connection.
     pub fn remove_peer(&self, node: NodeId) {
-        let slot = self.shared.slots.lock().expect("no holder panics").remove(&node);
+        let slot = self.shared.slots.lock().expect("lock poisoned").remove(&node);
         if let Some(slot) = slot {
             slot.close(Code::Rejected, "no longer in this cluster");
         }
@@ -218,7 +218,7 @@ impl QuicLink {
         Ok(())
     }
 
-    /// Replaces the authorities and the rules for peers. Closes each connection that they, or `allowed`, refuse now.
+    /// Replaces the authorities and the rules for peers. Closes each connection that they, or `is_allowed`, now refuse.
     pub fn admit(&self, admission: Admission) -> Result<(), QuicError> {
         let configurations = tls::configurations(&self.credentials, &admission.roots_pem(), Arc::clone(&self.clock));
         // The rules come first, and even without usable roots: a new authority must never count without them.
@@ -240,12 +240,12 @@ impl QuicLink {
     }
 
     fn dial_all(&self) -> JoinSet<bool> {
-        let slots: Vec<Arc<Slot>> = self.shared.slots.lock().expect("no holder panics").values().cloned().collect();
+        let slots: Vec<Arc<Slot>> = self.shared.slots.lock().expect("lock poisoned").values().cloned().collect();
         let dial = |shared, slot| async move { dial::connection(&shared, &slot).await.is_ok() };
         slots.into_iter().map(|slot| dial(Arc::clone(&self.shared), slot)).collect()
     }
 
-    /// Returns why it has refused peers for their release.
+    /// Returns a reason for each peer that was refused because of its feature version.
     pub fn mismatches(&self) -> Vec<String> {
         self.status().peers.into_values().filter_map(|peer| peer.mismatch).collect()
     }
@@ -262,12 +262,12 @@ impl QuicLink {
 
     pub fn status(&self) -> QuicStatus {
         let shared = &self.shared;
-        let slots = shared.slots.lock().expect("no holder panics").clone();
+        let slots = shared.slots.lock().expect("lock poisoned").clone();
         QuicStatus {
             peers: slots.into_iter().map(|(node, slot)| (node, slot.status())).collect(),
             accepted: shared.accepted.load(Ordering::Relaxed),
             refused: shared.refused.load(Ordering::Relaxed),
-            refusals: shared.refusals.lock().expect("no holder panics").iter().cloned().collect(),
+            refusals: shared.refusals.lock().expect("lock poisoned").iter().cloned().collect(),
             overloaded: shared.overloaded.load(Ordering::Relaxed),
         }
     }
@@ -287,7 +287,7 @@ async fn until_set(peer: &watch::Sender<Option<NodeId>>) -> NodeId {
 impl Drop for QuicLink {
     fn drop(&mut self) {
         self.shared.endpoint.close(Code::Closing.into(), b"closing");
-        self.shared.tasks.lock().expect("no holder panics").abort_all();
+        self.shared.tasks.lock().expect("lock poisoned").abort_all();
     }
 }
 
@@ -328,9 +328,9 @@ impl Link for QuicLink {
 
     async fn close(&self) {
         self.shared.endpoint.close(Code::Closing.into(), b"closing");
-        let mut tasks = std::mem::take(&mut *self.shared.tasks.lock().expect("no holder panics"));
+        let mut tasks = std::mem::take(&mut *self.shared.tasks.lock().expect("lock poisoned"));
         tasks.shutdown().await;
-        for slot in self.shared.slots.lock().expect("no holder panics").values() {
+        for slot in self.shared.slots.lock().expect("lock poisoned").values() {
             // Wakes callers that wait for a stopped dial.
             slot.failed("closing".to_owned(), 0);
             Arc::clone(slot).select(true).failed("closing".to_owned(), 0);
@@ -366,7 +366,7 @@ fn client_configuration(client: QuicClientConfig) -> quinn::ClientConfig {
     client
 }
 
-/// Returns the transport settings. Only the dialling side sends keep-alives; they show each side that the other lives.
+/// Returns the transport settings. Only the dialling side sends keep-alives; their acknowledgements cover the way back.
 fn transport(keep_alive: Option<Duration>) -> TransportConfig {
     let mut transport = TransportConfig::default();
     let mut discovery = MtuDiscoveryConfig::default();
@@ -374,7 +374,7 @@ fn transport(keep_alive: Option<Duration>) -> TransportConfig {
     transport
         .max_concurrent_bidi_streams(STREAMS_MAX.into())
         .max_concurrent_uni_streams(VarInt::from_u32(0))
-        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("six seconds are few")))
+        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("idle timeout fits a QUIC varint")))
         .keep_alive_interval(keep_alive)
         .stream_receive_window(STREAM_WINDOW_BYTES.into())
         .receive_window(CONNECTION_WINDOW_BYTES.into())
@@ -388,7 +388,7 @@ fn transport(keep_alive: Option<Duration>) -> TransportConfig {
 impl Shared {
     /// Opens a stream to a node, over its connection or a new one. If this fails, nothing was sent.
     async fn open(self: &Arc<Self>, to: NodeId, service: Service) -> Result<Opened, LinkError> {
-        let slot = self.slots.lock().expect("no holder panics").get(&to).cloned();
+        let slot = self.slots.lock().expect("lock poisoned").get(&to).cloned();
         let slot = slot.ok_or(LinkError::Unreachable(to))?.select(service == Service::Blob);
         // The loss of a connection may only be detected on use. In that case one new connection is tried.
         for _ in 0..2 {

@@ -77,7 +77,7 @@ impl Wire {
         }
     }
 
-    /// Waits until `at`, and then until the path is open.
+    /// Waits until `arrives_at`, and then until the path is open.
     async fn wait_delivered(&self, at: Instant) {
         sleep_until(at).await;
         loop {
@@ -102,7 +102,7 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// Waits until the stream's opening has arrived. Returns `false` if the connection is lost first.
+    /// Waits until the start of the stream has arrived. Returns `false` if the connection is lost first.
     pub(super) async fn arrived(&self) -> bool {
         tokio::select! {
             biased;

@@ -54,11 +54,11 @@ pub(super) struct Process {
     pub(super) tasks: Mutex<JoinSet<()>>,
     /// The machine that it runs on. A machine has the id of its node, unless it is a spare one.
     pub(super) host: Mutex<NodeId>,
-    /// The name server's last answer for each peer.
+    /// The machine to which each peer's name last resolved.
     pub(super) answers: Mutex<BTreeMap<NodeId, NodeId>>,
     /// The process of each peer with which it has a connection, whichever of them has dialled.
     pub(super) connections: Mutex<BTreeMap<NodeId, Weak<Process>>>,
-    /// Whether a peer has refused it, because it knows another process of this node.
+    /// Whether a peer has refused it, because that peer is connected to another process of this node.
     pub(super) is_twin: watch::Sender<bool>,
 }
 
@@ -71,32 +71,32 @@ pub(super) struct Ended {
 
 impl Process {
     fn host(&self) -> NodeId {
-        *self.host.lock().expect("no holder panics")
+        *self.host.lock().expect("lock poisoned")
     }
 
     fn connection(&self, to: NodeId) -> Option<Arc<Self>> {
-        self.connections.lock().expect("no holder panics").get(&to)?.upgrade()
+        self.connections.lock().expect("lock poisoned").get(&to)?.upgrade()
     }
 
-    /// Returns the other running process of this node, if a peer is connected to one.
+    /// Returns another running process of this node, if `peer` is connected to one.
     fn rival_at(&self, peer: &Self) -> Option<Arc<Self>> {
         peer.connection(self.peer.node).filter(|known| !std::ptr::eq(&**known, self) && known.ended().is_none())
     }
 
     fn connect(&self, to: &Arc<Self>) {
-        self.connections.lock().expect("no holder panics").insert(to.peer.node, Arc::downgrade(to));
+        self.connections.lock().expect("lock poisoned").insert(to.peer.node, Arc::downgrade(to));
     }
 
     pub(super) fn end(&self, graceful: bool) {
-        self.ended.lock().expect("no holder panics").get_or_insert_with(|| Ended { at: Instant::now(), graceful });
-        let handler = self.handler.lock().expect("no holder panics").take();
-        let mut tasks = std::mem::take(&mut *self.tasks.lock().expect("no holder panics"));
+        self.ended.lock().expect("lock poisoned").get_or_insert_with(|| Ended { at: Instant::now(), graceful });
+        let handler = self.handler.lock().expect("lock poisoned").take();
+        let mut tasks = std::mem::take(&mut *self.tasks.lock().expect("lock poisoned"));
         tasks.abort_all();
         drop(handler);
     }
 
     pub(super) fn ended(&self) -> Option<Ended> {
-        *self.ended.lock().expect("no holder panics")
+        *self.ended.lock().expect("lock poisoned")
     }
 
     /// Runs a task of this node. If an earlier handler panicked, panics here, so that the test fails.
@@ -106,7 +106,7 @@ impl Process {
         }
         let mut panicked = None;
         {
-            let mut tasks = self.tasks.lock().expect("no holder panics");
+            let mut tasks = self.tasks.lock().expect("lock poisoned");
             while let Some(done) = tasks.try_join_next() {
                 panicked = done.err().and_then(|error| error.try_into_panic().ok()).or(panicked);
             }
@@ -125,7 +125,7 @@ pub(super) struct State {
     pub(super) cuts: BTreeMap<(NodeId, NodeId), Instant>,
     /// The last process of each machine.
     pub(super) processes: BTreeMap<NodeId, Arc<Process>>,
-    /// The names that stand for another machine than their node's.
+    /// The nodes whose names resolve to a machine other than their own.
     pub(super) names: BTreeMap<NodeId, NodeId>,
     pub(super) is_name_server_silent: bool,
     pub(super) traffic: Traffic,
@@ -150,7 +150,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder panics")
+        self.state.lock().expect("lock poisoned")
     }
 
     /// Returns the node `to` and its handler, if a connection exists or can be made.
@@ -164,14 +164,14 @@ impl World {
         let known = from.connection(to).filter(is_intact);
         let is_new = known.is_none();
         let callee = known.or_else(|| self.look_up(from, to).filter(is_intact))?;
-        let handler = callee.handler.lock().expect("no holder panics").clone()?;
+        let handler = callee.handler.lock().expect("lock poisoned").clone()?;
         (!is_new || self.admit(from, &callee)).then_some((callee, handler))
     }
 
     /// Returns the process at the address of a node's name, unless it has another node's certificate.
     fn look_up(&self, from: &Process, to: NodeId) -> Option<Arc<Process>> {
         let state = self.state();
-        let mut answers = from.answers.lock().expect("no holder panics");
+        let mut answers = from.answers.lock().expect("lock poisoned");
         if !state.is_name_server_silent {
             answers.insert(to, state.names.get(&to).copied().unwrap_or(to));
         }
@@ -180,7 +180,7 @@ impl World {
 
     /// Connects two processes. Returns false if the callee still reaches another process of the caller's node.
     fn admit(&self, caller: &Arc<Process>, callee: &Arc<Process>) -> bool {
-        // The handshake cannot end. The message is lost like any other on that path.
+        // The handshake cannot complete. The message is lost like any other on that path.
         if !self.is_up(caller, callee) {
             return caller.rival_at(callee).is_none();
         }
@@ -189,7 +189,7 @@ impl World {
             return false;
         }
         if let Some(replaced) = caller.rival_at(callee) {
-            replaced.connections.lock().expect("no holder panics").remove(&callee.peer.node);
+            replaced.connections.lock().expect("lock poisoned").remove(&callee.peer.node);
         }
         caller.connect(callee);
         callee.connect(caller);

@@ -16,7 +16,7 @@ pub struct Admission {
     pub online_roots_pem: String,
     pub keys: BTreeMap<NodeId, Fingerprint>,
     pub revoked: BTreeSet<NodeId>,
-    /// The former nodes of the cluster. Their refusal tells them so.
+    /// The former nodes of the cluster. The refusal informs them that they were removed.
     pub removed: BTreeSet<NodeId>,
 }
 

@@ -1,5 +1,5 @@
-//! The calling side of a request. Its deadline is on silence: with a fixed time for any size, a slow link would carry
-//! the beginning of the same request for ever.
+//! The calling side of a request. It times out only without progress: with a fixed timeout for any size, a slow link
+//! would retry the start of the same large request forever.
 
 use super::slot::Slot;
 use super::stream::{self, COPY_BYTES_MAX, ReadError, SMALL_BYTES_MAX, SendHalf};
@@ -55,7 +55,7 @@ pub(super) async fn exchange(
         }
         end = Instant::now() + silence;
     }
-    match stream::read_unless_silent(&mut decoder, &mut receive, Decoder::response, (end, silence)).await {
+    match stream::read_unless_silent(&mut decoder, &mut receive, Decoder::next_response, (end, silence)).await {
         Ok(Some(Response::Done(response))) => {
             stream::read_end(&mut receive);
             slot.count_received(response.len());
@@ -68,8 +68,9 @@ pub(super) async fn exchange(
     }
 }
 
-/// Awaits `work` until the peer has acknowledged nothing for `silence`. `quinn` tells that only for the whole
-/// connection, which is enough: a peer that does not read a request ends its stream after a time.
+/// Awaits `work`, and gives up once the peer has acknowledged nothing for `idle_timeout`. `quinn` counts
+/// acknowledgements only per connection, which is enough: a peer that does not read a request resets its stream after a
+/// timeout.
 async fn while_heard<T>(connection: &Connection, silence: Duration, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     loop {

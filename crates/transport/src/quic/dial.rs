@@ -1,12 +1,12 @@
 //! Creates a connection to a node: dials, exchanges the hello, and wakes all waiting callers.
 
 use super::error::Code;
-use super::hello::{self, reason, refuse};
+use super::hello::{self, describe_close, refuse};
 use super::names::Found;
 use super::serve::serve_connection;
 use super::shared::{BULK_ID_BYTES, Shared};
 use super::slot::{Established, Route, Slot};
-use crate::frame::{Hello, welcome_decode};
+use crate::frame::{Hello, decode_welcome};
 use crate::identity::{Identity, IdentityError};
 use crate::link::LinkError;
 use model::address::{Address, Host};
@@ -23,19 +23,19 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Sent in the handshake but not checked, because a node's name is in its certificate.
 pub(super) const SERVER_NAME: &str = "node.holdfast";
 
-/// An error of connecting to a node.
+/// An error in connecting to a node.
 #[derive(Debug, thiserror::Error)]
 enum DialError {
     #[error(transparent)]
     Connect(#[from] quinn::ConnectError),
-    #[error("{}", reason(.0))]
+    #[error("{}", describe_close(.0))]
     Connection(#[from] quinn::ConnectionError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    #[error("the name {name} cannot be looked up: {why}")]
-    Name { name: String, why: String },
-    #[error("{error} at the last address of {name}, which cannot be looked up: {why}")]
-    Stale { name: String, why: String, error: Box<DialError> },
+    #[error("the name {name} cannot be looked up: {reason}")]
+    Name { name: String, reason: String },
+    #[error("{error} at the last address of {name}, which cannot be looked up: {reason}")]
+    Stale { name: String, reason: String, error: Box<DialError> },
     #[error("this node's socket failed: {0}")]
     Local(io::Error),
     #[error("no response within {} s", DIAL_TIMEOUT.as_secs())]
@@ -57,7 +57,7 @@ pub(super) async fn connection(shared: &Arc<Shared>, slot: &Arc<Slot>) -> Result
             // Dials in a separate task, because the caller may time out before a handshake over a long distance ends.
             Route::Dial(address) => shared.spawn(slot.is_bulk(), run(shared.clone(), slot.clone(), address)),
         }
-        // A caller waits for one dial at most: if that fails, the next round returns `Closed`.
+        // A caller waits for one dial at most: if that fails, the next round gives up.
         may_dial = false;
         changed.await;
     }
@@ -67,7 +67,7 @@ async fn run(shared: Arc<Shared>, slot: Arc<Slot>, address: Address) {
     let error = match reach(&shared, &slot, &address).await {
         Ok((identity, new)) => match hello::admit(&shared, &slot, &identity.node_name, new.clone()).await {
             Ok(()) => return serve_connection(shared, slot, identity.peer(), new.connection).await,
-            Err(why) => why,
+            Err(reason) => reason,
         },
         Err(error) => {
             slot.set_mismatch(None);
@@ -87,15 +87,19 @@ async fn reach(shared: &Shared, slot: &Slot, address: &Address) -> Result<(Ident
     addresses.iter_mut().for_each(|one| one.set_port(address.port));
     match (choose(addresses.into_iter(), shared.endpoint.local_addr().map_err(DialError::Local)?), trouble) {
         (Some(to), None) => dial(to).await,
-        (Some(to), Some(why)) => dial(to).await.map_err(|error| DialError::Stale { name, why, error: error.into() }),
-        (None, why) => Err(DialError::Name { name, why: why.unwrap_or("it has no address of this kind".into()) }),
+        (Some(to), Some(reason)) => {
+            dial(to).await.map_err(|error| DialError::Stale { name, reason, error: error.into() })
+        }
+        (None, reason) => {
+            Err(DialError::Name { name, reason: reason.unwrap_or("it has no address of this kind".into()) })
+        }
     }
 }
 
-/// Returns the address of a name that a socket at `local` dials.
-pub(super) fn choose(found: impl Iterator<Item = SocketAddr>, local: SocketAddr) -> Option<SocketAddr> {
+/// Chooses which of a name's addresses a socket bound to `local` dials.
+pub(super) fn choose(addresses: impl Iterator<Item = SocketAddr>, local: SocketAddr) -> Option<SocketAddr> {
     // An IPv4 socket cannot send to IPv6 addresses.
-    let usable = found.filter(|found| found.is_ipv4() || local.is_ipv6());
+    let usable = addresses.filter(|found| found.is_ipv4() || local.is_ipv6());
     // Connecting a UDP socket sends nothing.
     let has_route =
         |to: SocketAddr| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).is_ok_and(|own| own.connect(to).is_ok());
@@ -118,7 +122,7 @@ async fn dial(shared: &Shared, slot: &Slot, address: SocketAddr) -> Result<(Iden
     });
     let identity = identity.inspect_err(|error| refuse(&connection, &error.to_string()))?;
     let answer = greet(shared, &connection, Hello { boot: shared.boot, expected: to, is_bulk: slot.is_bulk() }).await;
-    // Only a peer that is authenticated by now is believed.
+    // These reasons can stop this node, so they are read only after the peer is authenticated.
     if let Err(quinn::ConnectionError::ApplicationClosed(close)) = &answer {
         if close.reason == IdentityError::Removed(shared.identity.node).to_string() {
             shared.removed_by.send_replace(Some(to));
@@ -137,7 +141,7 @@ async fn dial(shared: &Shared, slot: &Slot, address: SocketAddr) -> Result<(Iden
     }
 }
 
-/// Returns the id of the other process's start and its feature version, or `None` if the welcome is malformed.
+/// Returns the peer's boot id and feature version, or `None` if the welcome is malformed.
 async fn greet(
     shared: &Shared,
     connection: &Connection,
@@ -145,7 +149,7 @@ async fn greet(
 ) -> Result<Option<(u64, Option<u8>)>, quinn::ConnectionError> {
     let (send, receive) = connection.open_bi().await?;
     if hello::write(send, hello.encode(), Some(shared.feature_version)).await.is_some()
-        && let Some(welcome) = hello::read(receive, welcome_decode).await
+        && let Some(welcome) = hello::read(receive, decode_welcome).await
     {
         return Ok(Some(welcome));
     }

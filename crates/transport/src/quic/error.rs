@@ -22,7 +22,7 @@ impl From<Code> for VarInt {
     }
 }
 
-/// An error of creating a link or replacing its certificate.
+/// An error in creating a link or replacing its certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum QuicError {
     /// The certificate of this node is not valid PEM.

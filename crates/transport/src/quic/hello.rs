@@ -14,7 +14,7 @@ use std::time::Duration;
 const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 
 /// Describes why a connection ended, including the reason given by the other side.
-pub(super) fn reason(error: &quinn::ConnectionError) -> String {
+pub(super) fn describe_close(error: &quinn::ConnectionError) -> String {
     match error {
         quinn::ConnectionError::ApplicationClosed(close) if close.error_code == Code::Rejected.into() => {
             format!("refused by the other side: {}", printable(&close.reason))
@@ -52,8 +52,8 @@ pub(super) async fn read<T>(mut receive: RecvStream, decode: fn(&[u8]) -> Option
     Some((decode(frame)?, rest.first().copied()))
 }
 
-/// Registers a connection after its hello, unless the releases of both nodes are no neighbours. Nothing that the peer
-/// sends is handled before.
+/// Registers a connection after its hello, unless the nodes' feature versions differ by more than one. No request from
+/// the peer is handled before this.
 pub(super) async fn admit(shared: &Shared, slot: &Arc<Slot>, name: &str, new: Established) -> Result<(), String> {
     let connection = &new.connection;
     let theirs = match new.feature_version {
@@ -73,7 +73,7 @@ pub(super) async fn admit(shared: &Shared, slot: &Arc<Slot>, name: &str, new: Es
     Err(why)
 }
 
-/// Returns why two nodes cannot run in one cluster, and the way out.
+/// Returns why two nodes cannot run in one cluster, with advice, or `None` if they can.
 fn mismatch(own: (&str, u8), peer: &str, theirs: Option<u8>) -> Option<String> {
     let way = "upgrade all older nodes at once";
     let Some(theirs) = theirs else {

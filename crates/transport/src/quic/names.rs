@@ -1,7 +1,7 @@
-//! Looks up the names of nodes, apart from dialling: a resolver takes 5 s or more to pass over a silent name server.
+//! Resolves the names of nodes in the background, because a resolver takes 5 s or more to skip a dead name server.
 //!
-//! A look-up is never abandoned, and its last answer stands in meanwhile. That is safe, because a node is known by its
-//! certificate.
+//! A lookup is never cancelled, and the cached addresses are used meanwhile. That is safe, because a node is identified
+//! by its certificate.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The time that a dial waits for a look-up before it takes the last answer.
+/// The time that a dial waits for a lookup before it uses the cached addresses.
 const PATIENCE: Duration = Duration::from_millis(200);
-/// The same without an earlier answer. The dial then fails, and a later one has the answer.
+/// The same timeout if nothing is cached. The dial then fails, and a later one finds the result.
 const FIRST_PATIENCE: Duration = Duration::from_secs(2);
 
 type Resolver = Arc<dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
@@ -25,12 +25,12 @@ pub(super) struct Names {
 
 #[derive(Default)]
 struct Name {
-    /// The last answer, without ports.
+    /// The last resolved addresses, without ports.
     addresses: Vec<SocketAddr>,
     is_pending: bool,
     /// The error of the last look-up that has ended.
     error: Option<String>,
-    /// Whether the log says that look-ups are slow or fail.
+    /// Whether a warning about slow or failed lookups has been logged.
     is_reported: bool,
 }
 
@@ -48,7 +48,7 @@ impl Names {
 
     /// Looks a name up again for each connection, because its address may change while this node runs.
     pub(super) async fn find(&self, name: &str) -> Found {
-        let state = self.known.lock().expect("no holder panics").entry(name.to_owned()).or_default().clone();
+        let state = self.known.lock().expect("lock poisoned").entry(name.to_owned()).or_default().clone();
         if state.send_if_modified(|one| !std::mem::replace(&mut one.is_pending, true)) {
             let resolver = Arc::clone(&self.resolver);
             let name = name.to_owned();
@@ -67,12 +67,12 @@ impl Names {
         let mut found = Found { addresses: Vec::new(), trouble: None };
         state.send_if_modified(|one| {
             found = Found { addresses: one.addresses.clone(), trouble: is_late.then(slow).or(one.error.clone()) };
-            if let (Some(why), false) =
+            if let (Some(reason), false) =
                 (&found.trouble, std::mem::replace(&mut one.is_reported, found.trouble.is_some()))
             {
                 tracing::warn!(
                     name,
-                    why,
+                    why = reason,
                     "a node's name cannot be looked up: its last address is dialled, if it has one"
                 );
             }

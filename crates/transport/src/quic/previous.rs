@@ -1,6 +1,7 @@
-//! Translates for nodes of the previous release, which name no feature version in the hello. It goes with the next one.
+//! Compatibility with nodes of the previous release, which send no feature version in the hello. The next release can
+//! drop this module.
 //!
-//! They send some calls to the service that now only copies archives, with a tag in place of the name.
+//! Those nodes send some calls to [`Service::Archive`], with a tag in place of the call's name.
 
 use super::call::{Opened, exchange};
 use super::slot::Slot;
@@ -14,16 +15,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const CLOCK_TAG: &str = "What time is it, and which edition do you read?";
-/// Its request and response were the fifth variants of those of `rejoin`.
+/// In the old form, its request and response are the fifth variants of those of `rejoin`.
 const HEALTH: &str = "health";
 const HEALTH_VARIANT: u8 = 4;
-/// Its response was plain JSON.
+/// In the old form, its response is plain JSON.
 const TALLY: &str = "sources.tally";
-/// The time in which a node that refuses the poll is asked again, because it may be starting.
+/// How long a refused poll is retried, because the node may still be starting.
 const STARTING_WAIT: Duration = Duration::from_millis(500);
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the name of each call, the beginning of its request, and that of its old form.
+/// Returns the name of each call, the prefix of its request, and the prefix of its old form.
 fn forms() -> impl Iterator<Item = (&'static str, Vec<u8>, Vec<u8>)> {
     let all = [
         ("clock", encode(CLOCK_TAG)),
@@ -38,7 +39,7 @@ fn forms() -> impl Iterator<Item = (&'static str, Vec<u8>, Vec<u8>)> {
     all.into_iter().map(|(name, old)| (name, [name.as_bytes(), &[0, VERSION]].concat(), old))
 }
 
-/// Returns the feature version that a node names with its clock. The first two releases name none.
+/// Returns the feature version that a node reports in response to a clock poll. The first two releases report none.
 pub(super) async fn feature_version(slot: &Arc<Slot>, connection: &Connection) -> Result<Option<u8>, LinkError> {
     let began = Instant::now();
     let lost = LinkError::Closed(slot.node());

@@ -1,4 +1,4 @@
-//! Tells a second process of a peer from one that has restarted.
+//! Distinguishes a duplicate process of a peer from a restart, by checking whether the earlier process still responds.
 
 use super::call::{Opened, exchange};
 use super::slot::Slot;
@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 /// The time after which the earlier process counts as gone.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns whether another process of a peer still responds, beside the one with the id `boot` that dials `from` there.
+/// Returns whether a peer has another process that still responds, besides the one with `boot_id` at `from`.
 pub(super) async fn is_connected(slot: Arc<Slot>, boot: u64, from: SocketAddr) -> bool {
     // Two processes cannot share a socket, so a plain restart does not wait.
     let Some(connection) = slot.connection_unless(boot).filter(|old| old.remote_address() != from) else {

@@ -3,13 +3,13 @@
 //! A stream that violates the protocol is closed and counted; other streams are not affected.
 
 use super::error::Code;
-use super::hello::{self, reason, refuse};
+use super::hello::{self, describe_close, refuse};
 use super::previous;
 use super::probe;
 use super::shared::{BULK_ID_BYTES, Limits, Shared, log_panic};
 use super::slot::{Established, Slot};
 use super::stream::{self, COPY_BYTES_MAX, QuicStream, ReadError, SendHalf};
-use crate::frame::{Decoder, FrameError, Hello, LENGTH_BYTES, Opening, Response, length, welcome_encode};
+use crate::frame::{Decoder, FrameError, Hello, LENGTH_BYTES, Opening, Response, encode_welcome, length};
 use crate::identity::{Identity, IdentityError};
 use crate::link::{FRAME_BYTES_MAX, Handler, Peer, Service};
 use bytes::{Bytes, BytesMut};
@@ -17,7 +17,7 @@ use quinn::{Connection, Incoming, RecvStream, SendStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
@@ -86,7 +86,7 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Iden
         Ok(connecting) => connecting.await,
         Err(error) => Err(error),
     };
-    let connection = connection.map_err(|error| shared.count_refusal(address, reason(&error))).ok()?;
+    let connection = connection.map_err(|error| shared.count_refusal(address, describe_close(&error))).ok()?;
     let refused = |why: String| {
         refuse(&connection, &why);
         shared.count_refusal(address, why);
@@ -108,7 +108,7 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Iden
     let Some((send, (hello, feature_version))) = received else {
         match connection.close_reason() {
             // The other side has refused this node.
-            Some(error) => shared.count_refusal(address, reason(&error)),
+            Some(error) => shared.count_refusal(address, describe_close(&error)),
             None => refused("malformed hello".to_owned()),
         }
         return None;
@@ -122,8 +122,8 @@ async fn welcome(shared: &Shared, incoming: Incoming) -> Option<(Arc<Slot>, Iden
         refused(IdentityError::Running(identity.node).to_string());
         return None;
     }
-    // A node that names no feature version would take one for a malformed welcome.
-    hello::write(send, welcome_encode(shared.boot), feature_version.and(Some(shared.feature_version))).await?;
+    // A node that sends no feature version would reject a welcome that has one.
+    hello::write(send, encode_welcome(shared.boot), feature_version.and(Some(shared.feature_version))).await?;
     let slot = shared.slot_or_new(identity.node).select(hello.is_bulk);
     let dialler = identity.node;
     Some((slot, identity, Established { connection, boot: hello.boot, dialler, feature_version }))
@@ -134,7 +134,7 @@ pub(super) async fn serve_connection(shared: Arc<Shared>, slot: Arc<Slot>, peer:
     let peer = Arc::new(peer);
     let mut tasks = JoinSet::new();
     let mut admission = shared.admission.subscribe();
-    // It may have changed since the handshake.
+    // The admission policy may have changed since the handshake.
     admission.mark_changed();
     let error = loop {
         let stream = tokio::select! {
@@ -161,18 +161,19 @@ pub(super) async fn serve_connection(shared: Arc<Shared>, slot: Arc<Slot>, peer:
             Err(error) => break error,
         }
     };
-    slot.lost(&connection, reason(&error));
+    slot.lost(&connection, describe_close(&error));
     // A handler always runs to its end, even if its caller is gone.
     while let Some(done) = tasks.join_next().await {
         log_panic(done);
     }
 }
 
-/// Reads the opening (call or stream, and the service) and runs the handler, unless the service is at its limit.
+/// Reads the stream's header (call or stream, and the service) and runs the handler, unless the service is at its
+/// limit.
 async fn serve_stream(shared: &Shared, slot: Arc<Slot>, peer: &Peer, send: SendStream, mut receive: RecvStream) {
     let mut decoder = Decoder::default();
     let send = SendHalf::new(send);
-    let opening = timeout(REQUEST_TIMEOUT, stream::read(&mut decoder, &mut receive, Decoder::opening)).await;
+    let opening = timeout(REQUEST_TIMEOUT, stream::read(&mut decoder, &mut receive, Decoder::next_header)).await;
     let opening = match opening {
         Ok(Ok(Some(opening))) => opening,
         Ok(Ok(None) | Err(ReadError::Frame(_))) => return malformed(&slot, send, receive),
@@ -222,6 +223,12 @@ async fn refuse_stream(opening: Opening, send: SendHalf, mut receive: RecvStream
     }
 }
 
+/// The outcome of reserving memory for a request of the announced size.
+enum BodyReservation<'a> {
+    Granted(SemaphorePermit<'a>),
+    TooLarge { size_bytes: usize },
+}
+
 /// Reads a request once the service has memory for it, and runs the handler. An oversized request is not read.
 async fn handle_call(
     limits: &Limits,
@@ -232,28 +239,29 @@ async fn handle_call(
     mut decoder: Decoder,
     receive: &mut RecvStream,
 ) -> Result<Response, ReadError> {
-    // Yields the memory permits for the request, or as the inner `Err` the size of an oversized request.
-    let reading = async {
+    let reserving = async {
         let announced = stream::read(&mut decoder, receive, |decoder| decoder.announced()).await;
         let size_bytes = match announced {
             Ok(size_bytes) => size_bytes.ok_or(FrameError::Malformed)?,
-            Err(ReadError::Frame(FrameError::TooLarge { size_bytes })) => return Ok(Err(size_bytes)),
+            Err(ReadError::Frame(FrameError::TooLarge { size_bytes })) => {
+                return Ok(BodyReservation::TooLarge { size_bytes });
+            }
             Err(error) => return Err(error),
         };
         let kib = u32::try_from(size_bytes / 1024).unwrap_or(u32::MAX);
-        Ok(Ok(limits.kib.acquire_many(kib).await.expect("never closed")))
+        Ok(BodyReservation::Granted(limits.kib.acquire_many(kib).await.expect("semaphore is never closed")))
     };
-    let read = timeout(REQUEST_TIMEOUT, reading).await.unwrap_or(Err(ReadError::Stream(None)))?;
-    let _permits = match read {
-        Ok(permits) => permits,
-        Err(size_bytes) => {
+    let reservation = timeout(REQUEST_TIMEOUT, reserving).await.unwrap_or(Err(ReadError::Stream(None)))?;
+    let _permits = match reservation {
+        BodyReservation::Granted(permits) => permits,
+        BodyReservation::TooLarge { size_bytes } => {
             slot.count_malformed();
             let _ = receive.stop(Code::Malformed.into());
             return Ok(Response::TooLarge { size_bytes });
         }
     };
     let limit = (Instant::now() + REQUEST_TIMEOUT, REQUEST_TIMEOUT);
-    let request = stream::read_unless_silent(&mut decoder, receive, Decoder::frame, limit).await?;
+    let request = stream::read_unless_silent(&mut decoder, receive, Decoder::next_frame, limit).await?;
     let request = request.ok_or(FrameError::Malformed)?;
     slot.count_received(request.len());
     let response = match service {

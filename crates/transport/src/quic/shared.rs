@@ -20,15 +20,15 @@ use tokio::task::{JoinError, JoinSet};
 /// Maximum number of refusals in the status.
 const REFUSALS_MAX: usize = 16;
 
-/// The size of the first connection id of a bulk connection; others have 20 bytes. `quinn` drives a connection on the
-/// threads that accept it, which is before its hello.
+/// The size of the first connection id of a bulk connection; others have 20 bytes. The size marks it as bulk, because
+/// `quinn` drives a connection on the runtime that accepts it, which must be chosen before the hello arrives.
 pub(super) const BULK_ID_BYTES: usize = 19;
 
 /// State shared by the tasks of a link.
 pub(super) struct Shared {
     pub(super) endpoint: Endpoint,
     pub(super) client: ArcSwap<quinn::ClientConfig>,
-    /// `None` while every certificate of the first authorities counts.
+    /// `None` until a policy is set; until then every certificate from the initial authorities is accepted.
     pub(super) admission: watch::Sender<Option<Admission>>,
     /// The peer that has refused this node as a removed one.
     pub(super) removed_by: watch::Sender<Option<NodeId>>,
@@ -43,9 +43,9 @@ pub(super) struct Shared {
     pub(super) slots: Mutex<BTreeMap<NodeId, Arc<Slot>>>,
     pub(super) names: Names,
     pub(super) handler: OnceLock<Arc<dyn Handler>>,
-    /// The threads of connections. Those of the caller that dials may have a low priority.
+    /// The runtime for connections. That of the caller that dials may have a low priority.
     pub(super) threads: Handle,
-    /// The threads of bulk connections, if they have their own.
+    /// The runtime for bulk connections, if they have their own.
     pub(super) bulk_threads: OnceLock<Handle>,
     pub(super) tasks: Mutex<JoinSet<()>>,
     pub(super) services: BTreeMap<Service, Limits>,
@@ -64,7 +64,7 @@ pub(super) struct Limits {
 
 impl Shared {
     pub(super) fn slot_or_new(&self, node: NodeId) -> Arc<Slot> {
-        let mut slots = self.slots.lock().expect("no holder panics");
+        let mut slots = self.slots.lock().expect("lock poisoned");
         slots.entry(node).or_insert_with(|| Slot::new(node, None)).clone()
     }
 
@@ -98,12 +98,12 @@ impl Shared {
     }
 
     pub(super) fn count_refusal(&self, address: SocketAddr, reason: String) {
-        // The link's own trials are no intruders.
+        // The link's self-test is not counted.
         if self.own_address().is_ok_and(|own| own == address) {
             return;
         }
         self.refused.fetch_add(1, Ordering::Relaxed);
-        let mut refusals = self.refusals.lock().expect("no holder panics");
+        let mut refusals = self.refusals.lock().expect("lock poisoned");
         // Logs repeated refusals with the same address and reason only once.
         if !refusals.iter().any(|(known, why)| *known == address && *why == reason) {
             tracing::warn!(%address, %reason, "a connection was refused");
@@ -119,7 +119,7 @@ impl Shared {
     }
 
     pub(super) fn spawn(&self, is_bulk: bool, task: impl Future<Output = ()> + Send + 'static) {
-        let mut tasks = self.tasks.lock().expect("no holder panics");
+        let mut tasks = self.tasks.lock().expect("lock poisoned");
         while let Some(done) = tasks.try_join_next() {
             log_panic(done);
         }

@@ -28,7 +28,7 @@ pub(super) struct Established {
     /// The random id of the peer's process. It changes with each restart.
     pub boot: u64,
     pub dialler: NodeId,
-    /// The feature version that the peer has named in the hello.
+    /// The feature version that the peer sent in the hello.
     pub feature_version: Option<u8>,
 }
 
@@ -119,7 +119,7 @@ impl Slot {
         if let Some(bulk) = &self.bulk {
             bulk.set_address(address.clone());
         }
-        let mut state = self.state.lock().expect("no holder panics");
+        let mut state = self.state.lock().expect("lock poisoned");
         if state.address != address {
             state.address = address;
             state.failed = 0;
@@ -130,24 +130,24 @@ impl Slot {
     }
 
     pub(super) fn set_mismatch(&self, why: Option<String>) {
-        self.state.lock().expect("no holder panics").mismatch = why;
+        self.state.lock().expect("lock poisoned").mismatch = why;
     }
 
     /// Returns whether the node is connected, and runs the previous release.
     pub(super) fn is_previous(&self) -> bool {
-        matches!(&self.state.lock().expect("no holder panics").phase, Phase::Up(up) if up.feature_version.is_none())
+        matches!(&self.state.lock().expect("lock poisoned").phase, Phase::Up(up) if up.feature_version.is_none())
     }
 
     /// Returns the connection, if it is to another process than the one with this id.
     pub(super) fn connection_unless(&self, boot: u64) -> Option<Connection> {
-        match &self.state.lock().expect("no holder panics").phase {
+        match &self.state.lock().expect("lock poisoned").phase {
             Phase::Up(up) if up.boot != boot => Some(up.connection.clone()),
             _ => None,
         }
     }
 
     pub(super) fn route(&self, may_dial: bool) -> Route {
-        let mut state = self.state.lock().expect("no holder panics");
+        let mut state = self.state.lock().expect("lock poisoned");
         if let Phase::Up(established) = &state.phase {
             if established.connection.close_reason().is_none() {
                 return Route::Up(established.connection.clone());
@@ -172,7 +172,7 @@ impl Slot {
             new.connection.set_receive_window(BULK_RECEIVE_WINDOW_BYTES.into());
             new.connection.set_send_window(BULK_SEND_WINDOW_BYTES);
         }
-        let mut state = self.state.lock().expect("no holder panics");
+        let mut state = self.state.lock().expect("lock poisoned");
         self.connects.fetch_add(1, Ordering::Relaxed);
         state.failed = 0;
         state.error = None;
@@ -181,7 +181,7 @@ impl Slot {
             Phase::Up(old) if old.connection.close_reason().is_none() => {
                 let same_process = old.boot == new.boot;
                 if !same_process || old.dialler == new.dialler {
-                    // The other side has restarted or dropped the old connection, so its calls would get no answer.
+                    // The peer has restarted or dropped the old connection, so calls on it would get no response.
                     old.connection.close(Code::Replaced.into(), b"replaced");
                 }
                 // Both nodes dialled at once: both connections stay open, and the lower node id's is used.
@@ -198,7 +198,7 @@ impl Slot {
 
     /// Records a failed attempt to dial. `random` determines the jitter.
     pub(super) fn failed(&self, error: String, random: u64) {
-        let mut state = self.state.lock().expect("no holder panics");
+        let mut state = self.state.lock().expect("lock poisoned");
         self.failures.fetch_add(1, Ordering::Relaxed);
         if matches!(state.phase, Phase::Dialling) {
             tracing::debug!(node = %self.node, %error, "a node cannot be reached");
@@ -212,7 +212,7 @@ impl Slot {
     }
 
     pub(super) fn lost(&self, connection: &Connection, error: String) {
-        let mut state = self.state.lock().expect("no holder panics");
+        let mut state = self.state.lock().expect("lock poisoned");
         if matches!(&state.phase, Phase::Up(current) if current.connection.stable_id() == connection.stable_id()) {
             tracing::debug!(node = %self.node, %error, "a connection was lost");
             state.phase = Phase::Down { retry_at: None };
@@ -224,7 +224,7 @@ impl Slot {
         if let Some(bulk) = &self.bulk {
             bulk.close(code, reason);
         }
-        let mut state = self.state.lock().expect("no holder panics");
+        let mut state = self.state.lock().expect("lock poisoned");
         state.address = None;
         if let Phase::Up(established) = &state.phase {
             established.connection.close(code.into(), reason.as_bytes());
@@ -244,7 +244,7 @@ impl Slot {
     }
 
     pub(super) fn status(&self) -> PeerStatus {
-        let state = self.state.lock().expect("no holder panics");
+        let state = self.state.lock().expect("lock poisoned");
         let stats = match &state.phase {
             Phase::Up(established) if established.connection.close_reason().is_none() => {
                 Some(established.connection.stats())
@@ -291,7 +291,7 @@ pub struct PeerStatus {
     pub failures: u64,
     /// The reason of the latest failure or loss of a connection. Cleared when a new connection is made.
     pub error: Option<String>,
-    /// The reason why its release cannot run with this one, until it is connected or stops responding.
+    /// The reason why its feature version is incompatible. Cleared once it connects or stops responding.
     pub mismatch: Option<String>,
     /// Number of bytes sent in bodies and frames.
     pub sent_bytes: u64,

@@ -21,7 +21,7 @@ const READ_BYTES: usize = 64 * 1024;
 /// Maximum size of a request or response that overtakes larger ones and streams, so that these delay no heartbeat.
 pub(super) const SMALL_BYTES_MAX: usize = 16 * 1024;
 
-/// An error of reading from a stream.
+/// An error in reading from a stream.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReadError {
     /// The data violates the protocol.
@@ -32,7 +32,7 @@ pub(super) enum ReadError {
     Stream(Option<quinn::ReadError>),
 }
 
-/// Reads until `take` returns a value. Returns `None` if the stream ends between two items, and an error if it ends
+/// Reads until `decode` returns a value. Returns `None` if the stream ends between two items, and an error if it ends
 /// within one. Cancel-safe, because received bytes stay in the decoder.
 pub(super) async fn read<T>(
     decoder: &mut Decoder,
@@ -52,7 +52,7 @@ pub(super) async fn read<T>(
     }
 }
 
-/// Like [`read`], but times out if nothing has arrived by `end`, or nothing more within a later period of `silence`.
+/// Like [`read`], but times out if nothing has arrived by `deadline`, or nothing more within a later `idle_timeout`.
 pub(super) async fn read_unless_silent<T>(
     decoder: &mut Decoder,
     receive: &mut RecvStream,
@@ -88,7 +88,7 @@ impl SendHalf {
         Self { send: Some(send), pending: [Bytes::new(), Bytes::new()], finished: false }
     }
 
-    /// Writes `head` and `body`, after any data left by a cancelled write.
+    /// Writes `header` and `body`, after any data left by a cancelled write.
     pub(super) async fn write(&mut self, mut head: BytesMut, body: Bytes) -> Result<(), WriteError> {
         self.flush().await?;
         if body.len() <= COPY_BYTES_MAX {
@@ -107,7 +107,8 @@ impl SendHalf {
         }
     }
 
-    /// Like [`Self::write`], but gives up if the other side takes nothing for `silence`. Returns whether all is written.
+    /// Like [`Self::write`], but gives up if the peer reads nothing for `idle_timeout`. Returns whether all was
+    /// written.
     pub(super) async fn write_unless_silent(&mut self, head: BytesMut, body: Bytes, silence: Duration) -> bool {
         let mut left = usize::MAX;
         let mut written = timeout(silence, self.write(head, body)).await;
@@ -145,7 +146,7 @@ impl SendHalf {
 
     /// Returns the stream. There must be no unsent data.
     pub(super) fn into_inner(mut self) -> SendStream {
-        self.send.take().expect("taken once, by value")
+        self.send.take().expect("send stream is taken only once")
     }
 }
 
@@ -166,7 +167,7 @@ pub(super) struct QuicStream {
 }
 
 impl QuicStream {
-    /// Creates a frame stream from a QUIC stream whose opening has been written or read.
+    /// Creates a frame stream from a QUIC stream whose header has been written or read.
     pub(super) fn new(slot: Arc<Slot>, send: SendStream, receive: RecvStream, decoder: Decoder) -> Self {
         Self {
             sink: Sink { slot: slot.clone(), send: SendHalf::new(send) },
@@ -224,7 +225,7 @@ impl FrameSource for Source {
             if is_bulk {
                 decoder.reserve();
             }
-            decoder.frame()
+            decoder.next_frame()
         };
         match read(&mut self.decoder, &mut self.receive, take).await {
             Ok(frame) => {

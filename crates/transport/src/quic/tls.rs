@@ -101,7 +101,7 @@ pub(super) fn configurations(
     Ok((dialling(Some(credentials), roots_pem, clock)?, server.try_into().map_err(|_| unfit())?))
 }
 
-/// Creates the TLS configuration of the dialling side. Only a trial has no credentials.
+/// Creates the TLS configuration of the dialling side. Only the self-test passes no credentials.
 pub(super) fn dialling(
     credentials: Option<&Arc<Credentials>>,
     roots_pem: &str,

@@ -1,4 +1,4 @@
-//! Trials of a link against itself: handshakes that TLS must refuse. They go to no other address than the link's own.
+//! A link's self-test: handshakes that TLS must refuse. They go only to the link's own address.
 
 use super::{QuicLink, tls};
 use crate::authority::Authority;
@@ -20,11 +20,10 @@ enum Side {
 }
 
 impl QuicLink {
-    /// Tries handshakes without a certificate, and with those of an authority that is made for the purpose. `roots_pem`
-    /// has the cluster's authority. Returns the peers that TLS let through, so nothing if the link is sound.
+    /// Tries handshakes without a certificate, and with certificates of a throwaway authority. `roots_pem` has the
+    /// cluster's authority. Returns the kinds of peers that TLS let through, so an empty list if the link is sound.
     ///
-    /// # Errors
-    /// The reason why a trial has no result.
+    /// The reason why an attempt was inconclusive.
     pub async fn try_strangers(&self, roots_pem: &str, clock: Arc<dyn Clock>) -> Result<Vec<&'static str>, String> {
         let trials = self.trials(roots_pem, &clock).map_err(|error| error.to_string())?;
         let mut accepted = Vec::new();

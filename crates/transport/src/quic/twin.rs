@@ -1,6 +1,6 @@
-//! The search for a second process of a node, such as the original of a cloned machine.
+//! Detects a duplicate process of this node, such as the original of a cloned machine.
 //!
-//! A starting node dials its own last address. Its peers check whether the process that they know [still responds](super::probe).
+//! A starting node dials its own last address. Its peers make their own check in `liveness`.
 
 use super::QuicLink;
 use super::dial::{SERVER_NAME, choose};
@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The time after which nothing counts as running at an address. Each start at a new address waits so long.
+/// The time after which an address counts as unused. Each start at a new address waits this long.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl QuicLink {

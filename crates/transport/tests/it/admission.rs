@@ -46,12 +46,12 @@ fn pinning(mesh: &Mesh, online: &Authority, two: &Issued) -> Admission {
     }
 }
 
-/// Starts node 2, and has it call node 1. Returns its link, or the reason that it hears.
+/// Starts node 2, and has it call node 1. Returns its link, or the reason of the refusal.
 async fn connect(mesh: &Mesh, one: &QuicLink, issued: &Issued) -> Result<QuicLink, String> {
     let two = QuicLink::bind(mesh.options(issued.clone(), &[(1, address(one))])).expect("binds");
     match two.call(ONE, Service::Raft, body(1), DEADLINE).await {
         Ok(_) => Ok(two),
-        Err(_) => Err(two.status().peers[&ONE].error.clone().expect("says why")),
+        Err(_) => Err(two.status().peers[&ONE].error.clone().expect("has a reason")),
     }
 }
 
@@ -97,7 +97,7 @@ async fn a_cross_certificate_admits_nobody() {
         }
         assert!(connect(&mesh, &one, &other).await.is_err());
         assert!(dialler.call(TWO, Service::Raft, body(1), DEADLINE).await.is_err());
-        assert!(dialler.status().peers[&TWO].error.as_ref().expect("says why").contains("cross-certificate"));
+        assert!(dialler.status().peers[&TWO].error.as_ref().expect("has a reason").contains("cross-certificate"));
     }
 }
 
@@ -176,7 +176,7 @@ fn handshake(token: &Token, server: &Issued) -> Result<(), rustls::Error> {
 fn a_token_accepts_only_its_server_and_is_read_only_whole() {
     let authority = online();
     let [own, other] = [(); 2].map(|()| authority.issue_api_server(&[], &[], NOW_MS, &Random).expect("issues"));
-    let token = Token { secret: [7; 32], server: key_of(&own), address: "eu-1.example:7401".parse().expect("one") };
+    let token = Token { secret: [7; 32], server: key_of(&own), address: "eu-1.example:7401".parse().expect("valid") };
     assert_eq!(handshake(&token, &own), Ok(()));
     assert!(handshake(&token, &other).is_err());
     let text = token.to_string();

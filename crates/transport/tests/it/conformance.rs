@@ -12,8 +12,9 @@ use transport::{FRAME_BYTES_MAX, FrameStream, Handler, Link, LinkError, Peer, Se
 
 pub const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Echoes calls with the caller's identity, refuses `Forward`, never answers `Home`, and handles streams by
-/// service.
+/// A handler whose behaviour depends on the service. It echoes calls, except that `Propose` returns the caller's
+/// identity, `Forward` is refused and `Home` never responds. Streams of `Pull` and `Blob` are echoed, and those of
+/// `Snapshot` are not read before `proceed`.
 #[derive(Default)]
 pub struct Echo {
     pub streamed: AtomicUsize,

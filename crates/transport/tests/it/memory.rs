@@ -47,7 +47,7 @@ async fn a_call_takes_both_delays() {
         ..Leg::default()
     });
     let start = Instant::now();
-    a.call(TWO, Service::Raft, body(3), DEADLINE).await.expect("answers");
+    a.call(TWO, Service::Raft, body(3), DEADLINE).await.expect("responds");
     assert_eq!(start.elapsed(), Duration::from_millis(65));
 }
 
@@ -91,7 +91,7 @@ async fn a_short_cut_delays_a_stream_and_a_long_one_breaks_it() {
     assert_eq!(stream.receive().await, Err(LinkError::Closed(TWO)));
     assert_eq!(start.elapsed(), Duration::from_secs(6));
     network.heal_all();
-    assert_eq!(stream.send(body(3)).await, Err(LinkError::Closed(TWO)), "what broke stays broken");
+    assert_eq!(stream.send(body(3)).await, Err(LinkError::Closed(TWO)), "a broken stream stays broken");
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,7 +110,7 @@ async fn a_dead_node_is_silent_and_its_next_life_hears_nothing_of_the_last() {
     };
     let (answer, ()) = tokio::join!(call, restart);
     assert_eq!(answer, Err(LinkError::Closed(TWO)));
-    assert_eq!(stream.receive().await, Err(LinkError::Closed(TWO)), "a death is not a clean finish");
+    assert_eq!(stream.receive().await, Err(LinkError::Closed(TWO)), "a crash is not a clean finish");
     assert_eq!(a.call(TWO, Service::Raft, body(3), DEADLINE).await, Ok(body(3)));
     network.kill(TWO);
     assert_eq!(a.call(TWO, Service::Raft, body(3), DEADLINE).await, Err(LinkError::Unreachable(TWO)));

@@ -85,7 +85,7 @@ impl Mesh {
         Arc::new(QuicLink::bind(self.options(self.issue(node), peers)).expect("binds"))
     }
 
-    /// Creates a node that answers calls.
+    /// Creates a node that serves calls.
     pub fn server(&self, node: u64, peers: &[(u64, SocketAddr)]) -> Arc<QuicLink> {
         let link = self.node(node, peers);
         link.serve(Arc::new(crate::conformance::Echo::default()));
@@ -97,7 +97,7 @@ pub fn address(link: &QuicLink) -> SocketAddr {
     link.local_address().expect("is bound")
 }
 
-/// Waits until `what` returns a value, because tasks of the other side run independently of the test.
+/// Waits until `poll` returns a value, because the peer's tasks run independently of the test.
 pub async fn eventually<T>(mut what: impl FnMut() -> Option<T>) -> T {
     let polling = async {
         loop {
@@ -107,5 +107,5 @@ pub async fn eventually<T>(mut what: impl FnMut() -> Option<T>) -> T {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), polling).await.expect("it never happened")
+    tokio::time::timeout(Duration::from_secs(20), polling).await.expect("condition not met within 20 s")
 }

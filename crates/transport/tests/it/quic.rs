@@ -42,7 +42,7 @@ async fn a_small_call_takes_one_packet_each_way() {
     let a = mesh.server(1, &[(2, address(&b))]);
     for _ in 0..CALLS {
         assert_eq!(a.call(TWO, Service::Raft, body(9), DEADLINE).await, Ok(body(9)));
-        // Lets the connection send what the call has left.
+        // Lets the connection send the call's remaining packets.
         tokio::task::yield_now().await;
     }
     let sent = [a.status().peers[&TWO].sent_packets, b.status().peers[&ONE].sent_packets].map(Option::unwrap);
@@ -118,7 +118,7 @@ async fn a_restarted_peer_is_found_again_before_the_idle_timeout() {
         answers.push(a.call(TWO, Service::Raft, body(8), Duration::from_millis(300)).await);
     }
     assert!(start.elapsed() < IDLE_TIMEOUT, "{:?} {answers:?}", start.elapsed());
-    assert_eq!(stream.receive().await, Err(LinkError::Closed(TWO)), "a death is not a clean finish");
+    assert_eq!(stream.receive().await, Err(LinkError::Closed(TWO)), "a crash is not a clean finish");
     drop(b);
     runtime.shutdown_background();
 }
@@ -131,12 +131,12 @@ async fn a_certificate_is_replaced_while_running() {
     assert_eq!(a.call(TWO, Service::Raft, body(1), DEADLINE).await, Ok(body(1)));
     mesh.wall.0.fetch_add(YEAR_MS, Ordering::SeqCst);
     mesh.wall.0.fetch_add(1_000, Ordering::SeqCst);
-    assert_eq!(a.call(TWO, Service::Raft, body(2), DEADLINE).await, Ok(body(2)), "what is connected stays");
+    assert_eq!(a.call(TWO, Service::Raft, body(2), DEADLINE).await, Ok(body(2)), "the open connection stays");
     let a_new = mesh.issue(1);
     let b_new = mesh.issue(2);
     let late = mesh.node(1, &[(2, address(&b))]);
     assert_eq!(late.call(TWO, Service::Raft, body(3), DEADLINE).await, Err(LinkError::Unreachable(TWO)));
-    let error = late.status().peers[&TWO].error.clone().expect("says why");
+    let error = late.status().peers[&TWO].error.clone().expect("has a reason");
     assert!(error.contains("expired"), "{error}");
     b.reload(&b_new.certificate_pem, &b_new.key_pem).expect("reloads");
     let later = mesh.node(3, &[(2, address(&b))]);
@@ -157,7 +157,7 @@ async fn a_service_that_waits_does_not_starve_another() {
         waiting.spawn(async move { a.call(TWO, Service::Home, body(1), DEADLINE).await });
     }
     for _ in 0..88 {
-        let refused = waiting.join_next().await.expect("600 were begun").expect("no panic");
+        let refused = waiting.join_next().await.expect("600 calls were started").expect("no panic");
         assert_eq!(refused, Err(LinkError::Refused(TWO)));
     }
     assert_eq!(b.status().overloaded, 88);

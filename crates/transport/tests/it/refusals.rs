@@ -11,18 +11,18 @@ use transport::{Authority, Identity, Issued, Link, LinkError, QuicError, QuicLin
 const ONE: NodeId = NodeId::new(1);
 const TWO: NodeId = NodeId::new(2);
 
-/// Checks that a node is refused in both directions. `inner` is the reason on the refusing side, `outer` on the refused
-/// side.
+/// Checks that a node is refused, whichever side dials. `good_reason` is what the refusing node reports, `bad_reason`
+/// what the refused one does.
 async fn check(mesh: &Mesh, stranger: Issued, inner: &str, outer: &str) {
     let good = mesh.server(1, &[]);
     let options = mesh.options(stranger.clone(), &[(1, address(&good))]);
     let bad = QuicLink::bind(options).expect("binds");
     bad.serve(Arc::new(Echo::default()));
     assert_eq!(bad.call(ONE, Service::Raft, body(1), DEADLINE).await, Err(LinkError::Unreachable(ONE)));
-    let heard = bad.status().peers[&ONE].error.clone().expect("says why");
-    assert!(heard.contains(outer), "the dialler hears: {heard}");
+    let heard = bad.status().peers[&ONE].error.clone().expect("has a reason");
+    assert!(heard.contains(outer), "refused dialler: {heard}");
     let (_, said) = eventually(|| good.status().refusals.first().cloned()).await;
-    assert!(said.contains(inner), "the other says: {said}");
+    assert!(said.contains(inner), "refusing listener: {said}");
     assert_eq!(good.status().refused, 1);
     assert_eq!(good.status().accepted, 0);
 
@@ -31,10 +31,10 @@ async fn check(mesh: &Mesh, stranger: Issued, inner: &str, outer: &str) {
     let node = bad.identity().node;
     good.set_peer(node, address(&bad));
     assert_eq!(good.call(node, Service::Raft, body(1), DEADLINE).await, Err(LinkError::Unreachable(node)));
-    let said = good.status().peers[&node].error.clone().expect("says why");
-    assert!(said.contains(inner), "the dialler says: {said}");
+    let said = good.status().peers[&node].error.clone().expect("has a reason");
+    assert!(said.contains(inner), "refusing dialler: {said}");
     let (_, heard) = eventually(|| bad.status().refusals.first().cloned()).await;
-    assert!(heard.contains(outer), "the other hears: {heard}");
+    assert!(heard.contains(outer), "refused listener: {heard}");
 }
 
 fn changed(mesh: &Mesh, change: impl FnOnce(&mut Identity)) -> Issued {

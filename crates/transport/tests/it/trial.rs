@@ -1,4 +1,4 @@
-//! Tests of a link's trials against itself.
+//! Tests of a link's self-test with untrusted certificates.
 
 use crate::mesh::Mesh;
 

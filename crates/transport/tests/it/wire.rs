@@ -87,7 +87,7 @@ fn unnamed_hello(expected: u64) -> Vec<u8> {
     framed(&[b"holdfast".as_slice(), &[1], &77_u64.to_be_bytes(), &expected.to_be_bytes()].concat())
 }
 
-/// Sends bytes on a new stream. Returns the answer, or `None` if the stream is reset.
+/// Sends bytes on a new stream. Returns the response, or `None` if the stream is reset.
 async fn say(connection: &Connection, bytes: &[u8]) -> Option<Vec<u8>> {
     let (mut send, mut receive) = connection.open_bi().await.expect("opens");
     let _ = send.write_all(bytes).await;
@@ -141,7 +141,7 @@ async fn what_is_malformed_closes_its_stream_only_and_is_counted() {
         let _ = say(&connection, &[opening.as_slice(), &noise].concat()).await;
     }
     held.0.write_all(&[0, 1, b'x']).await.expect("writes");
-    let answer = held.1.read_to_end(100).await.expect("a neighbour's noise changes nothing");
+    let answer = held.1.read_to_end(100).await.expect("malformed streams do not affect this one");
     assert_eq!(answer, [0, 0, 0, 0, 1, b'x']);
 }
 
@@ -203,10 +203,10 @@ async fn a_restart_with_the_same_certificate_replaces_the_connection() {
     assert!(first.closed().await.to_string().contains("replaced"));
     assert_eq!(server.status().peers[&NodeId::new(2)].connects, 2);
     let gone = server.call(NodeId::new(2), Service::Raft, body(1), Duration::from_millis(50)).await;
-    assert!(gone.is_err(), "this peer never answers");
+    assert!(gone.is_err(), "this peer never responds");
 }
 
-/// Connects as a node of an earlier release, which answers each poll of its clock with these bytes.
+/// Connects as a node of an earlier release, which responds to each clock poll with these bytes.
 async fn connect_unnamed(mesh: &Mesh, server: &transport::QuicLink, clock: Vec<u8>) -> Connection {
     let connection = connect(address(server), Some(mesh.issue(2)), "holdfast/1").await.expect("connects");
     assert_eq!(say(&connection, &unnamed_hello(1)).await.expect("is welcomed").len(), 4 + 8 + 1 + 8);
@@ -261,7 +261,7 @@ async fn only_neighbouring_feature_versions_connect_and_both_sides_know_why() {
             transport::QuicOptions { feature_version, ..mesh.options(mesh.issue(2), &[(1, address(&server))]) };
         let client = transport::QuicLink::bind(options).expect("binds");
         let found = client.find_mismatches().await;
-        assert_eq!(found.first().and_then(|found| found.split(':').next()), why);
+        assert_eq!(found.first().and_then(|text| text.split(':').next()), why);
         let response = client.call(NodeId::new(1), Service::Raft, body(1), Duration::from_secs(20)).await;
         assert_eq!(response.is_ok(), why.is_none());
         eventually(|| (server.mismatches() == found).then_some(())).await;
