@@ -8,7 +8,7 @@ pub const LEADER_RESTORED: Defect = Defect::named("leader-restore");
 pub const EARLY_VOTES: Defect = Defect::named("early-votes");
 /// A crashed node applies the last entry of the control plane only once a leader has confirmed it.
 pub const COMMIT_FORGOTTEN: Defect = Defect::named("commit-forgotten");
-/// An append has the same time whatever its size, so a follower behind a slow link never catches up.
+/// An append has the same timeout whatever its size, so a follower behind a slow link never catches up.
 pub const DEADLINE_ON_SIZE: Defect = Defect::named("deadline-on-size");
-/// A replica that starts votes without asking how long the other logs are, although its disk may be rolled back.
+/// A restarted replica votes without polling the other voters' logs, although its disk may have been rolled back.
 pub const VOTERS_UNASKED: Defect = Defect::named("voters-unasked");

@@ -6,7 +6,7 @@ use model::{GroupId, NodeId};
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The timing options or thresholds contradict each other.
-    #[error("{group}: the timing is impossible: {reason}")]
+    #[error("{group}: invalid timing options: {reason}")]
     Options { group: GroupId, reason: String },
     /// The log or the stored position has a gap or does not decode. This node must be rebuilt as a new learner.
     #[error("{group}: the log is damaged at index {index}: {reason}")]
@@ -19,7 +19,7 @@ pub enum StartError {
         source: std::io::Error,
     },
     /// openraft refused the stored state.
-    #[error("{group}: the stored state is refused: {reason}")]
+    #[error("{group}: Raft rejected the stored state: {reason}")]
     Refused {
         group: GroupId,
         /// The reason given by openraft.
@@ -27,7 +27,7 @@ pub enum StartError {
     },
 }
 
-/// An error of a proposal or a read.
+/// An error in a proposal or a read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// The command was not applied, because this node is not the leader. Retry at the leader, if it is known.
@@ -47,7 +47,7 @@ pub enum ProposeError {
     Stopped,
 }
 
-/// An error of a membership or leadership change.
+/// An error in a membership or leadership change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// This node is not the leader.

@@ -1,13 +1,15 @@
 //! Silences a leader that gets no responses from a quorum.
 //!
-//! A leader that can send but not receive would suppress elections forever. Once no quorum has answered for the
+//! A leader that can send but not receive would suppress elections forever. Once no quorum has responded for the
 //! duration of a lease, the leader stops sending long enough for the others to elect a new one. Then it sends for
 //! equally long, in case no other node can lead. The two phases alternate.
+//!
+//! Invariant: a leader is never silenced while a quorum has responded within the last lease.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Blocks a leader's messages while it is shut.
+/// Blocks a leader's appends while it is closed.
 #[derive(Debug, Default)]
 pub(crate) struct Gate {
     shut: AtomicBool,

@@ -1,4 +1,7 @@
 //! A Raft group on this node: starting it, proposing commands, and reading. `membership` changes its members.
+//!
+//! Invariant: a proposal succeeds only after it is committed and applied on this node, and a read index is given only
+//! by a leader that its lease or a round of heartbeats has confirmed.
 
 use crate::error::{ChangeError, ProposeError, StartError};
 use crate::instance::Instance;
@@ -22,7 +25,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use transport::{FrameStream, Link, Peer};
 
-/// Pause between two proposals to a new leader that no quorum has answered yet.
+/// Interval between retries of a proposal to a new leader that no quorum has acknowledged yet.
 const NEW_LEADER_WAIT: Duration = Duration::from_millis(5);
 
 /// Interval at which [`Group::caught_up`] checks the log.
@@ -56,9 +59,9 @@ struct Shared {
     /// Replaced by [`Group::delete_replica`].
     current: RwLock<Arc<Instance>>,
     pulse: watch::Receiver<Pulse>,
-    /// The sender of `pulse` for the next instance; `None` after the shutdown.
+    /// The sender of `leadership` for the next instance; `None` after the shutdown.
     sender: Mutex<Option<watch::Sender<Pulse>>>,
-    /// Whether the replica is being deleted, and so has stopped only for a moment.
+    /// Whether the replica is being deleted, and so has stopped only temporarily.
     is_restarting: AtomicBool,
     deletions: AtomicU64,
 }
@@ -100,6 +103,7 @@ impl Group {
         let Shared { log, link, is_restarting, .. } = &*self.shared;
         let old = self.instance();
         let Some(sender) = self.shared.sender.lock().clone() else { return Ok(()) };
+        // Durable first: after a crash from here on, the next start completes the deletion.
         old.joining.begin_deletion().await.map_err(|source| StartError::Disk { group: self.id(), source })?;
         is_restarting.store(true, Ordering::SeqCst);
         self.shared.deletions.fetch_add(1, Ordering::SeqCst);
@@ -115,7 +119,7 @@ impl Group {
         replaced
     }
 
-    /// Returns how often the replica was deleted since the start. A read during which it changes is void.
+    /// Returns how often the replica was deleted since the start. A read during which this changes must be discarded.
     pub fn deletions(&self) -> u64 {
         self.shared.deletions.load(Ordering::SeqCst)
     }
@@ -154,7 +158,7 @@ impl Group {
                 let Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) = written else {
                     return written.map_err(|_| ProposeError::Unknown);
                 };
-                // A new leader refuses proposals, without any effect, until a quorum has answered it.
+                // A new leader refuses proposals, without any effect, until a quorum has acknowledged it.
                 if forward.reason != ForwardReason::LeaseExpired || !self.is_leader() || Instant::now() >= deadline {
                     return Err(ProposeError::NotLeader { leader: leader(&forward) });
                 }
@@ -226,7 +230,7 @@ impl Group {
         if is_leased {
             return Some(index);
         }
-        // Takes a longest election timeout at most. Boxed, which keeps the future of every read small.
+        // Takes at most `election_max_ms`. Boxed, which keeps the future of every read small.
         let _confirmed = Box::pin(inner.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await.ok()?;
         self.leader_read_index().map(|(index, _)| index)
     }
@@ -273,7 +277,7 @@ impl Group {
         }
     }
 
-    /// Returns whether this replica has been level with a leader since its start. It may lag again later.
+    /// Returns whether this replica has caught up with a leader since its start. It may lag again later.
     pub fn has_caught_up(&self) -> bool {
         self.instance().inbound.has_caught_up.load(Ordering::Relaxed)
     }
@@ -312,12 +316,13 @@ impl Group {
         self.shared.pulse.borrow().role == Role::Stopped && !self.shared.is_restarting.load(Ordering::SeqCst)
     }
 
-    /// Returns how a leader has contradicted what this replica has committed. The group stops on this node then.
+    /// Describes how a leader's log has diverged from this replica's committed entries. The group then stops on this
+    /// node.
     pub fn contradiction(&self) -> Option<String> {
         self.instance().witness.contradiction.get().cloned()
     }
 
-    /// Returns whether a leader has found that this replica had lost acknowledged entries. It sends them again.
+    /// Returns whether a leader has found that this replica lost acknowledged entries. The leader sends them again.
     pub fn has_forgotten(&self) -> bool {
         self.instance().witness.forgotten.is_certain()
     }
@@ -392,7 +397,7 @@ impl Group {
         inner.raft.trigger().transfer_leader(to.get()).await.map_err(|_| ChangeError::Stopped)
     }
 
-    /// Answers a call of [`transport::Service::Raft`] for this group. Returns `None` to refuse it.
+    /// Handles a call of [`transport::Service::Raft`] for this group. Returns `None` to refuse it.
     pub async fn handle_call(&self, peer: &Peer, request: Bytes) -> Option<Bytes> {
         let inner = self.instance();
         let read_index = |is_whole| self.read_index_for(peer.node, is_whole);
@@ -435,7 +440,7 @@ impl Group {
     }
 }
 
-/// Sleeps for `time` in steps, so that a suspension of this process hardly counts: the awaited work was suspended too.
+/// Sleeps in steps, so that a suspension of this process hardly counts: the awaited work was suspended too.
 async fn sleep_while_running(time: Duration) {
     for _ in 0..SLEEP_STEPS {
         tokio::time::sleep(time / SLEEP_STEPS).await;

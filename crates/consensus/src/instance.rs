@@ -1,4 +1,7 @@
 //! Starts openraft and its background tasks on the stored log and state of one group.
+//!
+//! Invariant: openraft starts only after an interrupted deletion is completed, and after checks show that the log has
+//! no gaps and that no committed entry is missing from both the log and the state.
 
 use crate::defects;
 use crate::error::StartError;
@@ -20,19 +23,18 @@ use crate::witness::Witness;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
-
 use storage::Log;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use transport::Link;
 
-/// The parts of a group that end when its replica on this node is deleted.
+/// The parts of a group that are replaced when its replica on this node is deleted.
 pub(crate) struct Instance {
     pub joining: Arc<Joining>,
     pub options: GroupOptions,
     pub raft: Raft,
     pub machine: Arc<dyn Machine>,
-    /// Shut while this leader hears no quorum and keeps silent, so that the others can elect a new one.
+    /// Closed while this leader gets no response from a quorum, so that the others can elect a new one.
     pub gate: Arc<Gate>,
     pub inbound: Arc<Inbound>,
     /// The time for which a quorum has promised this leader to vote for no other node.
@@ -137,7 +139,6 @@ impl Instance {
             shipping,
             applied,
             last_at_start,
-
             tasks: Mutex::new(tasks),
         })
     }

@@ -1,11 +1,14 @@
-//! Keeps an empty replica from voting until it has caught up, and deletes a replica so that a crash leaves no half.
+//! The life cycle of a replica: joining, joined, or being deleted. A deletion is recorded first, so that a restart
+//! completes it.
 //!
 //! A node keeps its Raft id when it gets a replica of a group again. With an empty or partial log, it could give a
-//! majority to a node that still believes in earlier members. So it neither votes nor campaigns until its log reaches a
-//! leader's commit index, also across restarts. Its vote is never deleted, so it refuses the leaders of earlier terms.
+//! majority to a node that still believes in earlier members.
+//!
+//! Invariant: an emptied replica neither votes nor campaigns until it has applied a leader's commit index, also across
+//! restarts. Its stored vote is never deleted, so it refuses the leaders of earlier terms.
 
 use crate::error::StartError;
-use crate::log::{COMMITTED, PURGED, meta};
+use crate::log::{COMMITTED, PURGED, meta, write_durably};
 use crate::machine::Machine;
 use crate::options::GroupOptions;
 use crate::serve::Inbound;
@@ -20,7 +23,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage::{Log, LogWrite};
-use tokio::sync::oneshot;
 
 /// The name under which the log stores the [`Stage`].
 const STAGE: &str = "replica";
@@ -44,7 +46,7 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
-    /// Reads the stage, and completes a deletion that has begun.
+    /// Reads the stage, and completes an interrupted deletion.
     pub async fn open(options: &GroupOptions, log: &Arc<dyn Log>, machine: &dyn Machine) -> Result<Self, StartError> {
         let group = options.group;
         let disk = |source| StartError::Disk { group, source };
@@ -90,12 +92,13 @@ impl Joining {
             if has_caught_up && self.store(Stage::Joined, Vec::new()).await.is_ok() {
                 self.is_joining.store(false, Ordering::SeqCst);
             } else if matches!(tokio::time::timeout(POLL_INTERVAL, changes.changed()).await, Ok(Err(_))) {
+                // The group has stopped. Returning would let the caller enable elections.
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Decides the deletion, which the next [`Joining::open`] carries out.
+    /// Durably records the deletion, which the next [`Joining::open`] carries out.
     pub async fn begin_deletion(&self) -> io::Result<()> {
         self.set_closed(true);
         self.store(Stage::Deleting, Vec::new()).await
@@ -114,8 +117,6 @@ impl Joining {
     /// Makes some writes durable, and the stage after them.
     async fn store(&self, stage: Stage, mut writes: Vec<LogWrite>) -> io::Result<()> {
         writes.push(LogWrite::Meta { group: self.group, key: STAGE, value: codec::encode(&stage) });
-        let (sender, receiver) = oneshot::channel();
-        self.log.submit(writes, true, Box::new(move |result| drop(sender.send(result))));
-        receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))
+        write_durably(&*self.log, writes).await
     }
 }

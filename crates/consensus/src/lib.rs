@@ -1,4 +1,4 @@
-//! Orders the commands of a region: openraft on top of the shared log, links and snapshots.
+//! Raft groups: openraft on top of the shared log, links and snapshots.
 //!
 //! Read [`Group`] first: it is one Raft group on this node, started with [`GroupOptions`]. It hands committed commands to
 //! a [`Machine`], which the caller implements.

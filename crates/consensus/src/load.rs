@@ -1,9 +1,12 @@
 //! Merges commit notifications into the appends that follow them.
 //!
-//! After every commit openraft sends each follower an append without entries. Under load the next entries follow within
-//! moments and carry the same commit index, so merging saves half of all appends.
+//! After every commit openraft sends each follower an append without entries. Under load the next entries follow almost
+//! at once and carry the same commit index, so merging saves half of all appends.
+//!
+//! Invariant: an empty append is dropped only for one with the same vote and previous entry, and at least the same
+//! commit index. No entry is dropped or reordered.
 
-use crate::types::{LogId, Types};
+use crate::types::{LogId, TypeConfig};
 use futures::{Stream, StreamExt, stream};
 use model::NodeId;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
@@ -27,14 +30,14 @@ pub(crate) struct Commits {
 }
 
 impl Commits {
-    /// Notes that reads on a follower wait for a commit index, so that its notification is sent without delay.
+    /// Records that reads on a follower wait for a commit index, so that its notification is sent without delay.
     pub fn expedite(&self, follower: NodeId, index: u64) {
         if let Some(awaited) = self.awaited.lock().get(&follower) {
             awaited.send_if_modified(|known| std::mem::replace(known, index.max(*known)) < index);
         }
     }
 
-    /// Returns the commit that reads of a follower wait for.
+    /// Subscribes to the commit index that reads on a follower wait for.
     pub fn awaited_by(&self, follower: NodeId) -> watch::Receiver<u64> {
         self.awaited.lock().entry(follower).or_default().subscribe()
     }
@@ -42,7 +45,7 @@ impl Commits {
 
 /// An append, with the number of earlier appends that were merged into it.
 pub(crate) struct MergedAppend {
-    pub request: AppendEntriesRequest<Types>,
+    pub request: AppendEntriesRequest<TypeConfig>,
     pub merged: usize,
 }
 
@@ -50,12 +53,12 @@ pub(crate) struct MergedAppend {
 /// it at once if reads on the follower wait for a commit index (`awaited`) beyond the last one sent.
 pub(crate) fn merge<S>(input: S, awaited: watch::Receiver<u64>) -> impl Stream<Item = MergedAppend> + use<S>
 where
-    S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
     // Fused, because a stream that ended while waiting for entries must not be polled again.
     // `peeked` is an append that was read ahead and not merged; it is sent next.
     stream::unfold((input.fuse(), None, awaited, 0), |(mut input, peeked, mut awaited, sent_commit)| async move {
-        let mut request: AppendEntriesRequest<Types> = match peeked {
+        let mut request: AppendEntriesRequest<TypeConfig> = match peeked {
             Some(peeked) => peeked,
             None => input.next().await?,
         };
@@ -86,7 +89,7 @@ where
 }
 
 /// Returns whether `next` makes the empty append before it redundant.
-fn subsumes(next: &AppendEntriesRequest<Types>, empty: &AppendEntriesRequest<Types>) -> bool {
+fn subsumes(next: &AppendEntriesRequest<TypeConfig>, empty: &AppendEntriesRequest<TypeConfig>) -> bool {
     next.vote == empty.vote && next.prev_log_id == empty.prev_log_id && next.leader_commit >= empty.leader_commit
 }
 
@@ -94,8 +97,8 @@ fn subsumes(next: &AppendEntriesRequest<Types>, empty: &AppendEntriesRequest<Typ
 pub(crate) fn results<E>(
     merged: usize,
     previous: Option<LogId>,
-    outcome: Result<StreamAppendResult<Types>, E>,
-) -> Vec<Result<StreamAppendResult<Types>, E>> {
+    outcome: Result<StreamAppendResult<TypeConfig>, E>,
+) -> Vec<Result<StreamAppendResult<TypeConfig>, E>> {
     let mut results = Vec::with_capacity(merged + 1);
     if matches!(outcome, Ok(Ok(_))) {
         results.extend((0..merged).map(|_| Ok(Ok(previous))));
@@ -115,7 +118,7 @@ mod tests {
         LogId::new_term_index(1, index)
     }
 
-    fn request(previous: u64, entries: u64, commit: u64) -> AppendEntriesRequest<Types> {
+    fn request(previous: u64, entries: u64, commit: u64) -> AppendEntriesRequest<TypeConfig> {
         let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Normal(Command(vec![1].into())) };
         AppendEntriesRequest {
             vote: Vote::new_committed(1, 1),
@@ -125,7 +128,7 @@ mod tests {
         }
     }
 
-    async fn loads(requests: Vec<AppendEntriesRequest<Types>>) -> Vec<(usize, usize, Option<LogId>)> {
+    async fn loads(requests: Vec<AppendEntriesRequest<TypeConfig>>) -> Vec<(usize, usize, Option<LogId>)> {
         let loads = merge(stream::iter(requests), watch::channel(0).1);
         loads.map(|load| (load.merged, load.request.entries.len(), load.request.leader_commit)).collect().await
     }
@@ -144,7 +147,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_commit_does_not_wait_for_ever() {
         let (sender, receiver) = mpsc::unbounded();
-        sender.unbounded_send(request(7, 0, 7)).expect("the receiver lives");
+        sender.unbounded_send(request(7, 0, 7)).expect("the receiver is open");
         let mut loads = Box::pin(merge(receiver, watch::channel(0).1));
         let before = Instant::now();
         assert_eq!(loads.next().await.map(|load| load.merged), Some(0));
@@ -159,7 +162,7 @@ mod tests {
         for (commit, (follower, index), delay) in
             [(7, (2, 7), Duration::ZERO), (8, (2, 7), COMMIT_LINGER), (9, (3, 9), COMMIT_LINGER)]
         {
-            sender.unbounded_send(request(9, 0, commit)).expect("the receiver lives");
+            sender.unbounded_send(request(9, 0, commit)).expect("the receiver is open");
             commits.expedite(NodeId::new(follower), index);
             let before = Instant::now();
             loads.next().await;
@@ -169,7 +172,7 @@ mod tests {
 
     #[test]
     fn riders_share_a_success_and_one_failure_ends_the_series() {
-        let taken: Result<StreamAppendResult<Types>, &str> = Ok(Ok(Some(id(10))));
+        let taken: Result<StreamAppendResult<TypeConfig>, &str> = Ok(Ok(Some(id(10))));
         assert_eq!(results(1, Some(id(7)), taken).len(), 2);
         assert_eq!(results(1, Some(id(7)), Err("lost")), [Err("lost")]);
     }

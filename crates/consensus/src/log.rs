@@ -1,14 +1,16 @@
 //! Implements openraft's log storage on the log shared by all groups of this node.
 //!
-//! Votes and entries reach the shared log in the order in which openraft submits them. An append counts as flushed only
-//! once the shared log reports it. [`Tail`] keeps the positions and the recent entries in memory, so that entries not
-//! yet written are never looked up on disk: `tail.first..tail.written` is on disk, and `tail.next()` ends the log.
+//! [`Tail`] keeps the positions and the recent entries in memory, so that entries not yet written are never looked up
+//! on disk: `first_index..written_end` is on disk, and the log ends before `next_index()`.
+//!
+//! Invariant: votes and entries reach the shared log in the order in which openraft submits them, and neither is
+//! reported as stored before the shared log has synced it.
 
 mod tail;
 
 use crate::error::StartError;
 use crate::options::{APPEND_BYTES_MAX, APPLY_BYTES_MAX};
-use crate::types::{Entry, LogId, Types, Vote};
+use crate::types::{Entry, LogId, TypeConfig, Vote};
 use futures::{Stream, TryStreamExt, stream};
 use model::{GroupId, codec};
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
@@ -98,9 +100,9 @@ impl LogStore {
         Ok(())
     }
 
-    /// Returns the last index that can be purged while keeping at least `keep_bytes` of entries.
-    pub fn purge_limit(&self, keep_bytes: u64) -> Option<u64> {
-        self.shared.tail.lock().purge_limit(keep_bytes)
+    /// Returns the last index that can be purged while keeping at least `retained_bytes` of entries.
+    pub fn purge_limit(&self, retained_bytes: u64) -> Option<u64> {
+        self.shared.tail.lock().purge_limit(retained_bytes)
     }
 
     pub fn last(&self) -> Option<u64> {
@@ -137,8 +139,8 @@ impl LogStore {
         self.write(vec![self.meta_write(LEASE, &lease_ms)]).await
     }
 
-    /// Writes the committed position if it is unsaved and still equals `before`, the result of the previous call. In a
-    /// busy group the next append writes it instead. Returns the current position.
+    /// Writes the committed position if it is unsaved and still equals `previous`, the result of the previous call. In
+    /// a busy group the next append writes it instead. Returns the current position.
     pub fn save_commit_if_idle(&self, before: Option<LogId>) -> Option<LogId> {
         let (committed, is_unsaved) = {
             let tail = self.shared.tail.lock();
@@ -155,16 +157,7 @@ impl LogStore {
 
     /// Submits writes and waits until they are durable.
     async fn write(&self, writes: Vec<LogWrite>) -> io::Result<()> {
-        let (sender, receiver) = oneshot::channel();
-        self.shared.log.submit(
-            writes,
-            true,
-            Box::new(move |result| {
-                // The receiver is gone only if the group has stopped.
-                let _ = sender.send(result);
-            }),
-        );
-        receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))
+        write_durably(&*self.shared.log, writes).await
     }
 
     /// Submits writes without waiting. Losing them in a crash does no harm.
@@ -234,6 +227,14 @@ impl LogStore {
     }
 }
 
+/// Submits writes to the shared log, and waits until they are synced.
+pub(crate) async fn write_durably(log: &dyn Log, writes: Vec<LogWrite>) -> io::Result<()> {
+    let (sender, receiver) = oneshot::channel();
+    // The receiver is gone only if the group has stopped.
+    log.submit(writes, true, Box::new(move |result| drop(sender.send(result))));
+    receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))
+}
+
 /// Returns the approximate encoded size of an entry.
 pub(crate) fn size_of_entry(entry: &Entry) -> usize {
     const OVERHEAD_BYTES: usize = 32;
@@ -247,6 +248,7 @@ fn missing(index: u64) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("entry {index} is missing"))
 }
 
+/// Reads and decodes one of the values stored beside the entries.
 pub(crate) fn meta<T: DeserializeOwned>(
     group: GroupId,
     log: &dyn Log,
@@ -279,7 +281,7 @@ fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (from, to)
 }
 
-impl RaftLogReader<Types> for LogStore {
+impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -314,10 +316,10 @@ impl RaftLogReader<Types> for LogStore {
     }
 }
 
-impl RaftLogStorage<Types> for LogStore {
+impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let tail = self.shared.tail.lock();
         Ok(LogState { last_purged_log_id: tail.purged, last_log_id: tail.last })
     }
@@ -348,7 +350,7 @@ impl RaftLogStorage<Types> for LogStore {
         Ok(self.shared.tail.lock().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -398,7 +400,7 @@ impl RaftLogStorage<Types> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let after = last.as_ref().map(LogId::index);
         self.shared.tail.lock().truncate_after(last);
-        // Waiting also ensures that no earlier append will still update `written`.
+        // Waiting also ensures that no earlier append will still update `written_end`.
         self.write(vec![LogWrite::TruncateAfter { group: self.shared.group, after }]).await?;
         let mut tail = self.shared.tail.lock();
         tail.written = tail.written.min(after.map_or(0, |after| after + 1)).max(tail.first);

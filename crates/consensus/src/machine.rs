@@ -1,4 +1,7 @@
 //! The interface of the replicated state machine, implemented by the node.
+//!
+//! Invariant: an implementation stores the applied position in the same atomic batch as the effects of the commands, so
+//! that each command takes effect exactly once across crashes.
 
 use bytes::Bytes;
 use std::io;
@@ -34,7 +37,7 @@ pub trait Machine: Send + Sync + 'static {
         None
     }
 
-    /// Returns a number that rises with each request of a client. Snapshots are throttled by it.
+    /// Returns a number that rises with each client request. Snapshots are throttled by it.
     fn served(&self) -> u64 {
         0
     }

@@ -1,12 +1,12 @@
-//! Proposes changes of members to openraft.
+//! Proposes membership changes to openraft.
 //!
-//! A change takes effect only on the members for which it was decided. So concurrent changes never undo each other:
-//! one of them is [`ChangeError::Busy`].
+//! Invariant: a change takes effect only on the membership for which it was decided. So concurrent changes never undo
+//! each other: one of them fails with [`ChangeError::Busy`].
 
 use crate::error::ChangeError;
 use crate::state::Raft;
 use crate::status::leader;
-use crate::types::{LogId, Types};
+use crate::types::{LogId, TypeConfig};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, EmptyNode, Precondition};
@@ -21,12 +21,12 @@ pub(crate) fn abandoned_step(raft: &Raft) -> Option<impl Future<Output = ()> + u
     let is_inherited = members.is_some_and(|id| id.committed_leader_id().term < metrics.current_term);
     (is_inherited && metrics.membership_config.get_joint_config().len() > 1).then(|| {
         let raft = raft.clone();
-        // After a failure the step is still abandoned, and is tried again.
+        // After a failure the group is still in joint consensus, so the next heartbeat retries.
         async move { change(&raft, ChangeMembers::AddVoterIds(BTreeSet::new()), members).await.unwrap_or_default() }
     })
 }
 
-/// Applies a change if `members` is still the latest membership entry. Removed voters do not stay as learners.
+/// Applies a change if `membership_id` is still the latest membership entry. Removed voters do not stay as learners.
 pub(crate) async fn change(
     raft: &Raft,
     change: ChangeMembers<u64, EmptyNode>,
@@ -35,7 +35,7 @@ pub(crate) async fn change(
     change_retaining(raft, change, members, false).await
 }
 
-/// Like [`change`]. With `retains`, removed voters stay as learners.
+/// Like [`change`], but removed voters may stay as learners.
 pub(crate) async fn change_retaining(
     raft: &Raft,
     change: ChangeMembers<u64, EmptyNode>,
@@ -46,7 +46,7 @@ pub(crate) async fn change_retaining(
     raft.change_membership_if(change, retains, [unchanged]).await.map(|_| ()).map_err(change_error)
 }
 
-pub(crate) fn change_error(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {
+pub(crate) fn change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ChangeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
             ChangeError::NotLeader { leader: leader(&forward) }

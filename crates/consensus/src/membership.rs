@@ -1,4 +1,7 @@
 //! The members of a group: reading them, and the steps by which a leader changes them.
+//!
+//! Invariant: [`Group::add_voter`] promotes a learner only after it has every entry up to the one that added it, and a
+//! step fails if the members have changed since it was decided.
 
 use crate::error::ChangeError;
 use crate::group::Group;
@@ -71,7 +74,7 @@ impl Group {
         self.instance().joining.set_closed(is_closed);
     }
 
-    /// Has the next learner start from a new snapshot, which is throttled and spares it the replay of the log.
+    /// Makes the next learner start from a new snapshot, which is throttled and spares it the replay of the log.
     pub async fn prepare_copy(&self) -> Result<(), ChangeError> {
         let instance = self.instance();
         let space = instance.machine.space();
@@ -79,7 +82,8 @@ impl Group {
         if space.size_bytes() < REPLAYED_BYTES_MAX {
             return Ok(());
         }
-        // A checkpoint holds up the group while it flushes, and reports the same error.
+        // Flushes first, because a checkpoint blocks the group while it flushes. It also reports any error of this
+        // call.
         let _ = blocking(|| space.flush());
         let mut metrics = raft.metrics();
         let applied = self.applied();
@@ -87,7 +91,7 @@ impl Group {
         while metrics.borrow_watched().snapshot.as_ref().map(LogId::index) < applied {
             metrics.changed().await.map_err(|_| ChangeError::Stopped)?;
         }
-        // The rest of the log stays, for members that lag.
+        // Purging the start of the log forces a snapshot for an empty learner. The rest stays, for members that lag.
         self.purge(1).await
     }
 
@@ -97,7 +101,7 @@ impl Group {
         (shipping.count.load(Relaxed) > 0).then(|| shipping.delivered_bytes.load(Relaxed))
     }
 
-    /// Takes one step, if `from` are still the members. Works on the leader only.
+    /// Takes one step, if the members are still `expected`. Works on the leader only.
     pub async fn change_members(&self, from: &Members, step: MemberStep) -> Result<(), ChangeError> {
         let step = match step {
             MemberStep::AddLearner(node) => ChangeMembers::AddNodes(BTreeMap::from([(node.get(), EmptyNode {})])),
@@ -130,7 +134,7 @@ impl Group {
         change(&self.instance().raft, removal, *members.log_id()).await
     }
 
-    /// Adds a learner and waits until it has caught up. Returns the id of the membership entry at that moment.
+    /// Adds a learner and waits until it has caught up. Returns the id of the membership entry at that time.
     async fn add_and_catch_up(&self, node: NodeId) -> Result<Option<LogId>, ChangeError> {
         // `false` skips openraft's own wait, which ends while thousands of entries, possibly all, are still missing.
         let added =

@@ -2,6 +2,9 @@
 //!
 //! Appends are pipelined: several are in flight at once, numbered within a series (a session) so that the follower
 //! handles them in order. A series ends at its first failure. Every call has a timeout.
+//!
+//! Invariant: a commit index is recorded as announced before it is sent, and a follower's lease counts from when the
+//! append was sent, not from its response. Read indices rely on both.
 
 use crate::gate::Gate;
 use crate::load::{Commits, MergedAppend, merge, results};
@@ -13,7 +16,7 @@ use crate::options::{
 use crate::read_index::Lease;
 use crate::shipment::{Shipment, blocking, files_of};
 use crate::throttle::throttled;
-use crate::types::{Snapshot, Types, Vote};
+use crate::types::{Snapshot, TypeConfig, Vote};
 use crate::wire::{Body, FileChunk, Offer, Order, Receipt, Request, Response};
 use crate::witness::Forgotten;
 use bytes::Bytes;
@@ -40,7 +43,7 @@ use transport::{FrameStream, Link, LinkError, Service};
 #[derive(Default)]
 pub(crate) struct Shipping {
     pub count: AtomicUsize,
-    /// The most that a receiver has of its snapshot.
+    /// The number of bytes of its snapshot that the most advanced receiver has.
     pub delivered_bytes: AtomicU64,
     /// The term of the last offer, and the former leader that its receiver waits for.
     pub awaited: watch::Sender<Option<(u64, u64)>>,
@@ -76,8 +79,8 @@ impl Factory {
             machine,
             group: options.group,
             node: options.node,
-            // Longer than openraft's own limit of one heartbeat, which a slow sync would exceed.
             defect: options.defect,
+            // Longer than openraft's own limit of one heartbeat, which a slow sync would exceed.
             append_deadline: Duration::from_millis(options.timing.election_max_ms),
             sessions: Arc::new(AtomicU64::new(0)),
             shipping,
@@ -107,7 +110,7 @@ impl Factory {
     }
 }
 
-impl RaftNetworkFactory<Types> for Factory {
+impl RaftNetworkFactory<TypeConfig> for Factory {
     type Network = Network;
 
     async fn new_client(&mut self, target: u64, _node: &openraft::EmptyNode) -> Network {
@@ -134,7 +137,7 @@ pub(crate) struct Network {
     commits: Arc<Commits>,
     lease: Arc<Lease>,
     forgotten: Arc<Forgotten>,
-    /// Held by a large append until it is answered. Those after it wait in their order.
+    /// Held by a large append until its response arrives. Later appends wait for it, in order.
     turn: Semaphore,
     defect: model::Planted,
 }
@@ -155,7 +158,7 @@ impl Drop for Counted<'_> {
     }
 }
 
-type Failure = RPCError<Types>;
+type Failure = RPCError<TypeConfig>;
 
 impl Network {
     fn to(&self) -> NodeId {
@@ -192,12 +195,12 @@ impl Network {
 
     async fn append(
         &self,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<TypeConfig>,
         order: Option<Order>,
         deadline: Duration,
-    ) -> Result<AppendEntriesResponse<Types>, Failure> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
         if self.gate.is_shut() {
-            return Err(Unreachable::from_string("this leader hears no quorum and keeps silent").into());
+            return Err(Unreachable::from_string("leader has no quorum and has paused sending").into());
         }
         // The follower may apply this commit before the leader does, so read indices must cover it from now on.
         self.commits.announced.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
@@ -217,10 +220,10 @@ impl Network {
     /// Sends one append of a series and converts the outcome for openraft.
     async fn append_in_order(
         &self,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<TypeConfig>,
         order: Option<Order>,
         deadline: Duration,
-    ) -> Result<StreamAppendResult<Types>, Failure> {
+    ) -> Result<StreamAppendResult<TypeConfig>, Failure> {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let is_large = request.entries.iter().map(size_of_entry).sum::<usize>() >= LARGE_APPEND_BYTES;
@@ -242,22 +245,22 @@ impl Network {
 }
 
 fn mismatch(answer: &Response) -> Failure {
-    NetworkError::from_string(format!("the answer is of another kind: {answer:?}")).into()
+    NetworkError::from_string(format!("unexpected response: {answer:?}")).into()
 }
 
 /// Returns whether a series continues after this outcome, which requires that the append fully succeeded.
-fn has_succeeded(outcome: &Result<StreamAppendResult<Types>, Failure>) -> bool {
+fn has_succeeded(outcome: &Result<StreamAppendResult<TypeConfig>, Failure>) -> bool {
     matches!(outcome, Ok(Ok(_)))
 }
 
-impl RaftNetworkV2<Types> for Network {
+impl RaftNetworkV2<TypeConfig> for Network {
     type SnapshotData = Shipment;
 
     async fn append_entries(
         &mut self,
-        rpc: AppendEntriesRequest<Types>,
+        rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, Failure> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
         self.append(rpc, None, option.soft_ttl()).await
     }
 
@@ -265,9 +268,9 @@ impl RaftNetworkV2<Types> for Network {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, Failure>>, Failure>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, Failure>>, Failure>>
     where
-        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let this = &*self;
         // Replication is a series with several appends in flight; heartbeats have no session and go one at a time.
@@ -277,7 +280,7 @@ impl RaftNetworkV2<Types> for Network {
             None => (1, option.soft_ttl()),
         };
         let appends = match session {
-            // Folds appends that only announce a commit into the next one; `results` still reports each of them.
+            // Merges appends that only announce a commit into the next one; each of them still gets a result.
             Some(_) => merge(input, this.commits.awaited_by(this.to())).left_stream(),
             // No entries follow a heartbeat.
             None => input.map(|request| MergedAppend { request, merged: 0 }).right_stream(),
@@ -298,14 +301,22 @@ impl RaftNetworkV2<Types> for Network {
         std::future::ready(Ok(outcomes)).boxed()
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<Types>, option: RPCOption) -> Result<VoteResponse<Types>, Failure> {
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, Failure> {
         match self.request(Body::Vote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
             Response::Vote(response) => Ok(response),
             other => Err(mismatch(&other)),
         }
     }
 
-    async fn pre_vote(&mut self, rpc: VoteRequest<Types>, option: RPCOption) -> Result<VoteResponse<Types>, Failure> {
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, Failure> {
         match self.request(Body::PreVote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
             Response::PreVote(response) => Ok(response),
             other => Err(mismatch(&other)),
@@ -314,9 +325,9 @@ impl RaftNetworkV2<Types> for Network {
 
     async fn transfer_leader(
         &mut self,
-        req: TransferLeaderRequest<Types>,
+        req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<Types>, Failure> {
+    ) -> Result<TransferLeaderResponse<TypeConfig>, Failure> {
         match self.request(Body::Transfer(req), RPCTypes::TransferLeader, option.soft_ttl()).await? {
             Response::Transfer(response) => Ok(response),
             other => Err(mismatch(&other)),
@@ -329,7 +340,7 @@ impl RaftNetworkV2<Types> for Network {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let Shipment::Local(checkpoint) = snapshot.snapshot else {
             return Err(NetworkError::from_string("a snapshot that is still arriving cannot be sent").into());
         };
@@ -351,7 +362,7 @@ impl RaftNetworkV2<Types> for Network {
 
 impl Network {
     /// Offers a checkpoint, sends the files that the receiver lacks, and waits until it is installed.
-    async fn ship(&self, offer: Offer, checkpoint: Arc<dyn Checkpoint>) -> Result<Vote, StreamingError<Types>> {
+    async fn ship(&self, offer: Offer, checkpoint: Arc<dyn Checkpoint>) -> Result<Vote, StreamingError<TypeConfig>> {
         let unreachable = |error: LinkError| StreamingError::from(Unreachable::new(&error));
         let mut frames = self.link.open(self.to(), Service::Snapshot).await.map_err(unreachable)?;
         self.send(&mut *frames, codec::encode(&offer)).await?;
@@ -382,7 +393,7 @@ impl Network {
         }
         match self.receipt(&mut *frames).await? {
             Receipt::Done(vote) => Ok(vote),
-            _ => Err(NetworkError::from_string("the receiver asked twice").into()),
+            _ => Err(NetworkError::from_string("unexpected reply after the snapshot's files").into()),
         }
     }
 
@@ -393,7 +404,7 @@ impl Network {
         checkpoint: &dyn Checkpoint,
         (file, meta): (u32, &storage::FileMeta),
         mut offset: u64,
-    ) -> Result<u64, StreamingError<Types>> {
+    ) -> Result<u64, StreamingError<TypeConfig>> {
         let end = meta.size_bytes.min(offset + SNAPSHOT_STEP_BYTES);
         while offset < end {
             let bytes = blocking(|| checkpoint.read(&meta.name, offset, SNAPSHOT_CHUNK_BYTES));
@@ -407,15 +418,15 @@ impl Network {
         Ok(offset)
     }
 
-    async fn send(&self, frames: &mut dyn FrameStream, frame: Vec<u8>) -> Result<(), StreamingError<Types>> {
+    async fn send(&self, frames: &mut dyn FrameStream, frame: Vec<u8>) -> Result<(), StreamingError<TypeConfig>> {
         match tokio::time::timeout(SNAPSHOT_IDLE, frames.send(frame.into())).await {
             Ok(sent) => sent.map_err(|error| Unreachable::new(&error).into()),
             Err(_) => Err(self.idle_timeout()),
         }
     }
 
-    /// Returns the receiver's next answer, skipping reports that it is still working.
-    async fn receipt(&self, frames: &mut dyn FrameStream) -> Result<Receipt, StreamingError<Types>> {
+    /// Returns the receiver's next reply, skipping keep-alives.
+    async fn receipt(&self, frames: &mut dyn FrameStream) -> Result<Receipt, StreamingError<TypeConfig>> {
         loop {
             let frame = match tokio::time::timeout(SNAPSHOT_IDLE, frames.receive()).await {
                 Ok(frame) => frame.map_err(|error| StreamingError::from(Unreachable::new(&error)))?,
@@ -429,7 +440,7 @@ impl Network {
         }
     }
 
-    fn idle_timeout(&self) -> StreamingError<Types> {
+    fn idle_timeout(&self) -> StreamingError<TypeConfig> {
         let action = RPCTypes::InstallSnapshot;
         Timeout { action, id: self.node, target: self.target, timeout: SNAPSHOT_IDLE }.into()
     }
@@ -443,7 +454,7 @@ mod tests {
     use storage::{Engine, MemoryEngine};
     use transport::{Handler, MemoryNetwork, Peer};
 
-    /// Receives snapshots without files and waits before each answer.
+    /// Receives snapshots without files, and waits before each reply.
     struct Slow {
         hashing: Duration,
         installing: Duration,
@@ -470,12 +481,12 @@ mod tests {
             let _ = stream.send(codec::encode(&Receipt::Want(Vec::new())).into()).await;
             self.work(&mut *stream, self.installing).await;
             let _ = stream.send(codec::encode(&Receipt::Done(Vote::new(1, 1))).into()).await;
-            // Waits until the sender has received the answer.
+            // Waits until the sender has received the reply.
             let _ = stream.receive().await;
         }
     }
 
-    async fn ship(receiver: Slow) -> Result<Vote, StreamingError<Types>> {
+    async fn ship(receiver: Slow) -> Result<Vote, StreamingError<TypeConfig>> {
         let network = MemoryNetwork::new(1);
         let peer = |node| Peer { node: NodeId::new(node), region: model::RegionId::new(1), zone: "z".into() };
         let link = network.join(peer(1));
@@ -495,6 +506,6 @@ mod tests {
         let hashing = 10 * SNAPSHOT_IDLE;
         let installing = 30 * SNAPSHOT_IDLE;
         assert_eq!(ship(Slow { hashing, installing, is_mute: false }).await.unwrap(), Vote::new(1, 1));
-        assert!(ship(Slow { hashing, installing, is_mute: true }).await.is_err(), "one that is silent is given up");
+        assert!(ship(Slow { hashing, installing, is_mute: true }).await.is_err(), "a silent receiver times out");
     }
 }

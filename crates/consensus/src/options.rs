@@ -1,4 +1,7 @@
 //! The options of a group and all limits of this crate.
+//!
+//! Invariant: a restarted leader must win a new election, and openraft starts with elections disabled until the vote
+//! delay enables them.
 
 use crate::defects;
 use model::{GroupId, NodeId, Planted};
@@ -15,8 +18,8 @@ pub(crate) const APPEND_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub(crate) const APPEND_ENTRIES_MAX: u64 = 1024;
 /// Maximum number of concurrent appends to one follower.
 pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 4;
-/// Size in bytes from which an append is answered before the next one is sent. Appends share the link, so on a slow one
-/// the next would arrive long before it, and be refused.
+/// Size in bytes from which an append must get its response before the next one is sent. Appends share the link, so on
+/// a slow one the next would arrive long before it, and be refused.
 pub(crate) const LARGE_APPEND_BYTES: usize = 256 * 1024;
 /// Maximum size in bytes of recent entries in memory; older ones are read from the log.
 pub(crate) const CACHE_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -45,7 +48,7 @@ pub(crate) const SNAPSHOT_KEEP_BYTES: u64 = 4 << 30;
 ///
 /// A follower starts an election after `election_max_ms` plus a random `election_min_ms..election_max_ms` without
 /// contact, because it honours the leader's lease for `election_max_ms`. With the defaults, writes resume 0.95 to 1.2 s
-/// after a leader died. A heartbeat must be answered within its own interval, so a loaded machine needs longer
+/// after a leader died. A heartbeat must be acknowledged within its own interval, so a loaded machine needs longer
 /// intervals, not more heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {

@@ -1,6 +1,7 @@
-//! Checks for the simulator that a member's responses never acknowledge what is not yet on its disk.
+//! A check for the simulator and for tests. A response that was sent too early loses data only if several crashes
+//! coincide, but this check finds it every time.
 //!
-//! A response that was sent too early loses data only if several crashes coincide, but this check finds it every time.
+//! Invariant: a member's response never grants a vote or acknowledges an entry that is not yet on its disk.
 
 use crate::log::{PURGED, VOTE, meta};
 use crate::types::{LogId, Vote};

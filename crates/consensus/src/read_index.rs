@@ -1,13 +1,15 @@
-//! Read indices: a node that has applied the log up to a read index sees every command that was acknowledged before the
-//! index was asked for. So it can answer linearizable reads without a log entry.
+//! Read indices, with which a node serves linearizable reads without a log entry.
 //!
 //! The leader knows the index while its lease lasts. In its response to an append, a follower grants a lease: a time in
 //! which it votes for no other node, even after a restart ([`crate::voting`]). The leader's lease lasts while those of
 //! a quorum do, so the settings of the nodes need not be equal. A leader that transfers its leadership gives its lease
 //! up first ([`Lease::end`]). If the leases are too short or missing, a round of heartbeats confirms the leader.
+//!
+//! Invariant: a node that has applied the log up to a read index sees every command that was acknowledged before the
+//! index was requested.
 
 use crate::options::GroupOptions;
-use crate::types::{LogId, Types};
+use crate::types::{LogId, TypeConfig};
 use crate::wire::{Body, Request, Response};
 use model::{GroupId, NodeId, codec};
 use openraft::{RaftMetrics, ServerState};
@@ -23,7 +25,7 @@ use transport::{Link, LinkError, Service};
 /// Maximum number of reads queued for the next request. At the bound, further ones wait for room.
 const WAITING_MAX: usize = 4_096;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// The part of a follower's lease that the leader counts on, in case clocks run at different speeds.
+/// The share of a follower's lease that the leader relies on, in case clocks run at different speeds.
 const COUNTED_PERCENT: u64 = 80;
 
 /// The lease of this node as the leader.
@@ -46,7 +48,7 @@ impl Lease {
         }
     }
 
-    /// Records the lease that a follower granted in its response to an append. It counts from when that was `sent`.
+    /// Records the lease that a follower granted in its response to an append. It counts from when the append was sent.
     pub fn grant(&self, follower: u64, term: u64, sent: Instant, lease_ms: u64) {
         let counted = Duration::from_millis(lease_ms.saturating_mul(COUNTED_PERCENT) / 100);
         let grant = (term, sent + counted.min(self.longest));
@@ -54,12 +56,12 @@ impl Lease {
     }
 
     /// Returns whether a majority of the voters (in joint consensus, of both sets) has granted a current lease.
-    pub fn is_granted(&self, metrics: &RaftMetrics<Types>) -> bool {
+    pub fn is_granted(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         let granted = self.granted.lock();
         let now = Instant::now();
         let is_current = |(term, until): &(u64, Instant)| *term == metrics.current_term && now < *until;
         let has_granted = |id: &&u64| **id == metrics.id || granted.get(*id).is_some_and(is_current);
-        // A leader that is being removed has no lease, because it hands over without calling `end`.
+        // A leader that is being removed has no lease, because it hands over without calling `release`.
         let is_held = |voters: &BTreeSet<u64>| {
             voters.contains(&metrics.id) && voters.iter().filter(has_granted).count() > voters.len() / 2
         };
@@ -73,7 +75,7 @@ impl Lease {
 
     /// Returns the last applied index if this node leads, has recent responses from a quorum, has not given its lease
     /// up, and has applied an entry of its own term. Another node may lead too, unless [`Lease::is_granted`].
-    pub fn applied(&self, metrics: &RaftMetrics<Types>) -> Option<u64> {
+    pub fn applied(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
         let term = metrics.current_term;
         let last = metrics.last_applied.as_ref().filter(|last| term_of(last) == term)?;
         let leads = metrics.running_state.is_ok() && metrics.state == ServerState::Leader;
@@ -87,7 +89,7 @@ fn term_of(id: &LogId) -> u64 {
     id.committed_leader_id().term
 }
 
-fn is_alone(metrics: &RaftMetrics<Types>) -> bool {
+fn is_alone(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.membership_config.membership().voter_ids().all(|id| id == metrics.id)
 }
 

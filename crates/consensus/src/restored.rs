@@ -1,8 +1,11 @@
 //! Starts a group from a state that was restored from a backup, as if that state were a snapshot of a purged log.
+//!
+//! Invariant: a log that has entries is never overwritten, and a restored log starts as purged, so every later member
+//! gets the restored state by a snapshot.
 
 use crate::log::{PURGED, VOTE};
 use crate::state::Position;
-use crate::types::{LogId, StoredMembership, Types};
+use crate::types::{LogId, StoredMembership, TypeConfig};
 use model::{GroupId, NodeId, codec};
 use openraft::impls::EmptyNode;
 use openraft::{Membership, Vote};
@@ -22,13 +25,13 @@ const INDEX: u64 = 1;
 /// The log cannot be written, or already has entries.
 pub fn begin_restored(group: GroupId, node: NodeId, log: &dyn Log) -> io::Result<Vec<u8>> {
     if log.bounds(group)?.is_some() {
-        return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the group has a log"));
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, "cannot restore: the group's log has entries"));
     }
     let id = LogId::new_term_index(TERM, INDEX);
     let nodes = BTreeMap::from([(node.get(), EmptyNode {})]);
     let membership = Membership::new(vec![BTreeSet::from([node.get()])], nodes)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error.to_string()))?;
-    let vote = Vote::<openraft::alias::LeaderIdOf<Types>>::new(TERM, node.get());
+    let vote = Vote::<openraft::alias::LeaderIdOf<TypeConfig>>::new(TERM, node.get());
     let meta = |key, value| LogWrite::Meta { group, key, value };
     let writes = vec![meta(VOTE, codec::encode(&vote)), meta(PURGED, codec::encode(&id))];
     let (done, written) = mpsc::channel();

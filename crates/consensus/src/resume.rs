@@ -2,6 +2,9 @@
 //!
 //! Replicas have the same rows in different files, so only the first sender can continue. The receiver names it to a new
 //! leader, which hands the leadership back. Otherwise a copy that takes longer than a term would never end.
+//!
+//! Invariant: leadership is handed back only to a voter that responds and has caught up, and never in a term that
+//! started with a transfer.
 
 use crate::read_index::Lease;
 use crate::state::Raft;
@@ -15,7 +18,7 @@ use storage::Install;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// A copy that has run for less begins again, which spares clients a change of leader.
+/// A transfer that has run for less than this restarts with the new sender, which spares clients a change of leader.
 const COPIED_MIN: Duration = Duration::from_secs(5);
 /// Time for which other senders are refused. The first one may be gone.
 const SENDER_WAIT: Duration = Duration::from_secs(30);
@@ -25,7 +28,7 @@ pub(crate) struct Partial {
     pub install: Box<dyn Install>,
     pub sender: NodeId,
     pub began: Instant,
-    /// The time of the last bytes.
+    /// The time at which the last bytes arrived.
     pub arrived: Instant,
     /// The time of another node's first offer since then.
     pub contested: Option<Instant>,
@@ -36,7 +39,7 @@ impl Partial {
         Self { install, sender, began: Instant::now(), arrived: Instant::now(), contested: None }
     }
 
-    /// Takes an offer from this node, or returns the sender to wait for.
+    /// Accepts an offer from a node, or returns the earlier sender to wait for.
     pub fn admit(&mut self, from: NodeId) -> Result<(), NodeId> {
         let now = Instant::now();
         if from != self.sender {

@@ -1,6 +1,6 @@
 //! openraft's runtime: Tokio with a random generator that simulations can seed.
 //!
-//! A seeded thread never uses the operating system's entropy.
+//! Invariant: a seeded thread never uses the operating system's entropy, so a seed determines its election timeouts.
 
 #![allow(
     deprecated,

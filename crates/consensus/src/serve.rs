@@ -1,12 +1,12 @@
 //! Serves the requests and snapshots of other members of a group; `network` is the sending side.
 //!
-//! A request that claims to come from another node than the one in the peer's certificate is refused.
+//! Invariant: openraft sees a vote, append or snapshot only if the vote in it names the node in the peer's certificate.
 
 use crate::options::{SNAPSHOT_IDLE, SNAPSHOT_KEEP_ALIVE};
 use crate::resume::Partial;
 use crate::shipment::{Shipment, blocking, is_acceptable};
 use crate::state::Raft;
-use crate::types::{Snapshot, Types, Vote};
+use crate::types::{Snapshot, TypeConfig, Vote};
 use crate::voting::Voting;
 use crate::wire::{Body, FileChunk, Offer, Order, Receipt, Request, Response};
 use crate::witness::Witness;
@@ -36,11 +36,11 @@ pub(crate) struct Inbound {
     cursors: Mutex<BTreeMap<NodeId, watch::Sender<Cursor>>>,
     last_contact: Mutex<Option<Instant>>,
     committed: AtomicU64,
-    /// Whether the replica has been level with a leader since its start.
+    /// Whether the replica has caught up with a leader since its start.
     pub has_caught_up: AtomicBool,
     /// Locked while a snapshot is received.
     pub snapshot: tokio::sync::Mutex<Option<Partial>>,
-    /// The last term that began with a transfer of the leadership.
+    /// The last term that started with a leadership transfer.
     pub transferred_term: Arc<AtomicU64>,
 }
 
@@ -66,7 +66,7 @@ impl Inbound {
         *self.last_contact.lock()
     }
 
-    /// Returns the highest index that a leader has called committed.
+    /// Returns the highest commit index that a leader has sent.
     pub fn committed(&self) -> Option<u64> {
         Some(self.committed.load(Ordering::SeqCst)).filter(|index| *index > 0)
     }
@@ -87,7 +87,7 @@ impl Inbound {
     }
 }
 
-/// Handles one request. Returns `None` to refuse it. `read_index` is told whether to cover all committed entries.
+/// Handles one request. Returns `None` to refuse it. `read_index` receives whether to cover all committed entries.
 pub(crate) async fn respond<F: Future<Output = Option<u64>>>(
     raft: &Raft,
     group: GroupId,
@@ -161,8 +161,8 @@ async fn handle_append(
     witness: &Witness,
     peer: &Peer,
     order: Option<Order>,
-    request: AppendEntriesRequest<Types>,
-) -> Option<AppendEntriesResponse<Types>> {
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Option<AppendEntriesResponse<TypeConfig>> {
     if !witness.admits(&request) {
         // Fails only if the group has stopped already.
         let _ = raft.shutdown().await;
@@ -171,7 +171,8 @@ async fn handle_append(
     let committed = request.leader_commit.map_or(0, |commit| commit.index());
     let previous = request.prev_log_id;
     let response = append(raft, inbound, peer, order, request).await?;
-    // A heartbeat, which has no order, follows the last entry that this node has acknowledged.
+    // A heartbeat (which has no order) names the last entry that this node has acknowledged. A conflict means it is
+    // lost.
     if order.is_none() && matches!(response, AppendEntriesResponse::Conflict) {
         witness.note_forgotten(previous);
     }
@@ -188,8 +189,8 @@ async fn append(
     inbound: &Inbound,
     peer: &Peer,
     order: Option<Order>,
-    request: AppendEntriesRequest<Types>,
-) -> Option<AppendEntriesResponse<Types>> {
+    request: AppendEntriesRequest<TypeConfig>,
+) -> Option<AppendEntriesResponse<TypeConfig>> {
     let Some(order) = order else { return raft.append_entries(request).await.ok() };
     let cursor = inbound.cursor_of(peer.node);
     Inbound::wait(&cursor, order).await;
@@ -272,12 +273,12 @@ async fn receive_files(
         let mut missing = file.size_bytes;
         while missing > 0 {
             let frame = tokio::time::timeout(SNAPSHOT_IDLE, frames.receive()).await;
-            let frame = frame.map_err(|_| "the sender fell silent")?.map_err(|_| "the link failed")?;
+            let frame = frame.map_err(|_| "the sender timed out")?.map_err(|_| "the link failed")?;
             let chunk: FileChunk =
-                codec::decode(&frame.ok_or("the sender stopped")?).map_err(|_| "a piece does not decode")?;
+                codec::decode(&frame.ok_or("the sender stopped")?).map_err(|_| "malformed file chunk")?;
             let length = chunk.bytes.len() as u64;
             if chunk.file != index || length == 0 || length > missing {
-                return Err("a piece is not the one that was expected");
+                return Err("unexpected file chunk");
             }
             blocking(|| install.append(&file.name, &chunk.bytes)).map_err(disk)?;
             missing -= length;
@@ -285,7 +286,7 @@ async fn receive_files(
             *contested = None;
         }
     }
-    let Partial { install, .. } = partial.take().expect("it was inserted above");
+    let Partial { install, .. } = partial.take().expect("partial snapshot was inserted above");
     Ok(Shipment::Received { install, files: offer.files.clone() })
 }
 
@@ -305,6 +306,6 @@ async fn send(frames: &mut dyn FrameStream, receipt: &Receipt) -> Result<(), &'s
     let sending = frames.send(codec::encode(receipt).into());
     tokio::time::timeout(SNAPSHOT_IDLE, sending)
         .await
-        .map_err(|_| "the sender fell silent")?
+        .map_err(|_| "the sender timed out")?
         .map_err(|_| "the link failed")
 }

@@ -1,4 +1,7 @@
 //! The content of a snapshot: a local checkpoint, or files received from another node.
+//!
+//! Invariant: a file list from another node is valid only with plain, unique names and within the size limits, so no
+//! peer can write outside the install's directory.
 
 use crate::options::{SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_NAME_BYTES_MAX};
 use std::fmt;

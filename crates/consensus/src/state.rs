@@ -1,12 +1,14 @@
 //! Implements openraft's state machine on the node's [`Machine`].
 //!
-//! Blank entries and membership changes are handled here. The position (last applied entry and last membership) is
+//! Blank entries and membership changes are handled here.
+//!
+//! Invariant: entries are applied in order without gaps, and the position (last applied entry and last membership) is
 //! stored in the same batch as the effects of the commands, so the two always agree.
 
 use crate::machine::{Committed, Machine};
 use crate::options::{APPLY_BYTES_MAX, APPLY_ENTRIES_MAX};
 use crate::shipment::{Shipment, blocking, copy};
-use crate::types::{Entry, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, Types};
+use crate::types::{Entry, LogId, Reply, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 use futures::{Stream, StreamExt};
 use model::codec;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -57,7 +59,8 @@ impl Position {
 /// The newest checkpoint with its metadata, shared with the snapshot builder.
 type Current = Arc<Mutex<Option<(SnapshotMeta, Arc<dyn Checkpoint>)>>>;
 
-/// Dropping the old checkpoint deletes all files that were compacted since, which can outlast an election timeout.
+/// Replaces the current checkpoint. Dropping the old one deletes all files that were compacted since, which can outlast
+/// an election timeout, so it happens outside the lock and off the async thread.
 fn replace(current: &Current, new: (SnapshotMeta, Arc<dyn Checkpoint>)) {
     let old = current.lock().replace(new);
     blocking(|| drop(old));
@@ -75,7 +78,7 @@ pub(crate) struct StateMachine {
 }
 
 /// An entry with the responder for its result, if a client waits for it.
-type Item = (Entry, Option<ApplyResponder<Types>>);
+type Item = (Entry, Option<ApplyResponder<TypeConfig>>);
 
 /// Entries collected for one call of [`Machine::apply`].
 #[derive(Default)]
@@ -110,7 +113,7 @@ impl StateMachine {
         for ((entry, _), next) in items.iter().zip(first..) {
             let index = entry.log_id.index();
             if index != next {
-                let detail = format!("entry {index} came to be applied instead of {next}");
+                let detail = format!("cannot apply entry {index}: expected {next}");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, detail));
             }
         }
@@ -135,14 +138,16 @@ impl StateMachine {
         let commands: Vec<Committed<'_>> = commands.collect();
         let position = |count| codec::encode(&self.position.after(&pending.items, count));
         let results = self.machine.apply(&commands, &position)?;
-        assert_eq!(results.len(), commands.len(), "a machine answers every command exactly once");
+        assert_eq!(results.len(), commands.len(), "the machine must return one result per command");
         self.position = self.position.after(&pending.items, commands.len());
-        // Sent before the answers, so that their receivers find the applied index at their entry or after it.
+        let last_id = pending.items.last().map(|(entry, _)| entry.log_id);
+        assert_eq!(self.position.applied, last_id, "the position must cover the whole batch");
+        // Sent before the results, so that their receivers find the applied index at their entry or after it.
         self.applied.send_replace(self.position.applied.as_ref().map(LogId::index));
         let mut results = results.into_iter();
         for (entry, responder) in pending.items {
             let reply = match entry.payload {
-                EntryPayload::Normal(_) => Reply(results.next().expect("counted above")),
+                EntryPayload::Normal(_) => Reply(results.next().expect("one result per command")),
                 EntryPayload::Blank | EntryPayload::Membership(_) => Reply::default(),
             };
             if let Some(responder) = responder {
@@ -163,7 +168,7 @@ impl StateMachine {
     }
 }
 
-impl RaftStateMachine<Types> for StateMachine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = Shipment;
     type SnapshotBuilder = Builder;
 
@@ -173,7 +178,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         let mut pending = Pending::default();
         while let Some(item) = entries.next().await {
@@ -203,7 +208,7 @@ impl RaftStateMachine<Types> for StateMachine {
         self.machine.reloaded()?;
         self.position = Position::load(&*self.machine)?;
         if self.position.meta() != *meta {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot is not what its sender said"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "snapshot does not match its metadata"));
         }
         let frozen = self.freeze()?;
         replace(&self.current, frozen);
@@ -223,18 +228,18 @@ pub(crate) struct Builder {
     current: Current,
 }
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = Shipment;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let frozen = self.frozen.take().unwrap_or_else(|| Err(io::Error::other("a builder builds once")));
+        let frozen = self.frozen.take().unwrap_or_else(|| Err(io::Error::other("snapshot builder was used twice")));
         let (meta, checkpoint) = frozen?;
         replace(&self.current, (meta.clone(), Arc::clone(&checkpoint)));
         Ok(Snapshot { meta, snapshot: Shipment::Local(checkpoint) })
     }
 }
 
-pub(crate) type Raft = openraft::Raft<Types, crate::state::StateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, crate::state::StateMachine>;
 
 #[cfg(test)]
 mod tests {
@@ -253,7 +258,7 @@ mod tests {
     async fn an_entry_that_does_not_follow_what_is_applied_stops_the_group() {
         let engine = storage::MemoryEngine::auto_sync();
         let journal = crate::test_machine::Journal::open(&engine);
-        let (mut state, _) = StateMachine::open(journal.clone()).expect("an empty space opens");
+        let (mut state, _) = StateMachine::open(journal.clone()).expect("an empty store opens");
         let apply = async |state: &mut StateMachine, indices: &[u64]| {
             let entry = |index: &u64| {
                 let payload = EntryPayload::Normal(Command(vec![*index as u8].into()));
@@ -266,7 +271,7 @@ mod tests {
         assert!(apply(&mut state, &[3, 5]).await.is_err(), "an entry was left out");
         assert!(apply(&mut state, &[2]).await.is_err(), "an entry came twice");
         assert_eq!(journal.commands().len(), 3);
-        apply(&mut state, &[3, 4]).await.expect("they follow");
+        apply(&mut state, &[3, 4]).await.expect("contiguous entries are applied");
         assert_eq!(state.applied().map(|applied| applied.index()), Some(4));
     }
 
@@ -278,7 +283,7 @@ mod tests {
             assert_eq!(hex, expect);
         }
         let log_id = LogId::new_term_index(3, 300);
-        check(&Vote::<openraft::alias::LeaderIdOf<Types>>::new(7, 2), "0107010200");
+        check(&Vote::<openraft::alias::LeaderIdOf<TypeConfig>>::new(7, 2), "0107010200");
         check(&log_id, "0103ac02");
         check(&Entry { log_id, payload: EntryPayload::Blank }, "0103ac0200");
         check(&Entry { log_id, payload: EntryPayload::Normal(Command("ab".into())) }, "0103ac0201026162");

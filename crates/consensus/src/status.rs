@@ -1,7 +1,7 @@
 //! Status of a group on this node.
 
 use crate::state::Raft;
-use crate::types::Types;
+use crate::types::TypeConfig;
 use model::{GroupId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ForwardToLeader;
@@ -58,9 +58,9 @@ pub struct GroupStatus {
     pub voters: BTreeSet<NodeId>,
     /// The members without a vote.
     pub learners: BTreeSet<NodeId>,
-    /// On the leader: milliseconds since a quorum last answered.
+    /// On the leader: milliseconds since a quorum last responded.
     pub last_quorum_acked_ms: Option<u64>,
-    /// On the leader: milliseconds since each other member last answered. Members that never answered are absent.
+    /// On the leader: milliseconds since each other member last responded. Members that never responded are absent.
     pub heard_ms: BTreeMap<NodeId, u64>,
     /// On the leader: the last index known to be in the log of each other member.
     pub matched: BTreeMap<NodeId, Option<u64>>,
@@ -72,11 +72,11 @@ pub struct GroupStatus {
     pub fault: Option<String>,
 }
 
-pub(crate) fn leader(forward: &ForwardToLeader<Types>) -> Option<NodeId> {
+pub(crate) fn leader(forward: &ForwardToLeader<TypeConfig>) -> Option<NodeId> {
     forward.leader_id.map(NodeId::new)
 }
 
-pub(crate) fn role(metrics: &RaftMetrics<Types>) -> Role {
+pub(crate) fn role(metrics: &RaftMetrics<TypeConfig>) -> Role {
     match (&metrics.running_state, metrics.state) {
         (Err(_), _) | (_, ServerState::Shutdown) => Role::Stopped,
         (_, ServerState::Learner) => Role::Learner,
@@ -92,7 +92,7 @@ pub(crate) fn pulse(raft: &Raft) -> Pulse {
     Pulse { role: role(&metrics), term: metrics.current_term, leader: metrics.current_leader.map(NodeId::new) }
 }
 
-/// Returns the time since the leader sent the last message that a quorum has answered.
-pub(crate) fn quorum_age(metrics: &RaftMetrics<Types>) -> Option<Duration> {
+/// Returns the time since the leader sent the last message that a quorum has acknowledged.
+pub(crate) fn quorum_age(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
     metrics.last_quorum_acked.as_ref().map(|acked| openraft::Instant::elapsed(&**acked))
 }

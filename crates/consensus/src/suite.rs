@@ -3,7 +3,7 @@
 use crate::log::LogStore;
 use crate::state::StateMachine;
 use crate::test_machine::Journal;
-use crate::types::Types;
+use crate::types::TypeConfig;
 use model::GroupId;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -11,11 +11,11 @@ use storage::{Engine, MemoryEngine};
 
 struct Fresh;
 
-impl StoreBuilder<Types, LogStore, StateMachine, MemoryEngine> for Fresh {
-    async fn build(&self) -> Result<(MemoryEngine, LogStore, StateMachine), StorageError<Types>> {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, MemoryEngine> for Fresh {
+    async fn build(&self) -> Result<(MemoryEngine, LogStore, StateMachine), StorageError<TypeConfig>> {
         let engine = MemoryEngine::auto_sync();
         let log = LogStore::open(GroupId::new(1), engine.log()).expect("an empty log opens");
-        let (mut state, _) = StateMachine::open(Journal::open(&engine)).expect("an empty space opens");
+        let (mut state, _) = StateMachine::open(Journal::open(&engine)).expect("an empty store opens");
         state.is_lenient = true;
         Ok((engine, log, state))
     }

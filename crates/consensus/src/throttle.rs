@@ -2,6 +2,8 @@
 //! time on a busy one. Only processor time counts, and not the time in which a step waits for a disk or the network.
 //!
 //! That share is small because most of a step's cost comes later: followers apply it, and rows are compacted.
+//!
+//! Invariant: a pause lasts at most one second, and at most three times its step, so a copy always makes progress.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
@@ -11,8 +13,8 @@ use tokio::time::Instant;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const PAUSE_PER_REQUEST: Duration = Duration::from_millis(5);
 
-/// Runs a step, and then pauses for each request since its start, at most three times as long as this process
-/// has worked during it. `served` counts requests. Callers pass the size of the group's audit log, to which copies add nothing.
+/// Runs a step, and then pauses for each request since its start, at most three times as long as this process has
+/// worked during it. As `request_count`, callers pass the size of the group's audit log, to which copies add nothing.
 pub async fn throttled<T>(served: impl Fn() -> u64, step: impl Future<Output = T>) -> T {
     let began = Instant::now();
     let before = served();

@@ -1,4 +1,6 @@
 //! The background task of a running group: heartbeats, checkpoints, purges of the log, and status changes.
+//!
+//! Invariant: the log is purged only up to an index that a finished checkpoint covers.
 
 use crate::defects;
 use crate::gate::{Gate, is_silent};
@@ -63,7 +65,8 @@ impl Upkeep {
         }
     }
 
-    /// Notes when the replica has caught up after its start. `goal` is a leader's commit index, with its expiry.
+    /// Records when the replica has caught up after its start. `catch_up_target` is a leader's commit index, with its
+    /// expiry.
     fn note_progress(&self, pulse: Pulse, goal: &mut Option<(u64, Instant)>) {
         if self.inbound.has_caught_up.load(Ordering::Relaxed) {
             return;
@@ -75,7 +78,7 @@ impl Upkeep {
             *goal = self.inbound.committed().map(|index| if goal.is_some() { (index, now + LAG_MAX) } else { first });
         }
         let Some(applied) = self.raft.metrics().borrow_watched().last_applied else { return };
-        // An entry of the present term follows all that earlier leaders have committed.
+        // An entry of the current term follows everything that earlier leaders have committed.
         let has_all = applied.committed_leader_id().term == pulse.term
             && (pulse.role == Role::Leader || goal.is_some_and(|(index, _)| applied.index() >= index));
         self.inbound.has_caught_up.store(has_all, Ordering::Relaxed);
@@ -88,7 +91,7 @@ impl Upkeep {
         }
     }
 
-    /// Purges log entries that a checkpoint covers, except for the last `keep_bytes`.
+    /// Purges log entries that a checkpoint covers, except for the newest ones, which lagging members may need.
     async fn purge(&self, snapshot: u64) {
         let is_shipping = self.shipping.count.load(Ordering::Relaxed) > 0;
         let keep_bytes = if is_shipping { SNAPSHOT_KEEP_BYTES } else { self.options.keep_bytes };
@@ -154,7 +157,7 @@ pub(crate) async fn maintain(upkeep: Upkeep, mut applied: watch::Receiver<Option
                 voters.filter(|id| *id != metrics.id).count() > 0,
             )
         };
-        // Measures the time without a quorum's answer from the start of this leadership at the earliest.
+        // Measures the time without a quorum's response from the start of this leadership at the earliest.
         if leads && has_peers {
             let since = match led_since {
                 Some((term, since)) if term == current.term => since,

@@ -1,8 +1,10 @@
 //! Delays a node's votes and campaigns after a start.
 //!
-//! A restarted node does not know when it last granted a lease (see [`crate::read_index`]), so it neither votes nor
-//! campaigns until any such lease has expired. Its settings may have changed, so a lease length is stored before it is
-//! offered.
+//! A restarted node does not know when it last granted a lease (see [`crate::read_index`]), and its settings may have
+//! changed since.
+//!
+//! Invariant: a node neither votes nor campaigns until any lease from before its start has expired, and it never offers
+//! a longer lease than the length on its disk.
 
 use crate::defects;
 use crate::log::LogStore;

@@ -2,7 +2,7 @@
 //!
 //! A request starts with its group, so that a node can route it without decoding the rest.
 
-use crate::types::{LogId, SnapshotMeta, Types, Vote};
+use crate::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use bytes::Bytes;
 use model::{GroupId, NodeId, codec};
 use openraft::raft::{
@@ -25,17 +25,17 @@ pub(crate) enum Body {
     /// Only the previous release sends it, after a refusal of `AppendForLease`.
     Append {
         order: Option<Order>,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<TypeConfig>,
     },
-    Vote(VoteRequest<Types>),
-    PreVote(VoteRequest<Types>),
-    Transfer(TransferLeaderRequest<Types>),
+    Vote(VoteRequest<TypeConfig>),
+    PreVote(VoteRequest<TypeConfig>),
+    Transfer(TransferLeaderRequest<TypeConfig>),
     /// Asks the leader up to which entry a linearizable read must see the log.
     ReadIndex,
     /// An append that also requests a lease, the follower's promise to vote for no other node for a time.
     AppendForLease {
         order: Option<Order>,
-        request: AppendEntriesRequest<Types>,
+        request: AppendEntriesRequest<TypeConfig>,
     },
     /// Asks for the last entry of the log. The previous release refuses it.
     LastEntry,
@@ -55,16 +55,16 @@ pub(crate) struct Order {
 /// The response to a request, with the variant that matches the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Response {
-    Append(AppendEntriesResponse<Types>),
-    Vote(VoteResponse<Types>),
-    PreVote(VoteResponse<Types>),
+    Append(AppendEntriesResponse<TypeConfig>),
+    Vote(VoteResponse<TypeConfig>),
+    PreVote(VoteResponse<TypeConfig>),
     /// Whether the target accepted the leadership.
-    Transfer(TransferLeaderResponse<Types>),
+    Transfer(TransferLeaderResponse<TypeConfig>),
     /// The index, or `None` if the node does not lead or its lease is over.
     ReadIndex(Option<u64>),
     /// The follower votes for no other node for `lease_ms`, unless `response` reports a higher vote.
     AppendWithLease {
-        response: AppendEntriesResponse<Types>,
+        response: AppendEntriesResponse<TypeConfig>,
         lease_ms: u64,
     },
     LastEntry(Option<LogId>),
@@ -88,7 +88,8 @@ pub(crate) enum Receipt {
     Done(Vote),
     /// The receiver is still hashing or installing, and the sender must keep waiting.
     Working,
-    /// Refuses the offer for now, because this node has sent a part of its snapshot. Earlier versions just retry.
+    /// Refuses the offer for now, because the named node has already sent part of its snapshot. Earlier versions just
+    /// retry.
     Awaits(NodeId),
 }
 

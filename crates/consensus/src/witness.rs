@@ -1,12 +1,14 @@
-//! Checks that leaders and candidates continue the past of this replica.
+//! Guards against rolled-back disks: checks that the logs of leaders and candidates extend this replica's history.
 //!
-//! Raft assumes that no disk loses what it has synced, and openraft takes a leader's word for all committed entries. A
-//! disk that is rolled back to a snapshot breaks that assumption. A member that has only forgotten entries gets them
-//! again. If a majority has forgotten committed ones, the replicas that have them must not follow its leader.
+//! Raft assumes that no disk loses what it has synced, and openraft trusts a leader about all committed entries. A disk
+//! that is rolled back to a snapshot breaks that assumption. A member that has only lost entries gets them again.
+//!
+//! Invariant: a replica never follows a leader, or votes for a candidate, whose log visibly conflicts with the entries
+//! that it knows to be committed, even if a majority has lost them.
 
 use crate::log::LogStore;
 use crate::state::Raft;
-use crate::types::{LogId, Types};
+use crate::types::{LogId, TypeConfig};
 use crate::wire::{Body, Request, Response};
 use futures::future::join_all;
 use model::{GroupId, NodeId, codec};
@@ -19,16 +21,17 @@ use std::time::Duration;
 use tokio::time::Instant;
 use transport::{Link, Service};
 
-/// The time after a start in which a replica prefers the longest log that it has heard of. That log's node may die.
+/// The time after a start in which a replica votes only for logs as long as the longest that it has polled. It is
+/// limited, because that log's node may die.
 const START_WAIT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The entries that this replica may have acknowledged, and lost since.
 #[derive(Default)]
 pub(crate) struct Forgotten {
-    /// The last one of which a leader knows that.
+    /// The last entry that a leader has confirmed as lost.
     certain: Mutex<Option<LogId>>,
-    /// The last one that another voter had at this replica's start, and until when it counts.
+    /// The last entry that another voter had at this replica's start, and until when it counts.
     possible: Mutex<Option<(LogId, Instant)>>,
 }
 
@@ -37,14 +40,14 @@ impl Forgotten {
         self.certain.lock().is_some()
     }
 
-    /// Returns whether a log that ends with `last` lacks such an entry. This node then helps it to no majority.
+    /// Returns whether a log that ends with `last` lacks such an entry. This node then does not vote for it.
     pub fn is_missing_in(&self, last: Option<LogId>) -> bool {
         let possible = self.possible.lock().filter(|(_, until)| Instant::now() < *until);
         possible.map(|(id, _)| id).max(*self.certain.lock()) > last
     }
 
-    /// Asks the other voters for their last entries. Without a leader, nothing else tells a replica that it is behind
-    /// its own past, and it would elect a node that lacks the same entries.
+    /// Polls the other voters for their last entries. Without a leader, nothing else shows a replica that it has lost
+    /// entries, and it would elect a node that lacks the same ones.
     pub async fn ask_voters(self: Arc<Self>, raft: Raft, link: Arc<dyn Link>, group: GroupId) {
         let until = Instant::now() + START_WAIT;
         let request = codec::encode(&Request { group, body: Body::LastEntry });
@@ -82,7 +85,7 @@ pub(crate) struct Witness {
     /// Whether the replica has started as a member with its log, so that it should have all that it has acknowledged.
     is_whole: bool,
     pub forgotten: Arc<Forgotten>,
-    /// The first contradiction that was found.
+    /// The first divergence that was found.
     pub contradiction: OnceLock<String>,
 }
 
@@ -100,15 +103,15 @@ impl Witness {
         self.forgotten.possible.lock().map(|(id, _)| id) > self.last_entry()
     }
 
-    /// Returns whether an append may be handled. After the first one that contradicts this replica, none may.
-    pub fn admits(&self, request: &AppendEntriesRequest<Types>) -> bool {
+    /// Returns whether an append may be handled. After the first one that diverges from this replica, none may.
+    pub fn admits(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         if let Some(why) = self.contradiction_in(request) {
             self.contradiction.get_or_init(|| why);
         }
         self.contradiction.get().is_none()
     }
 
-    fn contradiction_in(&self, request: &AppendEntriesRequest<Types>) -> Option<String> {
+    fn contradiction_in(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<String> {
         let (vote, committed) = self.store.vote_and_committed();
         let leader = request.vote.leader_id();
         let vote = vote?;
@@ -135,7 +138,7 @@ impl Witness {
         !is_of_other_past && !self.forgotten.is_missing_in(last)
     }
 
-    /// Notes that this replica lacks an entry which a leader knows it to have acknowledged.
+    /// Records that this replica lacks an entry which a leader knows it to have acknowledged.
     pub fn note_forgotten(&self, acknowledged: Option<LogId>) {
         let mut known = self.forgotten.certain.lock();
         *known = acknowledged.filter(|_| self.is_whole).max(*known);
@@ -146,7 +149,7 @@ fn term(id: LogId) -> u64 {
     id.committed_leader_id().term
 }
 
-/// Returns whether one log can have both entries. Its terms never fall.
+/// Returns whether one log can have both entries, given that its terms never decrease.
 fn can_share_log(one: LogId, other: LogId) -> bool {
     match one.index().cmp(&other.index()) {
         Ordering::Less => term(one) <= term(other),

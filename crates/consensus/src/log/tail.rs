@@ -1,4 +1,7 @@
 //! The part of a group's log that is kept in memory: positions, and the newest entries.
+//!
+//! Invariant: the cache holds consecutive entries up to the end of the log, and an entry is evicted only once it can be
+//! read from disk.
 
 use crate::options::CACHE_BYTES_MAX;
 use crate::types::{Entry, LogId, Vote};
@@ -17,7 +20,7 @@ pub(super) struct Tail {
     pub(super) is_committed_unsaved: bool,
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
-    /// The first index present, or the next index if the log is empty.
+    /// The first index in the log, or the next index if the log is empty.
     pub(super) first: u64,
     /// The newest entries, without gaps, with their encoded sizes.
     recent: VecDeque<(Entry, usize)>,
@@ -63,11 +66,11 @@ impl Tail {
         Ok(batch)
     }
 
-    /// Returns the last index that can be purged while keeping at least `keep_bytes` of entries.
-    pub(super) fn purge_limit(&self, keep_bytes: u64) -> Option<u64> {
+    /// Returns the last index that can be purged while keeping at least `retained_bytes` of entries.
+    pub(super) fn purge_limit(&self, retained_bytes: u64) -> Option<u64> {
         let last = self.last.as_ref().map(|last| (last.index(), self.total_bytes));
         let mut marks = last.into_iter().chain(self.marks.iter().rev().copied());
-        marks.find(|(_, bytes)| self.total_bytes - bytes >= keep_bytes).map(|(index, _)| index)
+        marks.find(|(_, bytes)| self.total_bytes - bytes >= retained_bytes).map(|(index, _)| index)
     }
 
     pub(super) fn push(&mut self, entry: Entry, size_bytes: usize) {
@@ -88,10 +91,10 @@ impl Tail {
     pub(super) fn admit(&mut self, index: u64, bytes: &[u8]) -> Result<(), &'static str> {
         let entry: Entry = codec::decode(bytes).map_err(|_| "the entry does not decode")?;
         if index != self.written || entry.log_id.index() != index {
-            return Err("the entry is not the one that belongs here");
+            return Err("the entry has the wrong index");
         }
         if self.last.is_some_and(|last| last.committed_leader_id() > entry.log_id.committed_leader_id()) {
-            return Err("the term falls");
+            return Err("the term decreases");
         }
         self.push(entry, bytes.len());
         self.written = index + 1;
@@ -106,7 +109,7 @@ impl Tail {
         }
     }
 
-    /// Removes the entries after `last`. The caller lowers `written` once they are removed from disk.
+    /// Removes the entries after `last`. The caller lowers `written_end` once they are removed from disk.
     pub(super) fn truncate_after(&mut self, last: Option<LogId>) {
         let first_removed = last.as_ref().map_or(0, |last| last.index() + 1);
         while let Some((_, size_bytes)) = self.recent.pop_back_if(|(entry, _)| entry.log_id.index() >= first_removed) {

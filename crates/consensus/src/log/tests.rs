@@ -19,7 +19,7 @@ fn entry(term: u64, index: u64, size_bytes: usize) -> Entry {
 
 async fn store_with(engine: &MemoryEngine, entries: Vec<Entry>) -> LogStore {
     let mut store = LogStore::open(GROUP, engine.log()).expect("an empty log opens");
-    store.append(entries, IOFlushed::noop()).await.expect("memory takes everything");
+    store.append(entries, IOFlushed::noop()).await.expect("the write succeeds");
     store
 }
 
@@ -28,7 +28,7 @@ async fn check_refused(writes: Vec<LogWrite>, expect_index: u64) {
     let engine = MemoryEngine::auto_sync();
     store_with(&engine, (0..10).map(|index| entry(2, index, 5)).collect()).await;
     assert!(LogStore::open(GROUP, engine.log()).is_ok());
-    engine.log().submit(writes, true, Box::new(|result| result.expect("memory takes everything")));
+    engine.log().submit(writes, true, Box::new(|result| result.expect("the write succeeds")));
     let opened = LogStore::open(GROUP, engine.log()).and_then(|store| store.check_reaches(None));
     let Err(StartError::Damaged { index, .. }) = opened.map(|()| "opened") else { panic!("not refused") };
     assert_eq!(index, expect_index);
@@ -55,7 +55,7 @@ async fn a_purge_whose_removal_was_lost_is_remembered() {
     let engine = MemoryEngine::auto_sync();
     store_with(&engine, (0..10).map(|index| entry(2, index, 5)).collect()).await;
     let purged = LogWrite::Meta { group: GROUP, key: PURGED, value: codec::encode(&id(2, 6)) };
-    engine.log().submit(vec![purged], true, Box::new(|result| result.expect("memory takes everything")));
+    engine.log().submit(vec![purged], true, Box::new(|result| result.expect("the write succeeds")));
     let mut store = LogStore::open(GROUP, engine.log()).expect("old entries are ignored");
     assert_eq!(store.try_get_log_entries(..).await.expect("readable").len(), 3);
 }
@@ -65,12 +65,12 @@ async fn the_log_is_kept_by_its_bytes_and_not_by_its_entries() {
     let engine = MemoryEngine::auto_sync();
     let mark_bytes = MARK_BYTES as usize;
     let mut store = store_with(&engine, (0..1_000).map(|index| entry(1, index, 10)).collect()).await;
-    assert_eq!(store.purge_limit(MARK_BYTES), None, "all of it is little");
+    assert_eq!(store.purge_limit(MARK_BYTES), None, "the whole log is below the limit");
     store.append((1_000..1_010).map(|index| entry(1, index, mark_bytes)), IOFlushed::noop()).await.unwrap();
     assert_eq!(store.purge_limit(0), Some(1_009));
     let opened = LogStore::open(GROUP, engine.log()).expect("it opens again");
     for store in [store, opened] {
-        let upto = store.purge_limit(3 * MARK_BYTES).expect("there is more");
+        let upto = store.purge_limit(3 * MARK_BYTES).expect("the log exceeds the limit");
         assert!((1_005..=1_006).contains(&upto), "{upto}");
     }
 }
@@ -81,13 +81,13 @@ async fn nothing_is_left_out_when_entries_leave_memory_while_they_are_read() {
     let third = |index| entry(1, index, CACHE_BYTES_MAX / 3);
     let mut store = store_with(&engine, (0..5).map(third).collect()).await;
     let memory_from = store.shared.tail.lock().recent_first();
-    assert!(memory_from > 0, "everything is in memory still");
+    assert!(memory_from > 0, "no entry was evicted");
     // Appends one entry at each read from disk, which evicts the oldest entry from memory.
     let mut appending = store.clone();
     let mut next = 5;
     *store.shared.on_disk_read.lock() = Box::new(move || {
         let appended = appending.append([third(next)], IOFlushed::noop());
-        futures::executor::block_on(appended).expect("memory takes everything");
+        futures::executor::block_on(appended).expect("the write succeeds");
         next += 1;
     });
     let indices = |entries: Vec<Entry>| entries.iter().map(|entry| entry.log_id.index()).collect::<Vec<_>>();

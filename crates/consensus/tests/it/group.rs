@@ -1,6 +1,6 @@
 //! Tests with groups of several nodes on in-memory disks and an in-memory network.
 
-use crate::support::{GROUP, World, machine::Journal, node, nodes, peer};
+use crate::support::{GROUP, Slow, World, machine::Journal, node, nodes, peer};
 use bytes::Bytes;
 use consensus::{Group, GroupOptions, MemberStep, ProposeError, Role, StartError, Timing};
 use futures::future::join_all;
@@ -164,7 +164,7 @@ async fn a_snapshot_that_broke_off_is_sent_again() {
     let leader = world.lives[&world.leader().await].group.clone();
     world.start(4).await.unwrap();
     let adding = tokio::spawn(async move { leader.add_learner(node(4)).await });
-    // Every piece takes 20 ms, so that sending 12 MB takes a quarter of a second.
+    // Every chunk takes 20 ms, so that sending 12 MB takes a quarter of a second.
     world.network.set_conditions(Slow);
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(world.lives[&4].group.applied(), None, "the snapshot was faster than the crash");
@@ -253,14 +253,6 @@ async fn a_long_copy_ends_without_a_sender_that_died_or_handed_over() {
     assert_eq!(leader_after_copy(&world).await, first % 3 + 1);
 }
 
-/// A network with a high latency.
-struct Slow;
-impl Conditions for Slow {
-    fn leg(&self, _: model::NodeId, _: model::NodeId) -> Leg {
-        Leg { delay: Duration::from_millis(20), ..Leg::default() }
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_deaf_leader_makes_way_for_another() {
     for seed in 30..35 {
@@ -329,7 +321,7 @@ async fn without_a_majority_nobody_is_led() {
         world.network.cut(node(from), node(to));
     }
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert!(world.lives.values().all(|life| !life.group.is_led()), "a dead leader is still believed in");
+    assert!(world.lives.values().all(|life| !life.group.is_led()), "a dead leader still counts as live");
     world.network.heal_all();
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert!(world.lives.values().all(|life| life.group.is_led()));
@@ -405,7 +397,7 @@ async fn a_full_disk_stops_the_group_and_says_why() {
     let group = Group::start(options, engine.log(), link, Journal::open(&engine)).await.unwrap();
     group.initialize(&nodes(&[1])).await.unwrap();
     group.changes().wait_for(|pulse| pulse.role == Role::Leader).await.unwrap();
-    assert!(!group.changes().has_changed().unwrap(), "only what happens from now on ticks");
+    assert!(!group.changes().has_changed().unwrap(), "a new receiver sees only later changes");
     group.propose(Bytes::from_static(b"fits")).await.unwrap();
     engine.full(true);
     assert_eq!(group.propose(Bytes::from_static(b"does not")).await, Err(ProposeError::Unknown));
@@ -424,7 +416,7 @@ async fn who_speaks_for_another_node_is_refused() {
     let stranger = world.network.join(peer(4));
     let before = group.status().term;
     let vote = |name: u64| {
-        // Version, group, question 1 (vote): vote {term 99, voted for `name`, not committed}, no log, forced.
+        // Version, group, request 1 (vote): vote {term 99, voted for `name`, not committed}, no log, forced.
         let mut bytes = vec![1, 3, 1, 99, 1];
         bytes.extend([name as u8, 0, 0, 1]);
         Bytes::from(bytes)

@@ -1,21 +1,12 @@
 //! Tests of nodes that leave a group and return with an empty disk.
 
-use crate::support::{GROUP, World, node, nodes};
+use crate::support::{GROUP, Slow, World, node, nodes, until};
 use consensus::{ChangeError, Group, GroupOptions};
 use std::time::Duration;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
-use transport::{Conditions, Leg};
+use tokio::time::sleep;
 
-/// A network on which a test can step between two messages.
-struct Slow;
-impl Conditions for Slow {
-    fn leg(&self, _: model::NodeId, _: model::NodeId) -> Leg {
-        Leg { delay: Duration::from_millis(20), ..Leg::default() }
-    }
-}
-
-/// Makes a node a voter, and tries again while other changes come between.
+/// Makes a node a voter, and retries while other changes are in progress.
 fn promote(leader: &Group, number: u64) -> JoinHandle<Result<(), ChangeError>> {
     let leader = leader.clone();
     tokio::spawn(async move {
@@ -28,19 +19,12 @@ fn promote(leader: &Group, number: u64) -> JoinHandle<Result<(), ChangeError>> {
     })
 }
 
-async fn until(holds: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < end, "it does not come");
-        sleep(Duration::from_millis(1)).await;
-    }
-}
-
 async fn lose_disk(world: &mut World, number: u64) {
     world.crash(number).await;
     world.disks.remove(&number);
 }
 
+/// Commits a write, and returns the leader.
 async fn led(world: &World) -> Group {
     world.write("first").await;
     world.lives[&world.leader().await].group.clone()
@@ -118,7 +102,7 @@ async fn founder_with_a_part_of_the_log(has_lost_log: bool) -> World {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lost_its_log_does_not_elect_itself_from_a_part_of_it() {
     let careless = founder_with_a_part_of_the_log(false).await;
-    assert!(careless.lives[&1].group.is_leader(), "the part of the log is a danger");
+    assert!(careless.lives[&1].group.is_leader(), "without the guard, it elects itself");
     let mut world = founder_with_a_part_of_the_log(true).await;
     let back = world.lives[&1].group.clone();
     assert!(!back.is_leader());

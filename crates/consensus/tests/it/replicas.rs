@@ -1,17 +1,9 @@
 //! Tests of a replica that is deleted and added again.
 
-use crate::support::{World, node, nodes};
+use crate::support::{World, node, nodes, until};
 use consensus::{Group, MemberStep};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
-
-async fn until(holds: impl Fn() -> bool) {
-    let end = Instant::now() + Duration::from_secs(30);
-    while !holds() {
-        assert!(Instant::now() < end, "it does not come");
-        sleep(Duration::from_millis(1)).await;
-    }
-}
+use tokio::time::sleep;
 
 /// Takes a step, and waits until the leader shows its result.
 async fn take(leader: &Group, step: MemberStep) {

@@ -5,7 +5,8 @@ use consensus::{GroupOptions, Timing};
 use model::NodeId;
 use std::time::Duration;
 
-/// Cuts the power of all nodes at a time after one has applied a command. Returns whether that one has it at its start.
+/// Cuts the power of all nodes `delay` after one has applied a command. Returns whether that node has it after
+/// restarting.
 async fn survives(options: fn(NodeId) -> GroupOptions, number: u64, after: Duration) -> bool {
     let mut world = World::new(number);
     world.options = options;

@@ -13,7 +13,7 @@ use storage::{Batch, Engine, Keyspace, StateStore};
 const META: Keyspace = Keyspace(0);
 const DATA: Keyspace = Keyspace(1);
 
-/// Stores every command under its index and answers with the number of commands.
+/// Stores every command under its index, and returns the number of commands as the result.
 pub struct Journal {
     space: Arc<dyn StateStore>,
     count: Mutex<u64>,
@@ -21,9 +21,9 @@ pub struct Journal {
 
 impl Journal {
     pub fn open(engine: &dyn Engine) -> Arc<Self> {
-        let space = engine.space("journal", &["meta", "data"]).expect("a living engine opens");
+        let space = engine.space("journal", &["meta", "data"]).expect("the store opens");
         let journal = Self { space, count: Mutex::new(0) };
-        journal.reloaded().expect("a living engine reads");
+        journal.reloaded().expect("the store is readable");
         Arc::new(journal)
     }
 

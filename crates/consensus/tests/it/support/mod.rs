@@ -12,7 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::{Engine, MemoryEngine};
 use tokio::time::Instant;
-use transport::{FrameSink, FrameSource, FrameStream, Handler, Link, LinkError, MemoryNetwork, Peer, Service};
+use transport::{
+    Conditions, FrameSink, FrameSource, FrameStream, Handler, Leg, Link, LinkError, MemoryNetwork, Peer, Service,
+};
 
 pub const GROUP: GroupId = GroupId::new(3);
 
@@ -28,7 +30,24 @@ pub fn peer(number: u64) -> Peer {
     Peer { node: node(number), region: RegionId::new(1), zone: "data".to_owned() }
 }
 
-/// The answers that promised more than was on disk.
+pub async fn until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !condition() {
+        assert!(Instant::now() < deadline, "condition not met within 30 s");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+/// A network with a latency high enough that a test can act between two messages.
+pub struct Slow;
+
+impl Conditions for Slow {
+    fn leg(&self, _: NodeId, _: NodeId) -> Leg {
+        Leg { delay: Duration::from_millis(20), ..Leg::default() }
+    }
+}
+
+/// Descriptions of the responses that acknowledged more than was on disk.
 type Broken = Arc<parking_lot::Mutex<Vec<String>>>;
 
 /// Passes incoming calls to the group.
@@ -144,7 +163,7 @@ impl World {
 
     /// Simulates a power loss of a node: unsynced data is lost.
     pub async fn crash(&mut self, number: u64) {
-        let life = self.lives.remove(&number).expect("only a living node crashes");
+        let life = self.lives.remove(&number).expect("node is running");
         self.groups.lock().remove(&number);
         self.network.kill(node(number));
         self.disks.insert(number, life.engine.crash());
