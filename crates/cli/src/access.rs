@@ -246,7 +246,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     remote.print(&response?, describe)
 }
 
-/// Shows a request or a grant, and takes a decision about exactly that.
+/// Shows a request or a grant, and sends a decision that is bound to the hash of the version shown.
 pub async fn sign(client: &Client, id: u64, act: AccessDecision, confirmation: &Confirmation) -> Result<Response> {
     let access: AccessView = client.read(&format!("{REQUESTS}/{id}")).await?;
     let decision = Decision { id, reason: None, hash: Some(access.hash.clone()) };

@@ -1,6 +1,7 @@
 //! `holdfast apply` and `holdfast describe`: the company or a tenant as one file.
 //!
-//! `present` reads what exists in the form of the `file`, and `plan` turns the difference into ordinary requests.
+//! `current` reads the cluster's state in the form of the `file`, and `plan` turns the difference into ordinary
+//! requests.
 
 mod check;
 mod file;
@@ -78,14 +79,15 @@ impl Apply {
         eprintln!("{}", show::lines(&lines));
         self.confirmation.confirm("Make these changes?")?;
         if self.confirmation.is_asked() {
-            // The answer may have taken minutes, and some requests replace a whole list or object.
+            // Compare again: the prompt may have been open for minutes, and some requests replace a whole list or
+            // object.
             let now = self.compare(client, &file).await?.steps;
             let is_same = now.iter().flat_map(|step| &step.lines).eq(lines.iter().copied());
             ensure!(is_same, "nothing was changed: somebody has made changes meanwhile, so run this again");
         }
         let mut done = Vec::new();
         let result = carry_out(client, &file, (&steps, is_new), &mut done).await;
-        // First passwords are shown only once, so also if a later step has failed.
+        // Initial passwords are shown only once, so print them even if a later step has failed.
         let accounts: Vec<&Value> = done.iter().filter(|one| one["password"].is_string()).collect();
         let row = |one: &&Value| {
             ["login", "password", "totp_uri"].map(|member| one[member].as_str().unwrap_or_default()).join("  ")
@@ -138,7 +140,7 @@ async fn carry_out(
         };
         anyhow::Ok(client.post(PLANS, &plan).await?.read::<ApprovedPlan>()?.proposal)
     };
-    // An analyst applies the escalation policy alone.
+    // Only the escalation policy has a precondition, and an analyst applies it without an approval.
     let mut proposal =
         if is_new || steps.iter().all(|step| step.condition.is_some()) { None } else { propose(steps, false).await? };
     while let Some(step) = steps.get(done.len()) {

@@ -181,7 +181,7 @@ enum Command {
     },
 }
 
-/// Parses a command line, which begins with the name of the program.
+/// Parses a command line, whose first word is the name of the binary.
 pub fn parse(line: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
     let parser = Command::command();
     let line = words::translate(&parser, released::translate(&parser, line))?;
@@ -199,16 +199,17 @@ pub fn parse(line: Vec<OsString>) -> Result<clap::ArgMatches, clap::Error> {
     parser.help_template(help).try_get_matches_from(line)
 }
 
-/// Runs a command line, which begins with the name of the program. Exits with status 2 if it cannot be parsed.
+/// Runs a command line, whose first word is the name of the binary. Exits with status 2 if it cannot be parsed.
 pub fn run(line: Vec<OsString>) -> anyhow::Result<()> {
     let parsed = parse(line).unwrap_or_else(|error| error.exit());
-    // A drill must live to heal its fault.
+    // These survive a closed output pipe: a node must keep serving, and a drill must heal the fault that it injected.
     match matches!(parsed.subcommand_name(), Some("start" | "dev" | "drill")) {
         true => execute_until_approved(&parsed),
         false => pipe::end_when_closed(|| execute_until_approved(&parsed)),
     }
 }
 
+/// Runs a command. With `--wait-for-approval`, waits for each proposal that it opens, and then repeats it.
 fn execute_until_approved(parsed: &clap::ArgMatches) -> anyhow::Result<()> {
     let last = std::iter::successors(Some(parsed), |matches| Some(matches.subcommand()?.1)).last().unwrap_or(parsed);
     loop {

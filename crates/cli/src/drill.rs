@@ -1,6 +1,7 @@
-//! `holdfast drill`: injects faults into a cluster that exists, and measures the recovery against the analysis.
+//! `holdfast drill`: injects faults into a running cluster, and measures the recovery against the business impact
+//! analysis.
 //!
-//! `plan` reads the operator's file, `outage` and `corruption` each run one drill on a `stage` under `load`, and
+//! `plan` reads the operator's file. `outage` and `corruption` each run one drill in a `context` under `load`, and
 //! `report` writes its `outcome`. A drill must never run in production, write outside the tenant of drills, or end
 //! without having tried to heal its fault.
 

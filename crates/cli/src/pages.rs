@@ -88,7 +88,7 @@ fn the_commands_of_all_pages_parse() {
     let mut all = Vec::new();
     pages(Path::new("../.."), &mut all);
     assert!(all.iter().any(|path| path.starts_with("../../cluster/rules")) && all.len() > 50, "{all:?}");
-    // The texts on that page that begin with the name of the program are markers in stored files.
+    // The texts on that page that begin with `holdfast` are markers in stored files.
     all.retain(|path| !path.ends_with("docs/data-on-disk.md"));
     let of_page = |path: &PathBuf| {
         let rejected = rejected(&std::fs::read_to_string(path).unwrap());

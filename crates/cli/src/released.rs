@@ -71,7 +71,7 @@ const SPELLINGS: &[(&str, &str)] = &[
     ("escalation show", "escalation policy show"),
 ];
 
-/// Returns a command line in the current spelling. It begins with the name of the program.
+/// Returns a command line in the current spelling. Its first word is the name of the binary.
 pub fn translate(parser: &clap::Command, mut line: Vec<OsString>) -> Vec<OsString> {
     if line.len() > 2 && line[1] == "help" {
         line.remove(1);

@@ -3,13 +3,15 @@
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::sync::LazyLock;
+use utoipa::ToSchema;
 
 static OPENAPI: LazyLock<Value> = LazyLock::new(|| serde_json::to_value(node::http::ROUTES.document()).unwrap());
 
 /// Returns one of the API's types. Required members that `value` lacks are empty.
-pub fn of<T: DeserializeOwned>(mut value: Value) -> T {
-    let name = std::any::type_name::<T>().rsplit("::").next().unwrap();
-    complete(&OPENAPI["components"]["schemas"][name], &mut value);
+pub fn of<T: DeserializeOwned + ToSchema>(mut value: Value) -> T {
+    // The name of a schema can differ from that of its Rust type.
+    let name = <T as ToSchema>::name();
+    complete(&OPENAPI["components"]["schemas"][&*name], &mut value);
     serde_json::from_value(value).unwrap()
 }
 

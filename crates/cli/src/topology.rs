@@ -1,4 +1,6 @@
 //! The commands of `holdfast cluster` that show and change nodes and regions.
+//!
+//! Invariant: every [`ChangeCommand`] goes through `run_change`, so none starts before its plan is shown and confirmed.
 
 mod change;
 mod progress;
@@ -232,8 +234,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
             let waiting = progress::follow(remote, &client, progress::is_at_rest);
             let limit = timeout.map_or(Duration::MAX, Duration::from_secs);
             let ended = tokio::time::timeout(limit, waiting).await.ok();
-            let response =
-                ended.context("the time is over, and the cluster goes on: see `holdfast cluster nodes`")??;
+            let response = ended.context("timed out, and the change continues: see `holdfast cluster nodes`")??;
             return remote.print(&response, |_: TopologyView| "No change is running, and no node is joining.".into());
         }
         Command::RecordDestruction { node, evidence } => {

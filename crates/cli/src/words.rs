@@ -1,4 +1,4 @@
-//! Leads newcomers to the right command, from the words that other programs have taught them.
+//! Suggests the right command for words that newcomers know from other tools.
 
 use clap::error::{Error, ErrorKind};
 use std::ffi::OsString;

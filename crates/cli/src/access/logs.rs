@@ -50,7 +50,7 @@ impl Review {
             sign = signing(&review);
         }
         let read = sign.split_once('-').and_then(|(until_ms, hash)| Some((until_ms.parse().ok()?, hash.to_owned())));
-        let (until_ms, hash) = read.context("--sign: give the value that this command prints without it")?;
+        let (until_ms, hash) = read.context("--sign: invalid value; run this command without --sign to get one")?;
         let (review, _) = summary(client, &path, Some(until_ms)).await?;
         let mut decisions = vec![LogDecision { fine: true, why: None }; review.items.len()];
         for finding in &self.finding {
@@ -96,6 +96,7 @@ async fn in_region(client: &Client, region: Option<&str>) -> Result<Client> {
     client.at(&urls.join(","))
 }
 
+/// Returns the value for `--sign`, which identifies the period and the content of a review.
 fn signing(review: &LogReview) -> String {
     format!("{}-{}", review.until_ms, review.hash)
 }

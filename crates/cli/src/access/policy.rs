@@ -1,4 +1,4 @@
-//! `holdfast access policy`: the access policy as a TOML file. The API calls it the concept.
+//! `holdfast access policy`: the access policy as a TOML file. Its route is `/v1/access/concept`.
 //!
 //! The document is passed on without a type, so that showing and applying it loses no member.
 
@@ -37,7 +37,8 @@ pub async fn run(remote: &Remote, client: &Client, command: Command) -> anyhow::
     remote.print(&policy, |_: Value| text)
 }
 
-/// Lists the roles that do not count under the new policy. The policy may have ended the caller's own right to ask.
+/// Lists the roles that the new policy withholds. Errors are ignored: the policy may have removed the caller's own
+/// right to list accounts.
 async fn warn_of_withheld(client: &Client) {
     let mut accounts = Vec::new();
     for (path, list, name) in [("/v1/users", "users", "login"), ("/v1/programs", "programs", "name")] {
@@ -81,7 +82,7 @@ fn settings(prefix: &str, object: &Value) -> BTreeMap<String, Value> {
 
 /// Writes a policy as TOML, which has no null.
 fn toml(policy: &Value) -> anyhow::Result<String> {
-    toml::to_string_pretty(&without_null(policy)).context("the policy has no TOML form")
+    toml::to_string_pretty(&without_null(policy)).context("cannot convert the policy to TOML")
 }
 
 pub fn without_null(value: &Value) -> Value {

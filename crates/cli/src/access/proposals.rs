@@ -1,4 +1,4 @@
-//! `holdfast proposals`: the commands that strict mode has put off until a second person approves them.
+//! `holdfast proposals`: the commands that strict mode defers until a second person approves them.
 
 use super::policy;
 use crate::connection::{Client, Remote, Response};
@@ -97,7 +97,7 @@ pub async fn wait(remote: &Remote, id: u64) -> Result<()> {
             "waiting" => tokio::time::sleep(pause).await,
             stage => anyhow::bail!("proposal {id} is {stage}"),
         }
-        // Each look is an entry of the audit log.
+        // Back off, because each poll adds an entry to the audit log.
         pause = (2 * pause).min(PAUSE_MAX);
     }
 }
@@ -124,7 +124,7 @@ async fn describe(client: &Client, response: &Response) -> Result<String> {
     lines.extend(response.0["diff"].as_str().into_iter().flat_map(str::lines).map(str::to_owned));
     let proposed = &response.0["policy"];
     if !proposed.is_null() {
-        // The platform's administrators may stand in for a tenant's approvers, but cannot read its present policy.
+        // The platform's administrators may stand in for a tenant's approvers, but cannot read its current policy.
         let is_own = client.me().await?.user.tenant.as_deref().unwrap_or("platform") == tenant;
         let current = if is_own { client.get(policy::PATH).await?.0 } else { Value::Null };
         let differences = policy::differences(&current, proposed);

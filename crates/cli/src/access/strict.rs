@@ -10,7 +10,7 @@ use iam::types::{StrictChanges, StrictView};
 use identity::strict::DELEGATION_HOURS_MAX;
 use model::duration::HOUR_MS;
 
-/// The tenant whose switch is that of the cluster.
+/// The tenant whose strict mode applies to the whole cluster.
 const PLATFORM: &str = "platform";
 
 #[derive(Subcommand)]

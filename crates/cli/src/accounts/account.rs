@@ -58,7 +58,7 @@ impl Proof {
         self.secrets.get(remote.password.as_deref(), "Current password", "HOLDFAST_PASSWORD")
     }
 
-    /// Returns the code that was given for the change: also that of `--totp`, unless a login has used it.
+    /// Returns the code of `--second-totp`, or else that of `--totp` unless the login has already used it.
     fn given_code(&self, remote: &Remote) -> Option<String> {
         let is_used = remote.token.is_none() && remote.login.is_some();
         self.second_totp.clone().or_else(|| remote.totp.clone().filter(|_| !is_used))
@@ -119,7 +119,7 @@ pub(super) fn new_password(secrets: &Secrets, given: Option<&str>) -> Result<Str
 }
 
 /// Changes the password, prompts for a code if the node demands one, and prints the warnings. With `wants_session`,
-/// returns the client with the session that replaces the present one, if the node has issued it.
+/// returns the client with the session that replaces the current one, if the node has issued it.
 pub(super) async fn set_password(
     client: &Client,
     secrets: &Secrets,
@@ -134,7 +134,7 @@ pub(super) async fn set_password(
             Err(error) => anyhow::Error::new(error),
         };
         if kind(&error) != Some(Kind::MfaRequired) || change.totp.is_some() {
-            return Err(error.context("the change of the password failed"));
+            return Err(error.context("cannot change the password"));
         }
         if !secrets.can_prompt() {
             return Err(error.context("this change needs an unused one-time code: give it with --second-totp"));
@@ -166,7 +166,7 @@ async fn change_totp(remote: &Remote, proof: &Proof) -> Result<()> {
 }
 
 /// Enrols an authenticator, and returns the response with the code that was entered, which a login can still use.
-/// `old_code` returns a code of the present second factor.
+/// `old_code` returns a code of the current second factor.
 pub(super) async fn enrol(
     client: &Client,
     secrets: &Secrets,

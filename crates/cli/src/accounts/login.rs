@@ -46,7 +46,7 @@ pub struct Login {
 
 impl Login {
     /// Logs in, even if a token is given: its session may have ended. Then replaces a password that must be changed,
-    /// and enrols a second factor that is required, as far as the input for that can be had.
+    /// and enrols a second factor that is required, if the input is given or can be prompted for.
     pub async fn run(&self) -> Result<()> {
         let remote = &self.remote;
         let (anonymous, ca, stored) = remote.resolve()?;

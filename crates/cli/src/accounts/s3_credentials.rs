@@ -1,4 +1,4 @@
-//! `holdfast s3-credentials`: the variables with which clients of S3 act as the present account.
+//! `holdfast s3-credentials`: the variables with which clients of S3 act as the current account.
 
 use crate::connection::Remote;
 use crate::terminal::show::time;

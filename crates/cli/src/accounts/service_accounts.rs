@@ -1,4 +1,4 @@
-//! `holdfast service-accounts`: the accounts of applications. The API calls them programs.
+//! `holdfast service-accounts`: the accounts of applications. Their route is `/v1/programs`.
 
 use super::grants::{self, roles};
 use crate::connection::{Client, Remote};

@@ -105,7 +105,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
         }
         Command::Disable(User { user }) => (user, UserChanges { disabled: Some(true), ..none }),
         Command::Enable(User { user }) => (user, UserChanges { disabled: Some(false), ..none }),
-        Command::Recover(_) => unreachable!("it needs no session, and has run above"),
+        Command::Recover(_) => unreachable!("`recover` is handled above, without a session"),
         Command::Unlock(User { user }) => (user, UserChanges { unlock: true, ..none }),
         Command::Delete { user, confirmation } => {
             warn_of_service_accounts(&client, &user).await;
@@ -125,7 +125,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
 async fn warn_of_service_accounts(client: &Client, login: &str) {
     let all = match client.read::<ProgramList>(service_accounts::PATH).await {
         Ok(list) => list.programs,
-        // A leaver must be out all the same.
+        // Only a warning: the account of a person who has left must be closed in any case.
         Err(error) => return eprintln!("warning: the service accounts of {login} could not be checked: {error:#}"),
     };
     for owned in all.iter().filter(|one| one.owner == login && !one.disabled) {

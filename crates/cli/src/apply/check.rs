@@ -1,4 +1,4 @@
-//! Finds the names in a file that lead nowhere, before a second person approves requests that would fail.
+//! Finds the dangling references in a file, before a second person approves requests that would fail.
 
 use super::file::{File, PLATFORM, Section, items};
 use super::present::Present;

@@ -18,7 +18,7 @@ pub(super) type Section<T> = Option<BTreeMap<String, T>>;
 #[serde(deny_unknown_fields)]
 pub(super) struct Description {
     pub tenant: String,
-    /// Whether the entries of its registers are marked as made up.
+    /// Whether the entries of its registers are marked as sample data.
     pub sample: Option<bool>,
     pub regions: Option<Vec<String>>,
     pub continuity_class: Option<u8>,
@@ -115,7 +115,7 @@ impl File {
     }
 }
 
-/// Writes the values in a field's rules as the API returns them.
+/// Converts the values in a field's rules to the form in which the API returns them, so that they compare equal.
 fn normalise(field: &mut FieldSpec) -> Result<()> {
     let mut spec = serde_json::json!(field);
     for (name, rule) in spec.as_object_mut().into_iter().flatten().filter(|(_, rule)| !rule.is_null()) {

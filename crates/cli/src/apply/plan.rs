@@ -1,4 +1,4 @@
-//! The requests that lead from what exists to what a file describes.
+//! Plans the requests that turn the current state into the one that a file describes.
 //!
 //! A second approver ends a tenant's set-up. So everything that would then need an approval comes before that step.
 
@@ -23,7 +23,7 @@ const EARLY: [&str; 5] = ["nda", "recipient", "categories", "agreement", "applic
 const LATE: [&str; 2] = ["safeguard", "plan"];
 
 pub(super) struct Step {
-    /// The keys of the file that ask for it.
+    /// The path of the keys in the file that cause this step.
     pub keys: Vec<String>,
     /// The change in words.
     pub lines: Vec<String>,
@@ -35,7 +35,7 @@ pub(super) struct Step {
 #[derive(Default)]
 pub(super) struct Plan {
     pub steps: Vec<Step>,
-    /// The differences that stay, and the sections that others apply.
+    /// The differences that are not applied, and the sections that another role must apply.
     pub notes: Vec<String>,
     /// Whether it creates the tenant.
     pub is_new: bool,
@@ -49,7 +49,7 @@ struct Planner<'a> {
     path: String,
     deletes: bool,
     plan: Plan,
-    /// The steps that remove something. They come last, once nothing refers to that.
+    /// The steps that remove something. They come last, when nothing refers to the removed item any more.
     removals: Vec<Step>,
 }
 
@@ -115,7 +115,7 @@ impl Planner<'_> {
         self.plan.steps.last_mut()
     }
 
-    /// Returns whether something that the file lacks is to go, and otherwise says that it stays.
+    /// Returns whether an item that is not in the file may be removed. If not, adds a note that it is kept.
     fn may_remove(&mut self, what: &str) -> bool {
         self.plan.notes.extend((!self.deletes).then(|| format!("Not in the file, and kept without --delete: {what}")));
         self.deletes
@@ -194,7 +194,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Plans the people who depend on a new administrator, or all others.
+    /// With `is_late`, plans the new administrators and their direct reports; without it, all other people.
     fn people(&mut self, is_late: bool) -> Result<()> {
         let (Some(wanted), Some(known)) = (&self.wanted.people, &self.present.is.people) else { return Ok(()) };
         let is_admin = |person: &Person| {
@@ -252,7 +252,7 @@ impl Planner<'_> {
             self.create_person(login, person);
             return self.patch(&keys, &path, differing(&Null, &json!({"email": person.email})));
         };
-        // An outdated file must not bring a leaver back.
+        // An outdated file must not re-enable a person who has left.
         if user.disabled {
             return self
                 .plan
@@ -260,7 +260,7 @@ impl Planner<'_> {
                 .push(format!("{login} stays disabled, unless you run `holdfast users enable {login}`."));
         }
         let mut grants = user.grants.clone();
-        // The caller must not lock themselves out by leaving their roles unsaid.
+        // Omitted `roles` mean none, except for the caller, who must not lock themselves out by accident.
         if let Some(roles) = person.roles.clone().or((login != self.present.login).then(Vec::new)) {
             grants.retain(|one| {
                 one.tables.is_some()
@@ -452,11 +452,12 @@ fn named(name: &str, mut body: Value) -> Value {
     body
 }
 
+/// Returns the existing names that a section does not list; none if the file omits the section.
 fn beyond<'a, T>(known: &'a BTreeMap<String, T>, wanted: &'a Section<T>) -> impl Iterator<Item = &'a String> {
     known.keys().filter(|name| wanted.as_ref().is_some_and(|wanted| !wanted.contains_key(*name)))
 }
 
-/// Returns an entry as the API takes it, in one spelling. A field that is named like `title` stands under `fields`.
+/// Returns the normalised request body for an entry. A field with a reserved name, such as `title`, is under `fields`.
 fn entry_body(kind: &Kind, entry: &toml::Table) -> Result<Value> {
     fn text(value: &toml::Value) -> String {
         match value {

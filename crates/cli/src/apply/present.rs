@@ -1,4 +1,4 @@
-//! Reads what exists, as far as the caller's roles reach.
+//! Reads the current state of a tenant, as far as the caller's roles allow.
 
 use super::file::{Bucket, Description, PLATFORM, Person, Table, items};
 use crate::access::policy;
@@ -80,17 +80,16 @@ impl Present {
         ];
         let document = wanted.map(|wanted| serde_json::json!(wanted));
         for (section, applies, is_allowed, who) in sections {
-            // Other sections name these.
+            // Other sections refer to these, so they are read even if the file omits them.
             let is_needed = manages && ["people", "tables", "buckets"].contains(&section);
             if applies && (is_needed || document.as_ref().is_none_or(|all| !all[section].is_null())) {
-                match if is_allowed {
-                    present.section(client, &path, section, wanted).await.map(Some)
-                } else {
-                    Ok(None)
-                } {
-                    Ok(Some(())) => {}
-                    Err(error) if kind(&error) != Some(Kind::Forbidden) => return Err(error),
-                    _ => present.unread.push((section, who)),
+                if !is_allowed {
+                    present.unread.push((section, who));
+                    continue;
+                }
+                match present.section(client, &path, section, wanted).await {
+                    Err(error) if kind(&error) == Some(Kind::Forbidden) => present.unread.push((section, who)),
+                    result => result?,
                 }
             }
         }

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use store::types::FieldSpec;
 
-/// Returns the members that `wanted` has and `present` has otherwise.
+/// Returns the members of `desired` that are missing from `current` or have another value there.
 pub(super) fn differing(present: &Value, wanted: &Value) -> Map<String, Value> {
     let present = without_null(present);
     let wanted = without_null(wanted);
@@ -49,7 +49,7 @@ pub(super) fn loss(present: &Table, wanted: &Table) -> Option<String> {
     may_have_values.then(|| format!("expires_at deletes the records whose {field} has passed"))
 }
 
-/// Returns a field that goes and a new one of its type, which may be meant as the same.
+/// Returns a removed field and an added one of the same type, which the user may have meant as a rename.
 pub(super) fn renamed<'a>(present: &'a Table, wanted: &'a Table) -> Option<(&'a String, &'a String)> {
     let only_in = |one: &'a Table, other: &'a Table| {
         one.fields.iter().filter(move |field| other.fields.iter().all(|known| known.name != field.name))
@@ -58,7 +58,7 @@ pub(super) fn renamed<'a>(present: &'a Table, wanted: &'a Table) -> Option<(&'a 
         .find_map(|old| Some((&old.name, &only_in(wanted, present).find(|new| new.kind == old.kind)?.name)))
 }
 
-/// Returns the wanted table with those rules of its present fields that it omits, unless `may_remove` lets them go.
+/// Returns the desired table plus the current field rules that it omits, except those that `may_remove` accepts.
 pub(super) fn with_kept_rules(
     present: &Table,
     wanted: &Table,

@@ -1,4 +1,7 @@
 //! `holdfast backups`: shows the schedule of backups, and creates, lists, verifies, describes and tests them.
+//!
+//! Invariant: `create` succeeds only once the copying of recordings has reached its backup too, and `list` fails if a
+//! manifest is damaged or missing.
 
 use super::options::{Backups, Opening, advance, age, bar, warn_of_absent};
 use super::zone;
@@ -15,7 +18,7 @@ use tokio::task::block_in_place;
 
 /// The time for which `create` waits.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(600);
-/// The time by which a backup that is there when its request is answered can be later than that request.
+/// The most by which an existing backup's timestamp can be ahead of the request for a new one, if the clocks are right.
 const AHEAD_MS_MAX: u64 = 10_000;
 /// The number of damaged backups that `list` names.
 const FAULTS_SHOWN: usize = 10;
@@ -150,8 +153,8 @@ async fn create(remote: &Remote, is_full: bool) -> Result<()> {
     let before: backup::types::Backups =
         client.trigger(if is_full { "/v1/backups?full=true" } else { "/v1/backups" }).await?.read()?;
     // A backup that was already running lacks the last writes, so wait for one that covers the time of the request. If
-    // the node does not report that time, any later backup counts.
-    // Neither does one from before the request that a wrong clock has dated after it.
+    // the node does not report that time, any later backup counts. An existing backup that a wrong clock has dated
+    // after the request never counts.
     let is_ahead = |last: &&LastBackup| before.requested_ms.is_some_and(|ms| last.moment_ms > ms + AHEAD_MS_MAX);
     let misdated = before.last.as_ref().filter(is_ahead).map(|last| last.number);
     let is_new = |last: &LastBackup| match before.requested_ms {
@@ -235,7 +238,7 @@ fn list(catalog: &Catalog, as_json: bool) -> Result<()> {
     }
     ensure!(
         faults.is_empty(),
-        "damaged or missing backups: {}; each blocks the moments up to the next full one",
+        "damaged or missing backups: {}; each blocks restores up to the next full backup",
         faults.len()
     );
     Ok(())
@@ -247,8 +250,8 @@ fn describe(backups: &Backups, opening: &Opening) -> Result<()> {
     Ok(())
 }
 
-/// Checks the `chain` for a moment: a full backup and its increments. With a private key (`source`) it is restored into
-/// a temporary folder; without one, its files are only compared with their manifests.
+/// Checks the `chain` for a point in time: a full backup and its increments. With a private key (`source`) it is
+/// restored into a temporary folder; without one, its files are only compared with their manifests.
 fn verify(backups: &Backups, opening: &Opening) -> Result<()> {
     let open = || opening.check_place(backups).and_then(|_| opening.source(backups));
     let source = opening.identity.is_some().then(open).transpose()?;

@@ -1,4 +1,7 @@
-//! Brings lost files of the archive of events back from the backups into a running region.
+//! Restores lost files of the event archive from the backups into a running region.
+//!
+//! Invariant: each lost file is tried once per run, and the command succeeds only if none has failed and the region has
+//! finished its check for lost files.
 
 use crate::connection::Client;
 use crate::terminal::show::{self, cells, plain};
@@ -47,7 +50,7 @@ pub(super) async fn restore(client: &Client, source: &Source) -> Result<()> {
             deadline = Instant::now() + CHECK_WAIT;
             match result {
                 Ok(()) => restored.push(file),
-                // One damaged file must not keep the others away.
+                // One damaged file must not stop the restore of the others.
                 Err(error) => {
                     let events = format!("{} events of {} from {}", file.events, file.tenant, show::time(file.hour_ms));
                     eprintln!("holdfast: {}", plain(&format!("{} ({events}): {error:#}", file.id)));

@@ -1,4 +1,8 @@
-//! The options and output that commands on backups share: [`Backups`] locates the files, [`Opening`] decrypts them.
+//! The options and output that the backup commands share: [`LocationArgs`] locates the files, and [`DecryptionArgs`]
+//! decrypts them.
+//!
+//! Invariant: a handover opens only the backups of the cluster and region that it was made for, at its own point in
+//! time.
 
 use crate::terminal::show::{self, parse_time};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -13,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The refusal of the private key on a node's machine.
+/// The error for using the private key on a node's machine in strict mode.
 pub(super) const STRICT_MODE: &str = "strict mode keeps the private key of the backups in the backup zone, and \
     --config says that this is a node: remove the key from this machine. Generate a key pair here with `age-keygen -o \
     once.key`, give its public key to `holdfast restore handover` in the zone, and run this again with --identity \
@@ -110,8 +114,7 @@ impl Opening {
 
     /// Returns whether the private key of the backups is used on a node, whose configuration was given.
     ///
-    /// # Errors
-    /// It is, and the cluster in the backups is strict.
+    /// The key is used on a node, and the cluster in the backups is in strict mode.
     pub fn check_place(&self, backups: &Backups) -> Result<bool> {
         let Some((_, cluster)) = backups.config()? else { return Ok(false) };
         // Without the keys of a handover, since that may have been made for the private key itself.
@@ -137,7 +140,7 @@ impl Opening {
             let Handover { cluster, region, .. } = &subject;
             ensure!(
                 *cluster == catalog.cluster && *region == catalog.region,
-                "{}: it is for {cluster}/{region}",
+                "{}: the handover is for {cluster}/{region}",
                 path.display()
             );
             at_ms = subject.at_ms;
@@ -165,8 +168,8 @@ pub(super) fn read_identities(path: &Path) -> Result<Arc<Identities>> {
 }
 
 impl Backups {
-    /// Refuses a time before a backup from the future, and one in a gap unless that is accepted. The time of a handover
-    /// was checked when that was made.
+    /// Rejects `--at` if a later backup is dated in the future, or if it lies in a gap without `--accept-gap`. The time
+    /// of a handover was checked when the handover was made.
     pub(super) fn check_time(&self, source: &Source) -> Result<()> {
         if self.at.is_none() {
             return Ok(());

@@ -1,4 +1,7 @@
-//! Brings the recordings of a backup back into a running cluster: versions that are gone, and files that are lost.
+//! Restores the recordings of a backup into a running cluster: versions that were deleted, and files that are lost.
+//!
+//! Invariant: only the parts that the node requests are uploaded, so a repeated run continues an interrupted one. A
+//! bucket of another name gets its lifecycle rules disabled.
 
 use crate::connection::Client;
 use crate::terminal::show::{now_ms, plain};
@@ -19,9 +22,9 @@ use tokio::sync::Semaphore;
 use tokio::task::block_in_place;
 
 const CONCURRENCY: usize = 8;
-/// The size of the parts that are in memory together, in MiB. A larger one is there alone.
+/// The total size of the parts that are in memory at once. A larger part is uploaded alone.
 const BUFFERS_MIB: u32 = 256;
-/// The time limit of a request, and the rate by which it grows with the recording, in bytes a second.
+/// The timeout of an upload is this, plus the time that its bytes take at the slowest accepted rate.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);
 const RATE_MIN: u64 = 100_000;
 
@@ -91,7 +94,7 @@ impl Job<'_> {
         let prefix = Some(&self.selection.prefix).filter(|prefix| is_empty && !prefix.is_empty());
         match unmatched.first().or(prefix) {
             Some(name) => {
-                anyhow::bail!("{} had no recording {name:?} at that moment: give another --at", self.bucket.name)
+                anyhow::bail!("{} had no recording {name:?} at that point in time: give another --at", self.bucket.name)
             }
             None => Ok(newest),
         }
@@ -103,7 +106,7 @@ impl Job<'_> {
         if self.client.find::<serde_json::Value>(&format!("{path}/{}", self.target())).await?.is_some() {
             return Ok(true);
         }
-        let (settings, limits) = self.scratch.settings(self.bucket).context("it is no bucket")?;
+        let (settings, limits) = self.scratch.settings(self.bucket).context("the table is not a bucket")?;
         let longest_lock_days = limits.longest_lock_days;
         // The API takes days, so years get their leap days.
         let days = |one: DefaultRetention| {
@@ -131,7 +134,8 @@ impl Job<'_> {
         Ok(limits.lifecycle.is_empty() || self.set_rules(&format!("{path}/{}", self.target()), limits.lifecycle).await)
     }
 
-    /// Another bucket gets the rules disabled, because they could purge what it is meant to rescue.
+    /// Sets the lifecycle rules, and returns whether that worked. A bucket of another name gets them disabled, because
+    /// they could purge the recordings that it is meant to rescue.
     async fn set_rules(&self, path: &str, rules: Vec<LifecycleRule>) -> bool {
         let name = self.target();
         let is_other = self.target() != self.bucket.name;
@@ -179,7 +183,7 @@ impl Job<'_> {
                 .map(async |step| (self.restore(&step, &buffers).await, step))
                 .buffer_unordered(CONCURRENCY);
             while let Some((state, step)) = done.next().await {
-                let state = state.context("run this again: it goes on")?;
+                let state = state.context("the restore was interrupted: run this again to continue")?;
                 if state == RestoreState::Replaced && !step.is_replaced {
                     eprintln!(
                         "holdfast: {} was overwritten: it needs `restore recordings --into`",
@@ -236,7 +240,7 @@ impl Job<'_> {
             let _room = buffers.acquire_many(BUFFERS_MIB.min((piece.size >> 20) as u32)).await?;
             match block_in_place(|| self.read(step, position, piece.id)) {
                 Ok(body) => self.send(step, body).await?,
-                // One damaged file must not keep the others away.
+                // One damaged file must not stop the restore of the others.
                 Err(error) => return fail(format!("{error:#}")),
             };
         }
@@ -270,6 +274,7 @@ pub(super) fn time_limit(size_bytes: u64) -> Duration {
     TIMEOUT_MIN + Duration::from_secs(size_bytes / RATE_MIN)
 }
 
+/// Encodes a step with a length prefix. The bytes of a part follow it in the request body.
 fn head(step: &RestoreStep) -> Vec<u8> {
     let encoded = model::codec::encode(step);
     [&(encoded.len() as u32).to_be_bytes(), &encoded[..]].concat()

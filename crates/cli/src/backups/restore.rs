@@ -1,4 +1,7 @@
 //! `holdfast restore`: restores a region, or parts of one into a running cluster, and hands keys over for a restore.
+//!
+//! Invariant: a restore into a running cluster checks the location of the private key before it writes anything, and a
+//! handover is written only after a test restore has succeeded.
 
 use super::options::{Backups, Handover, Opening, STRICT_MODE, advance, bar};
 use super::{events, recordings, tables, tenant};
@@ -168,7 +171,7 @@ pub async fn run(command: &Command) -> Result<()> {
             let bucket = scratch
                 .tenant
                 .bucket(&name.bucket)
-                .with_context(|| format!("there was no bucket {name} at that moment"))?;
+                .with_context(|| format!("there was no bucket {name} at that point in time"))?;
             let is_whole = recordings::Job { client, source, scratch, bucket, selection }.run().await?;
             anyhow::ensure!(is_whole, "some recordings were not restored");
             Ok(())

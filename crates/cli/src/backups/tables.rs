@@ -1,7 +1,10 @@
 //! Writes restored tables into a running cluster, through its API.
 //!
-//! The tenant is first restored into a temporary store, [`Scratch`]. A [`Job`] then copies the records of each table,
-//! except erased ones, and adds constraints and indexes last. Running it again completes an interrupted restore.
+//! The tenant is first restored into a temporary store, [`RestoredTenant`]. A [`TableRestore`] then copies the records
+//! of each table, and adds constraints and indexes last. Running it again completes an interrupted restore.
+//!
+//! Invariant: no value from before a record's erasure is copied, and records go only into a new table or one that an
+//! earlier run restored from the same table and point in time.
 
 use super::options::bar;
 use crate::connection::Client;
@@ -72,7 +75,7 @@ pub(super) async fn restore(
     // All tables are checked before any is written.
     for table in select_tables(scratch, names)? {
         let job = Job::new(client, scratch, table, suffix).await?;
-        // A table beside the live one is for looking at what has expired too.
+        // A copy beside the live table also serves to inspect records that have expired.
         jobs.push(Job { keeps_expired: !with_expiry && job.name != table.name, renews, ..job });
     }
     for job in jobs {
@@ -109,14 +112,14 @@ fn select_tables<'a>(scratch: &'a Scratch, names: &[String]) -> Result<Vec<&'a T
     let find = |name: &String| {
         tenant
             .table(name)
-            .with_context(|| format!("{} had no table '{name}' at that moment; it had {}", tenant.name, known()))
+            .with_context(|| format!("{} had no table '{name}' at that point in time; it had {}", tenant.name, known()))
     };
     names.iter().map(find).collect()
 }
 
 /// Returns the erased keys of this table, of tables that were restored from it, and of any other table of its name.
 async fn erased(client: &Client, table: &Table) -> Result<Erased> {
-    let all: ErasureList = client.read("/v1/erasures").await.context("erased records must not come back")?;
+    let all: ErasureList = client.read("/v1/erasures").await.context("cannot read the erasures to apply")?;
     let mut erased = Erased::new();
     for erasure in &all.erasures {
         // `ids` has a table's own id and those of the tables that it was restored from; `keys` is by table name.
@@ -137,7 +140,7 @@ pub(super) struct Job<'a> {
     erased: Erased,
     /// Whether an earlier attempt has created it.
     exists: bool,
-    /// Whether it gets no `expires_at`.
+    /// Whether the new table gets no `expires_at`, so that expired records stay.
     keeps_expired: bool,
     /// Whether the retention of its records begins again.
     renews: bool,
@@ -180,7 +183,7 @@ impl<'a> Job<'a> {
         match source.filter(|source| source.table == self.table.id.get()).map(|source| backup::time(source.moment_ms)) {
             _ if source == Some(self.source()) => Ok(true),
             Some(at) => {
-                bail!("{name} holds another moment: choose another --suffix, drop it, or complete it with --at {at}")
+                bail!("{name} is from another time: choose another --suffix, drop it, or complete it with --at {at}")
             }
             None => bail!("{name} exists and holds other records: choose another --suffix"),
         }
@@ -304,7 +307,7 @@ impl<'a> Job<'a> {
             {
                 parts.push((key.len(), Map::new()));
             }
-            let (size_bytes, fields) = parts.last_mut().expect("there is one");
+            let (size_bytes, fields) = parts.last_mut().expect("a part was pushed above");
             *size_bytes += name.len() + value.to_string().len();
             fields.insert(name.clone(), value);
         }
@@ -388,7 +391,7 @@ fn batches(operations: Vec<(usize, Value)>) -> Vec<Vec<Value>> {
     let mut batches = vec![Vec::new()];
     let mut size_bytes = 0;
     for (operation_bytes, operation) in operations {
-        let last = batches.last_mut().expect("there is one");
+        let last = batches.last_mut().expect("batches is never empty");
         if last.len() >= BATCH_RECORDS || size_bytes + operation_bytes > BATCH_BYTES {
             batches.push(vec![operation]);
             size_bytes = operation_bytes;

@@ -1,5 +1,8 @@
-//! Restores a whole tenant into a running cluster: its recordings, and its tables beside the live ones, whose places
-//! they then take. Each step can be repeated.
+//! Restores a whole tenant into a running cluster: first its recordings, then its tables, which are staged beside the
+//! live ones and swapped in.
+//!
+//! Invariant: no table is swapped until all are staged, and a table that an earlier run has swapped is not swapped
+//! again, so the command can be repeated.
 
 use super::{recordings, tables};
 use crate::connection::Client;
@@ -14,7 +17,8 @@ use store::types::TableView;
 const REPLACED: &str = "-replaced-";
 
 pub(super) async fn restore(client: &Client, source: &Source, scratch: &Scratch, suffix: Option<String>) -> Result<()> {
-    // The same for a rerun, and another one than the tables of an earlier restore have.
+    // The suffix comes from the point in time: a rerun gets the same one, and a restore to another time a different
+    // one.
     let suffix =
         &suffix.unwrap_or_else(|| REPLACED.to_owned() + &backup::time(scratch.moment_ms)[11..19].replace(':', ""));
     let tenant = &scratch.tenant;

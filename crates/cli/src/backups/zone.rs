@@ -1,4 +1,7 @@
 //! The backup zone: test restores in rounds, by `holdfast backups test` or by a node with `zone = "backup"`.
+//!
+//! Invariant: a failed test restore of one region does not skip the other regions of its round, and does not end a zone
+//! that repeats its rounds.
 
 use super::options::{Backups, Opening, age, read_identities, warn_of_absent};
 use crate::terminal::show;
@@ -92,7 +95,7 @@ impl Zone {
 /// Parses the time between two rounds, to milliseconds.
 pub(super) fn interval(text: &str) -> Result<u64> {
     let every_ms = model::duration::parse(text)?;
-    ensure!(every_ms >= EVERY_MS_MIN, "at least a minute");
+    ensure!(every_ms >= EVERY_MS_MIN, "the interval must be at least a minute");
     Ok(every_ms)
 }
 

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use topology::types::NodeList;
 
-/// The time limit of a request; nodes respond earlier.
+/// The timeout of a request. A node's own timeouts are shorter.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The time limit of the request for the nodes, without which a command goes on.
+/// The timeout for listing the nodes. If it expires, the command continues without the list.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 const NODES: &str = "/v1/nodes";
 /// The number of pages after which a list is an error.
@@ -39,7 +39,7 @@ pub struct Client {
     api: String,
     ca: Option<PathBuf>,
     discovery: Discovery,
-    /// The highest epoch of the topology for which the nodes of the stored login were renewed.
+    /// The highest topology epoch for which the node list of the stored login was refreshed.
     renewed_epoch: Arc<AtomicU64>,
     /// The user of the stored login, if this client uses its session. For error messages.
     pub(super) stored_login: Option<String>,
@@ -65,15 +65,15 @@ impl Client {
         Ok(Self { cluster, api, ca, discovery, renewed_epoch, stored_login: None })
     }
 
-    /// Returns a client that falls back to the present nodes of the cluster, and trusts their authorities. It has the
-    /// default limits. If the nodes cannot be had, as from an earlier release, it is this one.
+    /// Returns a client with the default limits that falls back to the current nodes of the cluster, and trusts their
+    /// authorities. If the nodes cannot be listed, as with an earlier release, returns a copy of this client.
     pub async fn discover(&self) -> Self {
         let Some(discovery) = self.learn().await else { return self.clone() };
         let Ok(client) = Self::knowing(&self.api, self.ca.as_deref(), discovery) else { return self.clone() };
         Self { stored_login: self.stored_login.clone(), ..client.with(self.token()) }
     }
 
-    /// Asks for the nodes, and keeps them with the stored login if this is its session.
+    /// Fetches the node list, and saves it in the stored login if this client uses that session.
     async fn learn(&self) -> Option<Discovery> {
         if self.discovery.is_off {
             return None;
@@ -96,7 +96,7 @@ impl Client {
         self.discovery.clone()
     }
 
-    /// Says so if a request has failed because the node is of a release without changes of the topology.
+    /// Replaces a 404 with advice to upgrade if the node's release cannot change its topology.
     pub async fn explain_release(&self, result: Result<Response>) -> Result<Response> {
         let is_missing =
             |result: &Result<Response>| result.as_ref().is_err_and(|error| kind(error) == Some(Kind::NotFound));
@@ -128,7 +128,7 @@ impl Client {
             {
                 Some(format!("{api} has a path, as the console's address does: give only https://HOST:PORT"))
             }
-            // The API explains each refusal.
+            // A 4xx response without a detail does not come from the API.
             Kind::Other if text.starts_with('4') && text.ends_with(':') => {
                 Some(format!("{api} does not respond like the API: it may be the port of S3, or of another service"))
             }
@@ -170,7 +170,8 @@ impl Client {
         &self.api
     }
 
-    /// Sends a request, and again to a region of its tenant if that is not here. A refused request has changed nothing.
+    /// Sends a request. If this region lacks the tenant, sends it again to the other nodes: the refusal changed
+    /// nothing.
     async fn deliver(&self, request: Request) -> Result<Answer, holdfast_client::Error> {
         let mut result = self.cluster.send(request.clone()).await;
         // A connection gets only two seconds, which a busy node or a lost packet can take.

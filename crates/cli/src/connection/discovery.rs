@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::path::Path;
 use topology::types::NodeList;
 
-/// The knowledge of the cluster's nodes. It is stored with a login.
+/// The cached list of the cluster's nodes. It is stored with a login.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Discovery {
     /// Whether only the given addresses may be used, as behind a load balancer.
@@ -22,7 +22,7 @@ impl Discovery {
         self.list.as_ref().map_or(0, |list| list.epoch)
     }
 
-    /// Takes a list, unless it is of a node that lags.
+    /// Replaces the list, unless the new one is from an earlier epoch.
     pub fn learn(&mut self, api: &str, list: NodeList) {
         if list.epoch >= self.epoch() {
             self.was_listed |= is_listed(api, &list);
@@ -52,7 +52,7 @@ impl Discovery {
         }
     }
 
-    /// Returns access to nodes that trusts the authority `ca`, and those that the cluster has named through it.
+    /// Connects to `nodes`, trusting the authority `ca` and those that the cluster has listed.
     pub fn connect(&self, nodes: &str, ca: Option<&Path>) -> Result<Cluster> {
         let Some((list, ca)) = self.usable().zip(ca) else {
             return Ok(Cluster::new(nodes, ca)?.discovering(!self.is_off));
@@ -60,7 +60,7 @@ impl Discovery {
         let given = std::fs::read_to_string(ca).with_context(|| ca.display().to_string())?;
         let mut all = tempfile::NamedTempFile::new()?;
         writeln!(all, "{given}\n{}", list.authorities.join("\n"))?;
-        // Its own discovery would read the file again.
+        // The client's own discovery would read the temporary file again, after it is deleted.
         Ok(Cluster::new(nodes, Some(all.path()))?.discovering(false))
     }
 }

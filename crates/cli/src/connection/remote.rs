@@ -115,11 +115,11 @@ impl Remote {
             eprintln!("holdfast: {}", crate::terminal::show::plain(note));
         }
         let text = if self.json { format!("{:#}", response.0) } else { format(response.read()?) };
-        writeln!(std::io::stdout(), "{text}").context("standard output")
+        writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")
     }
 }
 
-/// Prints on standard error what the account has to do: about its credentials, access requests and proposals.
+/// Prints the account's pending tasks on standard error: credentials to change, access requests and proposals.
 pub async fn remind(client: &Client) {
     use model::duration::DAY_MS;
     let Ok(me) = client.me().await else { return };

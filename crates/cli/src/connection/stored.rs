@@ -42,7 +42,7 @@ impl Stored {
     pub fn save(&self) -> Result<PathBuf> {
         let path = path().context("the login cannot be stored: set HOME or XDG_CONFIG_HOME")?;
         let write = || {
-            let folder = path.parent().expect("the path names a folder");
+            let folder = path.parent().expect("the login path has a parent");
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
             // A temporary file has mode 0600 from its creation.
             let file = tempfile::NamedTempFile::new_in(folder)?;

@@ -61,7 +61,7 @@ pub async fn run(remote: &Remote, Attest { file }: &Attest) -> Result<()> {
     }
     let text = format!("Recorded {recorded} of {} statements.", statements.len());
     remote.print(&Response(json!({"recorded": recorded, "faults": faults})), |_: Value| text)?;
-    ensure!(faults.is_empty(), "mend these, and run the command again:\n{}", show::lines(&faults));
+    ensure!(faults.is_empty(), "fix these rows, and run the command again:\n{}", show::lines(&faults));
     Ok(())
 }
 
@@ -83,10 +83,10 @@ async fn send(client: &Client, Statement { kind, id, evidence, until_ms, .. }: &
     client.patch(&format!("/v1/access/people/{}", encode(id)), &changes).await
 }
 
-/// Reads all rows, and names every faulty one.
+/// Reads all rows. The error lists every invalid one.
 fn read(path: &Path) -> Result<Vec<Statement>> {
     let Ok(File::Sheet(sheet)) = File::open(std::fs::File::open(path)?, "kind") else {
-        bail!("it is not CSV with a header that has the column `kind`");
+        bail!("expected a CSV file whose header has the column `kind`");
     };
     let names: Vec<String> = sheet.names().iter().map(|name| name.trim().to_lowercase()).collect();
     let is_known = |name: &&String| name.is_empty() || name.starts_with('#') || COLUMNS.contains(&name.as_str());

@@ -12,7 +12,7 @@ use model::cluster::Cluster;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// The analysis that comes with the program.
+/// The analysis that is built into the binary.
 const SHIPPED: &str = backup::schedule::destination::CONTINUITY;
 const LIMITS: &str = "A tenant that enforces its recovery point now has the strictest of its class and its assets.";
 
@@ -147,7 +147,7 @@ fn report(path: &Path) -> Result<String> {
     Ok(text)
 }
 
-/// Parses an analysis that must be complete. The error has one line for each fault.
+/// Parses an analysis that must be complete. The error has one line for each violation.
 fn complete(path: &Path, text: &str) -> Result<Bia> {
     continuity::lint(text).map_err(|faults| {
         let lines = faults.iter().map(|fault| format!("{}:{}: {}", path.display(), fault.line, fault.rule));
@@ -183,7 +183,7 @@ fn firewalls(cluster: &Path, bia: &Path) -> Result<BiaFirewalls> {
 
 /// Returns a warning if rules have networks of the template. It is no error, because they may be the operator's too.
 fn example_networks(rules: &str) -> Option<String> {
-    let template = Bia::parse(SHIPPED).expect("a test reads this analysis");
+    let template = Bia::parse(SHIPPED).expect("the built-in analysis is valid");
     let all = template.zones().iter().flat_map(|zone| &zone.networks).map(|network| network.0.to_string());
     let kept: Vec<String> = all.filter(|network| rules.contains(&format!(" {network} "))).collect();
     let advice = "unless they are yours, these rules LOCK YOU OUT; correct the zones of the analysis";

@@ -35,7 +35,7 @@ impl Options {
         let mut seen = BTreeSet::new();
         let mut signed = 0;
         let mut refused = 0;
-        // A signature can bring more: an auditor's role counts only once the policies are acknowledged.
+        // Repeat, because a signature can add items: an auditor's role counts only once the policies are acknowledged.
         let left = loop {
             let inbox: Inbox = client.read(PATH).await?;
             let is_new = |item: &&InboxItem| item.signature.as_ref().is_some_and(|one| !seen.contains(one));

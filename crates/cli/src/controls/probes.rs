@@ -43,7 +43,7 @@ async fn run_all(client: &Client, names: Vec<String>) -> Result<ProbeRun> {
     let mut run: ProbeRun = client.post(PROBES, &ProbeNames { names }).await?.read()?;
     while !run.remaining.is_empty() {
         let next: ProbeRun = client.post(PROBES, &ProbeNames { names: run.remaining.clone() }).await?.read()?;
-        ensure!(next.remaining.len() < run.remaining.len(), "the node runs none of the remaining probes");
+        ensure!(next.remaining.len() < run.remaining.len(), "the node ran none of the remaining probes");
         run.results.extend(next.results);
         run.remaining = next.remaining;
     }

@@ -207,7 +207,7 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     std::fs::read(path).with_context(|| path.display().to_string())
 }
 
-/// Returns the stored entry with the changes of the command line, so that no omission drops a refusal.
+/// Merges the command line into the stored entry, so that omitting a field cannot turn a safeguard off.
 fn input(put: Put, stored: Option<RegisterEntryView>) -> Result<RegisterEntryInput> {
     let mut stored = stored.filter(|entry| entry.closed_ms.is_none()).unwrap_or_default();
     show::warn_of_repeated(put.fields.iter().map(|(name, _)| name.as_str()));

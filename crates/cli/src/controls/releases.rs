@@ -1,4 +1,4 @@
-//! `holdfast releases`: proposes a program with its reports for sign-off, and lists those that were signed off.
+//! `holdfast releases`: proposes a binary with its reports for sign-off, and lists those that were signed off.
 
 use super::registers::sha256;
 use crate::connection::Remote;
@@ -78,7 +78,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let search_sha256 = search.as_deref().map(sha256).transpose()?;
     let release = NewRelease { version: name, sha256: sha256(&program)?, search_sha256, qa, staging, drills, sample };
     let signed = match client.post(PATH, &release).await {
-        // The nodes run the release before until this one is signed off.
+        // The nodes still run the previous release, which may not know `search_sha256`.
         Err(error) if format!("{error:#}").contains("search_sha256") => {
             eprintln!("warning: these nodes sign no holdfast-search off: propose the release again after the upgrade");
             client.post(PATH, &NewRelease { search_sha256: None, ..release }).await
@@ -103,7 +103,7 @@ fn report(path: &Path) -> Result<String> {
     let bytes_max = api::limit::BODY_BYTES_MAX as u64;
     ensure!(
         path.metadata().with_context(name)?.len() <= bytes_max,
-        "{}: reports have {bytes_max} bytes at most",
+        "{}: the report is larger than {bytes_max} bytes",
         name()
     );
     std::fs::read_to_string(path).with_context(name)

@@ -68,12 +68,13 @@ pub struct Verify {
 
 pub async fn export(remote: &Remote, arguments: Export) -> Result<()> {
     let Export { format, tenant, from, until, output } = arguments;
-    let path =
-        format!("/v1/controls/exports/{}", format.to_possible_value().context("a format has a name")?.get_name());
+    let path = format!("/v1/controls/exports/{}", format.to_possible_value().context("unnamed format")?.get_name());
     let [from, until] = [from, until].map(|ms| ms.map(|ms| ms.to_string()));
     let path = query(&path, [("tenant", tenant), ("from_ms", from), ("until_ms", until)]);
     let file = remote.connect().await?.bytes(&path).await?;
-    let Some(output) = output else { return std::io::stdout().write_all(&file).context("standard output") };
+    let Some(output) = output else {
+        return std::io::stdout().write_all(&file).context("cannot write to standard output");
+    };
     std::fs::write(&output, &file).with_context(|| output.display().to_string())?;
     eprintln!("Wrote {}.", output.display());
     Ok(())
@@ -105,7 +106,7 @@ pub fn verify(remote: &Remote, arguments: &Verify) -> Result<()> {
     } else {
         show::lines(&faults)
     };
-    writeln!(std::io::stdout(), "{text}").context("standard output")?;
+    writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")?;
     ensure!(faults.is_empty(), "{} failed verification", arguments.file.display());
     Ok(())
 }

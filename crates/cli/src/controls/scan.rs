@@ -28,7 +28,7 @@ pub(super) async fn run(remote: &Remote, client: &Client, values: &BTreeSet<Stri
             };
             if wanted.contains(&comparable(&record.key)) || record.fields.values().any(|value| has(value, &wanted)) {
                 for field in &table.fields {
-                    // A reference is shown only to those who see its target, so one to no listed table is to a bucket.
+                    // The caller sees only references to visible targets, so a target that is not a table is a bucket.
                     let bucket = field.references.as_ref().filter(|to| tables.iter().all(|other| other.name != **to));
                     if let (Some(bucket), Some(Value::String(name))) = (bucket, record.fields.get(&field.name)) {
                         found.entry(bucket).or_default().insert(name.clone());
@@ -54,7 +54,7 @@ fn has(value: &Value, wanted: &BTreeSet<String>) -> bool {
     }
 }
 
-/// Returns a value without case, spaces and punctuation. Mail addresses keep the last, which tells people apart.
+/// Removes case, spaces and punctuation. Mail addresses keep their punctuation, which tells people apart.
 fn comparable(text: &str) -> String {
     let is_kept = |letter: &char| letter.is_alphanumeric() || text.contains('@') && !letter.is_whitespace();
     text.chars().filter(is_kept).flat_map(char::to_lowercase).collect()

@@ -1,4 +1,4 @@
-//! `holdfast subjects`: the requests of data subjects, from their arrival to the answer.
+//! `holdfast subjects`: the requests of data subjects, from opening to closing.
 
 use crate::connection::{Client, Remote, Response, kind};
 use crate::terminal::prompt::Confirmation;

@@ -1,4 +1,6 @@
 //! `holdfast erasures`: erases personal data, and shows the progress in each region.
+//!
+//! Invariant: an erasure covers one tenant, and is sent only after the confirmation; `--dry-run` only reads.
 
 use super::name::TableName;
 use super::recordings::search::{self, Preview};
@@ -54,7 +56,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     let mut all: Vec<String> =
         named.iter().flat_map(|(table, keys)| keys.iter().map(move |key| format!("{table}/{key}"))).collect();
     all.extend(erasure.subjects.iter().map(|subject| format!("the recordings of {subject}")));
-    // The erasure itself says why a caller may not list the tables.
+    // Errors are ignored here: the erasure request reports missing rights itself.
     if let Ok(TableList { tables, .. }) = client.read(&format!("/v1/tenants/{tenant}/tables")).await {
         notes(&tables, named).iter().for_each(|note| eprintln!("{note}"));
     }
@@ -125,7 +127,7 @@ fn describe_preview(preview: &Preview) -> String {
     format!("{table}\n\n{}", show::lines(preview.gaps.iter().chain([&summary])))
 }
 
-/// Returns what the erasure takes beyond the named records, and what it leaves.
+/// Returns notes on the copies that are erased too, and on related data that stays.
 fn notes(tables: &[TableView], named: &BTreeMap<String, Vec<String>>) -> Vec<String> {
     let mut notes = Vec::new();
     for table in tables.iter().filter(|table| named.contains_key(&table.name)) {
@@ -151,7 +153,7 @@ fn is_made_from(copy: &TableView, source: &TableView) -> bool {
     [copy.copied_from, copy.restored_from].iter().flatten().any(|from| from.table == source.id)
 }
 
-/// Returns the erasures, and below them the places that they reach and those that they leave.
+/// Formats the erasures, followed by the kinds of storage that they cover and those that they do not.
 fn certificate(ErasureList { erasures, places }: ErasureList) -> String {
     let mut lines = vec![list(&erasures)];
     if erasures.iter().any(|erasure| !erasure.whole) && !places.is_empty() {

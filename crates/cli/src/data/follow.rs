@@ -30,7 +30,7 @@ pub struct Follow {
 }
 
 impl Follow {
-    /// Prints one line of JSON for each change, until the program is interrupted or its output is closed.
+    /// Prints one line of JSON for each change, until the process is interrupted or its output is closed.
     pub async fn run(self, client: &Client) -> Result<()> {
         let parameters = [
             ("wait", Some(WAIT_S.to_string())),

@@ -1,4 +1,4 @@
-//! The name of a table, as every command spells it, and usual slips in names.
+//! `TENANT/TABLE` as every command spells it, and hints for common mistakes in names.
 
 use std::fmt;
 use std::str::FromStr;
@@ -33,7 +33,7 @@ impl FromStr for TableName {
     }
 }
 
-/// Says what is wrong with a text that is no `TENANT/TABLE` or `TENANT/BUCKET`.
+/// Explains why a text is not a valid `TENANT/TABLE` or `TENANT/BUCKET`.
 pub(super) fn slip(text: &str) -> String {
     match text.matches('/').count() {
         _ if text.contains("://") => "write the tenant in place of the scheme".into(),

@@ -110,7 +110,7 @@ pub struct Retain {
 }
 
 impl One {
-    /// Returns the path of the recording in the API, or of something `below` it.
+    /// Returns the path of the recording in the API, with `suffix` for a sub-resource.
     fn path(&self, below: &str) -> String {
         let parameters = [("name", Some(self.name.clone())), ("version", self.version_id.clone())];
         query(&format!("{}/recording{below}", self.bucket.path()), parameters)

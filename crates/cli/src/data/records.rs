@@ -180,7 +180,7 @@ pub async fn run(remote: &Remote, command: Command) -> Result<()> {
     }
 }
 
-/// Returns advice on a filter that is valid, but is written in the way of another language.
+/// Returns a hint for a filter that is valid, but seems to use the syntax of another query language.
 fn likely_slip(filter: &str) -> Option<&'static str> {
     let packed = filter.replace(' ', "");
     let has = |parts: &[&str]| parts.iter().any(|part| packed.contains(part));
@@ -213,8 +213,8 @@ impl Change {
 }
 
 impl Record {
-    /// Refuses a person's field in the place of the key before it is sent: keys stay in the audit log, also after an
-    /// erasure. Scripts may have such keys, and get a warning.
+    /// Rejects a key that looks like `FIELD=VALUE` before it is sent: it may be personal data, and keys stay in the
+    /// audit log even after an erasure. Scripts may really use such keys, so they get only a warning.
     fn check_key(&self, table: &TableView, is_literal: bool) -> Result<()> {
         let is_field =
             self.key.split_once('=').is_some_and(|(name, _)| table.fields.iter().any(|one| one.name == name));

@@ -303,7 +303,7 @@ impl Change {
         let result =
             client.if_match(Method::PATCH, &format!("{}?{mode}", table.path()), &changes, etag.as_deref()).await;
         match result.as_ref().err().map(|error| format!("{error:#}")) {
-            // A node of an earlier release cannot check, and has done nothing.
+            // A node of an earlier release rejects the parameter, and has changed nothing.
             Some(error) if error.contains("takes no query parameters") => {
                 ensure!(!self.dry_run, "a dry run needs a node of this version");
                 client.patch(&table.path(), &changes).await

@@ -1,9 +1,9 @@
 //! Imports of records from files, and exports to files. Start with [`import`] or [`export`].
 //!
 //! An import opens its [`input`] and maps the [`lines`] to the table. A [`survey`] decides the format of each column,
-//! and [`rows`] parses the cells with [`convert`]. A [`scan`] finds [`repeated`] keys. The [`sender`] writes the rows, and
-//! the import saves its [`progress`] with the [`counts`] of new and changed records. The exports of [`earlier`] releases
-//! are read as they were written.
+//! and [`rows`] parses the cells with [`convert`]. A [`scan`] finds [`duplicates`]. The [`sender`] writes the rows, and
+//! the import saves its [`progress`] with the [`counts`] of new and changed records. [`legacy`] reads the exports of
+//! earlier releases.
 
 pub mod convert;
 mod counts;

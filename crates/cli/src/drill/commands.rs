@@ -1,4 +1,4 @@
-//! The operator's commands, and the signals that must not come between a fault and its healing.
+//! Runs the operator's commands, and defers signals so that none ends the process between a fault and its healing.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -8,7 +8,8 @@ use std::time::Duration;
 use tokio::signal::unix::{self, SignalKind};
 use topology::types::ListedNode;
 
-/// The signals that ask the program to end. Once this exists they end only work that runs in [`Interrupt::unless`].
+/// Catches SIGINT, SIGTERM and SIGHUP. Once this exists, they cancel only work that runs in
+/// [`Self::run_interruptible`].
 pub struct Interrupt([unix::Signal; 3]);
 
 impl Interrupt {

@@ -1,7 +1,9 @@
-//! The drill of logical corruption: overwrites its own records, and brings them back from the backups.
+//! The drill of logical corruption: overwrites its own records, and restores them from the backups.
 //!
 //! It reads the backups as `holdfast restore tables` does. Its service account cannot create tables, so it writes the
 //! restored values over the damaged ones.
+//!
+//! Invariant: only records with the key prefix of this run are damaged and restored.
 
 use super::load::Load;
 use super::outcome::{Measured, Outcome, clients};

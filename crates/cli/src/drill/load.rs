@@ -1,7 +1,7 @@
 //! The load of a drill: new records at a fixed rate, whether earlier writes have ended or not, through every node.
 //!
-//! Each node has one client. That goes on to the next node when an attempt fails, first within its region, and stays
-//! with the node that has answered.
+//! Each node has one client. When an attempt fails, the client tries the next node, first within its region, and then
+//! stays with the node that responded.
 
 use super::commands::say;
 use super::outcome::Mark;
@@ -41,7 +41,7 @@ struct Shared {
 struct Caller {
     /// All nodes, in the order in which this client tries them.
     nodes: Vec<Cluster>,
-    /// The place of the node that has answered last.
+    /// The index of the node that responded last.
     place: AtomicUsize,
 }
 
@@ -91,7 +91,7 @@ impl Load {
         at_us
     }
 
-    /// Shows the writes so far, in the order in which they began.
+    /// Calls `inspect` with the writes so far, in the order in which they started.
     pub fn look<T>(&self, look: impl FnOnce(&[Operation]) -> T) -> T {
         look(&self.shared.history())
     }
@@ -138,7 +138,7 @@ async fn write(shared: Arc<Shared>, index: usize, key: String) {
     let request = stage::put(&shared.access, &[(key.clone(), key.into())]);
     let mut place = client.place.load(Relaxed);
     let error = loop {
-        // Without the position of earlier writes: a region that lacks those would refuse this one.
+        // A fresh client has no consistency token: a region that lacks the earlier writes would refuse this one.
         let node = client.nodes[place].with_token(&shared.access.secret);
         match node.send(request.clone()).await {
             Ok(_) => break None,

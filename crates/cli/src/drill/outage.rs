@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use topology::types::ListedNode;
 
-/// The time within which a fault has to show, unless it is held longer.
+/// The time within which a fault must have a visible effect, unless it is held longer.
 const BITE_WITHIN: Duration = Duration::from_secs(10);
 /// The time of a response from which a node counts as slow.
 const SLOW: Duration = Duration::from_millis(500);
@@ -39,7 +39,8 @@ pub async fn run(stage: &Stage<'_>, interrupt: &mut Interrupt) -> Result<Outcome
     let names: Vec<&str> = stage.struck.iter().map(|node| node.name.as_str()).collect();
     let fault_us = load.mark(format!("fault: {}, striking {}", drill.disruption, names.join(", ")));
 
-    // Nothing may return from here to the healing. An injection is not interrupted, or it could overtake its healing.
+    // No early return between here and the healing. The injection is not interruptible, because a command that is still
+    // running could take effect after the healing.
     let inject = |node| commands::inject(commands::fill(&drill.inject, node, &stage.nodes), limit);
     let struck = match together(join_all(stage.struck.iter().map(inject)).await) {
         Ok(()) => interrupt.unless(endure(stage, &mut load, fault_us)).await,
@@ -66,7 +67,8 @@ fn together(results: Vec<Result<()>>) -> Result<()> {
 /// Watches the fault until the recovery from it can be judged.
 async fn endure(stage: &Stage<'_>, load: &mut Load, fault_us: u64) -> Result<Struck> {
     let struck_us = load.mark("the commands of the injection have ended".into());
-    let witness = stage.nodes.iter().find(|node| !stage.struck.contains(node)).context("no node is left")?;
+    let witness = stage.nodes.iter().find(|node| !stage.struck.contains(node));
+    let witness = witness.context("no node outside the fault is left to observe it")?;
     let hold = stage.drill.hold.0.max(stage.pace.clean.0);
     let bite = within(hold.max(BITE_WITHIN), async || bite(stage, witness).await).await;
     load.mark(bite.as_ref().map_or_else(|error| format!("no effect {error:#}"), String::clone));
@@ -79,7 +81,7 @@ async fn endure(stage: &Stage<'_>, load: &mut Load, fault_us: u64) -> Result<Str
     Ok(Struck { struck_us, bite: bite.ok(), window, survived })
 }
 
-/// Returns the evidence that the fault has an effect. The exit status of a command is none.
+/// Returns evidence that the fault has an effect. A command's exit status does not count as evidence.
 async fn bite(stage: &Stage<'_>, witness: &ListedNode) -> Result<String> {
     if let (Disruption::Gray, [node]) = (stage.drill.disruption, stage.struck.as_slice()) {
         let client = stage.writer(node)?.within(2 * SLOW);
@@ -145,7 +147,7 @@ async fn settle(stage: &Stage<'_>, mut load: Load, fault_us: u64, struck: Struck
     Ok(measured.judge(stage.target, &history, timeline, fault_us))
 }
 
-/// Returns the keys that each region has, once it has all or the time is over.
+/// Returns the keys that each region has, once it has all or the timeout expires.
 async fn converge(stage: &Stage<'_>, prefix: &str, history: &[Operation]) -> Result<Vec<BTreeSet<String>>> {
     let until = Instant::now() + CONVERGE_WITHIN;
     let mut kept = Vec::new();

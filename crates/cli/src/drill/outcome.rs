@@ -60,7 +60,7 @@ pub const fn clients(fault_us: u64) -> Clients {
 }
 
 impl Measured {
-    /// Measures the acknowledged writes that are not kept, back from the time at which the fault was complete.
+    /// Measures the acknowledged writes that were lost, counting back from the time at which the fault was injected.
     pub fn lose(&mut self, history: &[Operation], is_kept: impl Fn(&Operation) -> bool, struck_us: u64) -> Loss {
         let acknowledged = || history.iter().filter(|one| one.is_ok());
         self.is_loss_open |= acknowledged().next().is_some_and(|first| !is_kept(first));
@@ -71,7 +71,7 @@ impl Measured {
         let rto = worst([&self.recovery, &self.healing].map(|recovery| recovery_time(target, recovery)));
         let rpo = worst([self.loss, self.loss_during.unwrap_or_default()].map(|loss| recovery_point(target, loss)));
         let rpo = if self.is_loss_open { worst([rpo, Verdict::Unproven]) } else { rpo };
-        // Lost writes count also if the fault did not bite.
+        // Lost writes count even if the fault had no visible effect.
         let verdict = if self.bite.is_none() && rpo != Verdict::Breached { Verdict::Void } else { worst([rto, rpo]) };
         if let Some(rto_ms) = self.recovery.rto_slo_ms.filter(|_| self.bite.is_some()) {
             timeline.push(Mark { at_ms: fault_us / 1_000 + rto_ms, what: "recovered".into() });
@@ -86,7 +86,7 @@ pub fn has_all(history: &[Operation], keys: &BTreeSet<String>) -> bool {
     history.iter().all(|one| !one.is_ok() || keys.contains(one.act.key()))
 }
 
-/// The load begins at least one write in each second, so none is skipped.
+/// Groups the writes by second. The load starts at least one write in each second, so none is skipped.
 fn seconds(history: &[Operation]) -> Vec<Second> {
     let second = |writes: &[Operation]| {
         let latencies = || writes.iter().filter(|one| one.is_ok()).map(Operation::latency_us);

@@ -47,17 +47,17 @@ pub struct Drill {
     /// The asset whose targets count.
     pub asset: String,
     pub region: String,
-    /// The node to strike, instead of the leader of the drill's tenant.
+    /// The node that gets the fault, instead of the leader of the drill's tenant.
     pub node: Option<String>,
     /// Whether it runs only if the command names it.
     #[serde(default)]
     pub only_by_name: bool,
-    /// Commands, each a list of arguments. They run once for each struck node.
+    /// Commands, each a list of arguments. They run once for each node that gets the fault.
     #[serde(default)]
     pub inject: Vec<Vec<String>>,
     #[serde(default)]
     pub heal: Vec<Vec<String>>,
-    /// The least time until the fault is healed.
+    /// The minimum time until the fault is healed.
     #[serde(default)]
     pub hold: Span,
     /// The time limit of each command, and of each wait for the nodes or a backup.

@@ -1,4 +1,4 @@
-//! The cluster as one drill sees it: its nodes, the struck ones among them, and the table of the drills' tenant.
+//! The cluster as one drill sees it: its nodes, those that get the fault, and the table of the drills' tenant.
 
 use super::plan::{Drill, Pace};
 use crate::connection::{Client, query};
@@ -16,9 +16,9 @@ use topology::types::{ListedNode, NodeList};
 
 pub const STATUS: &str = "/v1/cluster/status";
 pub const NODES: &str = "/v1/nodes";
-/// The pause between two looks at something that has to happen.
+/// The interval between two checks of a condition.
 pub const PAUSE: Duration = Duration::from_millis(200);
-/// The time limit of such a look.
+/// The timeout of such a check.
 pub const LOOK: Duration = Duration::from_secs(10);
 
 pub struct Stage<'a> {
@@ -30,7 +30,7 @@ pub struct Stage<'a> {
     pub access: DrillAccess,
     /// The active nodes in the tenant's regions.
     pub nodes: Vec<ListedNode>,
-    /// The nodes that the fault strikes; at least one.
+    /// The nodes that get the fault; at least one.
     pub struck: Vec<ListedNode>,
 }
 
@@ -61,7 +61,7 @@ impl<'a> Stage<'a> {
         let writer = admin.with(&access.secret);
         let NodeList { nodes, .. } = within(LOOK, async || writer.read::<NodeList>(NODES).await).await?;
         let mut stage = Self { drill, pace, target, admin, access, nodes, struck: Vec::new() };
-        let status = stage.ready().await.context("no fault is injected into a cluster that has one")?;
+        let status = stage.ready().await.context("the cluster is not healthy, so no fault is injected")?;
         stage.struck = choose(drill, &stage.nodes, &status, Some(&stage.access.group))?;
         Ok(stage)
     }
@@ -134,8 +134,8 @@ pub async fn within<T>(limit: Duration, mut attempt: impl AsyncFnMut() -> Result
     }
 }
 
-/// Returns the nodes that a drill strikes: a region, the named node, or the leader of a group. Without the group, as in
-/// a dry run, any node of the region stands for its leader.
+/// Returns the nodes that get the fault: a region, the named node, or the leader of a group. Without the group, as in a
+/// dry run, any node of the region stands for its leader.
 pub fn choose(
     drill: &Drill,
     nodes: &[ListedNode],
@@ -159,7 +159,7 @@ pub fn choose(
         struck = struck.into_iter().filter(is_chosen).take(1).collect();
     }
     match (struck.len(), &drill.node) {
-        (0, Some(named)) => bail!("{name}: '{named}' is no active node of {region}"),
+        (0, Some(named)) => bail!("{name}: '{named}' is not an active node of {region}"),
         (0, None) => bail!("{name}: the tenant of drills has no leader in {region}: try again, or name a `node`"),
         (count, _) if count == nodes.len() && drill.disruption != Disruption::LogicalCorruption => {
             bail!("{name}: it would strike every node, and none would be left to recover")

@@ -1,7 +1,7 @@
-//! Threads beside those of Raft, its links and the Core API, which must never run here.
+//! The runtimes for work other than Raft, its links and the Core API, which must never run here.
 //!
-//! The archive, backups and recordings have a low priority, so the kernel gives them all the time that requests
-//! leave, and little else. Detection has to keep up, so its threads get the same share as those that serve requests.
+//! The archive, backups and recordings have a low priority, so the kernel gives them all the time that requests leave,
+//! and little else. Detection has to keep up, so its threads get the same share as those that serve requests.
 
 use node::host::Threads;
 use std::io;

@@ -1,5 +1,8 @@
 //! `holdfast cluster compare`: polls the version vector and convergence hash of each partition in each region, and has
 //! each region compare its replicas.
+//!
+//! Invariant: hashes are compared only between full copies that have applied the same changes, so lag is never reported
+//! as different data.
 
 use crate::connection::{Client, Remote};
 use anyhow::bail;
@@ -19,7 +22,7 @@ type Copies = BTreeMap<String, Option<Partition>>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Judgement {
     Equal,
-    /// Some regions lack changes that others have. The number of missing changes is listed by region.
+    /// Some regions lack changes that others have. The value is the number of missing changes by region.
     Lagging(BTreeMap<String, u64>),
     /// These regions have the same changes, but different data.
     Different(BTreeSet<String>),

@@ -70,7 +70,7 @@ pub struct Dev {
 }
 
 impl Dev {
-    /// Tests of other programs, which read the JSON, expect no more data than earlier releases had.
+    /// Tests of applications, which read the JSON, expect no more data than earlier releases had.
     fn has_samples(&self) -> bool {
         self.samples || !(self.no_samples || self.json)
     }
@@ -84,7 +84,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
         None => Some(tempfile::Builder::new().prefix("holdfast-dev-").tempdir()?),
     };
     let folder = dev.keep.clone().or_else(|| scratch.as_ref().map(|folder| folder.path().to_owned()));
-    let folder = folder.context("a folder is kept or made")?;
+    let folder = folder.context("the cluster has no folder")?;
     let is_new = !folder.join("cluster.toml").exists();
     let kept = (!is_new).then(|| Access::load(&folder)).transpose()?;
     let config = folder.join("nodes").join(NODE).join("node.toml");
@@ -138,7 +138,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
             biased;
             ended = &mut node => return ended,
             stopped = host::signal() => stopped?,
-            // The node is of use all the same.
+            // The node is still useful without its samples.
             Err(error) = carry_on(dev, &folder, &session, samples) => eprintln!("holdfast: the sample: {error:#}"),
         }
         node.await
@@ -188,16 +188,16 @@ async fn set_up(
         let first = async {
             samples.week.write_records(&session, TENANT).await?;
             stories::request_access(&session, TENANT, week::TABLE, now_ms()).await?;
-            // A program cannot see when the data has arrived.
+            // A script that reads the JSON cannot tell when the data has arrived, so fill it in first.
             if dev.json { samples.fill().await } else { Ok(()) }
         };
-        first.await.context("the samples cannot be made")?;
+        first.await.context("cannot create the samples")?;
     }
     announce(dev, folder, &access, &session, s3.as_ref(), &postgres, is_new)?;
     Ok((session, samples))
 }
 
-/// Completes the samples behind the announcement, and then tests their backups every day. It ends only by an error.
+/// Completes the samples after the announcement, and then tests their backups every day. Returns only on an error.
 async fn carry_on(dev: &Dev, folder: &Path, session: &Client, samples: Option<Samples>) -> anyhow::Result<()> {
     if let Some(samples) = &samples {
         if !dev.json {
@@ -268,7 +268,7 @@ async fn populate(dev: &Dev, client: &Client, folder: &Path) -> anyhow::Result<(
     for (key, name, city) in [("c-1", "Grace", "Bern"), ("c-2", "Alan", "Lyon"), ("c-3", "Edsger", "Delft")] {
         session.put(&record(key), &json!({"fields": {"name": name, "city": city}})).await?;
     }
-    // Tests of other programs have no auditor, and read the audit log with the analyst's token.
+    // Tests of applications have no auditor, and read the audit log with the analyst's token.
     let has_auditor = dev.samples || !dev.json;
     admin
         .post("/v1/users", &new_user(ANALYST, "Analyst", None, if has_auditor { "soc" } else { "soc auditor" }))
@@ -321,7 +321,8 @@ fn announce(
         let mut output: Value = serde_json::to_value(access)?;
         let more = json!({"api": api, "ca": ca, "token": token, "tenant": TENANT, "table": TABLE,
             "bucket": s3.map(|_| recorder::BUCKET), "s3": s3, "postgres": postgres});
-        output.as_object_mut().context("an object")?.extend(more.as_object().cloned().unwrap_or_default());
+        let members = output.as_object_mut().context("the logins are not a JSON object")?;
+        members.extend(more.as_object().cloned().unwrap_or_default());
         println!("{output}");
         return Ok(());
     }
@@ -366,7 +367,7 @@ fn console_logins(api: &str, access: &Access, is_new: bool) -> String {
         person.as_ref().map(|person| line(role, &person.login, &person.password)).unwrap_or_default()
     };
     let code = |totp: &str| {
-        // The setup has used the present code, and a node accepts the next one from now on.
+        // The setup has used the current code, and a node accepts the next one from now on.
         let next =
             TotpSecret::from_base32(totp).filter(|_| is_new).map(|key| key.code(now_ms() + STEP_SECONDS * 1_000));
         let next = next.map(|code| format!("{code} for the next minute, then ")).unwrap_or_default();
@@ -389,7 +390,7 @@ fn console_logins(api: &str, access: &Access, is_new: bool) -> String {
     )
 }
 
-/// Returns whether a shell finds programs in this folder by their names.
+/// Returns whether a shell finds the binaries in this folder by their names.
 fn is_on_path(programs: &Path) -> bool {
     std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|folder| folder == programs))
 }

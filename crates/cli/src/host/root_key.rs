@@ -36,7 +36,7 @@ pub enum Command {
         /// this once before that command prints the new key, and once after.
         #[arg(long, value_name = "FILE")]
         new_key: Option<PathBuf>,
-        // The released spelling accepts it, without effect.
+        // Accepted without effect, because the command of earlier releases had it.
         #[arg(long, hide = true)]
         json: bool,
     },
@@ -53,8 +53,8 @@ fn entropy() -> Arc<dyn Entropy> {
     Arc::new(SystemEntropy)
 }
 
-/// Returns the means to open the files of a data folder, for commands that have no node.toml. The root key is read from
-/// the path that the folder's key file records. Fails if it cannot be read, or is the wrong key.
+/// Returns the `Files` that decrypt a data folder, for commands that have no node.toml. The root key is read from the
+/// path that the folder's key file records. Fails if it cannot be read, or is the wrong key.
 pub fn files_of(data: &Path) -> Result<Files> {
     let Some(file) = KeyFile::read(data)? else { return Ok(Files::plain()) };
     let path = file.root_key_file().with_context(|| {

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const PATH: &str = "/v1/settings";
-/// The time in which all nodes should take a version up.
+/// The time within which all nodes should apply a new version.
 const WITHIN: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -242,7 +242,7 @@ async fn pull(
     Ok(())
 }
 
-/// Makes the changes that were stored since a folder's version in that folder.
+/// Applies to a folder the changes that were stored since its base version.
 async fn merge(client: &Client, folder: &Path, status: &SettingsStatus) -> Result<()> {
     let unknown = || format!("{} was not pulled from this cluster: pull into another folder", folder.display());
     let version = origin::read(folder, status)?.with_context(unknown)?;

@@ -8,7 +8,7 @@ use node::host::{self, diverged, leaving, telemetry};
 use pipeline::gate::{Gate, Passage};
 use std::path::{Path, PathBuf};
 
-/// The exit status of a node that was removed or has diverged (`EX_CONFIG`). The unit of systemd does not restart it.
+/// The exit status of a node that was removed or has diverged (`EX_CONFIG`). The systemd unit does not restart it.
 const BARRED: i32 = 78;
 
 /// The configuration of a node.
@@ -94,7 +94,7 @@ impl Start {
     }
 }
 
-/// Runs the node of a configuration. `adjust` lets the simulator plant a bug in a real node.
+/// Runs the node of a configuration. `adjust` lets the simulator plant a defect in a real node.
 pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepared)) -> anyhow::Result<()> {
     let (config, cluster) = Config::load(config)?;
     let runtimes = super::background::Runtimes::start()?;

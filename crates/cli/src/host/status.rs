@@ -7,7 +7,7 @@ use clap::Args;
 use holdfast_client::Kind;
 use node::types::{StatusFinding, StatusLevel, StatusReport, StatusScope};
 
-/// The number of places that a line names.
+/// The maximum number of nodes or regions that a line names.
 const PLACES_MAX: usize = 4;
 
 #[derive(Args)]

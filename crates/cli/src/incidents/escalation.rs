@@ -104,7 +104,7 @@ pub async fn run(command: Command) -> anyhow::Result<()> {
     }
 }
 
-/// Fails if a file was shown at an earlier revision, unless the caller has applied this file since.
+/// Fails if the file is the output of `show` for an earlier revision, unless the caller has applied it since.
 async fn refuse_outdated(client: &Client, file: &str, active: &PolicyView) -> anyhow::Result<()> {
     let shown = file.strip_prefix(REVISION).and_then(|rest| rest.split_once(", applied by ")?.0.parse::<u64>().ok());
     let Some(shown) = shown.filter(|shown| *shown < active.revision) else { return Ok(()) };
@@ -132,7 +132,7 @@ fn checked(file: &Path) -> anyhow::Result<String> {
 
 fn check(file: &Path) -> anyhow::Result<()> {
     let text = checked(file)?;
-    let book = incidents::escalation::parse("", text.as_bytes()).map_err(|_| anyhow::anyhow!("it has changed"))?;
+    let book = incidents::escalation::parse("", text.as_bytes()).map_err(|_| anyhow::anyhow!("invalid policy"))?;
     println!(
         "{}: {} people, {} teams, {} schedules, {} policies",
         file.display(),

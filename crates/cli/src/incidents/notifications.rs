@@ -1,4 +1,4 @@
-//! `holdfast notifications`: notifications that could not be delivered. The API calls them notices.
+//! `holdfast notifications`: notifications that could not be delivered. Their route is `/v1/notices`.
 
 use crate::connection::{Remote, query};
 use crate::terminal::prompt::Confirmation;

@@ -1,4 +1,4 @@
-//! The state in which the command line has last shown each incident, so that a verdict covers only that.
+//! Remembers the state in which each incident was last shown, so that a verdict covers only what the user has seen.
 //!
 //! Each incident has a file, so commands that run at once do not undo each other. Without a writable home nothing is
 //! remembered, and commands act on the incident as it is.
@@ -9,7 +9,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A long shift. An older view is not the reason for a command.
+/// The length of a long shift. A command is not based on a view that is older.
 const KEPT: Duration = Duration::from_hours(12);
 
 /// Returns the folder, as the XDG Base Directory Specification places it.
@@ -41,7 +41,7 @@ pub fn remember(rows: &[IncidentSummary]) {
     }
 }
 
-/// Returns the time at which an incident had last widened when it was shown, if it was.
+/// Returns the `widened_ms` that an incident had when it was last shown: the time at which it last got a new entity.
 pub fn widened_ms(id: &str) -> Option<u64> {
     fs::read_to_string(path(id).filter(|path| !is_expired(path))?).ok()?.parse().ok()
 }

@@ -1,6 +1,6 @@
 //! `holdfast soc`: the incidents, live in the terminal.
 //!
-//! The API has no change feed for incidents, so the list is polled with `If-None-Match`. [`View::live`] is the event
+//! The API has no change feed for incidents, so the list is polled with `If-None-Match`. `run_event_loop` is the event
 //! loop: it passes keys to [`state`], runs the requests that result, and is the only caller of [`render`].
 
 mod list;
@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The time to wait for a key before checking whether the program is quitting.
+/// The time to wait for a key before checking whether the view is quitting.
 const KEY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time before and after an incident in which events are searched.
 const EVENTS_AROUND_MS: u64 = 3_600_000;

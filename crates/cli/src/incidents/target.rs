@@ -107,7 +107,7 @@ fn remember_own_change(action: &str, after: &[IncidentSummary]) {
 async fn refuse_if_widened(client: &Client, id: &str) -> Result<()> {
     let Some(seen_ms) = seen::widened_ms(id) else { return Ok(()) };
     let now: IncidentView = client.read(&format!("/v1/incidents/{id}")).await?;
-    // The action would apply to the other one.
+    // The action would apply to the incident that this one was merged into.
     if let Some(into) = &now.summary.merged_into {
         ensure!(
             seen::widened_ms(into).is_some(),
@@ -123,8 +123,8 @@ async fn refuse_if_widened(client: &Client, id: &str) -> Result<()> {
     Ok(())
 }
 
-/// Returns the incidents in the row of one: those that were shown as they are, and the others. Without a remembered
-/// view the row's id tells, because a row has the id of the incident that has widened last.
+/// Returns the other incidents in an incident's row: those that the user has seen in their current state, and the rest.
+/// Without a remembered view the row's id decides, because a row has the id of the incident that widened last.
 async fn row_of(client: &Client, id: &String) -> Result<(Vec<String>, Vec<String>)> {
     let list = async |path: &str| {
         let pages = client.pages(path, usize::MAX, |page: IncidentList| page.next).await?;

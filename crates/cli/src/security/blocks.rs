@@ -54,7 +54,7 @@ pub async fn run(remote: &Remote, command: Command) -> anyhow::Result<()> {
             Ok(std::io::stdout().write_all(&list)?)
         }
         Command::List { format: None, tenant } => {
-            // Programs feed firewalls from the JSON, which must not get the lists of others.
+            // Scripts feed firewalls from the JSON, so it must not include the lists of other tenants.
             let tenant = tenant.or_else(|| (!remote.json).then(|| "*".into()));
             remote.print(&client.get(&path("", tenant)).await?, |found: BlockList| {
                 let row =

@@ -303,7 +303,7 @@ impl Chosen {
     fn audit_read(&self, letters: &[(LetterId, DeadLetter)]) -> Result<()> {
         let folder = self.folder();
         dead::show(&folder, &files_of(&self.data)?, letters, &caller())
-            .with_context(|| format!("{}: nothing is shown without a record of it", folder.display()))
+            .with_context(|| format!("{}: cannot record the read for the audit log", folder.display()))
     }
 
     /// Returns the selected letters. Without any selection: all if `all_by_default` is set, and otherwise an error.

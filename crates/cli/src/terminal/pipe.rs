@@ -1,4 +1,4 @@
-//! The silent end of a command when the reader of its output is gone, as with `head`.
+//! Ends a command silently when the reader of its output is gone, as with `head`.
 //!
 //! `SIGPIPE` stays ignored until then, because a write to a connection that a node has closed raises it too.
 
@@ -23,7 +23,7 @@ pub fn end_when_closed(command: impl FnOnce() -> anyhow::Result<()>) -> anyhow::
     })
 }
 
-/// Goes by the text, which is all that the writers of CSV and Parquet keep of an error.
+/// Matches the text, because the CSV and Parquet writers keep nothing else of an error.
 fn is_broken_pipe(text: &str) -> bool {
     text.contains(&io::Error::from(rustix::io::Errno::PIPE).to_string())
 }

@@ -15,7 +15,7 @@ pub struct Confirmation {
     yes: bool,
 }
 
-/// The answer no.
+/// The user has declined a confirmation.
 #[derive(Debug)]
 pub struct Cancelled;
 
@@ -59,7 +59,7 @@ impl Confirmation {
         Ok(())
     }
 
-    /// Returns the terminal at which a person gets the question, also if standard input `has_data`.
+    /// Returns the terminal to prompt on, if any. If standard input carries data (`has_data`), that is `/dev/tty`.
     pub fn terminal(&self, has_data: bool) -> Option<Box<dyn BufRead>> {
         if self.is_asked() {
             return Some(Box::new(BufReader::new(std::io::stdin())));
@@ -68,7 +68,7 @@ impl Confirmation {
         Some(Box::new(BufReader::new(is_asked.then(|| File::open("/dev/tty"))?.ok()?)))
     }
 
-    /// Returns whether a person gets the question.
+    /// Returns whether a confirmation prompts the user.
     pub fn is_asked(&self) -> bool {
         !self.yes && std::io::stdin().is_terminal()
     }

@@ -174,7 +174,7 @@ pub fn message(event: &Value) -> String {
     event["message"].as_str().map_or_else(|| parts.join(": "), str::to_owned)
 }
 
-/// Returns data that an erasure leaves, in words.
+/// Describes data that remains after an erasure.
 pub fn remains(one: &store::types::RemainsView) -> String {
     let until = one.until_ms.map(|ms| format!(", until {}", time(ms))).unwrap_or_default();
     let count = if one.count == 0 { "not counted".into() } else { one.count.to_string() };

@@ -1,4 +1,7 @@
-//! The course of every change of the topology: its plan, the question, its beginning, and its progress.
+//! The steps of every change of the topology: plan, confirm, start, and follow its progress.
+//!
+//! Invariant: a change starts only with the epoch of a plan that the user has confirmed, or of one that differs from it
+//! only in its epoch and estimated bytes, so a retry cannot start it twice.
 
 use super::{progress, view};
 use crate::connection::{Client, Remote, Response, kind};
@@ -28,7 +31,7 @@ pub struct Options {
     confirmation: Confirmation,
 }
 
-/// Plans a change, asks, begins it, and follows it to its end. Fails if it is cancelled.
+/// Plans a change, asks for confirmation, starts it, and follows it to its end. Fails if it is cancelled.
 pub async fn change(remote: &Remote, client: &Client, change: TopologyChange, options: &Options) -> Result<()> {
     // The other nodes must be known before the one that responds now is removed.
     let client = client.discover().await;
@@ -38,7 +41,8 @@ pub async fn change(remote: &Remote, client: &Client, change: TopologyChange, op
         return remote.print(&response, |plan: TopologyPlan| view::plan(&plan));
     }
     let (planned_epoch, begun) = begin(remote, &client, &change, first, options).await?;
-    // The number of a change is the epoch with which it began, and it may have ended already. A repeated one is older.
+    // The id of a change is the epoch at which it started, and it may have ended already. If the command repeats a
+    // waiting change, the id is from before the plan.
     let TopologyView { running, finished, .. } = begun.read()?;
     let ids = running.iter().chain(&finished).map(|one| one.id);
     let id = ids
@@ -67,7 +71,7 @@ fn names(plan: &TopologyPlan) -> Vec<String> {
     plan.only_copies.iter().map(|copy| copy.name.clone()).collect()
 }
 
-/// Returns the epoch of the plan that was begun, and the topology. Asks again only if the plan has become another one.
+/// Returns the epoch of the plan that was started, and the topology. Prompts again only if the plan has changed.
 async fn begin(
     remote: &Remote,
     client: &Client,
@@ -86,7 +90,7 @@ async fn begin(
         let request = NewTopologyChange { epoch: current.epoch, change: change.clone(), accept_losses };
         let conflict = match client.post("/v1/topology/changes", &request).await {
             Err(error) if kind(&error) == Some(Kind::Conflict) => error,
-            // A change can take the lead from the node that commits it. The epoch keeps it from beginning twice.
+            // A change can move leadership away from the node that commits it. The epoch keeps it from starting twice.
             Err(error) if matches!(error.downcast_ref(), Some(Error::OutcomeUnknown(_))) && !may_have_begun => {
                 is_confirmed = true;
                 may_have_begun = true;

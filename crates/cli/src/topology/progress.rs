@@ -1,4 +1,7 @@
-//! Follows the topology until something has happened, also when the node that responds at first is removed.
+//! Polls the topology until a condition holds, even if the node that responds at first is removed.
+//!
+//! Invariant: a change counts as ended only in a topology whose epoch has reached the change's id, so a lagging node
+//! cannot end the wait early.
 
 use super::view;
 use crate::connection::{Client, Remote, Response};
@@ -9,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use topology::types::TopologyView;
 
-/// The pause between two requests doubles from the first to the second, because the audit log has each one.
+/// The interval doubles from the minimum to the maximum, because each request adds an entry to the audit log.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The time without a response from any node after which the command fails.

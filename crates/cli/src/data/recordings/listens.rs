@@ -34,7 +34,7 @@ pub async fn run(
 
 fn describe(Listens { versions }: Listens) -> String {
     let row = |id: &str, one: &Listen| {
-        // An erasure removes the way and the range.
+        // An erasure removes `via` and the byte range.
         let bytes = one.via.as_ref().map(|_| one.bytes);
         cells![id, one.account, one.address, one.via, one.region, time(one.first_ms), time(one.last_ms), bytes]
     };

@@ -38,11 +38,11 @@ pub(super) enum Cell {
     Duration { count: String, digits: Option<i32> },
     /// A value in the syntax of the API.
     Json(Json),
-    /// The reason why the cell has no value.
+    /// A cell that cannot be read, with the reason.
     Broken(String),
 }
 
-/// The way in which a column is written, as options or its cells decide it.
+/// The format of a column, as set by the options or inferred from its cells.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Format {
     pub(super) mark: Option<Mark>,
@@ -106,7 +106,7 @@ pub(super) struct Cells {
 }
 
 impl Cell {
-    /// Returns the cell for a floating-point number, in a format that holds every whole number below `exact`.
+    /// Returns the cell for a float from a file format that represents all integers below `exact_below` exactly.
     pub(super) fn float(text: String, exact: f64, kind: FieldKind) -> Self {
         match (text.parse::<f64>(), kind) {
             (Err(_), _) | (_, FieldKind::Float) => Self::Number(text),
@@ -121,7 +121,7 @@ impl Cell {
         }
     }
 
-    /// Returns the text from which a number, a time or another value that is no text is parsed.
+    /// Returns the trimmed text, for parsing as a number, a time or another kind than text.
     pub(super) fn text(&self) -> Option<&str> {
         match self {
             Self::Written(text) | Self::Quoted(text) | Self::Exact(text) | Self::Number(text) => {
@@ -184,7 +184,7 @@ impl Cells {
         if self.no_formula_guard { text.to_owned() } else { unguarded(text).into_owned() }
     }
 
-    /// The same for a text that a spreadsheet or pandas may have changed.
+    /// Like [`Self::strip_formula_guard`], but first undoes the changes that a spreadsheet or pandas may have made.
     pub(super) fn restored(&self, text: &str, format: Format) -> Result<String, String> {
         Ok(self.unguarded(if self.keep_texts { text } else { texts::restored(text, format.floats)? }))
     }
@@ -276,7 +276,7 @@ pub(super) fn needs_quotes(text: &str, kind: FieldKind) -> bool {
     text.is_empty() || text.contains(['"', ',', ';', '\n', '\r']) || text.trim() != text || is_doubted
 }
 
-/// Whether the console or another careful program puts quotes around a cell that needs none here.
+/// Whether the console or another writer may quote a cell that [`needs_quotes`] does not.
 pub(super) fn may_have_quotes(text: &str) -> bool {
     text.contains(['\t', '|', '\u{feff}']) || text.contains('+') && text.contains(['E', 'e']) && number(text).is_some()
 }

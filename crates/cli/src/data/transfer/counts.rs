@@ -1,4 +1,4 @@
-//! The numbers of new, changed and same records of an import, and of the values that it removes.
+//! Counts the new, changed and unchanged records of an import, and the values that it removes.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub(super) struct Counts {
 const NAMED_MAX: usize = 10;
 
 impl Counts {
-    /// Counts a transaction. `key` returns that of an operation.
+    /// Counts one transaction. `key` returns the record key of the operation at an index.
     pub(super) fn of(comparison: Comparison, key: impl Fn(usize) -> Option<String>) -> Self {
         let Comparison { created, erased, changed, same, uncompared: _, lost } = comparison;
         let erased = (erased.len() as u64, erased.into_iter().take(NAMED_MAX).filter_map(key).collect());
@@ -62,7 +62,7 @@ impl Counts {
         }
     }
 
-    /// Describes the values that go, if any may. `at_risk` are the fields that some row takes the value from.
+    /// Describes the values that are or may be removed. `at_risk` are the fields that some row clears.
     pub(super) fn loss(&self, written: u64, at_risk: &[&str]) -> Option<String> {
         let fields: Vec<String> = self.lost.iter().map(|(field, count)| format!("{count} of {field}")).collect();
         let mut parts = Vec::from_iter((!fields.is_empty()).then(|| fields.join(", ")));

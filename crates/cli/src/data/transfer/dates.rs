@@ -58,7 +58,7 @@ fn named_month(word: &str) -> Option<usize> {
     if word.len() < 3 { None } else { MONTHS.split(' ').position(is_named).map(|at| at + 1) }
 }
 
-/// Returns the only order in which a text is a date, and its separator.
+/// Returns the order and the separator of a date that is valid in only one order.
 pub(super) fn proven(text: &str) -> Option<(Order, char)> {
     // A short year may be any of the three numbers.
     let ([first, second, _], separator, _) = parts(text).filter(|(numbers, ..)| numbers[2].len() == 4)?;

@@ -1,5 +1,6 @@
-//! The CSV exports of the second and third release. They guard only the beginning of a text, and have no quotes around
-//! cells such as `1067.0`, so they can look like a file that a spreadsheet has damaged. Start at [`recognise`].
+//! Reads the CSV exports of the second and third release ("legacy exports"). They guard only the beginning of a text
+//! against formulas, and do not quote cells such as `1067.0`, so they can look like a file that a spreadsheet has
+//! damaged. Start at [`detect`].
 
 use super::convert::{Cell, Cells, KEY, OTHER_KEY, is_total, keeps_nulls, literal, may_have_quotes};
 use super::input::{Input, Opened};
@@ -16,22 +17,22 @@ use store::types::FieldSpec as Field;
 const FORMULAS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 const RELEASES: &str = "the second or third release";
 
-/// The way in which the cells of such an export are read.
+/// The settings for reading the cells of a legacy export.
 #[derive(Clone, Copy)]
 pub(super) struct OldExport {
     is_guarded: bool,
-    /// Whether the user has said that the file is one. Only then do empty cells displace the defaults of their fields.
+    /// Whether the user gave `--old-export`. Only then do empty cells override the defaults of their fields.
     pub(super) is_stated: bool,
 }
 
-/// The findings about the rows of a file, all of which those releases could have written.
+/// The evidence from the rows read so far, all of which a legacy export could contain.
 #[derive(Default)]
 struct Evidence {
-    /// Whether a cell is one that later releases write otherwise.
+    /// Whether a cell is written in a way that later releases do not use.
     is_old: bool,
     /// Whether a cell such as `4.41135E+11` has no quotes, as only the second release and spreadsheets write it.
     has_shortened: bool,
-    /// The first line that means something else in another file.
+    /// The first line whose meaning depends on whether the file is a legacy export.
     ambiguous: Option<u64>,
     /// The first line with an empty cell for which a field has a default.
     defaulted: Option<u64>,
@@ -48,7 +49,7 @@ struct Column {
 }
 
 impl OldExport {
-    /// Returns the cell as it was meant. One that no export has is read as in other files.
+    /// Parses a cell. One that no legacy export contains is read as in other files.
     pub(super) fn cell(self, text: String, is_quoted: bool, kind: FieldKind) -> Cell {
         if text.is_empty() && !is_quoted {
             Cell::Empty
@@ -63,7 +64,7 @@ impl OldExport {
         if self.is_guarded { without_guard(cell) } else { cell }
     }
 
-    /// Whether those releases write a cell so, in the command line or in the console.
+    /// Whether the command line or the console of those releases could have written this cell.
     fn writes(self, text: &str, is_quoted: bool, kind: FieldKind) -> bool {
         let needs_quotes = text.contains(['"', ',', ';', '\n', '\r']) || text.trim() != text;
         let has_value = match kind {
@@ -74,7 +75,7 @@ impl OldExport {
     }
 }
 
-/// Returns whether a file is to be read as such an export, and a warning if that is a guess that changes a value.
+/// Decides whether to read a file as a legacy export, and returns warnings if the guess changes a value.
 ///
 /// It is one if its header and all of its rows have exactly that form, and a cell is written as in no later export.
 pub(super) fn recognise(
@@ -107,12 +108,13 @@ pub(super) fn recognise(
     Ok((is_export.then_some(export), reading.into_iter().chain(nulls).collect()))
 }
 
-/// Whether a text cell of today's export would mean something else in theirs.
+/// Whether a text cell of a current export would mean something else in a legacy one.
 pub(super) fn is_misread(cell: &str) -> bool {
     unguarded(cell) != without_guard(cell)
 }
 
-/// Reads a file until it differs from such an export. Also returns whether it has all fields that the table had then.
+/// Collects the evidence; `None` if the file cannot be a legacy export. Also returns whether the file has all fields
+/// that the table had then.
 fn examine(input: &Input, fields: &[Field], export: OldExport) -> Result<Option<(Evidence, bool)>> {
     let Opened::Text(text) = input.open(&ProgressBar::hidden())? else { return Ok(None) };
     let opened = sheets::File::open(text, KEY);
@@ -135,7 +137,7 @@ fn examine(input: &Input, fields: &[Field], export: OldExport) -> Result<Option<
 }
 
 impl Evidence {
-    /// Notes a row. Returns false if those releases cannot have written it.
+    /// Adds a row. Returns false if those releases cannot have written it.
     fn add(&mut self, row: &Row, names: &[String], fields: &[&Field], export: OldExport) -> bool {
         if row.is_open || !row.has_end || row.cells.len() != names.len() {
             return false;

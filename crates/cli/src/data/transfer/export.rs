@@ -25,7 +25,7 @@ use store::types::{EXPORT_ENDED, FieldSpec as Field, TableView};
 /// The routes below a table: for the records of one snapshot, and for a new snapshot with each page.
 const SNAPSHOT: &str = "export";
 const LIST: &str = "records";
-/// The number of times that an export to a file begins if its snapshot is lost.
+/// The number of attempts of an export to a file, which restarts if its snapshot is lost.
 const ATTEMPTS_MAX: usize = 3;
 const END_WITHIN: Duration = Duration::from_secs(2);
 

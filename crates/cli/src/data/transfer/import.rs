@@ -185,7 +185,7 @@ impl Import {
         }
     }
 
-    /// Decides how the file is read, and warns of all that it assumes or doubts.
+    /// Surveys the file, and prints warnings about guessed formats and suspicious cells.
     fn reader<'a>(&'a self, file: &Path, fields: &'a [Field]) -> Result<RowReader<'a>> {
         let bar = bar("reading", std::fs::metadata(file)?.len())?;
         let input = Input::new(file, &self.key, self.encoding, self.sheet.as_deref());
@@ -275,7 +275,7 @@ fn send<'a>(
 ) -> Result<impl Stream<Item = Result<Batch>> + 'a> {
     let rows = reader.open(&ProgressBar::hidden())?;
     let mut batches = batches(rows, from_line, report_from, |row| scan.refuse_repeated(row));
-    // The first batch goes alone, so that a lack of rights is denied once and not many times.
+    // The first batch is sent alone, so that missing rights cause one refusal and not many.
     let first = stream::iter(batches.next()).then(|batch| sender.send(batch));
     let concurrency = if sender.is_chained() { 1 } else { CONCURRENCY };
     Ok(first.chain(stream::iter(batches).map(|batch| sender.send(batch)).buffered(concurrency)))
@@ -372,7 +372,7 @@ impl Report {
 
     fn write(&mut self, text: &str, progress: &mut Progress) -> Result<()> {
         let Some(file) = &mut self.file else { return Ok(()) };
-        file.write_all(text.as_bytes()).context("the list of refused rows")?;
+        file.write_all(text.as_bytes()).context("cannot write the list of refused rows")?;
         progress.refused_bytes += text.len() as u64;
         Ok(())
     }

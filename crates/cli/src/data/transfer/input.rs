@@ -57,7 +57,7 @@ impl Input {
         if let Some((_, advice)) = OTHERS.iter().find(|(start, _)| first.starts_with(start)) {
             bail!("the file is {advice}");
         }
-        ensure!(sheet.is_none() || first.starts_with(ZIP), "--sheet is for .xlsx workbooks, and the file is none");
+        ensure!(sheet.is_none() || first.starts_with(ZIP), "--sheet is for .xlsx workbooks, and the file is not one");
         let mut remarks = Vec::new();
         let form = if first.starts_with(PARQUET) {
             ensure!(!is_packed, "the file is Parquet packed with gzip: unpack it");
@@ -93,7 +93,7 @@ impl Input {
         })
     }
 
-    /// Whether the bytes of a text file begin so, before they are decoded.
+    /// Whether a Unicode text file starts with these bytes, before decoding.
     pub(super) fn begins_with(&self, text: &str) -> Result<bool> {
         let Form::Text { is_packed, .. } = self.form else { return Ok(false) };
         let mut first = Vec::new();

@@ -1,4 +1,4 @@
-//! Maps the columns of a file in any format to the key and the fields of a table. Start at [`Layout::open`].
+//! Maps the columns of a file in any format to the key and the fields of a table. Start at [`ColumnLayout::open`].
 
 use super::convert::{Cell, KEY, OTHER_KEY, keeps_nulls, may_have_quotes, needs_quotes, nulls_flag};
 use super::earlier::OldExport;
@@ -217,7 +217,7 @@ impl<'a> Layout<'a> {
         if let Column::Field(field) = column { self.fields[field].kind } else { FieldKind::Text }
     }
 
-    /// Whether the empty cells of a column are nulls, in an export that could not say so yet.
+    /// Whether the empty cells of a column are nulls in a legacy export, which had no way to mark that.
     fn has_old_nulls(self, column: Column) -> bool {
         self.old_export.is_some_and(|export| export.is_stated)
             && matches!(column, Column::Field(field) if keeps_nulls(&self.fields[field]))

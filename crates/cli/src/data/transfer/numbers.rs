@@ -45,7 +45,7 @@ pub(super) fn plain(text: &str, mark: Option<Mark>) -> Result<String, String> {
     }
 }
 
-/// Returns the only decimal mark with which a text is a number.
+/// Returns the decimal mark of a text that is a number with only one of the two.
 pub(super) fn proven(text: &str) -> Option<Mark> {
     match (read(text, Mark::Comma), read(text, Mark::Point)) {
         (Some(_), None) => Some(Mark::Comma),
@@ -60,7 +60,7 @@ pub(super) fn unclear(text: &str) -> Option<Mark> {
     is_unclear.then(|| if text.contains(',') { Mark::Comma } else { Mark::Point })
 }
 
-/// Whether a number such as `15.000` can mean two things and ends with a zero, which thousands often have and floats never.
+/// Whether a number such as `15.000` is ambiguous and ends with a zero, as thousands often do and floats never.
 pub(super) fn is_round(text: &str) -> bool {
     text.ends_with('0') && unclear(text).is_some()
 }

@@ -33,7 +33,8 @@ pub(super) enum Mode {
     Clear,
 }
 
-/// Identifies an import: the table, the key column and any others that were named, the mode, and the size and modification time of the file.
+/// Identifies an import: the table, the key column and any other named columns, the mode, and the size and modification
+/// time of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Subject {
     pub(super) table: String,
@@ -125,7 +126,7 @@ impl ProgressFile {
             text => text.with_context(named)?,
         };
         let progress: Progress = serde_json::from_slice(&text).with_context(named)?;
-        ensure!(progress.version == VERSION, "{}: a later version wrote it", named());
+        ensure!(progress.version == VERSION, "{}: written by a later version of holdfast", named());
         ensure!(
             progress.subject.mode == subject.mode,
             "{}: give --merge and --clear-empty as the interrupted import had them",
@@ -145,9 +146,9 @@ impl ProgressFile {
             return true;
         }
         self.last = Some(Instant::now());
-        // A program that is killed leaves the old file or the new one.
+        // Write and rename, so that a killed process leaves either the old file or the new one.
         let new = self.path.with_added_extension("new");
-        let text = serde_json::to_vec(progress).expect("a progress is JSON");
+        let text = serde_json::to_vec(progress).expect("the progress serialises to JSON");
         std::fs::write(&new, text).and_then(|()| std::fs::rename(&new, &self.path)).is_ok()
     }
 

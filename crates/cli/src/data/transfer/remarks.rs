@@ -1,4 +1,4 @@
-//! Cells that fit their field, but probably mean something else. They are imported as they are, with a remark.
+//! Cells that fit their field, but probably mean something else. They are imported unchanged, with a warning.
 
 use super::convert::Cell;
 use super::texts::{has_word, is_telephone};
@@ -14,7 +14,7 @@ const TELEPHONE_DIGITS: std::ops::RangeInclusive<usize> = 7..=15;
 /// The numbers of digits of a code that can have lost its zeros. A spreadsheet shortens longer ones.
 const CODE_DIGITS: std::ops::RangeInclusive<usize> = 3..=15;
 
-/// Cells of one kind in a column.
+/// The cells of a column that are suspicious for the same reason.
 #[derive(Clone)]
 struct Found {
     count: u64,
@@ -22,7 +22,7 @@ struct Found {
     first: (u64, String),
 }
 
-/// The doubtful cells of a column.
+/// The suspicious cells of a column, by reason.
 #[derive(Clone, Default)]
 pub(super) struct Remarks {
     nulls: Option<Found>,
@@ -41,7 +41,7 @@ pub(super) struct Remarks {
 }
 
 impl Remarks {
-    /// Looks at a cell. `is_text` says that its field takes any text.
+    /// Checks a cell. `is_text` says that its field takes any text.
     pub(super) fn add(&mut self, line: u64, cell: &Cell, is_text: bool) {
         let Some(text) = cell.text().filter(|text| !text.is_empty()) else { return };
         let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -65,12 +65,12 @@ impl Remarks {
         found.get_or_insert_with(|| Found { count: 0, first: (line, text.to_owned()) }).count += 1;
     }
 
-    /// Looks at a key, which loses the spaces around it.
+    /// Checks a key. Keys are trimmed, so spaces around one cause no warning.
     pub(super) fn add_key(&mut self, line: u64, cell: &Cell) {
         self.add(line, &Cell::Exact(cell.text().unwrap_or_default().to_owned()), true);
     }
 
-    /// Returns the remarks about the column with this name.
+    /// Returns the warnings about the column with this name.
     pub(super) fn describe(&self, name: &str) -> impl Iterator<Item = String> {
         let doubts = [
             (self.nulls.clone(), "may stand for no value; --null TEXT reads such cells as empty"),
@@ -86,7 +86,7 @@ impl Remarks {
         })
     }
 
-    /// Returns the cells that have probably been numbers, which have no leading zeros.
+    /// Returns the cells that were probably stored as numbers, and so lost their leading zeros.
     fn shortened(&self, name: &str) -> Option<Found> {
         let longest = self.unpadded.keys().chain(&self.padded).max().copied().unwrap_or(0);
         let is_short = |length: usize| {

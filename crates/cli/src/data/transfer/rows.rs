@@ -100,7 +100,7 @@ impl<'a> RowReader<'a> {
             Cell::Written(text) | Cell::Quoted(text) => self.cells.restored(text.trim(), self.survey.key)?,
             Cell::Exact(text) | Cell::Number(text) => text,
             Cell::Json(json) => crate::terminal::show::text(&json),
-            Cell::Duration { .. } => return Err("a duration is no key".to_owned()),
+            Cell::Duration { .. } => return Err("a duration cannot be a key".to_owned()),
             Cell::Empty => String::new(),
             Cell::Broken(reason) => return Err(reason),
         };

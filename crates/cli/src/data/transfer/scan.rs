@@ -1,4 +1,4 @@
-//! The pass over all rows of a file before any is written: it finds those that repeat others, and the missing values.
+//! The pass over all rows of a file before any is written. It finds duplicate rows and missing values.
 
 use super::progress::{Mode, Refused};
 use super::repeated::Keys;
@@ -17,7 +17,7 @@ pub(super) struct Scan<'a> {
     pub(super) count: u64,
     /// The lines with a duplicate key, each with the first line that has it.
     keys: HashMap<u64, u64>,
-    /// The same for the values of `unique`.
+    /// The same for duplicate values in `unique_indexes`.
     values: HashMap<u64, u64>,
     unique: Vec<&'a IndexView>,
     /// For each field, whether a row lacks it, and whether one has a null.
@@ -47,7 +47,7 @@ impl<'a> Scan<'a> {
                     values.add(&format!("{at} {entry}"), row.line)?;
                 }
             }
-            // A bare key replaces nothing.
+            // A row with only a key replaces nothing.
             let is_bare = row.fields.is_empty() && reader.mode == Mode::Replace;
             for (field, (is_absent, is_null)) in fields.iter().zip(&mut gaps).filter(|_| !is_bare) {
                 *is_absent |= !row.fields.contains_key(&field.name);

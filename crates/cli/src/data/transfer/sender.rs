@@ -59,7 +59,7 @@ impl<'a> Sender<'a> {
         self.fields.iter().filter(|field| field.references.as_ref() == Some(&self.table.table))
     }
 
-    /// Whether a row may refer to one of the batch before, which must be done by then.
+    /// Whether a row may refer to one in an earlier batch, so that batches must be sent one at a time.
     pub(super) fn is_chained(&self) -> bool {
         self.links().next().is_some()
     }
@@ -100,7 +100,7 @@ impl<'a> Sender<'a> {
         Ok(batch)
     }
 
-    /// Goes on without comparisons if the problem is about them, and says so once.
+    /// Turns comparisons off if the problem is about them, with one warning. Returns whether it is.
     fn gives_up_comparing(&self, problem: &Problem) -> bool {
         let reason = if problem.detail == OLD_NODES || problem.violations.iter().any(|one| one.at == "query") {
             OLD_NODES

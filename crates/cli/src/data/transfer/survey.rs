@@ -1,4 +1,4 @@
-//! Decides how each column of a file writes numbers and times, from all of its cells. The memory is that of one row.
+//! Infers the number and time formats of each column from all of its cells. Only one row is in memory at a time.
 
 use super::convert::{Cell, Cells, Format};
 use super::dates::{self, Order};
@@ -23,11 +23,11 @@ pub(super) struct Survey {
     /// The format of the keys.
     pub(super) key: Format,
     pub(super) widths: Widths,
-    /// The decisions that the file does not prove, and its doubtful cells, for the user to check.
+    /// The guessed formats and the suspicious cells, for the user to check.
     pub(super) assumptions: Vec<String>,
 }
 
-/// The different formats that the cells of a column prove.
+/// The formats for which the cells of a column give evidence.
 #[derive(Clone, Default)]
 struct Seen {
     marks: Vec<Mark>,
@@ -141,8 +141,8 @@ impl Seen {
         }
     }
 
-    /// Whether a column that proves no mark may take that of the file: only if its numbers then keep their fractions.
-    /// Other columns never turn `47.376` into thousands.
+    /// Whether a column without evidence for a mark may use that of the file: only if its numbers then keep their
+    /// fractions. Evidence from other columns never turns `47.376` into thousands.
     fn allows(&self, kind: FieldKind, mark: Mark) -> bool {
         kind != FieldKind::Int && self.marks.is_empty() && only(&self.unclear) == Some(mark)
     }

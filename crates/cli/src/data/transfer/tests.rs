@@ -1,4 +1,4 @@
-//! Whole files are read as they were meant or refused, and an export comes back equal.
+//! Tests with whole files: an import reads each row correctly or refuses it, and an export round-trips.
 
 use super::convert::Cells;
 use super::export::{Format, Writer};
@@ -66,7 +66,7 @@ fn shown(file: &[u8], key: &str, cells: &Cells, sheet: Option<&str>) -> Result<V
     Ok(rows.into_iter().map(show).collect())
 }
 
-/// Compares the rows of a file. Of a refusal, `expected` has the beginning, `…` and a part of the reason.
+/// Imports a file and compares its rows. An `expected` row with `…` gives a prefix and a substring.
 #[track_caller]
 fn check(file: impl AsRef<[u8]>, cells: &Cells, expected: &[&str]) {
     let rows = shown(file.as_ref(), "key", cells, None).unwrap();

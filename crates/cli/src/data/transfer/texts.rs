@@ -1,4 +1,5 @@
-//! Texts and keys that a spreadsheet or pandas has taken for something else. They are restored only if that is certain.
+//! Texts and keys that a spreadsheet or pandas has converted to numbers or errors. They are restored only if the
+//! original is certain.
 
 use super::numbers::{is_shortened_text, lost_digits};
 
@@ -39,7 +40,7 @@ impl Floats {
     }
 }
 
-/// Returns the text that was meant, or the reason why it is not known.
+/// Returns the original text, or the reason why it cannot be restored.
 pub(super) fn restored(text: &str, column: Floats) -> Result<&str, String> {
     let cell = text.trim();
     let reason = match parts(cell) {

@@ -66,7 +66,7 @@ impl Counts {
     }
 }
 
-/// One of the two moments of a local time in the hour in which clocks go back.
+/// One of the two instants of a local time in the hour in which clocks go back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Repeated {
     /// Before the clocks go back.

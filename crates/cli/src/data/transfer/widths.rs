@@ -1,11 +1,11 @@
-//! Tells a CSV row that only leaves out its empty last cells from one that has lost a cell.
+//! Distinguishes a CSV row that only omits its empty trailing cells from one that has lost a cell.
 
 /// The kinds of values, as bits. A column collects those of its cells.
 const NUMBER: u8 = 1;
 const ADDRESS: u8 = 2;
 const WORDS: u8 = 4;
 
-/// The outline of a row. It is empty in other formats than CSV.
+/// The kinds of a row's cells. It is empty in other formats than CSV.
 #[derive(Default)]
 pub(super) struct Outline {
     /// The kind of each cell; 0 if it is empty.
@@ -14,7 +14,7 @@ pub(super) struct Outline {
     has_end: bool,
 }
 
-/// The outlines of all rows of a file.
+/// The combined shapes of all rows of a file.
 #[derive(Default)]
 pub(super) struct Widths {
     /// The kinds that each column has in complete rows.
@@ -67,7 +67,7 @@ impl Widths {
         }
     }
 
-    /// Returns the assumption with which short rows are read.
+    /// Returns a warning that says how short rows are read, if there are any.
     pub(super) fn assumption(&self) -> Option<String> {
         let line = self.first_short.filter(|_| !self.writes_empty_cells)?;
         Some(format!("rows with fewer cells than the header, first on line {line}, are taken to lack their last cells"))

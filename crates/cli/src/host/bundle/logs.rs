@@ -1,4 +1,4 @@
-//! The allow-list of the log. Messages and errors may quote anything, so most lines keep only their place in the code.
+//! The allow-list of the log. Messages and errors may quote anything, so most lines keep only their source location.
 
 use super::documents::filter;
 use anyhow::{Context as _, Result};
@@ -39,7 +39,7 @@ fn allowed(line: &str) -> Option<Value> {
     Some(filter(&entry, if is_about_cluster { CLUSTER_MEMBERS } else { MEMBERS }))
 }
 
-/// Returns the place of a panic, whose message is in the next line.
+/// Returns the source location of a panic, whose message is in the next line.
 fn panic_place(line: &str) -> Option<Value> {
     let (_, place) = line.strip_prefix("thread ")?.split_once(" panicked at ")?;
     (place.contains(".rs:") && is_made_of(place, "_:/.-")).then(|| json!({"level": "PANIC", "target": place}))

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-/// The labels whose values are words of the program or names of regions. Sources, sinks and policies are often named
+/// The labels whose values are built-in words or names of regions. Sources, sinks and policies are often named
 /// after a tenant, so the values of other labels become numbers.
 const LABELS: &str =
     "action certificate from group keyspace kind le method phase route severity shard state status stream to what";

@@ -121,7 +121,7 @@ async fn renew(
 async fn with_code<T>(totp: Option<&str>, request: impl AsyncFn(Option<String>) -> Result<T>) -> Result<T> {
     let Some(totp) = totp else { return request(None).await };
     for _ in 0..3 {
-        // The present code comes first, which leaves the next one for a second request.
+        // The current code comes first, which leaves the next one for a second request.
         for code in &codes(totp).await?[1..] {
             match request(Some(code.clone())).await {
                 Err(error) if format!("{error:#}").contains("used before") => {}

@@ -1,6 +1,6 @@
 //! The sample company's registers, evidence, probes and backups in `holdfast dev`, set up by its own commands.
 //!
-//! The trial lets one person do everything, so it leaves out the company's people, access policy and safeguards.
+//! In `holdfast dev` one person does everything, so the company's people, access policy and safeguards are left out.
 
 use super::people::OPERATOR;
 use crate::connection::Client;
@@ -14,7 +14,7 @@ use std::process::Stdio;
 
 const BACKUP_KEY: &str = "backup.key";
 
-/// Runs commands of this program in the cluster's folder, in one session.
+/// Runs `holdfast` commands in the cluster's folder, in one session.
 pub(super) struct Shell<'a> {
     pub folder: &'a Path,
     pub session: &'a Client,
@@ -23,7 +23,7 @@ pub(super) struct Shell<'a> {
 impl Shell<'_> {
     /// Runs a line of words without spaces, and returns its output.
     pub async fn run(&self, line: &str) -> Result<String> {
-        // Unlike the program's path, this still leads to it after a new build.
+        // Unlike the binary's path, this link stays valid after a rebuild.
         let mut command = tokio::process::Command::new("/proc/self/exe");
         command.args(line.split(' ')).current_dir(self.folder).stdin(Stdio::null()).kill_on_drop(true).env_clear();
         // The shell's own settings must not choose another cluster, but a preloaded clock must hold.
@@ -38,7 +38,7 @@ impl Shell<'_> {
 
     /// Runs a command that ends with the name of a file with this text.
     async fn run_on(&self, line: &str, name: &str, text: &str) -> Result<()> {
-        let path = PathBuf::from("sample").join(Path::new(name).file_name().context("a file has a name")?);
+        let path = PathBuf::from("sample").join(Path::new(name).file_name().context("the path has no file name")?);
         std::fs::create_dir_all(self.folder.join("sample"))?;
         std::fs::write(self.folder.join(&path), text)?;
         self.run(&format!("{line} {}", path.display())).await.map(drop)
@@ -95,17 +95,17 @@ fn in_europe(text: &str) -> String {
     text.lines().filter(|line| !is_american(line)).flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Returns the company's evidence without that about its people and its plan, which the trial lacks.
+/// Returns the company's evidence without that about its people and its plan, which `holdfast dev` lacks.
 fn evidence(company: &str) -> String {
     let fits = |line: &&str| !["person,", "plan,"].iter().any(|kind| line.starts_with(kind));
     in_europe(company).lines().filter(fits).flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Returns the company's file with only the registers that fit the trial. Its operator stands for all the staff.
+/// Returns the company's file with only the registers that apply to `holdfast dev`. The operator replaces all staff.
 fn registers(company: &str) -> Result<String> {
     let mut file: toml::Table = company.parse()?;
     file.retain(|section, _| ["tenant", "sample", "registers"].contains(&section));
-    let kinds = file.get_mut("registers").and_then(toml::Value::as_table_mut).context("no registers")?;
+    let kinds = file.get_mut("registers").and_then(toml::Value::as_table_mut).context("sample has no registers")?;
     kinds.retain(|kind, _| !["safeguard", "badge"].contains(&kind));
     for entries in kinds.iter_mut().filter_map(|(_, entries)| entries.as_table_mut()) {
         entries.retain(|id, _| !is_american(id));

@@ -69,8 +69,9 @@ pub(super) async fn found(
     operator.post("/v1/tenants", &new).await?;
     let user = new_user(login, person, Some(tenant), "tenant-admin agent auditor soc");
     let CreatedUser { totp_uri, .. } = operator.post("/v1/users", &user).await?.read()?;
-    let uri = totp_uri.context("an administrator without an enrolment")?;
-    let totp = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next()).context("no secret")?;
+    let uri = totp_uri.context("the new administrator has no TOTP URI")?;
+    let totp = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next());
+    let totp = totp.context("the TOTP URI has no secret")?;
     // The code of the next time step is left for the console.
     let [first, second, _] = codes(totp).await?;
     let (password, session) = own_password(operator, login, Some([first, second])).await?;

@@ -18,7 +18,7 @@ pub(super) const BUCKET: &str = "recordings";
 pub(super) const NAME: &str = "dev-recorder";
 /// A start replaces a secret that has less time left.
 const LEFT_MS_MIN: u64 = 30 * DAY_MS;
-/// The time for which a node with the folder of an earlier release may still be raising its edition after it is ready.
+/// The time for which a ready node with the folder of an earlier release may still be raising its feature version.
 const UPGRADE_LIMIT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -1,4 +1,4 @@
-//! The last week of the sample company, as the customers' programs would have written it.
+//! The last week of the sample company, as the customers' applications would have written it.
 
 use super::recorder::BUCKET;
 use crate::connection::Client;
@@ -52,7 +52,8 @@ impl Week {
     /// Creates a customer's tables, with its callers and calls. Its bucket must exist.
     pub async fn write_records(&self, admin: &Client, tenant: &'static str) -> Result<()> {
         let file: BTreeMap<String, Value> = toml::from_str(TABLES)?;
-        for (name, table) in file.get("tables").and_then(Value::as_object).context("no tables")?.iter().rev() {
+        let tables = file.get("tables").and_then(Value::as_object).context("the sample has no tables")?;
+        for (name, table) in tables.iter().rev() {
             let mut table = table.clone();
             table["name"] = json!(name);
             admin.post(&format!("/v1/tenants/{tenant}/tables"), &table).await?;

@@ -130,7 +130,7 @@ impl Writer<'_> {
     fn node(&self, node: &Node, member: &Member, audit_key: &SigningKey, rules: &str) -> anyhow::Result<()> {
         let folder = self.init.folder.join("nodes").join(&node.name);
         std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
-        let identity = Identity::described(self.cluster, node.id).context("the node was just described")?;
+        let identity = Identity::described(self.cluster, node.id).context("the node is not in the cluster")?;
         let link = self.authority.issue_node(&identity, self.now_ms, &SystemEntropy)?;
         let mut names: Vec<&str> = Vec::new();
         let mut addresses: Vec<IpAddr> = Vec::new();
@@ -242,7 +242,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to).with_context(|| to.display().to_string())?;
     for entry in std::fs::read_dir(from).with_context(|| from.display().to_string())? {
         let source: PathBuf = entry?.path();
-        let target = to.join(source.file_name().context("an entry of a folder has a name")?);
+        let target = to.join(source.file_name().context("a folder entry has no file name")?);
         if source.is_dir() {
             copy(&source, &target)?;
         } else {

@@ -1,4 +1,7 @@
 //! `holdfast join`: redeems a token, and writes the folder of a node that is added to a running cluster.
+//!
+//! Invariant: the node's keys are on disk before the token is redeemed, and node.toml is written last, so an
+//! interrupted join can be repeated with the same token.
 
 use super::files::{self, write_text};
 use super::like::Like;
@@ -204,7 +207,7 @@ impl Join {
         replace_secret(&path, text).with_context(|| path.display().to_string())
     }
 
-    /// Prints the node as its folder has it, and whatever would keep it from starting.
+    /// Prints the node's name and addresses, and anything that would prevent its start.
     fn report(&self) -> Result<()> {
         let path = self.folder.join(CONFIG);
         let (config, cluster) = Config::load(&path)?;
@@ -240,7 +243,7 @@ impl Join {
         }
         let prepared = Prepared::read(config, cluster, StartFlags::default());
         if let Err(error) = prepared.and_then(|mut prepared| prepared.try_out()) {
-            eprintln!("holdfast: before the start, mend this: {error:#}");
+            eprintln!("holdfast: before the start, fix this: {error:#}");
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The settings that a joining node takes from the `node.toml` of another node.
+//! The settings that a joining node copies from the `node.toml` of another node, with `holdfast join --like`.
 
 use super::files::copy;
 use anyhow::{Context as _, Result};
@@ -26,7 +26,7 @@ impl Like {
         sections.retain(|key, _| !OWN.contains(&key) && key != "rule_pack");
         let mut s3 = sections.remove("s3").and_then(|s3| s3.as_table().cloned()).unwrap_or_default();
         s3.retain(|key, _| key != "listen" && key != "url");
-        let folder = std::path::absolute(path)?.parent().context("a file is in a folder")?.to_owned();
+        let folder = std::path::absolute(path)?.parent().context("the path has no parent folder")?.to_owned();
         Ok(Self { folder, has_rule_pack, s3_limits: toml::to_string(&s3)?, sections })
     }
 

@@ -78,7 +78,7 @@ pub(super) fn read(path: &Path, base_port: u16) -> anyhow::Result<Vec<(String, V
     parse(&read_text(path)?, base_port).map_err(wrong)
 }
 
-/// Reads a description that somebody has written.
+/// Reads a hand-written text file of limited size, in UTF-8 or UTF-16.
 pub fn read_text(path: &Path) -> anyhow::Result<String> {
     let wrong = |why: String| anyhow::anyhow!("{}: {why}", path.display());
     let size_bytes = std::fs::metadata(path).map_err(|error| wrong(error.to_string()))?.len();

@@ -1,4 +1,4 @@
-//! `holdfast init --safe`: the answers that it needs, its first settings, and the folder of its backup zone.
+//! `holdfast init --safe`: the options that it prompts for, its first settings, and the folder of its backup zone.
 
 use super::options::Init;
 use crate::terminal::prompt;

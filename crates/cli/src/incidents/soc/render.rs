@@ -271,7 +271,7 @@ mod tests {
         for expect in expected {
             assert!(screen.contains(expect), "{expect}\n{screen}");
         }
-        assert!(screen.contains("Door [2J forced"), "nothing steers the terminal\n{screen}");
+        assert!(screen.contains("Door [2J forced"), "control characters must be removed\n{screen}");
     }
 
     #[test]
@@ -280,7 +280,7 @@ mod tests {
         for expect in ["severity", "critical", "title", "Door [2J forced", "user", "root +1", "203.0.113.9"] {
             assert!(screen.contains(expect), "{expect}\n{screen}");
         }
-        assert!(!screen.contains("tenant") && !screen.contains("assignee"), "what says nothing has no room\n{screen}");
+        assert!(!screen.contains("tenant") && !screen.contains("assignee"), "empty columns must be hidden\n{screen}");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The state of the terminal view, and its changes when a key is pressed. It sends no requests and draws nothing.
 //!
-//! [`State::press`] gives a key to the first active mode: text input (`typing`), a y/n prompt (`unconfirmed`), the help
-//! screen, or else the list or the `open` incident. The caller executes the returned [`Effect`].
+//! [`SocState::handle_key`] gives a key to the first active mode: text `input`, a y/n prompt (`unconfirmed`), the help
+//! screen, or else the list or the `open` incident. The caller executes the returned [`KeyEffect`].
 
 use crate::connection::query;
 use crate::terminal::show::{now_ms, parse_span, short, text};
@@ -90,7 +90,7 @@ pub struct State {
     pub selected: Option<String>,
     /// Whether a response has arrived for the current filter and order. Only the first one selects an incident.
     is_loaded: bool,
-    /// The incident that the typed text is for, in the state that it had when typing began.
+    /// The incident that the typed text is for, in the state that it had when typing started.
     subject: Option<Subject>,
     /// An action on a row of several incidents, until the user says whether it is for all of them.
     unconfirmed: Option<Action>,
@@ -487,7 +487,7 @@ mod tests {
         press(&mut state, "seve");
         state.open.as_mut().unwrap().incident = Some(of(json!({"etag": "v8"})));
         let Effect::Action(Action { etag, .. }) = press(&mut state, "\n") else { panic!("an act") };
-        assert_eq!(etag.as_deref(), Some("v7"), "as it was when they began");
+        assert_eq!(etag.as_deref(), Some("v7"), "the ETag must be the one from when typing started");
     }
 
     #[test]
@@ -505,7 +505,7 @@ mod tests {
         let close = json!({"cause": "drill", "actions": "none"});
         assert_eq!(press(&mut state, "xdrill\nnone\n"), act("i2", "close", close, Some("v7")));
         assert_eq!(press(&mut state, "x \n"), Effect::Nothing, "no cause, no closing");
-        assert_eq!(press(&mut state, "xdri\u{1b}"), Effect::Nothing, "given up");
+        assert_eq!(press(&mut state, "xdri\u{1b}"), Effect::Nothing, "Esc cancels the input");
         assert_eq!((state.typing.clone(), press(&mut state, "q")), (None, Effect::Quit));
     }
 
@@ -554,7 +554,7 @@ mod tests {
         let mut state = state();
         let Effect::Action(merge) = press(&mut state, "gi2\n") else { panic!("an act") };
         assert_eq!((merge.ids, merge.body), (vec!["i1".to_owned()], json!({"incidents": ["i2"], "why": null})));
-        assert_eq!(press(&mut state, "gi\n"), Effect::Nothing, "two begin so");
+        assert_eq!(press(&mut state, "gi\n"), Effect::Nothing, "the prefix is ambiguous");
         let Effect::Action(rest) = press(&mut state, "z2h a drill\n") else { panic!("an act") };
         assert_eq!((rest.verb, &rest.body["why"]), ("suppress", &json!("a drill")));
         assert_eq!(press(&mut state, "z2h\n"), Effect::Nothing);
