@@ -3,7 +3,7 @@
 //!
 //! Only the node appends letters. Commands that run beside it only add to the last three entries of the folder, so that
 //! neither blocks the other:
-//! - `NUMBER.ndjson`: letters of one tenant, one a line. At the size limit, the tenant with the most bytes loses its
+//! - `NUMBER.ndjson`: letters of one tenant, one per line. At the size limit, the tenant with the most bytes loses its
 //!   oldest file. The line of an expired letter becomes `-`, so that the others keep their ids.
 //! - `gone`: the ids of dropped and replayed letters, whose lines stay in their files.
 //! - `acts/`: a file for each operation that the node has not yet written to the audit log.
@@ -126,7 +126,7 @@ pub struct Act {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a dead letter's name is two numbers, such as 3-17")]
+#[error("invalid dead letter id: expected two numbers, such as 3-17")]
 pub struct NotALetter;
 
 impl FromStr for LetterId {
@@ -224,11 +224,12 @@ impl DeadLetters {
             touched.push((number, file.size_bytes));
             file.tenant.clone_from(tenant);
             file.size_bytes += lines.len() as u64;
-            // The file stays unread if it was, and is read again if this is the first letter of a tenant in it.
+            // Invalidates the cached times if this is the tenant's first letter in the file, so that expiry reads it
+            // again.
             file.oldest_ms.take_if(|known| tenant.as_ref().is_some_and(|tenant| !known.contains_key(tenant)));
             out.write_all(&lines).and_then(|()| out.sync_data())
         });
-        // After an error the caller repeats all letters.
+        // After an error the caller retries all letters, so the partial writes are rolled back.
         for (number, size_bytes) in touched.into_iter().filter(|_| written.is_err()) {
             self.files.entry(number).or_default().size_bytes = size_bytes;
             OpenOptions::new().write(true).open(file_path(&self.folder, number))?.set_len(size_bytes)?;
@@ -265,7 +266,7 @@ impl DeadLetters {
         Ok(lines)
     }
 
-    /// Removes the letters from before the time that `cutoff_ms` gives their tenant, also those that were dropped.
+    /// Erases each letter that is older than the `cutoff_ms` of its tenant, including letters that were dropped.
     pub fn expire(&mut self, cutoff_ms: impl Fn(&str) -> u64) -> io::Result<()> {
         for (number, file) in &mut self.files {
             if file.oldest_ms.as_ref().is_some_and(|all| all.iter().all(|(tenant, ms)| *ms >= cutoff_ms(tenant))) {

@@ -23,7 +23,7 @@ pub fn of_topology(topology: &Topology) -> Vec<String> {
     sources.chain(sinks).collect()
 }
 
-/// Returns the files of certificates in a topology, each with its key.
+/// Returns the certificate files that a topology names, each with its configuration key and its role.
 pub fn certificates(topology: &Topology) -> Vec<(String, Role, &Path)> {
     let mut all = Vec::new();
     for source in &topology.sources {

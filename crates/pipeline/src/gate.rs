@@ -1,6 +1,6 @@
 //! The gate in front of exposed sources and sinks (see [`crate::exposure`]), which strict mode closes.
 //!
-//! A closed gate loses nothing that was acknowledged: a source stops listening, and a sink refuses for now.
+//! A closed gate loses nothing that was acknowledged: a source stops listening, and a sink returns temporary errors.
 
 use crate::sink::{Notification, Refused, Sink};
 use crate::source::{Batch, Context, Counters, Source, SourceConfig};
@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 /// Whether exposed listeners and sinks may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Passage {
-    /// The node does not know yet whether its cluster is strict. They wait.
+    /// The node does not know yet whether its cluster is in strict mode. Exposed sources and sinks wait.
     Undecided,
     Open,
     Closed,

@@ -42,8 +42,8 @@ impl LastGood {
         let stored = std::fs::read(self.path(name)).ok()?;
         let stored_bytes = stored.len();
         let unsealed = self.files.unseal(stored);
-        let content = unsealed.inspect_err(|error| tracing::warn!(name, %error, "a copy cannot be read")).ok()?;
-        // The copy is from before the node had a key.
+        let content = unsealed.inspect_err(|error| tracing::warn!(name, %error, "cannot read last good copy")).ok()?;
+        // Unsealing removed nothing, so the copy is plaintext from before the node had a key. Saving encrypts it.
         if self.files.key().is_some() && content.len() == stored_bytes {
             self.keep(name, content.clone());
         }
@@ -52,7 +52,7 @@ impl LastGood {
 
     pub fn keep(&self, name: &str, content: Vec<u8>) {
         if let Err(error) = self.write(name, content) {
-            tracing::warn!(name, %error, "the last good copy cannot be written");
+            tracing::warn!(name, %error, "cannot write last good copy");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Delivery of alerts and incidents to the sinks of a topology.
 //!
 //! The outbox (`siem::incidents::outbox`) calls these sinks directly, without the queues of [`crate::runtime`]. The
-//! transforms between `alerts` or `incidents` and a sink run both in `wants` and in `deliver`.
+//! transforms between `alerts` or `incidents` and a sink run both in `accepts` and in `deliver`.
 
 use crate::plan::{Entry, Plan, PlanError};
 use crate::record::{Record, nested};
@@ -55,7 +55,7 @@ struct TransformedSink {
 }
 
 impl TransformedSink {
-    /// Applies the transforms. Returns `None` if they leave the notification out.
+    /// Applies the transforms. Returns `None` if they filter the notification out.
     fn transform(&self, notification: &Notification) -> Option<Notification> {
         let source = match notification.topic {
             Topic::Alert => ALERTS,
@@ -114,11 +114,12 @@ impl Sink for TransformedSink {
     }
 
     async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
-        // A reload may leave out what the outbox has queued. The original must not go out then: it is not redacted.
+        // After a reload, the transforms may filter out a notification that the outbox has already queued. The original
+        // must not be sent instead, because it is not redacted.
         let transformed: Vec<Notification> = notifications.iter().map_while(|item| self.transform(item)).collect();
         let (taken, outcome) = if transformed.is_empty() { (0, Ok(())) } else { self.sink.deliver(&transformed).await };
         if outcome.is_ok() && taken == transformed.len() && taken < notifications.len() {
-            return (taken, Err(Refused::Never("the topology or a list has changed, and leaves it out".into())));
+            return (taken, Err(Refused::Never("filtered out after the topology or a list changed".into())));
         }
         (taken, outcome)
     }

@@ -66,11 +66,11 @@ pub struct StepCounts {
     pub received: u64,
     /// Records passed on.
     pub sent: u64,
-    /// Records left out as configured.
+    /// Records filtered out as configured.
     pub left_out: u64,
     /// Records whose timestamp could not be read.
     pub untimed: u64,
-    /// Records that lost another field.
+    /// Records with another field that could not be read.
     pub unread: u64,
     /// Records that became dead letters.
     pub refused: u64,
@@ -118,7 +118,7 @@ impl Plan {
                     steps.push(Step { name: Arc::clone(name), transform, outputs, hops });
                     Target::Step(steps.len() - 1)
                 }
-                None => Target::Sink(sinks.iter().position(|sink| sink == name).expect("it is one or the other")),
+                None => Target::Sink(sinks.iter().position(|sink| sink == name).expect("component is a sink")),
             };
             targets.push((target, inputs));
         }

@@ -65,7 +65,7 @@ impl Bulk for Switch {
     }
     async fn put(&self, owners: &[String], rows: Arc<Vec<Row>>) -> Result<(), Refused> {
         let sink = self.current();
-        sink.bulk().ok_or_else(|| Refused::Later("the sink has another type now".into()))?.put(owners, rows).await
+        sink.bulk().ok_or_else(|| Refused::Later("the sink's type has changed".into()))?.put(owners, rows).await
     }
 }
 

@@ -22,10 +22,10 @@ pub const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// Returns the certificate that has replaced one from a file, if the node renews that one by itself.
 pub type Successor = Box<dyn Fn(&CertificateDer<'_>) -> Option<Arc<CertifiedKey>> + Send + Sync>;
 
-/// Set by the node of this process, which never writes the files that it is given.
+/// Set by the node of this process. It renews certificates without writing the configured files.
 pub static SUCCESSOR: OnceLock<Successor> = OnceLock::new();
 
-/// The use of a file of certificates.
+/// The purpose of a certificate file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Listener,
@@ -186,7 +186,7 @@ impl Reloading {
                     }
                     Err(error) => {
                         self.failures.fetch_add(1, Ordering::Relaxed);
-                        tracing::warn!(%error, "a changed certificate cannot be used: the old one stays");
+                        tracing::warn!(%error, "cannot use the changed certificate: keeping the old one");
                     }
                 }
             }
@@ -223,7 +223,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, OpenError> 
     let found: Vec<_> =
         CertificateDer::pem_file_iter(path).map_err(pem(path))?.collect::<Result<_, _>>().map_err(pem(path))?;
     if found.is_empty() {
-        return Err(tls(path, rustls::Error::General("no certificate in it".to_owned())));
+        return Err(tls(path, rustls::Error::General("the file has no certificate".to_owned())));
     }
     Ok(found)
 }

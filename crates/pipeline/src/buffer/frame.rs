@@ -78,12 +78,12 @@ pub fn is_sealed(segment: &[u8]) -> Option<bool> {
 /// Decodes the record at offset `start`. Returns `None` if it is incomplete or a checksum is wrong.
 fn decode_at(segment: &[u8], start: usize) -> Option<Found<'_>> {
     let head = segment.get(start..start + HEADER_BYTES)?;
-    let u32_at = |from: usize| u32::from_le_bytes(head[from..from + 4].try_into().expect("four bytes are four bytes"));
+    let u32_at = |from: usize| u32::from_le_bytes(head[from..from + 4].try_into().expect("slice has 4 bytes"));
     if crc32c::crc32c(&head[..HEADER_BYTES - 4]) != u32_at(HEADER_BYTES - 4) {
         return None;
     }
     let length = (u32_at(4) & !SEALED) as usize;
-    let sequence = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes are eight bytes"));
+    let sequence = u64::from_le_bytes(head[8..16].try_into().expect("slice has 8 bytes"));
     let begin = start + HEADER_BYTES;
     let end = start + HEADER_BYTES + length;
     let bytes = segment.get(begin..end).filter(|_| length <= STORED_BYTES_MAX)?;
@@ -114,12 +114,12 @@ pub fn fuzz(records: &[&[u8]], damage: &[(u16, u8)]) {
     let mut at = 0;
     let mut found = Vec::new();
     while let Some(record) = next(&segment, at, records.len() as u64) {
-        assert!(record.start >= at && record.end > record.start, "each step goes on");
+        assert!(record.start >= at && record.end > record.start, "the offset advances");
         at = record.end;
         found.push(record.start..record.end);
     }
     let mut intact = ranges.into_iter().filter(|range| segment[range.clone()] == original[range.clone()]);
-    assert!(intact.all(|range| found.contains(&range)), "whole records are found");
+    assert!(intact.all(|range| found.contains(&range)), "intact records are found");
 }
 
 #[cfg(test)]
@@ -131,7 +131,7 @@ mod tests {
         let mut at = 0;
         let mut found = Vec::new();
         while let Some(record) = next(segment, at, u64::MAX) {
-            assert!(record.end > at, "each step goes on");
+            assert!(record.end > at, "the offset advances");
             at = record.end;
             found.extend(record.content(key).map(|content| (record.sequence, content)));
         }

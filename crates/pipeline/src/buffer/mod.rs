@@ -1,9 +1,9 @@
 //! Disk buffers: queues of records in files between producers and consumers.
 //!
-//! Records are numbered in sequence. Segment files hold them with checksums, each from its record `first` on; a cursor
-//! file holds the confirmed position. The size is limited. Damaged records are skipped and reported. An incomplete end
-//! was never acknowledged and is truncated. Records that were read but not confirmed are read again after a crash:
-//! delivery is at least once, in order.
+//! Records are numbered in sequence. Segment files hold them with checksums, and a cursor file holds the confirmed
+//! position. The size is limited. Damaged records are skipped and reported. An incomplete end was never acknowledged
+//! and is truncated. Records that were read but not confirmed are read again after a crash: delivery is at least once,
+//! in order.
 
 mod frame;
 mod segment;
@@ -52,7 +52,7 @@ pub enum WhenFull {
     DropNewest,
 }
 
-/// The time at which writes are synced to disk.
+/// Whether a write is synced to disk before it is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sync {
@@ -70,7 +70,7 @@ pub enum NotAppended {
     #[error("the buffer is full")]
     Full,
     /// The record is longer than [`RECORD_BYTES_MAX`] or than the whole buffer.
-    #[error("the record is larger than a buffer takes")]
+    #[error("the record is too large for the buffer")]
     TooLarge,
     /// An I/O error.
     #[error(transparent)]
@@ -117,7 +117,7 @@ pub struct Buffer {
     torn_bytes: u64,
 }
 
-/// The position of the consumer. `at` is an offset in `bytes`, the part of a segment that is loaded.
+/// The position of the consumer. `offset` points into `bytes`, the part of a segment that is loaded.
 #[derive(Debug, Default)]
 struct ReadState {
     /// The segment whose content is in `bytes`, identified by its first record.
@@ -233,7 +233,7 @@ impl Buffer {
                 }
             }
             // A full segment is closed. One that has only its leading `MAGIC` takes a record of any size.
-            let tail_bytes = self.segments.back().expect("one is always written to").size_bytes;
+            let tail_bytes = self.segments.back().expect("a buffer always has a segment").size_bytes;
             let has_records = tail_bytes + framed.len() as u64 > frame::MAGIC.len() as u64;
             if has_records && tail_bytes + framed.len() as u64 + size > self.segment_bytes_max {
                 self.write(&mut framed, &mut pending)?;
@@ -261,7 +261,7 @@ impl Buffer {
         if framed.is_empty() {
             return Ok(());
         }
-        let last = self.segments.back_mut().expect("one is always written to");
+        let last = self.segments.back_mut().expect("a buffer always has a segment");
         let written = self.tail.write_all(framed).and_then(|()| match self.config.sync {
             Sync::Batch => self.tail.sync_data(),
             Sync::System => Ok(()),

@@ -1,7 +1,7 @@
 //! The one view of an event that transforms, rules and searches share.
 //!
 //! A record has the bytes that were received, and the fields that transforms have set. Its view is the event that
-//! detection makes of both, so a condition sees what a rule will see, whatever came before it.
+//! detection builds from both, so a condition sees the same fields as a rule, whichever transforms ran before it.
 
 use super::Record;
 use events::event::{FIELDS_MAX, Fields, HOST_FIELD, ORIGINAL_MEMBER, PARSER_FIELD};
@@ -13,7 +13,8 @@ use std::borrow::Cow;
 
 /// The parts of a log source, each of which is a field under this name or under `logsource.NAME`.
 const LABELS: [&str; 3] = ["product", "category", "service"];
-/// The number of fields up to which those of the original are added. Normalising adds some more.
+/// Fields of the original are merged in until the event has this many. The rest is room for those that normalising
+/// adds.
 const ADDED_MAX: usize = FIELDS_MAX - 40;
 
 impl Record {
@@ -28,7 +29,7 @@ impl Record {
         self.event().map_or(Cow::Borrowed(own), |(_, event, unread)| Cow::Owned(labelled(event, unread)))
     }
 
-    /// Makes the view the record's own fields.
+    /// Replaces the record's fields with its view.
     pub fn adopt_view(&mut self) {
         self.fields = Some(self.view().into_owned());
     }
@@ -51,7 +52,8 @@ impl Record {
         if own.contains_key("class_uid") {
             return Ok(parsed);
         }
-        // A `parse` adds to what is known of the original, and takes nothing away.
+        // A `parse` transform must not hide fields that detection would have found in the original, so they are merged
+        // in.
         let Ok((_, original, unread)) = self.received() else { return Ok(parsed) };
         let mut added = labelled(original, unread);
         if parsed.1.is_understood() {
@@ -83,7 +85,7 @@ impl Record {
     /// Returns fields as detection gets them: as JSON, with the original unless it was redacted.
     pub(super) fn parsed(&self, fields: &Fields) -> RawEvent {
         let mut object: Map<String, Value> = fields.clone().into_iter().collect();
-        // A sender cannot name its own original.
+        // A sender must not be able to forge the original line with a field of that name.
         object.remove(ORIGINAL_MEMBER);
         if !self.raw.is_empty() {
             object.insert(ORIGINAL_MEMBER.to_owned(), text::line(&self.raw).into());

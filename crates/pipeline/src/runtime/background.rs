@@ -14,10 +14,10 @@ use tokio::sync::oneshot;
 /// The interval between checks for operations on dead letters.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of those checks for each one that looks for expired letters.
+/// Every this many polls, expired letters are removed too.
 const POLLS_PER_EXPIRY: u64 = 10;
 
-/// The node's part in dead letters: it records operations on them in the audit log, and knows their retention.
+/// The node's callbacks for dead letters: they audit operations, and supply each tenant's retention.
 #[async_trait]
 pub trait Witness: Send + Sync + 'static {
     /// Records an operation. Returns false if that failed; the caller then tries again.
@@ -27,8 +27,8 @@ pub trait Witness: Send + Sync + 'static {
     fn cutoff_ms(&self, tenant: &str) -> u64;
 }
 
-/// Polls the folder of dead letters, `root`, in which operators' commands leave a file for each operation ([`Act`]) and
-/// files of letters to replay. Audits the former and replays the latter; a file stays until that has succeeded.
+/// Polls the dead letter folder `root` for files that operators' commands have left. Audits each operation ([`Act`]),
+/// and replays each file of letters. A file is deleted only after that has succeeded.
 pub(super) async fn poll_letters(shared: Shared, (root, keys): (PathBuf, Files), witness: Option<Arc<dyn Witness>>) {
     for poll in 1.. {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -45,7 +45,7 @@ pub(super) async fn poll_letters(shared: Shared, (root, keys): (PathBuf, Files),
         let files = match found {
             Ok(Ok(files)) => files,
             Ok(Err(error)) => {
-                tracing::warn!(%error, "dead letters cannot be replayed");
+                tracing::warn!(%error, "cannot read dead letters to replay");
                 continue;
             }
             Err(_) => return,
@@ -58,12 +58,12 @@ pub(super) async fn poll_letters(shared: Shared, (root, keys): (PathBuf, Files),
             let done = match replay.unreadable {
                 0 => std::fs::remove_file(&path),
                 count => {
-                    tracing::warn!(path = %path.display(), count, "kept undecodable lines in a file beside");
+                    tracing::warn!(path = %path.display(), count, "kept undecodable lines in a .unreadable file");
                     std::fs::rename(&path, path.with_extension("unreadable"))
                 }
             };
             if let Err(error) = done {
-                tracing::warn!(path = %path.display(), %error, "replayed dead letters cannot be removed");
+                tracing::warn!(path = %path.display(), %error, "cannot remove replayed dead letters");
             }
         }
     }
@@ -73,13 +73,13 @@ pub(super) async fn poll_letters(shared: Shared, (root, keys): (PathBuf, Files),
 async fn audit_acts(witness: &dyn Witness, folder: &Path, keys: &Files) {
     let acts = match dead::acts(folder, keys) {
         Ok(acts) => acts,
-        Err(error) => return tracing::warn!(%error, "operations on dead letters cannot be read"),
+        Err(error) => return tracing::warn!(%error, "cannot read pending dead letter operations"),
     };
     for (path, act) in acts {
         if witness.saw(&act).await
             && let Err(error) = std::fs::remove_file(&path)
         {
-            tracing::warn!(path = %path.display(), %error, "the file of an audited operation cannot be removed");
+            tracing::warn!(path = %path.display(), %error, "cannot remove the file of an audited operation");
         }
     }
 }
@@ -89,7 +89,7 @@ async fn replay_all(shared: &Shared, letters: Vec<dead::DeadLetter>) -> bool {
     let mut by_component: BTreeMap<Arc<str>, Vec<Record>> = BTreeMap::new();
     for letter in letters {
         if shared.entry(&letter.component).is_none() {
-            tracing::warn!(component = %letter.component, "kept a dead letter whose component is gone");
+            tracing::warn!(component = %letter.component, "kept a dead letter whose component was removed");
             shared.dead_letters.append_again(letter).await;
         } else if let Ok(record) = Record::try_from(letter.event.clone()) {
             // Removes the old position: sinks would take the event for a duplicate.

@@ -65,7 +65,7 @@ pub(super) struct BulkDelivery {
 }
 
 /// The events collected so far. `rows[i]` is made from `records[i]`, which is kept for a possible dead letter. `count`
-/// and `bytes` include refused and left-out events.
+/// and `bytes` include rejected and filtered events.
 #[derive(Default)]
 struct Collected {
     records: Vec<Record>,
@@ -160,7 +160,8 @@ impl BulkDelivery {
         refused
     }
 
-    /// Returns when every record was delivered, became a dead letter or was left out. Retries all errors but `Never`.
+    /// Returns when every record was delivered, dead-lettered or filtered out. Retries all errors that are not
+    /// permanent.
     async fn deliver_all(&self, batch: Collected) {
         self.counters.leave_out(batch.left_out);
         self.dead_letters.append_records(&self.name, &batch.refused).await;
@@ -180,10 +181,10 @@ impl BulkDelivery {
                     let letters = records.into_iter().map(|record| (record, Refusal::Sink(why.clone())));
                     return self.dead_letters.append_records(&self.name, &letters.collect::<Vec<_>>()).await;
                 }
-                Err(refused) => {
+                Err(error) => {
                     self.counters.retry();
-                    let wait = refused.wait().map_or(pause, |(wait, _)| wait.max(pause));
-                    tracing::warn!(sink = %self.name, %refused, waits_ms = wait.as_millis(), "a sink cannot take events now");
+                    let wait = error.wait().map_or(pause, |(wait, _)| wait.max(pause));
+                    tracing::warn!(sink = %self.name, %error, waits_ms = wait.as_millis(), "delivery failed, retrying");
                     tokio::time::sleep(wait).await;
                     pause = (pause * 2).min(PAUSE_MAX);
                 }

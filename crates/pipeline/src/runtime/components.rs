@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// The pause between two looks at a disk buffer that a thread still uses, and the number of looks.
+/// How often, and how many times, a stop checks whether a blocking thread has released a disk buffer.
 const DISK_PAUSE: Duration = Duration::from_millis(10);
 const DISK_LOOKS_MAX: usize = 1_000;
 
@@ -44,11 +44,11 @@ type Reopen = Box<dyn Fn() -> BoxFuture<'static, Result<Box<dyn Source>, OpenErr
 pub(super) struct Opened {
     pub(super) name: Arc<str>,
     pub(super) source: Box<dyn Source>,
-    /// The settings, and the way to reopen the source. A built-in source has neither.
+    /// The settings, and the function that reopens the source. A built-in source has neither.
     pub(super) configured: Option<(SourceEntry, Reopen)>,
     /// The hash of the token that the source has read.
     pub(super) token: Option<blake3::Hash>,
-    /// Set for a source that has to read what is on its way before it stops.
+    /// Set for a source that must read the data in flight before it stops.
     pub(super) closing: Option<Closing>,
 }
 
@@ -71,7 +71,7 @@ impl RunningSource {
     }
 }
 
-/// The end of a sink's queue.
+/// The sink into which a queue is drained.
 #[derive(Clone)]
 pub(super) enum Outlet {
     Builtin(Arc<dyn Inlet>),
@@ -103,8 +103,8 @@ impl RunningSink {
         }
     }
 
-    /// Returns the tasks of an external sink that gets a buffer. They empty the old queue into `outlet`, however long
-    /// that takes.
+    /// Detaches and returns the tasks of an external sink to which a reload adds a disk buffer. They drain the old
+    /// queue into `outlet`, however long that takes.
     pub(super) fn hand_over(&mut self, outlet: &mut Outlet) -> JoinSet<()> {
         if self.tasks.has_disk() || matches!(outlet, Outlet::Builtin(_)) || !self.switch_to(outlet, None) {
             return JoinSet::new();

@@ -154,7 +154,7 @@ impl Counts {
 pub struct ComponentCounters(Arc<RwLock<BTreeMap<Arc<str>, Arc<Counters>>>>);
 
 impl ComponentCounters {
-    /// Adds the counters that these components lack, and removes those of all others.
+    /// Adds missing counters for these components, and removes those of all others.
     pub(super) fn set_names(&self, names: BTreeSet<Arc<str>>) {
         let mut all = self.0.write();
         all.retain(|name, _| names.contains(name));
@@ -163,7 +163,7 @@ impl ComponentCounters {
         }
     }
 
-    /// The last batches of a component that a reload has removed are counted nowhere.
+    /// Returns a component's counters. One that a reload has removed gets detached counters for its last batches.
     pub(super) fn of(&self, name: &str) -> Arc<Counters> {
         self.0.read().get(name).cloned().unwrap_or_default()
     }

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause after an I/O error.
+/// The delay before a retry after an I/O error.
 const DISK_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct DeadLetterQueue {
@@ -56,7 +56,7 @@ impl DeadLetterQueue {
             let batch = Arc::clone(&letters);
             match tokio::task::spawn_blocking(move || dead_letters.letters.lock().append(&batch)).await {
                 Ok(Ok(())) => return,
-                Ok(Err(error)) => tracing::error!(%error, "dead letters cannot be written"),
+                Ok(Err(error)) => tracing::error!(%error, "cannot write dead letters"),
                 // Returning would acknowledge the events.
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime is shutting down.
@@ -66,11 +66,11 @@ impl DeadLetterQueue {
         }
     }
 
-    /// Removes the letters from before the time that `cutoff_ms` gives their tenant.
+    /// Erases each letter that is older than the `cutoff_ms` of its tenant.
     pub(super) async fn expire(self: &Arc<Self>, cutoff_ms: impl Fn(&str) -> u64 + Send + 'static) {
         let queue = Arc::clone(self);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(move || queue.letters.lock().expire(cutoff_ms)).await {
-            tracing::warn!(%error, "expired dead letters cannot be removed");
+            tracing::warn!(%error, "cannot remove expired dead letters");
         }
     }
 

@@ -1,5 +1,5 @@
-//! Delivery from a queue or disk buffer to a sink, in order. Temporary errors (`Later`, `After`, and `Aside` for one
-//! record only) are retried; permanent ones (`Never`) lead to dead letters.
+//! Delivery from a queue or disk buffer to a sink, in order. Temporary errors are retried with backoff; permanent ones
+//! lead to dead letters.
 
 use super::counters::Counters;
 use super::dead_letters::DeadLetterQueue;
@@ -22,24 +22,23 @@ use tokio_stream::StreamExt as _;
 const RECORDS_MAX: usize = 512;
 /// The time that a built-in sink waits for more records. Each delivery to it writes an entry to a log.
 const LINGER: Duration = Duration::from_millis(50);
-/// The pause after the first temporary error. It doubles with each further one.
+/// The backoff after the first temporary error. It doubles with each further one.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(200);
-/// The maximum pause.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// A built-in sink, such as the region's event log.
 #[async_trait]
 pub trait Inlet: Send + Sync + 'static {
-    /// Takes events of one tenant, all or none. They are durable when this returns.
+    /// Appends events of one tenant, all or none. They are durable when this returns.
     ///
     /// # Errors
     /// The sink cannot take the events now, or never will. In the second case they become dead letters.
     async fn take(&self, tenant: &str, events: Vec<RawEvent>) -> Result<(), Refused>;
 
-    /// Notes an event of a source as detection will see it, or with `None` one that became a dead letter on its way.
+    /// Counts an event of a source as detection will see it. `None` stands for an event that became a dead letter.
     fn count(&self, _tenant: Option<&str>, _source: &str, _event: Option<&Event>) {}
 
-    /// Returns whether the records of calls are joined for it, if the topology does not say.
+    /// Returns whether the records of a telephone call are joined for this sink, unless the topology sets `join_calls`.
     fn joins_calls(&self) -> bool {
         false
     }
@@ -141,12 +140,12 @@ impl Destination {
                 let (taken, result) = sink.deliver_for(&owners, &notifications[at..end]).await;
                 (taken.min(end - at), end - at, result)
             }
-            _ => unreachable!("a sink sorts records into its own form"),
+            _ => unreachable!("the payload was prepared for this destination"),
         }
     }
 }
 
-/// The worker of a sink.
+/// The worker of a sink that gets records as soon as they arrive.
 pub(super) struct Delivery {
     pub(super) name: Arc<str>,
     pub(super) destination: Destination,
@@ -177,7 +176,7 @@ impl Delivery {
         }
     }
 
-    /// Returns when every record was delivered, became a dead letter or was left out.
+    /// Returns when every record was delivered, dead-lettered or filtered out.
     async fn deliver_all(&self, records: Vec<Record>) {
         let mut prepared = self.destination.prepare(records);
         self.counters.leave_out(prepared.left_out);
@@ -194,10 +193,11 @@ impl Delivery {
             }
             let (wait, why) = match result {
                 Ok(()) if taken > 0 => continue,
-                Ok(()) => (Duration::ZERO, "it took nothing".to_owned()),
+                Ok(()) => (Duration::ZERO, "the sink accepted no records".to_owned()),
                 Err(Refused::Later(why)) => (Duration::ZERO, why),
                 Err(Refused::After(wait, why)) => (wait, why),
-                // Retried only until the pause is at its maximum, so that one record cannot block the others for ever.
+                // Retried only until the backoff is at its maximum, so that one record cannot block the others for
+                // ever.
                 Err(Refused::Aside(why)) if pause < PAUSE_MAX => (Duration::ZERO, why),
                 Err(Refused::Never(why) | Refused::Aside(why)) => {
                     // A built-in sink takes all offered records or none, so all of them are refused.
@@ -212,7 +212,7 @@ impl Delivery {
             };
             self.counters.retry();
             let wait = wait.max(pause);
-            tracing::warn!(sink = %self.name, why, waits_ms = wait.as_millis(), "a sink cannot take events now");
+            tracing::warn!(sink = %self.name, why, waits_ms = wait.as_millis(), "delivery failed, retrying");
             tokio::time::sleep(wait).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }

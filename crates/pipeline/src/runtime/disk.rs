@@ -18,9 +18,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_stream::{Stream, StreamExt as _};
 
-/// The pause after an I/O error.
+/// The delay before a retry after an I/O error.
 const DISK_PAUSE: Duration = Duration::from_secs(1);
-/// The longest time for which a file of a buffer takes records, and so keeps those that were delivered.
+/// The age at which the last segment is closed. Delivered records stay on disk as long as their segment is open.
 const SEGMENT_TIME: Duration = Duration::from_secs(3_600);
 /// The maximum number of records read at once.
 const TAKE_MAX: usize = 512;
@@ -51,7 +51,7 @@ type Taken = (Vec<Record>, Until);
 
 /// Converts the error of a disk operation whose thread ended because the process stops.
 fn stopped(_: tokio::task::JoinError) -> io::Error {
-    io::Error::other("the pipeline stops")
+    io::Error::other("the pipeline is stopping")
 }
 
 impl Disk {
@@ -64,7 +64,7 @@ impl Disk {
     ) -> io::Result<Arc<Self>> {
         let buffer = Buffer::open_with(folder, config.clone(), files)?;
         if buffer.torn_bytes() > 0 {
-            tracing::warn!(component = %name, bytes = buffer.torn_bytes(), "a buffer's incomplete end was cut off");
+            tracing::warn!(component = %name, bytes = buffer.torn_bytes(), "truncated a buffer's torn end");
         }
         counters.set_on_disk(buffer.waiting(), buffer.size_bytes());
         let appended = Notify::new();
@@ -90,7 +90,7 @@ impl Disk {
     pub(super) async fn append(self: &Arc<Self>, records: &[Record]) -> bool {
         let mut lines: Vec<Vec<u8>> = Vec::with_capacity(records.len());
         lines.extend(records.iter().map(|record| {
-            serde_json::to_vec(&Stored::from(record)).expect("records have texts as keys, so they have a JSON form")
+            serde_json::to_vec(&Stored::from(record)).expect("records have string keys and serialise to JSON")
         }));
         // `lines` is a suffix of the encoded records, and its first `at` items are done.
         let mut at = 0;
@@ -133,7 +133,7 @@ impl Disk {
                     at = 1;
                 }
                 Err(NotAppended::Disk(error)) => {
-                    tracing::error!(component = %self.name, %error, "a buffer cannot be written");
+                    tracing::error!(component = %self.name, %error, "cannot write buffer");
                     tokio::time::sleep(DISK_PAUSE).await;
                 }
             }
@@ -159,7 +159,7 @@ impl Disk {
                     let _ = tokio::time::timeout_at(closes_at, appended).await;
                 }
                 Err(error) => {
-                    tracing::error!(component = %self.name, %error, "a buffer cannot be read");
+                    tracing::error!(component = %self.name, %error, "cannot read buffer");
                     tokio::time::sleep(DISK_PAUSE).await;
                 }
             }
@@ -239,7 +239,7 @@ impl Disk {
             done
         });
         if let Err(error) = done.await.map_err(stopped).and_then(|done| done) {
-            tracing::warn!(component = %self.name, %error, "a buffer's cursor cannot be written");
+            tracing::warn!(component = %self.name, %error, "cannot write buffer cursor");
         }
         self.freed.notify_one();
     }

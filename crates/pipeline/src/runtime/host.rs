@@ -33,7 +33,7 @@ pub struct Host {
     /// The built-in sources that run on this node, by name: `audit`, the audit log.
     pub own_sources: BTreeMap<Arc<str>, Box<dyn Source>>,
     pub sinks: Sinks,
-    /// The writer that records operations on dead letters in the audit log.
+    /// The callbacks that audit operations on dead letters, and supply their retention.
     pub witness: Option<Arc<dyn Witness>>,
     /// The gate in front of exposed sources.
     pub gate: Gate,

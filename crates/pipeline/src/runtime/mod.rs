@@ -49,7 +49,7 @@ use tokio::time::Instant;
 
 /// The maximum time that a stop waits for queued events.
 pub const DRAIN_MAX: Duration = Duration::from_secs(5);
-/// The folder in which a stop leaves the calls under way.
+/// The folder in which a stop saves the state of telephone calls that are still in progress.
 const CALLS: &str = "calls";
 
 /// A running topology. Dropping it stops it immediately.
@@ -80,7 +80,7 @@ impl Version {
     }
 }
 
-/// The consequence of a source that cannot be opened.
+/// Whether a source that cannot be opened fails the whole change, or is skipped.
 #[derive(Clone, Copy)]
 enum Closed {
     Fails,
@@ -91,7 +91,7 @@ impl Closed {
     fn judge<T>(self, result: Result<T, NotStarted>) -> Result<Option<T>, NotStarted> {
         match (result, self) {
             (Err(error), Self::IsSkipped) => {
-                tracing::error!(%error, "the pipeline runs without a source");
+                tracing::error!(%error, "skipping a source that cannot be opened");
                 Ok(None)
             }
             (result, _) => result.map(Some),
@@ -156,7 +156,7 @@ impl Pipeline {
         let Err(error) = self.apply(version, closed).await else { return Ok(()) };
         let before = Arc::clone(&self.version);
         if let Err(error) = self.apply(before, Closed::IsSkipped).await {
-            tracing::error!(%error, "a part of the old topology does not run again");
+            tracing::error!(%error, "cannot fully restore the previous topology");
         }
         Err(error)
     }
@@ -170,8 +170,8 @@ impl Pipeline {
         &self.addresses
     }
 
-    /// Stops taking events from outside, and goes on delivering those that were taken. Until [`Self::resume`], a reload
-    /// would open sources again.
+    /// Stops accepting external events, and continues to deliver those already accepted. A reload before
+    /// [`Self::resume`] would open the sources again.
     pub async fn pause(&mut self) {
         join_all(self.sources.values_mut().filter(|source| source.entry.is_some()).map(RunningSource::close)).await;
         self.starter.parked.clear();
@@ -217,7 +217,7 @@ impl Pipeline {
         has_delivered && has_pumped
     }
 
-    /// Makes the running components those of `version`. An error may leave that half done.
+    /// Starts and stops components to match the given topology. An error may leave that half done.
     async fn apply(&mut self, version: Arc<Version>, closed: Closed) -> Result<(), NotStarted> {
         let outlets = self.outlets(&version)?;
         let opened = self.swap_sources(&version.topology.sources, closed).await?;
@@ -249,14 +249,14 @@ impl Pipeline {
         Ok(outlets)
     }
 
-    /// Stops the sources that are not wanted, and opens the missing ones. A listener is opened first if it can be, so
-    /// that a port that is taken disturbs nothing.
+    /// Stops removed and changed sources, and opens the missing ones. New listeners are opened first if their ports
+    /// allow it, so that a port that is in use fails the reload before anything has stopped.
     async fn swap_sources(&mut self, wanted: &[SourceEntry], closed: Closed) -> Result<Vec<Opened>, NotStarted> {
         let running: Vec<SourceEntry> = self.sources.values().filter_map(|source| source.entry.clone()).collect();
         let taken: Vec<_> = running.iter().flat_map(|entry| entry.config.resources()).collect();
         let mut kept = Vec::new();
         for entry in wanted.iter().filter(|entry| is_among(entry, &running)) {
-            // A way back after an error must not give up a source that runs.
+            // A rollback must not stop a running source, so it ignores a changed token.
             if matches!(closed, Closed::IsSkipped) || !self.has_new_token(entry)? {
                 kept.push(entry.clone());
             }
@@ -355,7 +355,7 @@ impl Pipeline {
     }
 }
 
-/// Returns whether one of `all` is a source with the same name and settings.
+/// Returns whether `entries` has a source with the same name and settings.
 fn is_among(source: &SourceEntry, all: &[SourceEntry]) -> bool {
     all.iter().any(|one| one.name == source.name && one.config == source.config && one.buffer == source.buffer)
 }

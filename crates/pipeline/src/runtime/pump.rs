@@ -29,7 +29,7 @@ use tokio::sync::{oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 
-/// The pause before a lost batch is read from disk again.
+/// The delay before a lost batch is read from disk again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state that the tasks of all sources share.
@@ -57,7 +57,7 @@ impl Routes {
         self.join_calls.unwrap_or_else(|| self.detector.as_ref().is_some_and(|detector| detector.joins_calls()))
     }
 
-    /// Tells detection of the dead letters of a source that leads to it.
+    /// Reports the dead letters of a source to detection, if the source feeds it.
     fn count_dead(&self, source: &str, count: usize) {
         let is_lost = count > 0 && self.plan.reached_from(source).iter().any(|sink| &**sink == DETECTOR);
         if let Some(detector) = self.detector.as_ref().filter(|_| is_lost) {

@@ -27,7 +27,8 @@ pub(super) fn gather<Joined: Default + Send, Receipt: Send>(
             receipts.push(receipt);
             next = match add(&mut joined, records) {
                 true => None,
-                // A channel looks empty to a task that has used up its budget, which would cut the result short.
+                // A channel looks empty to a task that has used up Tokio's cooperative budget, which would end the
+                // batch early.
                 false if linger.is_zero() => unconstrained(input.next()).now_or_never().flatten(),
                 false => timeout_at(deadline, input.next()).await.ok().flatten(),
             };

@@ -1,4 +1,4 @@
-//! Supervision of tasks that must not end. A task that fails is restarted after a pause; its component counts as down
+//! Supervision of tasks that must not end. A task that fails is restarted with backoff; its component counts as down
 //! until then.
 
 use super::counters::Counters;
@@ -12,12 +12,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// The pause before the first restart. It doubles with each further one.
+/// The backoff before the first restart. It doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
-/// The maximum pause. A task that ran for longer starts again with the minimum pause.
+/// The maximum backoff. A task that ran for longer starts again with the minimum.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The state of one task of a component: up or down, the time of its last start, and the next pause.
+/// The state of one task of a component: up or down, the time of its last start, and the next backoff.
 pub(super) struct Supervisor {
     name: Arc<str>,
     counters: Arc<Counters>,
@@ -65,7 +65,7 @@ impl Supervisor {
 pub(super) async fn catch_panic<T>(task: impl Future<Output = T>) -> Result<T, String> {
     AssertUnwindSafe(task).catch_unwind().await.map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
-        format!("it panicked: {}", text.unwrap_or("without a word"))
+        format!("task panicked: {}", text.unwrap_or("no message"))
     })
 }
 
@@ -78,7 +78,7 @@ macro_rules! supervised {
                 supervisor.mark_up();
                 match $crate::runtime::supervise::catch_panic($task).await {
                     Ok(()) => return,
-                    Err(why) => supervisor.fail_and_wait(&why).await,
+                    Err(reason) => supervisor.fail_and_wait(&reason).await,
                 }
             }
         }
@@ -100,7 +100,7 @@ pub(super) async fn run_configured(
                 supervisor.mark_up();
                 match catch_panic(source.run(out.clone())).await {
                     _ if out.is_closed() => return,
-                    Ok(Ok(())) => "its input has ended".to_owned(),
+                    Ok(Ok(())) => "the source's input has ended".to_owned(),
                     Ok(Err(error)) => error.to_string(),
                     Err(panic) => panic,
                 }
@@ -169,7 +169,7 @@ mod tests {
         let reopen = {
             let turns = Arc::clone(&turns);
             move || -> BoxFuture<'static, Result<Box<dyn Source>, OpenError>> {
-                let turn = turns.lock().pop().expect("it is opened as often as it ended");
+                let turn = turns.lock().pop().expect("one reopening per exit");
                 Box::pin(async move {
                     match turn {
                         "cannot be opened" => Err(Invalid::new("address", "taken").into()),
@@ -187,7 +187,7 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(60), stays).await.expect("it is opened again and again");
+        tokio::time::timeout(Duration::from_secs(60), stays).await.expect("the source reopens after each exit");
         tokio::time::sleep(Duration::from_millis(1)).await;
         let counts = counters.read();
         assert_eq!((counts.running, counts.restarts), (1, 4));
@@ -199,7 +199,7 @@ mod tests {
         let counters = Arc::<Counters>::default();
         let (out, _listens) = mpsc::channel(1);
         run_builtin(Supervisor::new(&"audit".into(), &counters), Box::new(Ends("well")), out.clone()).await;
-        assert_eq!(counters.read().running, 1, "it came to its end");
+        assert_eq!(counters.read().running, 1, "a normal exit is not a failure");
         run_builtin(Supervisor::new(&"audit".into(), &counters), Box::new(Ends("panic")), out).await;
         assert_eq!((counters.read().running, counters.read().restarts), (1, 1));
     }

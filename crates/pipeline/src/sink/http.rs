@@ -1,4 +1,4 @@
-//! Shared code of sinks that use HTTP: valid addresses, time limits and the meaning of responses.
+//! Shared code of sinks that use HTTP: validation of URLs and timeouts, and classification of responses.
 
 use super::Refused;
 use crate::resource::{Invalid, OpenError};
@@ -14,9 +14,9 @@ pub const ATTEMPT_SECONDS_MAX: u64 = 300;
 pub const RESPONSE_SIZE_BYTES_MAX: usize = 64 * 1024;
 /// The maximum length of a receiver's error message, in characters.
 const REASON_CHARACTERS_MAX: usize = 200;
-/// The length from which a word of a secret is hidden in messages, in bytes.
+/// The minimum length of a secret's word that is redacted from messages, in bytes.
 const SECRET_WORD_BYTES_MIN: usize = 6;
-/// The longest pause that a receiver can request.
+/// The longest delay that a receiver can request.
 pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 pub(super) fn attempt_seconds() -> u64 {
@@ -131,7 +131,7 @@ pub(super) async fn check_response_hiding(response: reqwest::Response, secrets: 
     let text = secrets.hide(std::str::from_utf8(&body).unwrap_or_default());
     let why = match status.is_redirection() {
         true => format!("status {status}: redirects are not followed"),
-        false => format!("answer {status}{}", reason(text.as_bytes())),
+        false => format!("status {status}{}", reason(text.as_bytes())),
     };
     match (is_permanent(status.as_u16()), wait) {
         (true, _) => Err(Refused::Never(why)),
@@ -145,7 +145,7 @@ const fn is_permanent(status: u16) -> bool {
     matches!(status, 400..=499) && !matches!(status, 401 | 403 | 404 | 405 | 407 | 408 | 409 | 410 | 423 | 425 | 429)
 }
 
-/// Returns the requested pause (RFC 9110, 10.2.3), which is given in seconds or as a time by the receiver's clock.
+/// Returns the requested delay (RFC 9110, 10.2.3), which is given in seconds or as a time by the receiver's clock.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).map(str::trim);
     let parse_date = |text: &str| jiff::fmt::rfc2822::parse(text).ok().map(|at| at.timestamp());

@@ -190,7 +190,7 @@ impl Mail {
             outcome => outcome.map_err(|failure| failure.refused),
         };
         match outcome {
-            // `wait` is `Some` for temporary errors. `self.delivered` keeps its entry for the retry.
+            // The error is temporary, so `self.delivered` keeps its entry for the retry.
             Err(refused) if refused.wait().is_some() => Err(refused),
             outcome => {
                 self.delivered.lock().remove(&notification.key);
@@ -209,7 +209,7 @@ impl Mail {
             match self.send(notification, std::slice::from_ref(to)).await {
                 Ok(()) => drop(accepted.insert(to.email.to_string())),
                 Err(Failure { refused, .. }) => {
-                    tracing::warn!(sink = self.name, to = %to.email, %refused, "a recipient was refused");
+                    tracing::warn!(sink = self.name, to = %to.email, %refused, "mail server rejected a recipient");
                     let is_temporary =
                         |outcome: &Result<(), Refused>| outcome.as_ref().is_err_and(|error| error.wait().is_some());
                     // A temporary error takes precedence over a permanent one, so that the notification is retried.
@@ -277,7 +277,7 @@ impl Mail {
                 Err(failed)
             }
             Err(_) => {
-                let refused = Refused::Later(format!("nothing within {} seconds", self.server.timeout.as_secs()));
+                let refused = Refused::Later(format!("timed out after {} seconds", self.server.timeout.as_secs()));
                 Err(Failure { refused, is_rejection: false })
             }
         }
@@ -303,8 +303,8 @@ fn parameters(config: &SmtpConfig) -> Result<TlsParameters, OpenError> {
     builder.build_rustls().map_err(|error| OpenError::File { path: named, error: std::io::Error::other(error) })
 }
 
-/// Converts an SMTP error: `Never` is permanent, `Aside` delays only this mail, and `Later` all of them. Servers also
-/// call the errors of an account permanent, so a mail is given up only if it is clearly at fault itself.
+/// Classifies an SMTP error as permanent, temporary for this mail, or temporary for all. Servers also report account
+/// errors as permanent, so a mail is given up only if it is clearly at fault itself.
 fn failure(error: &lettre::transport::smtp::Error) -> Failure {
     let code = error.status().map(|code| code.to_string());
     let is_login = code.as_deref().is_some_and(|code| login::is_refusal(code, &error.to_string()));
@@ -392,7 +392,7 @@ impl Sink for Mail {
     fn can_page(&self) -> bool {
         true
     }
-    /// Asks whether the server would take the page for its recipients, and sends nothing.
+    /// Checks that the server would accept the page's recipients, and sends nothing.
     async fn test(&self, page: &Notification) -> Result<(), Refused> {
         let message = message(page, &self.from, &self.recipients(page)?)?;
         let offer = self.server.offer(self.credentials().await?, message.envelope());

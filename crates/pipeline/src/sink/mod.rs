@@ -79,13 +79,13 @@ pub struct Notification {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// A temporary error.
-    #[error("not now: {0}")]
+    #[error("temporary error: {0}")]
     Later(String),
-    /// A temporary error. The receiver has asked for a pause of at least this duration.
-    #[error("not for {seconds} seconds: {1}", seconds = .0.as_secs())]
+    /// A temporary error. The receiver has requested a delay of at least this duration.
+    #[error("retry after {seconds} seconds: {1}", seconds = .0.as_secs())]
     After(Duration, String),
     /// A temporary error of this notification only, such as a full mailbox. Others can be delivered now.
-    #[error("not this one now: {0}")]
+    #[error("temporary error for this notification: {0}")]
     Aside(String),
     /// A permanent rejection.
     #[error("refused: {0}")]
@@ -93,7 +93,7 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// Returns the minimum pause before the next attempt and the reason; `None` after a permanent rejection.
+    /// Returns the minimum delay before a retry and the reason; `None` if the error is permanent.
     pub fn wait(&self) -> Option<(Duration, &str)> {
         match self {
             Self::Later(why) | Self::Aside(why) => Some((Duration::ZERO, why)),
@@ -125,7 +125,7 @@ pub trait Sink: Send + Sync + 'static {
     async fn deliver_for(&self, _owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
         self.deliver(notifications).await
     }
-    /// Delivers a test page, as far as that wakes nobody.
+    /// Tests the delivery of a page without waking anybody.
     async fn test(&self, page: &Notification) -> Result<(), Refused> {
         self.deliver(std::slice::from_ref(page)).await.1
     }

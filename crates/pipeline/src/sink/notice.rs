@@ -96,7 +96,8 @@ impl Notification {
     }
 }
 
-/// Names a change that people should hear of. Returns `None` for any other, such as a further alert or a comment.
+/// Names a change that people should be notified of. Returns `None` for any other, such as a further alert or a
+/// comment.
 fn news(incident: &Incident, change: &Entry) -> Option<&'static str> {
     match &change.change.kind {
         _ if change.void.is_some() => None,
@@ -108,7 +109,8 @@ fn news(incident: &Incident, change: &Entry) -> Option<&'static str> {
                 ChangeKind::Opened { line, .. } | ChangeKind::AlertJoined { line, .. } => Some(line.severity),
                 _ => None,
             });
-            // A notification has the present severity, so a rise that a later one has overtaken would say the same.
+            // A notification carries the current severity, so a rise that a later one has superseded would be a
+            // duplicate.
             let decides = incident.severity_set.is_none() && line.severity == incident.severity;
             (decides && before.max() < Some(line.severity)).then_some("severity raised")
         }

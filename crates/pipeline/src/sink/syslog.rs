@@ -212,13 +212,13 @@ impl Sink for Syslog {
         let mut frames = String::new();
         for notification in notifications {
             let line = line(notification, self.config.facility, &self.config.hostname);
-            write!(frames, "{} {line}", line.len()).expect("a string takes all that is written");
+            write!(frames, "{} {line}", line.len()).expect("writing to a String cannot fail");
         }
         let limit = Duration::from_secs(self.config.timeout_seconds);
         match tokio::time::timeout(limit, self.send(frames.as_bytes())).await {
             Ok(Ok(())) => (notifications.len(), Ok(())),
             Ok(Err(error)) => (0, Err(Refused::Later(error.to_string()))),
-            Err(_) => (0, Err(Refused::Later(format!("nothing within {} seconds", limit.as_secs())))),
+            Err(_) => (0, Err(Refused::Later(format!("timed out after {} seconds", limit.as_secs())))),
         }
     }
 }

@@ -152,7 +152,7 @@ impl Sink for Webhook {
         true
     }
     async fn test(&self, page: &Notification) -> Result<(), Refused> {
-        // People read every message in Slack.
+        // People read every message in Slack, so it gets at most one test page a day.
         if self.format != Format::Slack
             || page.at_ms.abs_diff(self.tested_ms.load(Ordering::Relaxed)) >= model::duration::DAY_MS
         {

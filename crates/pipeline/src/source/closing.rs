@@ -1,4 +1,4 @@
-//! The orderly end of a source whose senders cannot repeat what it has not read, as with syslog.
+//! Graceful shutdown of a source whose senders cannot resend what it has not read, as with syslog.
 
 use parking_lot::Mutex;
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
-/// The time for which a source goes on reading after it was asked to close.
+/// The time for which a source keeps reading after its shutdown was requested.
 const GRACE: Duration = Duration::from_millis(300);
 /// The longest wait for a source. One that waits for a sink, or is not running, never finishes.
 const WAIT_MAX: Duration = Duration::from_secs(2);
@@ -42,7 +42,7 @@ impl Closing {
         Self { phase: watch::Sender::default(), parked: parked.clone() }
     }
 
-    /// Asks the source to close, and waits until it has read what was on its way.
+    /// Requests the shutdown, and waits until the source has read the data in flight.
     pub(crate) async fn close(&self) {
         self.phase.send_modify(|phase| *phase = Phase::Requested.max(*phase));
         let _ = tokio::time::timeout(WAIT_MAX, self.reached(Phase::Finished)).await;
@@ -62,7 +62,7 @@ impl Closing {
         tokio::time::sleep(GRACE).await;
     }
 
-    /// Reports the end, and waits to be dropped: a source that returns is opened again.
+    /// Reports that the shutdown is complete, and never returns, because the supervisor reopens a source that does.
     pub(super) async fn finish<T>(&self) -> T {
         self.phase.send_replace(Phase::Finished);
         std::future::pending().await
@@ -72,7 +72,8 @@ impl Closing {
         self.parked.0.lock().push((name.to_owned(), socket));
     }
 
-    /// Frees the port, and returns the socket if this source has left it there. Another's lines may be another tenant's.
+    /// Frees the port, and returns the socket if this source has parked it. Another source's socket is closed instead,
+    /// because its queued lines may belong to another tenant.
     pub(super) fn take_parked(&self, name: &str, address: SocketAddr) -> Option<UdpSocket> {
         let mut parked = self.parked.0.lock();
         let has_port = |socket: &UdpSocket| socket.local_addr().is_ok_and(|own| own.port() == address.port());

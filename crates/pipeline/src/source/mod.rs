@@ -46,7 +46,7 @@ pub const BATCH_EVENTS_MAX: usize = 512;
 /// The maximum size of a batch's events, in bytes.
 pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
-/// The last line of a sender, needed to expand messages such as "last message repeated 3 times".
+/// Remembers the last line of a sender, to expand messages such as "last message repeated 3 times".
 #[derive(Debug, Default)]
 pub struct Last(Bytes);
 
@@ -67,7 +67,7 @@ impl Last {
         }
     }
 
-    /// Passes each event in a line or other record to `take`. There is nearly always one, and never more than the
+    /// Passes each event in a line or other record to `emit`. There is nearly always one, and never more than the
     /// record has bytes.
     pub(crate) fn events(&mut self, kind: SourceKind, record: Bytes, mut take: impl FnMut(Bytes)) {
         match kind {

@@ -31,7 +31,7 @@ pub const CONNECTIONS_MAX: usize = 256;
 pub const PEER_CONNECTIONS_MAX: usize = 64;
 /// The time limit for a TLS handshake.
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
-/// The pause after a connection could not be accepted.
+/// The delay after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The interval at which a full listener looks for idle connections to close.
 const EVICT_INTERVAL: Duration = Duration::from_secs(5);
@@ -49,7 +49,8 @@ pub(super) fn peer_problem(peer_connections_max: usize) -> Option<Invalid> {
     (!fits).then(|| Invalid::new("peer_connections_max", advice))
 }
 
-/// The remote address. For IPv6 it is the /64 network, because a single machine may use all of it.
+/// The remote address. For IPv6 it is the /64 network, because a single machine may use all of it. The HTTP source
+/// hashes the `Debug` output into event ids, so that output must stay the same across releases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Peer(IpAddr);
 
@@ -176,7 +177,7 @@ impl Listener {
                         };
                         if let Err(error) = serve(stream, peer).await {
                             add(&open.0.broken, 1);
-                            tracing::debug!(?peer, %error, "a connection broke");
+                            tracing::debug!(?peer, %error, "connection failed");
                         }
                     });
                     activity.insert(connection.id(), (connection, last));

@@ -85,7 +85,7 @@ impl SyslogConfig {
                 "mode = \"tls\" needs tls = { certificate = \"…\", key = \"…\" } (PEM files)",
             )),
             (Mode::Udp | Mode::Tcp, Some(_)) => {
-                problems.push(Invalid::new("tls", "write mode = \"tls\", or take the certificate away"))
+                problems.push(Invalid::new("tls", "write mode = \"tls\", or remove the certificate"))
             }
             _ => {}
         }
@@ -199,7 +199,7 @@ impl Source for SyslogUdp {
             let mut checked_at = self.clock.monotonic();
             let closing = self.closing.clone();
             let mut due = std::pin::pin!(closing.due());
-            // Each sender's stream name and last line, with which `said` expands "last message repeated N times".
+            // Each sender's stream name and last line, which is needed to expand "last message repeated N times".
             let mut senders: BTreeMap<IpAddr, (Arc<str>, Last)> = BTreeMap::new();
             loop {
                 let frames = tokio::select! {

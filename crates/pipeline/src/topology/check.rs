@@ -1,6 +1,7 @@
 //! Checks of a topology, the graph of sources, transforms and sinks. Each finding has a line, the error and advice.
+//!
 //! Consumers are transforms and sinks; each of their inputs names an output, `component` or `component.output`.
-//! `in_order` lists them after their inputs. `AUDIT`, `ALERTS` and `INCIDENTS` are built-in sources, `DETECTOR` a sink.
+//! `AUDIT`, `ALERTS` and `INCIDENTS` are built-in sources, and `DETECTOR` is a built-in sink.
 
 pub use super::finding::{Finding, Problem};
 
@@ -61,7 +62,7 @@ impl Checker<'_> {
         let sources = topology.sources.iter().map(|source| (&source.name, source.line));
         let transforms = topology.transforms.iter().map(|transform| (&transform.name, transform.line));
         let sinks = topology.sinks.iter().map(|sink| (&sink.name, sink.line));
-        let found = sources.chain(transforms).chain(sinks).find(|(found, _)| ***found == *name);
+        let found = sources.chain(transforms).chain(sinks).find(|(other, _)| ***other == *name);
         found.map_or(1, |(_, line)| line)
     }
 
@@ -149,8 +150,8 @@ impl Checker<'_> {
     /// Reports built-in sources that reach the detector, and alerts or incidents that reach a Parquet sink.
     fn feedback(&mut self) {
         for (source, why) in [
-            (ALERTS, "an alert that is an event again would raise alerts for ever"),
-            (INCIDENTS, "an incident that is an event again would raise alerts for ever"),
+            (ALERTS, "an alert fed back as an event would raise alerts for ever"),
+            (INCIDENTS, "an incident fed back as an event would raise alerts for ever"),
             (AUDIT, "it reads the audit stream by itself, and each entry would count twice"),
         ] {
             let reached = self.topology.downstream(source);
@@ -190,8 +191,8 @@ impl Checker<'_> {
             }
             for resource in resources {
                 if let Some((_, other)) = taken.iter().find(|(other, _)| other.clashes(&resource)) {
-                    let taken = Problem::Taken { what: resource.to_string(), other: (*other).to_owned() };
-                    problems.push((line, name, taken));
+                    let conflict = Problem::Taken { what: resource.to_string(), other: (*other).to_owned() };
+                    problems.push((line, name, conflict));
                 }
                 taken.push((resource, name));
             }
@@ -209,7 +210,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Reports a list that a node would go on without, if the condition of a `redact` may depend on it.
+    /// Reports a missing list, which a node otherwise tolerates, if the condition of a `redact` may depend on it.
     fn missing_lists(&mut self) {
         let topology = self.topology;
         if !topology.lists.all().iter().any(|list| list.is_missing()) {
@@ -219,7 +220,8 @@ impl Checker<'_> {
             let TransformConfig::Enrich(config) = &transform.config else { continue };
             let Ok(enrich) = config.open_in(&topology.folder, &topology.lists) else { continue };
             let Some(fault) = enrich.file().verdict().fault.filter(|_| enrich.file().is_missing()) else { continue };
-            // `chosen` are the transforms behind the list whose records, or whose work, a condition selects.
+            // `conditional` has the transforms downstream of the list that have a condition, or read from one that
+            // does.
             let mut behind = BTreeSet::from([&*transform.name]);
             let mut chosen = BTreeSet::<&str>::new();
             for (name, inputs) in topology.in_order() {

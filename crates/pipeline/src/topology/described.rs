@@ -1,6 +1,5 @@
-//! Properties of sources and sinks that only the topology needs.
+//! Properties of sources that only the topology needs.
 
-use crate::sink::SinkConfig;
 use crate::source::SourceConfig;
 use crate::source::file::Format;
 use events::SourceKind;
@@ -35,17 +34,5 @@ pub(crate) fn source_kind(config: &SourceConfig) -> SourceKind {
         SourceConfig::Otlp(_) => SourceKind::Otlp,
         SourceConfig::Http(_) => SourceKind::Ndjson,
         SourceConfig::BadgeCsv(_) => SourceKind::Badge,
-    }
-}
-
-/// Returns the sink's type as written in topology files.
-pub(crate) fn sink_type(config: &SinkConfig) -> &'static str {
-    match config {
-        SinkConfig::Webhook(_) => "webhook",
-        SinkConfig::Syslog(_) => "syslog",
-        SinkConfig::Smtp(_) => "smtp",
-        SinkConfig::Otlp(_) => "otlp",
-        SinkConfig::Directory(_) => "directory",
-        SinkConfig::Parquet(_) => "parquet",
     }
 }

@@ -49,38 +49,38 @@ pub enum Problem {
     #[error("a name is made of 1 to 64 lower-case letters, digits, '_' and '-'")]
     BadName,
     /// The name is reserved for the platform.
-    #[error("this name is the platform's own: choose another")]
+    #[error("this name is reserved: choose another")]
     ReservedName,
     #[error("another component has this name: names are unique over sources, transforms and sinks")]
     Duplicate,
     /// A built-in sink has a setting that belongs elsewhere.
-    #[error("the platform's own sink has no setting '{key}': only inputs and buffer")]
+    #[error("the built-in sink has no setting '{key}': only inputs and buffer")]
     BuiltinSinkSetting { key: String },
     #[error("{why}")]
     BadSettings { why: String },
     #[error("tenant must be the name of a tenant")]
     BadTenant,
     /// A transform or sink has no inputs.
-    #[error("it needs inputs = [...]: the names of those it listens to")]
+    #[error("missing inputs = [...]: name the components that it reads from")]
     NoInputs,
     /// The inputs are not a list of names.
     #[error("inputs must be a list of names")]
     BadInputs,
     /// An input does not exist.
-    #[error("there is no '{name}' to listen to{}", hint(.near))]
+    #[error("unknown input '{name}'{}", hint(.near))]
     UnknownInput {
         name: String,
         /// The most similar name that exists.
         near: Option<String>,
     },
     /// An input is listed twice.
-    #[error("it listens to '{name}' twice")]
+    #[error("input '{name}' is listed twice")]
     RepeatedInput { name: String },
     /// Transforms form a cycle.
-    #[error("events would go round for ever: {path}")]
+    #[error("transforms form a cycle: {path}")]
     Cycle { path: String },
     /// No component reads from an output.
-    #[error("nobody listens to '{name}': what comes out of it would vanish; add it to a component's inputs{}", .more)]
+    #[error("unused output '{name}': its events would be lost; add it to a component's inputs{}", .more)]
     UnusedOutput {
         name: String,
         /// Further advice, or empty.
@@ -93,10 +93,10 @@ pub enum Problem {
     #[error("'{source_name}' must not reach it: it holds events only; use a sink of another type")]
     NoEvents { source_name: String },
     /// Too many paths lead from a source to one component.
-    #[error("one event would reach it by {copies} ways: at most {COPIES_MAX}")]
+    #[error("one event would reach it by {copies} paths: at most {COPIES_MAX}")]
     TooManyCopies { copies: u64 },
     /// Two components claim the same resource.
-    #[error("{what} is taken by '{other}' already: only one component can have it")]
+    #[error("{what} is already used by '{other}': only one component can use it")]
     Taken {
         what: String,
         /// The component that claimed it first.

@@ -56,7 +56,7 @@ impl Graph {
             let sink = topology.sinks.iter().find(|sink| sink.name == *name);
             let (kind, type_name) = match (transform, sink.and_then(|sink| sink.config.as_ref())) {
                 (Some(transform), _) => (Kind::Transform, transform.config.type_name()),
-                (None, Some(config)) => (Kind::Sink, described::sink_type(config)),
+                (None, Some(config)) => (Kind::Sink, config.kind()),
                 (None, None) => (Kind::Sink, "own"),
             };
             nodes.push((Arc::clone(name), kind, type_name.to_owned()));

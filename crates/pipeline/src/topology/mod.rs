@@ -1,6 +1,6 @@
 //! The topology: sources, transforms and sinks, and their connections, described in one TOML file.
 //!
-//! Start at [`Topology::read`]: `read` parses the text into the types of `parts`, and `check` validates the graph.
+//! Start at [`Topology::read`]: `read` parses the text into the structs of `types`, and `check` validates the graph.
 //! Checking reads the files that transforms name; the caller opens sources and sinks.
 
 mod check;
@@ -113,7 +113,7 @@ impl Topology {
                 && config.tls.as_ref().is_none_or(|tls| tls.client_ca.is_none())
                 && !config.address.ip().is_loopback()
             {
-                warn("takes events from everybody who reaches it: set token or client_ca");
+                warn("accepts events from anybody who can reach it: set token or client_ca");
             }
         }
         warnings

@@ -1,4 +1,4 @@
-//! The parts of a topology, as its file describes them.
+//! The types of a topology, as its file describes them.
 
 use crate::buffer::BufferConfig;
 use crate::sink::SinkConfig;

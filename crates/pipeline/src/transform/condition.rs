@@ -75,7 +75,7 @@ impl Condition {
         self.holds_for(&viewed(record))
     }
 
-    /// Returns whether the condition holds for a record that is [`viewed`] already.
+    /// Returns whether the condition holds for an event from [`viewed`], which several conditions can share.
     pub fn holds_for(&self, event: &Event) -> bool {
         self.rule.matches(&View::new(&self.names, event))
     }

@@ -134,7 +134,8 @@ impl Transform for Enrich {
             let found = list.zip(value).and_then(|(list, value)| self.look_up(list, value)).unwrap_or_default();
             (found, view.keys().any(|name| self.is_target(list, name)))
         };
-        // The view takes such values from the original, until it is the record's own.
+        // The view would take forged values from the original line again, so it is copied into the fields, and cleaned
+        // there.
         if is_forged {
             record.adopt_view();
         }
@@ -165,8 +166,7 @@ impl Addresses {
 
     /// Reads the list as one of `lists`.
     ///
-    /// # Errors
-    /// The list is bad, and `lists` are not those of a node.
+    /// The list is invalid, and `lists` has no store of last good copies.
     pub fn open_in(path: &Path, lists: &Lists) -> Result<Self, BadTransform> {
         lists.open(path, Shape::countries()).map(|file| Self(Some(file).into()))
     }

@@ -48,16 +48,16 @@ impl ExchangeConfig {
     pub(super) fn open(&self) -> Result<Exchange, BadTransform> {
         let wrong = |key, why| Err(BadTransform::Setting { key, why });
         let Ok(local) = TimeParser::new(None, &self.time_zone) else {
-            return wrong("time_zone", "is written as \"Europe/Berlin\"");
+            return wrong("time_zone", "must be a zone such as \"Europe/Berlin\"");
         };
         if self.dial_plan.as_ref().is_some_and(|plan| !plan.is_valid()) {
-            return wrong("dial_plan", "has a calling code such as \"49\" as its country, and digits as its prefixes");
+            return wrong("dial_plan", "needs a calling code such as \"49\" as its country, and digits as prefixes");
         }
         if self.domains.iter().any(|(domain, tenant)| domain.is_empty() || model::schema::check_name(tenant).is_err()) {
-            return wrong("domains", "has the name of a tenant for each domain");
+            return wrong("domains", "must map each domain to the name of a tenant");
         }
         if self.trunks.contains(&String::new()) {
-            return wrong("trunks", "has names and addresses");
+            return wrong("trunks", "must not contain an empty name");
         }
         let mut of_records = local.clone();
         if self.records_in_utc {

@@ -64,7 +64,8 @@ pub trait Transform: Send + Sync {
     /// Sees each record of a batch before the first is processed.
     fn preview(&self, _: &mut Record) {}
 
-    /// Keeps the calls under way in the pipeline's joiner, under this name, where they outlast a reload and a restart.
+    /// Stores the transform's calls in progress in the pipeline's joiner under this name, so that they survive a reload
+    /// and a restart.
     fn attach(&self, _: &exchange::Joiner, _name: &str) {}
 }
 
@@ -75,7 +76,7 @@ pub struct Outputs {
     pub passed: Vec<(usize, Record)>,
     /// The records that could not be processed, which become dead letters.
     pub refused: Vec<(Record, Refusal)>,
-    /// The number of records left out as configured.
+    /// The number of records filtered out as configured.
     pub left_out: u64,
     /// The number of records without a readable timestamp; their time of receipt is used.
     pub untimed: u64,
@@ -116,7 +117,7 @@ mod tests {
     fn hostile_expressions_are_refused_when_they_are_read() {
         assert!(regex("pattern", "((a{1,1000}){1,1000}){1,1000}").is_err());
         assert!(regex("pattern", &"a".repeat(REGEX_BYTES_MAX + 1)).is_err());
-        assert!(regex("pattern", r"(?P<a>\w+)\1").is_err(), "what needs backtracking does not compile");
+        assert!(regex("pattern", r"(?P<a>\w+)\1").is_err(), "backreferences do not compile");
     }
 
     #[test]

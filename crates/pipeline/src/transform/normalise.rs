@@ -105,13 +105,13 @@ impl NormaliseConfig {
             return wrong("severity", "must be 0 (unknown) to 6 (fatal)");
         }
         if self.product.as_deref().is_some_and(is_own_product) {
-            return wrong("product", "cannot be the platform's own: only its audit stream speaks for it");
+            return wrong("product", "cannot be the platform's own: that name is reserved for its audit stream");
         }
         if let Some(_object) = self.set.values().find(|value| value.is_object()) {
-            return wrong("set", "has dotted names and plain values");
+            return wrong("set", "must have dotted names and plain values");
         }
         if self.dial_plan.as_ref().is_some_and(|plan| !plan.is_valid()) {
-            return wrong("dial_plan", "has a calling code such as \"49\" as its country, and digits as its prefixes");
+            return wrong("dial_plan", "needs a calling code such as \"49\" as its country, and digits as prefixes");
         }
         if self.time.is_none() && (self.time_format.is_some() || self.time_zone != utc()) {
             return wrong("time", "is needed beside time_format and time_zone: the field that holds the time");

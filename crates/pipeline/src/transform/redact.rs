@@ -163,7 +163,7 @@ impl Redact {
         }
     }
 
-    /// Redacts fields. `view` may have further ones, which detection would derive from these. `is_own` says that
+    /// Redacts fields. `view` may have further ones, which detection would derive from these. `is_parsed` says that
     /// transforms have set them.
     fn redacted(&self, fields: Fields, view: &Fields, is_own: bool) -> Fields {
         let has_derived = copies::has_derived(&fields);

@@ -13,7 +13,7 @@ pub enum Refusal {
     NotCef(&'static str),
     #[error("not LEEF: {0}")]
     NotLeef(&'static str),
-    #[error("no pair of a key and a value")]
+    #[error("no key-value pair")]
     NoPairs,
     /// The field to parse is missing or not a text.
     #[error("field {0} is missing or not a text")]

@@ -68,16 +68,16 @@ pub fn validate(fields: &Fields) -> Result<(), Refusal> {
     let refuse = |attribute: &str, why| {
         Err(Refusal::NotOcsf { class_uid: class_uid.unwrap_or(0), attribute: attribute.to_owned(), why })
     };
-    let Some(uid) = class_uid else { return refuse("class_uid", "is missing or no number") };
+    let Some(uid) = class_uid else { return refuse("class_uid", "is missing or not a number") };
     for attribute in ["activity_id", "category_uid", "severity_id", "time", "type_uid"] {
         if number(attribute).is_none() {
-            return refuse(attribute, "is missing or no number");
+            return refuse(attribute, "is missing or not a number");
         }
     }
     let activity = number("activity_id").unwrap_or(0);
     let category = category_of(uid);
     if number("category_uid") != Some(category.into()) || category > CATEGORY_MAX {
-        return refuse("category_uid", "is not the class's");
+        return refuse("category_uid", "does not match the class");
     }
     if number("type_uid") != Some((u64::from(uid) * 100).saturating_add(activity)) {
         return refuse("type_uid", "is not 100 × class_uid + activity_id");
@@ -93,7 +93,7 @@ pub fn validate(fields: &Fields) -> Result<(), Refusal> {
     let Some(class) = CLASSES.iter().find(|class| class.uid == uid) else { return Ok(()) };
     // An unlisted activity is valid if it is 99 (other), or if the event is of a later version.
     if activity != 99 && activity > u64::from(class.activity_max) && has_listed_activities(fields) {
-        return refuse("activity_id", "is none of the class's");
+        return refuse("activity_id", "is not an activity of the class");
     }
     if let Some(missing) = class.required.iter().find(|attribute| !is_present(fields, attribute)) {
         return refuse(missing, "is missing");

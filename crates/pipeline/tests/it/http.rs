@@ -52,7 +52,7 @@ impl Running {
     /// lines.
     async fn take(&mut self, durable: bool) -> (Vec<String>, Vec<String>) {
         let batch = tokio::time::timeout(SOON, self.batches.recv()).await.expect("no batch came").unwrap();
-        let done = batch.done.expect("a request waits for its answer");
+        let done = batch.done.expect("a request waits for the acknowledgement");
         if durable {
             done.send(()).unwrap();
         }
@@ -102,7 +102,7 @@ async fn good_lines_are_taken_and_bad_ones_are_named_in_the_answer() {
     let (answer, _) = tokio::join!(post(b"{}".to_vec(), "identity"), running.take(false));
     let answer = answer.unwrap();
     assert_eq!((answer.status().as_u16(), answer.headers().contains_key("retry-after")), (503, true));
-    assert_eq!(post(Vec::new(), "identity").await.unwrap().status().as_u16(), 200, "nothing is no mistake");
+    assert_eq!(post(Vec::new(), "identity").await.unwrap().status().as_u16(), 200, "an empty body is valid");
 }
 
 #[tokio::test]

@@ -97,7 +97,7 @@ impl Running {
     /// Takes the next batch and acknowledges it if `durable` is set. Returns the messages of its events.
     async fn take(&mut self, durable: bool) -> Vec<String> {
         let batch = self.batch().await;
-        let done = batch.done.expect("a request waits for its answer");
+        let done = batch.done.expect("a request waits for the acknowledgement");
         if durable {
             done.send(()).unwrap();
         }

@@ -136,7 +136,7 @@ async fn what_a_buffer_holds_for_a_file_survives_a_stop_and_is_written_once() {
     assert_eq!(found.len(), 1, "{found:?}");
     let all = rows(std::fs::read(&found[0]).unwrap());
     assert_eq!(all.len(), 700);
-    assert!(all.iter().all(|row| row["raw"] == Field::Null), "lines leave only where they may");
+    assert!(all.iter().all(|row| row["raw"] == Field::Null), "raw lines are written only with `raw = true`");
     world.pipeline.stop().await;
     let world = World::start(folder.path(), &settings(1)).await;
     assert_eq!(world.pipeline.monitor().status().components["lake"].buffered_events, 0, "it was confirmed");

@@ -38,7 +38,7 @@ fn sink(is_up: bool) -> (Sinks, mpsc::UnboundedReceiver<String>) {
 }
 
 async fn next(seen: &mut mpsc::UnboundedReceiver<String>) -> String {
-    tokio::time::timeout(SOON, seen.recv()).await.expect("it arrives").unwrap()
+    tokio::time::timeout(SOON, seen.recv()).await.expect("a delivery is attempted in time").unwrap()
 }
 
 fn listener(name: &str, address: &str) -> String {
@@ -106,7 +106,7 @@ async fn is_let_in(address: std::net::SocketAddr, token: &str) -> bool {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let mut status = [0_u8; 10];
     stream.write_all(request.as_bytes()).await.unwrap();
-    tokio::time::timeout(SOON, stream.read_exact(&mut status)).await.expect("it is answered").unwrap();
+    tokio::time::timeout(SOON, stream.read_exact(&mut status)).await.expect("the response arrives in time").unwrap();
     &status == b"HTTP/1.1 2"
 }
 

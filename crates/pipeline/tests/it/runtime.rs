@@ -42,15 +42,15 @@ impl Seen {
                 changed.await;
             }
         };
-        tokio::time::timeout(SOON, waiting).await.expect("it arrives")
+        tokio::time::timeout(SOON, waiting).await.expect("the events arrive in time")
     }
     fn answer(&self, body: &str) -> Result<(), Refused> {
-        assert!(!std::mem::take(&mut *self.breaks.lock()), "it breaks");
+        assert!(!std::mem::take(&mut *self.breaks.lock()), "the sink panics as scripted");
         if *self.is_closed.lock() {
             return Err(Refused::Later("closed".into()));
         }
         if self.hates.lock().is_some_and(|word| body.contains(word)) {
-            return Err(Refused::Never("hated".into()));
+            return Err(Refused::Never("rejected word".into()));
         }
         self.bodies.lock().push(body.to_owned());
         self.changed.notify_waiters();
@@ -109,7 +109,7 @@ impl Inlet for Doors {
     async fn take(&self, tenant: &str, events: Vec<RawEvent>) -> Result<(), Refused> {
         self.tenants.lock().insert(tenant.to_owned());
         for event in events {
-            let place = event.position.expect("the source has places");
+            let place = event.position.expect("the source has positions");
             let mut next = self.next.lock();
             let next = next.entry(place.stream).or_default();
             if place.sequence >= *next {
@@ -182,7 +182,7 @@ async fn until(mut is_so: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(SOON, waiting).await.expect("it happens");
+    tokio::time::timeout(SOON, waiting).await.expect("the condition holds in time");
 }
 
 const BOTH: &str = "
@@ -264,7 +264,7 @@ async fn what_cannot_be_dealt_with_is_a_dead_letter_and_can_be_replayed() {
     assert_eq!(world.outside.wait_for(2).await[1], r#"{"n":"bad"}"#);
     assert_eq!(world.copy.wait_for(2).await.len(), 2, "the replay went to the sink that refused it, and nowhere else");
     assert_eq!(dead::list(&dead_letters_folder(folder.path()), &Files::plain()).unwrap().0.len(), 1);
-    tokio::time::timeout(SOON, world.witness.changed.notified()).await.expect("it is put on record");
+    tokio::time::timeout(SOON, world.witness.changed.notified()).await.expect("the replay is audited");
     let acts = world.witness.acts.lock().clone();
     assert_eq!((acts.len(), acts[0].doing, acts[0].count, &*acts[0].by), (1, Doing::Replay, 1, "ann"));
     world.pipeline.stop().await;
@@ -277,12 +277,12 @@ async fn a_full_queue_holds_the_source_back_and_nothing_is_dropped() {
     *world.outside.is_closed.lock() = true;
     let lines: Vec<String> = (0..512).map(|n| format!("{{\"n\":{n}}}")).collect();
     let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
-    let mut told = Vec::new();
+    let mut acks = Vec::new();
     let mut held_back = false;
     for _ in 0..200 {
         let given = tokio::time::timeout(Duration::from_millis(500), world.give(&lines)).await;
         match given {
-            Ok(done) => told.push(done),
+            Ok(done) => acks.push(done),
             Err(_) => {
                 held_back = true;
                 break;
@@ -293,8 +293,8 @@ async fn a_full_queue_holds_the_source_back_and_nothing_is_dropped() {
     let counts = world.pipeline.monitor().status().components;
     assert!(counts["outside"].buffered_events <= 8_192 && counts["outside"].dropped == 0);
     *world.outside.is_closed.lock() = false;
-    let count = told.len();
-    for told in told {
+    let count = acks.len();
+    for told in acks {
         soon(told).await.unwrap();
     }
     world.outside.wait_for(count * 512).await;
@@ -405,7 +405,7 @@ async fn where_ways_meet_again_nothing_is_lost_and_what_is_read_again_is_known()
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(SOON, is_told).await.expect("all of it is told");
+        tokio::time::timeout(SOON, is_told).await.expect("all events are sent");
         assert!(world.pipeline.stop().await);
         // Deletes the checkpoint, so that the source reads everything again.
         std::fs::remove_dir_all(folder.path().join("sources")).unwrap();

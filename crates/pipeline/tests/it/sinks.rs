@@ -112,10 +112,10 @@ async fn a_webhook_that_is_still_at_work_is_asked_again_and_one_that_is_busy_whe
     let busy = Deed::AnswerWith(429, "Retry-After: 300", vec![]);
     let (receiver, sink) = webhook(&authority, vec![conflict, Deed::Answer(423, vec![]), busy]).await;
     let one = [notice("a")];
-    let why = "answer 409 Conflict: the first attempt is not done".to_owned();
+    let why = "status 409 Conflict: the first attempt is not done".to_owned();
     assert_eq!(sink.deliver(&one).await, (0, Err(Refused::Later(why))));
     assert_eq!(later(sink.deliver(&one).await), 0);
-    let after = Refused::After(Duration::from_secs(300), "answer 429 Too Many Requests".to_owned());
+    let after = Refused::After(Duration::from_secs(300), "status 429 Too Many Requests".to_owned());
     assert_eq!(sink.deliver(&one).await, (0, Err(after)));
     assert_eq!(sink.deliver(&one).await, (1, Ok(())));
     assert_eq!(receiver.requests().len(), 4);
@@ -397,7 +397,7 @@ async fn a_service_gets_the_secrets_from_files_and_no_error_repeats_them() {
     config.resolve(authority.path("url").parent().unwrap());
     let sink = config.open("pager", &clock()).unwrap();
     let one = [notice("incident/1/2")];
-    let why = "answer 404 Not Found: no /hook/… for …".to_owned();
+    let why = "status 404 Not Found: no /hook/… for …".to_owned();
     assert_eq!(sink.deliver(&one).await, (0, Err(Refused::Later(why))));
     later(sink.deliver(&one).await);
     never(sink.deliver(&one).await);
@@ -491,12 +491,12 @@ async fn a_mail_waits_while_the_account_is_refused_and_then_has_a_new_token() {
 async fn a_mail_is_given_up_only_if_it_or_its_recipient_is_at_fault() {
     let authority = Authority::new();
     for (reply, expected) in [
-        ("554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException", "not now"),
-        ("554 5.2.2 mailbox full", "not now"),
-        ("554 5.2.252 SendAsDenied", "not now"),
-        ("550 5.1.8 Access denied, bad outbound sender", "not this one now"),
-        ("550 5.1.1 Sender address rejected", "not this one now"),
-        ("554 Sending paused for this account", "not this one now"),
+        ("554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException", "temporary error: "),
+        ("554 5.2.2 mailbox full", "temporary error: "),
+        ("554 5.2.252 SendAsDenied", "temporary error: "),
+        ("550 5.1.8 Access denied, bad outbound sender", "temporary error for this notification"),
+        ("550 5.1.1 Sender address rejected", "temporary error for this notification"),
+        ("554 Sending paused for this account", "temporary error for this notification"),
         ("550 5.1.10 Recipient not found", "refused"),
         ("552 5.3.4 Message too big", "refused"),
     ] {

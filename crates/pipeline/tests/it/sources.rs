@@ -65,7 +65,7 @@ async fn until(mut holds: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), all).await.expect("it never happened");
+    tokio::time::timeout(Duration::from_secs(30), all).await.expect("the condition holds in time");
 }
 
 #[tokio::test]
@@ -124,7 +124,7 @@ async fn a_changed_certificate_is_used_for_the_next_connection_and_a_broken_one_
     let first = shown().await;
     assert_eq!(shown().await, first);
     // Writes new files and renames them, as tools that renew certificates do.
-    let replace = |from: &str, to: &str| std::fs::rename(authority.path(from), authority.path(to)).unwrap();
+    let replace = |old: &str, new: &str| std::fs::rename(authority.path(old), authority.path(new)).unwrap();
     authority.issue("next");
     replace("next.key", "server.key");
     assert_eq!(shown().await, first, "a key without its certificate is not used");
@@ -313,7 +313,7 @@ async fn open(config: &str, folder: &Path) -> Box<dyn Source> {
 
 /// Returns the next batch without acknowledging it.
 async fn batch(from: &mut Receiver<Batch>) -> Batch {
-    tokio::time::timeout(Duration::from_secs(30), from.recv()).await.expect("no batch came").expect("it ended")
+    tokio::time::timeout(Duration::from_secs(30), from.recv()).await.expect("no batch came").expect("source ended")
 }
 
 fn texts(batch: &Batch) -> Vec<(u64, String)> {

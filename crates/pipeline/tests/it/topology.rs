@@ -115,38 +115,38 @@ fn faults_are_found_with_their_lines_and_what_to_do() {
     let copy = "[sinks.copy]\ntype = 'directory'\nfolder = 'out'\ninputs = ['lines']\n";
     check(
         &format!("{SOURCE}{}", copy.replace("'lines'", "'lnes'")),
-        &["8: copy: there is no 'lnes' to listen to: did you mean 'lines'?"],
+        &["8: copy: unknown input 'lnes': did you mean 'lines'?"],
     );
-    check(&format!("{SOURCE}{}", filter("a", "'lines'")), &["5: a: nobody listens to 'a'"]);
-    check(&format!("{}{}", filter("a", "'b'"), filter("b", "'a'")), &["1: a: events would go round for ever: "]);
-    check(&format!("{SOURCE}{copy}{}", copy.replace("copy", "more")), &["9: more: folder ./out is taken by 'copy'"]);
+    check(&format!("{SOURCE}{}", filter("a", "'lines'")), &["5: a: unused output 'a'"]);
+    check(&format!("{}{}", filter("a", "'b'"), filter("b", "'a'")), &["1: a: transforms form a cycle: "]);
+    check(
+        &format!("{SOURCE}{copy}{}", copy.replace("copy", "more")),
+        &["9: more: folder ./out is already used by 'copy'"],
+    );
     check(
         &format!("{SOURCE}{}", SOURCE.replace("lines", "again")),
-        &["5: again: tcp 127.0.0.1:6514 is taken by 'lines'"],
+        &["5: again: tcp 127.0.0.1:6514 is already used by 'lines'"],
     );
     check(&format!("{SOURCE}{}", copy.replace("copy", "lines")), &["5: lines: another component has this name"]);
-    check(&format!("{SOURCE}{}", copy.replace("copy", "audit")), &["5: audit: this name is the platform's own"]);
+    check(&format!("{SOURCE}{}", copy.replace("copy", "audit")), &["5: audit: this name is reserved"]);
     check(&format!("{SOURCE}[sinks.detector]\ninputs = ['alerts']\n"), &["5: detector: 'alerts' must not reach"]);
-    check(
-        &format!("{SOURCE}[sinks.detector]\ninputs = ['lines']\nurl = 1\n"),
-        &["7: detector: the platform's own sink"],
-    );
+    check(&format!("{SOURCE}[sinks.detector]\ninputs = ['lines']\nurl = 1\n"), &["7: detector: the built-in sink"]);
     check(&SOURCE.replace("mode", "mood"), &["3: lines: unknown field `mood`"]);
     check(&SOURCE.replace("127.0.0.1:6514", "nowhere"), &["1: lines: invalid socket address"]);
     check(
         &format!("{SOURCE}{}", copy.replace("'lines'", "'lines', 'lines'")),
-        &["8: copy: it listens to 'lines' twice"],
+        &["8: copy: input 'lines' is listed twice"],
     );
-    check(&copy.replace("'lines'", ""), &["4: copy: it needs inputs"]);
-    check(&copy.replace("inputs = ['lines']\n", ""), &["1: copy: it needs inputs"]);
+    check(&copy.replace("'lines'", ""), &["4: copy: missing inputs"]);
+    check(&copy.replace("inputs = ['lines']\n", ""), &["1: copy: missing inputs"]);
     check("[sauces.a]\n", &["1: there is no section 'sauces'"]);
     check("[sources.a\n", &["1: not TOML"]);
     check("[sources.A]\ntype = 'syslog'\n", &["1: A: a name is made of"]);
     let route = "[transforms.r]\ntype = 'route'\ninputs = ['lines']\nways.x = { a = 1 }\n";
-    check(&format!("{SOURCE}{route}[sinks.detector]\ninputs = ['r.x']\n"), &["5: r: nobody listens to 'r.unmatched'"]);
+    check(&format!("{SOURCE}{route}[sinks.detector]\ninputs = ['r.x']\n"), &["5: r: unused output 'r.unmatched'"]);
     check(
         &format!("{SOURCE}{route}[sinks.detector]\ninputs = ['r']\n"),
-        &["10: detector: there is no 'r' to listen to: did you mean 'r.unmatched'?"],
+        &["10: detector: unknown input 'r': did you mean 'r.unmatched'?"],
     );
     let regex = "[transforms.p]\ntype = 'parse'\nformat = 'regex'\npattern = '('\ninputs = ['lines']\n";
     check(&format!("{SOURCE}{regex}[sinks.detector]\ninputs = ['p']\n"), &["5: p: pattern: regex parse error"]);
@@ -164,7 +164,7 @@ fn one_event_is_not_copied_without_bound() {
         before = format!("'a{level}', 'b{level}'");
     }
     text += &format!("[sinks.detector]\ninputs = [{before}]\n");
-    check(&text, &["61: detector: one event would reach it by 128 ways"]);
+    check(&text, &["61: detector: one event would reach it by 128 paths"]);
 }
 
 proptest::proptest! {
@@ -253,7 +253,7 @@ folder = 'kept'
     assert!(found[0].starts_with("t.toml:2: posted: ") && found[0].contains("posted.token"), "{}", found[0]);
     assert!(found[1].starts_with("t.toml:6: lines: ") && found[1].contains("no.pem"), "{}", found[1]);
     assert!(found[2].starts_with("t.toml:11: soc: ") && found[2].contains("at least 16"), "{}", found[2]);
-    assert!(!folder.path().join("kept").exists(), "looking makes nothing");
+    assert!(!folder.path().join("kept").exists(), "the check creates no folder");
     std::fs::write(folder.path().join("soc.secret"), "sixteen bytes or more").unwrap();
     assert_eq!(topology.look("t.toml", &clock).len(), 2);
 }

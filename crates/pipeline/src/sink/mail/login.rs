@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The longest lifetime of a token that is believed, in seconds.
+/// The cap on the lifetime that the token endpoint reports, in seconds.
 const TOKEN_SECONDS_MAX: u64 = 3_600;
 /// The replies for missing or failed authentication (RFC 4954).
 const REFUSAL_CODES: [&str; 4] = ["530", "534", "535", "538"];
@@ -98,7 +98,7 @@ impl Login {
         }))
     }
 
-    /// Returns the present credentials, and the mechanisms by which they may be sent.
+    /// Returns the current credentials, and the mechanisms by which they may be sent.
     pub(super) async fn credentials(&self, username: &str) -> Result<(Credentials, Vec<Mechanism>), Refused> {
         let credentials = |secret: String| Credentials::new(username.to_owned(), secret);
         let token = match self {
@@ -124,13 +124,13 @@ impl TokenClient {
         if let Some((token, _)) = kept.filter(|(_, until)| Instant::now() < *until) {
             return Ok(token);
         }
-        let why = |refused: Refused| match refused {
+        let into_reason = |refused: Refused| match refused {
             Refused::Later(why) | Refused::After(_, why) | Refused::Aside(why) | Refused::Never(why) => why,
         };
         let request = self.client.post(&self.url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         let response = request.body(self.form.clone()).send().await;
-        let response = response.map_err(|error| why(http::transport_error(&error)))?;
-        let body = http::check_response_hiding(response, &self.secrets).await.map_err(why)?;
+        let response = response.map_err(|error| into_reason(http::transport_error(&error)))?;
+        let body = http::check_response_hiding(response, &self.secrets).await.map_err(into_reason)?;
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let token = body["access_token"].as_str().ok_or("the response has no access_token")?.to_owned();
         // Half of the lifetime leaves room for slow deliveries.

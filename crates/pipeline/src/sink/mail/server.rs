@@ -27,7 +27,7 @@ impl Server {
         Ok(())
     }
 
-    /// Offers a mail as far as its recipients, and takes it back.
+    /// Sends `MAIL` and `RCPT`, and then `RSET` instead of the mail.
     pub(super) async fn offer(&self, login: Login, envelope: &Envelope) -> Result<(), Error> {
         let mut connection = self.connect(login).await?;
         let is_ascii = |address: &Address| AsRef::<str>::as_ref(address).is_ascii();

@@ -145,7 +145,7 @@ impl Sink for Parquet {
         self.wants.admit(notification)
     }
     async fn deliver(&self, _notifications: &[Notification]) -> (usize, Result<(), Refused>) {
-        (0, Err(Refused::Never("files of Parquet hold events, and nothing else".to_owned())))
+        (0, Err(Refused::Never("a Parquet sink accepts only events".to_owned())))
     }
     fn bulk(&self) -> Option<&dyn Bulk> {
         Some(self)

@@ -32,8 +32,8 @@ pub enum Format {
 }
 
 impl Format {
-    /// Returns whether a notification is sent in this format. People read the services, so they get only an incident's
-    /// news.
+    /// Returns whether a notification is sent in this format. People read Slack and PagerDuty, so those get only the
+    /// notable changes of an incident.
     pub(super) fn reports(self, notification: &Notification) -> bool {
         let is_routine =
             |details: Value| !has_news(&details) && (self != Self::Pagerduty || ended_keys(&details).next().is_none());
@@ -42,7 +42,7 @@ impl Format {
             || !serde_json::from_str::<Value>(&notification.body).is_ok_and(is_routine)
     }
 
-    /// Returns whether a notification ends alerts that a sink with this filter may have opened in PagerDuty.
+    /// Returns whether a notification resolves alerts that a sink with this filter may have opened in PagerDuty.
     pub(super) fn ends_alerts(self, notification: &Notification, wants: &Wants) -> bool {
         if self != Self::Pagerduty || notification.topic != Topic::Incident {
             return false;
@@ -78,7 +78,8 @@ impl Format {
         })
     }
 
-    /// Corrects the outcome where a service reports wrong settings with a status that otherwise ends the attempts.
+    /// Returns a temporary error if a service reports wrong settings with a success or a permanent error, so that the
+    /// notification is retried.
     pub(super) fn outcome(self, response: Result<Vec<u8>, Refused>) -> Result<(), Refused> {
         let has_failed = |body: &[u8]| serde_json::from_slice::<Value>(body).is_ok_and(|body| body["ok"] == false);
         match (self, response) {
@@ -122,7 +123,7 @@ fn slack(notification: &Notification) -> Value {
     })
 }
 
-/// Escapes Slack's control characters, and breaks up addresses, which its programs would make links.
+/// Escapes Slack's control characters, and defangs URLs, which its clients would turn into links.
 fn escaped(text: &str) -> String {
     let text = line(text, SECTION_BYTES_MAX);
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace("://", "[:]//")
@@ -130,7 +131,7 @@ fn escaped(text: &str) -> String {
 
 fn pagerduty(notification: &Notification, routing_key: &str) -> Value {
     let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
-    // A notification has the incident's present status, so a late retry cannot undo a newer one. The ids are OCSF's.
+    // A notification has the incident's current status, so a late retry cannot undo a newer one. The ids are OCSF's.
     let action = match (notification.topic, details["status_id"].as_u64()) {
         (Topic::Incident, _) if details["unmapped"]["merged_into"].is_string() => "resolve",
         (Topic::Incident, Some(4 | 5)) => "resolve",
@@ -245,7 +246,8 @@ pub fn dedup_key(notification: &Notification) -> String {
     within_limit(shared.unwrap_or_else(|| notification.key.clone()))
 }
 
-/// Names the tenants whose events a notification is about, which the platform's rules find for all. Else its owner.
+/// Lists the tenants whose events caused a notification: the platform's rules match events of all tenants. Falls back
+/// to the notification's own tenant.
 fn tenants(notification: &Notification, details: &Value) -> String {
     let observables = details["observables"].as_array().into_iter().flatten();
     let of_finding = observables.filter(|one| one["name"] == TENANT_FIELD).map(|one| &one["value"]);

@@ -62,7 +62,7 @@ impl BadgeConfig {
 }
 
 /// Converts the rows below the header into events; without a valid header, every row after the first is rejected.
-/// `chunk.beginning` is the start of the file. Adds the number of unknown directions and outcomes to `unread`.
+/// `chunk.beginning` is the start of the file. Adds the number of unknown directions and outcomes to `unknown_words`.
 fn rows(parser: &RowParser, chunk: Chunk, received_ms: u64, unread: &mut u64) -> Batch {
     let header = parser.locate(&chunk.beginning);
     let header_line = header.as_ref().map_or(1, |header| header.line);
@@ -91,7 +91,7 @@ pub(super) fn fuzz(file: &[u8]) {
         columns = { time = 'When', person = 'Who', badge = 'No', outcome = 'Result', direction = 'Way' }\n";
     static PARSERS: LazyLock<[RowParser; 2]> = LazyLock::new(|| {
         ["", "time_format = '%d.%m.%Y %H:%M'"].map(|more| {
-            let config = toml::from_str(&format!("{TEXT}{more}")).expect("the description is sound");
+            let config = toml::from_str(&format!("{TEXT}{more}")).expect("the config is valid");
             RowParser::of(&config).expect("the zone is known")
         })
     });

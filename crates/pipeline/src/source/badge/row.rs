@@ -17,7 +17,7 @@ const OTHER_MAX: usize = 64;
 /// The maximum number of columns in a table.
 const COLUMNS_MAX: usize = 256;
 
-/// A parser for the rows of badge files. `names` has the name in the file of each configured column.
+/// A parser for the rows of badge files. `column_names` has the name in the file of each configured column.
 #[derive(Clone, Debug)]
 pub(super) struct RowParser {
     names: BTreeMap<Column, String>,
@@ -27,7 +27,7 @@ pub(super) struct RowParser {
     words: BTreeMap<String, String>,
 }
 
-/// The header of a table: `indexes` locates the configured columns, and `other` has index and name of the rest.
+/// The header of a table: `indexes` locates the configured columns, and `extra_columns` has index and name of the rest.
 #[derive(Debug)]
 pub(super) struct Header {
     pub(super) line: u64,
@@ -49,8 +49,7 @@ impl RowParser {
 
     /// Finds the header and the delimiter at the beginning of a file.
     ///
-    /// # Errors
-    /// The column that the first row lacks, if no row contains all of them.
+    /// The column that is missing from the first row, if no row contains all of them.
     pub(super) fn locate(&self, beginning: &[u8]) -> Result<Header, RejectReason> {
         let found = header::find(beginning, self.delimiter, |row, delimiter, line| self.header(row, delimiter, line));
         found.map(|(header, _)| header).map_err(|first| first.unwrap_or(RejectReason::Empty))

@@ -39,7 +39,7 @@ pub(super) struct FileEntry {
     pub(super) size: u64,
     /// The position up to which all records are durable in the pipeline.
     pub(super) place: Cursor,
-    /// The offsets after `place` at which joined records end because the file was quiet. A source that joins nothing
+    /// The offsets after `position` at which joined records end because the file was idle. A source that joins nothing
     /// writes none, so earlier versions read its checkpoint.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) ends: BTreeSet<u64>,

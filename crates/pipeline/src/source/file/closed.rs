@@ -58,7 +58,7 @@ pub(super) struct Closed {
 }
 
 impl Closed {
-    /// Finds the segments of a checkpoint. Those beside a new one are of an earlier one, and are deleted.
+    /// Finds the segments of a checkpoint. If the checkpoint is new, existing segments are stale and are deleted.
     pub(super) fn open(checkpoint: &Path, files: Files, is_new: bool) -> io::Result<Self> {
         let folder = checkpoint.with_extension("closed");
         let mut unloaded = BTreeSet::new();
@@ -71,13 +71,13 @@ impl Closed {
         Ok(Self { folder, files, known: BTreeMap::new(), uses: BTreeMap::new(), unloaded, swept: None })
     }
 
-    /// Loads some segments. Returns whether all are loaded; nothing else may be asked before.
+    /// Loads some segments. Returns whether all are loaded; the index must not be queried before that.
     pub(super) fn load(&mut self) -> bool {
         for _ in 0..LOADED_MAX {
             let Some(segment) = self.unloaded.pop_first() else { return true };
             match self.read(segment) {
                 Ok(files) => self.note(segment, &files),
-                Err(error) => tracing::error!(%error, segment, "positions are lost: their files are read again"),
+                Err(error) => tracing::error!(%error, segment, "cannot load file positions: the files are read again"),
             }
         }
         false
@@ -87,7 +87,7 @@ impl Closed {
         self.known.is_empty()
     }
 
-    /// Notes that a file exists. Returns whether it has changed since it was closed, or `None` if it never was.
+    /// Marks a file as seen. Returns whether it has changed since it was closed, or `None` if it never was closed.
     pub(super) fn has_changed(&mut self, path: &Path, metadata: &Metadata) -> Option<bool> {
         let known = self.known.get_mut(&id(path, metadata))?;
         known.is_seen = true;
@@ -113,7 +113,8 @@ impl Closed {
         Ok(())
     }
 
-    /// Forgets the files that are gone, if it is time or there is no room. Call it after a whole pass.
+    /// Forgets the files that were not seen since the last sweep, if a sweep is due or the index is full. Call it after
+    /// a complete pass.
     pub(super) fn sweep(&mut self, now: Duration) {
         if now < *self.swept.get_or_insert(now) + KEPT && self.known.len() < CLOSED_MAX {
             return;
@@ -134,7 +135,8 @@ impl Closed {
         let stored_bytes = stored.len();
         let bytes = self.files.unseal(stored)?;
         let Segment::First(files) = decode(&bytes).map_err(io::Error::other)?;
-        // The segment is from before the node had a key. After a failure, the next start tries again.
+        // The segment is plaintext from before the node had a key, so it is encrypted now. After a failure, the next
+        // start tries again.
         if self.files.key().is_some() && bytes.len() == stored_bytes {
             let _ = replace(&self.path(segment), &self.files.seal(bytes));
         }
@@ -153,13 +155,13 @@ impl Closed {
     fn release(&mut self, segment: u32) {
         if *self.uses.entry(segment).and_modify(|uses| *uses -= 1).or_default() == 0 {
             self.uses.remove(&segment);
-            // A segment that stays is outdated by later ones.
+            // If the removal fails, later segments override this one.
             let _ = std::fs::remove_file(self.path(segment));
         }
     }
 }
 
-/// Identifies a file. The inode of a closed file can be reused, so its time of birth counts too, or else its path.
+/// Identifies a file. The inode of a closed file can be reused, so its creation time counts too, or else its path.
 fn id(path: &Path, metadata: &Metadata) -> u64 {
     let born = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     match born.filter(|born| !born.is_zero()) {

@@ -65,7 +65,7 @@ impl Walk {
         let wants_all = self.with_neighbours && at + 1 == parts.len();
         let Some(mut entries) = entries else {
             let is_wild = |part: &Pattern| part.as_str().contains(['*', '?', '[']);
-            // A file may come later, but a missing folder is mostly a typo.
+            // A missing file may appear later, but a missing folder is usually a typo.
             if !parts[..at].iter().any(is_wild) && !path.try_exists()? {
                 return Err(io::Error::other("there is no such folder"));
             }
@@ -114,7 +114,7 @@ pub(super) fn find_renamed(path: &Path, key: (u64, u64)) -> Option<PathBuf> {
 pub(super) fn find_copies(path: &Path) -> Vec<PathBuf> {
     let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else { return Vec::new() };
     let entries = std::fs::read_dir(folder).into_iter().flatten().take(ENTRIES_MAX).flatten();
-    // A number or a date stands after the name, or before its extension.
+    // Rotation adds a number or a date after the name, or before its extension.
     let without_number = |name: &OsStr| name.to_string_lossy().replace(|one: char| "0123456789.-_".contains(one), "");
     let alike = entries.filter(|entry| without_number(&entry.file_name()) == without_number(name));
     let written = |entry: std::fs::DirEntry| {

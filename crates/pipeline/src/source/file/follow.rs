@@ -60,8 +60,8 @@ impl<T: FnMut(Chunk, u64) -> Batch + Send + 'static> Source for Follow<T> {
         Box::pin(async move {
             let Self { mut tail, poll, clock, counters, mut convert } = *self;
             let mut pending: VecDeque<Pending> = VecDeque::new();
-            // `unstored` counts the batches acknowledged since the last forced store of the checkpoint. `must_pause`
-            // skips one round of reading after a lost batch.
+            // The count of acknowledged batches restarts at each forced store of the checkpoint. `must_pause` skips one
+            // round of reading after a lost batch.
             let mut unstored = 0;
             let mut must_pause = false;
             loop {
@@ -149,7 +149,7 @@ fn read_round(
         failed = tail.store().err();
     }
     if let Some(error) = failed {
-        tracing::warn!(%error, "the checkpoint of followed files cannot be stored");
+        tracing::warn!(%error, "cannot store the checkpoint of followed files");
     }
     (tail, chunks)
 }

@@ -37,7 +37,7 @@ impl Join {
 }
 
 impl Joiner {
-    /// Returns the length of the first record, or `None` if it may go on. With `is_last`, no bytes follow.
+    /// Returns the length of the first record, or `None` if it may continue. With `is_last`, no bytes follow.
     pub(super) fn end(&self, bytes: &[u8], is_last: bool) -> Option<usize> {
         let mut end = Framing::Lines.end(bytes)?;
         for line in bytes[end..].split_inclusive(|byte| *byte == b'\n').take(LINES_MAX - 1) {

@@ -89,7 +89,7 @@ impl FileConfig {
         problems
     }
 
-    /// Returns the records of a file that has these lines.
+    /// Joins lines into records, as the source would in a file.
     pub(crate) fn records(&self, lines: &[String]) -> Vec<String> {
         let joiner = self.join.as_ref().and_then(|join| join.compile().ok());
         joiner.map_or_else(|| lines.to_vec(), |joiner| joiner.records(&(lines.join("\n") + "\n")))
@@ -168,7 +168,7 @@ pub(super) fn problems(paths: &[PathBuf], poll_milliseconds: u64) -> Vec<Invalid
         }
     }
     if poll_milliseconds == 0 {
-        problems.push(Invalid::new("poll_milliseconds", "wait at least 1 millisecond between looks"));
+        problems.push(Invalid::new("poll_milliseconds", "write at least 1 millisecond"));
     }
     problems
 }

@@ -21,7 +21,7 @@ pub(super) const TAIL_SIZE_BYTES: usize = 64;
 
 pub(super) struct OpenFile {
     pub(super) file: File,
-    /// The read position. It runs ahead of the durable position, `place` in the checkpoint.
+    /// The read position. It runs ahead of the durable one, `position` in the checkpoint.
     pub(super) cursor: Cursor,
     /// The bytes whose hashes are in `cursor`.
     head: Vec<u8>,
@@ -35,7 +35,7 @@ pub(super) struct OpenFile {
     pub(super) quiet_since: Option<Duration>,
     /// Whether the rest of the file is returned as a record although it has no newline.
     pub(super) flush: bool,
-    /// The lines at the read position that wait for the rest of their joined record. They outlast a truncation here.
+    /// The lines at the read position that wait for the rest of their joined record. This copy survives a truncation.
     pub(super) held: Bytes,
 }
 

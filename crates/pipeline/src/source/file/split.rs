@@ -19,10 +19,11 @@ pub(crate) struct Record {
     pub(crate) bytes: Result<Bytes, RejectReason>,
 }
 
-/// Splits the bytes of one read into records. `skips` is set inside an oversized line, whose rest is discarded.
+/// Splits the bytes of one read into records. `is_skipping` is set inside an oversized line, whose rest is discarded.
 pub(super) struct Splitter {
     pub(super) encoding: Encoding,
-    /// The number of bytes processed: `at` after decoding to UTF-8, `consumed` as stored in the file (maybe UTF-16).
+    /// The number of bytes processed after decoding to UTF-8. `consumed` counts them as stored in the file (maybe
+    /// UTF-16).
     at: usize,
     pub(super) consumed: usize,
     pub(super) lines: u64,

@@ -49,7 +49,7 @@ struct Pass {
     listed: BTreeMap<(u64, u64), PathBuf>,
     /// The files to open, by the time of their last write, each with whether it matches.
     waiting: BTreeSet<(Duration, PathBuf, bool)>,
-    /// The number of further files to open.
+    /// The number of files to open that did not fit into `waiting`.
     left: u64,
     /// The number of files and folders that cannot be read.
     failed: u64,
@@ -83,7 +83,7 @@ pub(crate) struct Chunk {
     pub(crate) end: Cursor,
 }
 
-/// The followed files of a source, by number. `state` has all that are tracked, `files` those of them that are open.
+/// The followed files of a source, by number. `checkpoint` has all that are tracked, `open_files` those that are open.
 pub(crate) struct Tail {
     settings: Settings,
     state: Checkpoint,
@@ -91,7 +91,7 @@ pub(crate) struct Tail {
     /// The number of the file that was read last. Files are read round robin.
     last_file: u64,
     closed: Closed,
-    /// The pass under way, the last whole one, and the number of whole ones.
+    /// The pass in progress. The next two fields are the last complete pass, and the number of complete passes.
     walk: Option<(Walk, Pass)>,
     pass: Pass,
     passes: u64,
@@ -99,7 +99,7 @@ pub(crate) struct Tail {
     is_new: bool,
     /// The time of the last scan, since 1970.
     wall: Duration,
-    /// Whether `state` differs from the checkpoint file.
+    /// Whether `checkpoint` differs from its file.
     is_changed: bool,
     /// Whether a new file's number must be stored before any record is returned.
     must_store: bool,
@@ -143,7 +143,7 @@ impl Tail {
         failed + left + if is_overdue { waiting.len() as u64 } else { 0 }
     }
 
-    /// Returns whether the next scan should follow without a pause: at the start, and during a backlog.
+    /// Returns whether the next scan should follow without a delay: at the start, and during a backlog.
     pub(crate) fn is_hurried(&self) -> bool {
         let has_backlog =
             self.walk.as_ref().is_some_and(|(_, next)| self.pass.left > 0 || next.waiting.len() > STEPS_MAX);
@@ -239,7 +239,8 @@ impl Tail {
         }
         if let Some((open, entry)) = self.files.get_mut(&number).zip(self.state.files.get_mut(&number)) {
             entry.size = metadata.len();
-            // Files without a last newline would otherwise each keep their place for seconds.
+            // Dates the size from the last write. Otherwise each file without a final newline would stay open for
+            // seconds.
             if is_crowded {
                 open.stable = (entry.size, now.saturating_sub(self.wall.saturating_sub(written(&metadata))));
                 open.flush = open.is_flush_due(now);
@@ -347,7 +348,7 @@ impl Tail {
                 }
                 self.track(file, entry.path.clone(), entry.key(), false);
             }
-            Err(error) => tracing::debug!(%error, path = %entry.path.display(), "a file cannot be read"),
+            Err(error) => tracing::debug!(%error, path = %entry.path.display(), "cannot read file"),
         }
     }
 
@@ -370,7 +371,7 @@ impl Tail {
         if now.saturating_sub(since) < self.settings.quiet {
             return;
         }
-        // The file is quiet: its unterminated rest is read first, and a later scan closes it.
+        // The file is idle: its unterminated rest is read first, and a later scan closes it.
         if size > open.cursor.offset && !open.flush {
             open.flush = true;
         } else if size == open.cursor.offset && self.closed.is_empty() {
@@ -401,11 +402,12 @@ impl Tail {
         }
     }
 
-    /// Logs an error once for each path. Returns 1, or 0 if there only is no such file.
+    /// Logs an error once for each path. Returns the number of errors to count: 0 if the file merely does not exist,
+    /// else 1.
     fn note_failure(&mut self, path: &Path, error: &io::Error) -> u64 {
         let is_fault = !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
         if is_fault && self.unreadable.len() < FILES_MAX && self.unreadable.insert(path.to_owned()) {
-            tracing::warn!(%error, path = %path.display(), "a file cannot be read");
+            tracing::warn!(%error, path = %path.display(), "cannot read file");
         }
         u64::from(is_fault)
     }
@@ -446,7 +448,7 @@ impl Tail {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::warn!(%error, file = number, "a file cannot be read: it will be reopened");
+                    tracing::warn!(%error, file = number, "cannot read file: it will be reopened");
                     self.pass.failed = self.pass.failed.max(1);
                     self.files.remove(&number);
                 }
@@ -510,7 +512,8 @@ impl Tail {
         format!("{}@{}/{number}", self.settings.name, self.state.born_ms).into()
     }
 
-    /// Treats a truncated file as a new one and reads it from its beginning. Returns the lines that were held.
+    /// Treats a truncated file as a new one and reads it from its beginning. Returns the lines that waited to be
+    /// joined.
     fn restart_truncated(&mut self, number: u64) -> Option<Chunk> {
         let (open, entry) = self.files.remove(&number).zip(self.state.files.remove(&number))?;
         tracing::info!(path = %entry.path.display(), "a file was truncated: it is read from its beginning");
@@ -529,8 +532,8 @@ impl Tail {
         Some(Chunk { file: number, stream, beginning, records, size_bytes, end: open.cursor })
     }
 
-    /// Lets a truncated file's number go on in the copy that a rotation has made, which has its unread rest. Returns
-    /// whether there is such a copy.
+    /// Continues a truncated file, under the same number, in the copy that rotation has made, which has its unread
+    /// rest. Returns whether there is such a copy.
     fn continue_in_copy(&mut self, number: u64, entry: &FileEntry, cursor: &Cursor) -> bool {
         let open_copy = |path: PathBuf| {
             let file = File::open(&path).ok()?;

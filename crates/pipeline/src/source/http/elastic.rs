@@ -17,7 +17,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use tonic::body::Body;
 
-/// The version that shippers are told: the last of series 8, which those of series 7 to 9 accept.
+/// The version reported to shippers: the last of series 8, which those of series 7 to 9 accept.
 const VERSION: &str = "8.19.0";
 /// The maximum length of an index's name in the path, in bytes, as in Elasticsearch.
 const INDEX_BYTES_MAX: usize = 255;

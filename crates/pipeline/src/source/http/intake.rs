@@ -28,25 +28,25 @@ const GROWTH_MAX: usize = 8;
 const EVENT_BYTES: usize = 128;
 /// The header that identifies a repeated request whose events have no timestamps.
 const KEY_HEADER: &str = "idempotency-key";
-/// The pause before a retry that a temporary error asks for, in seconds.
+/// The value of `Retry-After` in responses to temporary errors, in seconds.
 const RETRY_SECONDS: &str = "5";
 
 /// The reason why a whole request was refused.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("only /v1/events, /services/collector and /_bulk")]
+    #[error("unknown path: use /v1/events, /services/collector or /_bulk")]
     Path,
-    #[error("only POST")]
+    #[error("method not allowed: use POST")]
     Method,
     #[error("Authorization with this source's token is needed")]
     NoToken,
     #[error("Authorization must begin with Bearer, Splunk, Basic or ApiKey")]
     Scheme,
-    #[error("the token is not that of this source")]
+    #[error("wrong token for this source")]
     WrongToken,
-    #[error("only application/x-ndjson and application/json")]
+    #[error("unsupported content type: use application/x-ndjson or application/json")]
     Format,
-    #[error("only gzip and identity")]
+    #[error("unsupported content encoding: use gzip or identity")]
     Encoding,
     #[error("{0}")]
     Malformed(String),

@@ -55,7 +55,7 @@ pub struct HttpConfig {
     /// The maximum number of connections of one peer.
     #[serde(default = "peer_connections_max")]
     pub peer_connections_max: usize,
-    /// The way to tell a retry from a new request. Sources that were written before this key compare the content.
+    /// How a retry is distinguished from a new request. Without this key, the content is compared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<Retries>,
 }
@@ -66,7 +66,7 @@ pub struct HttpConfig {
 pub enum Retries {
     /// Both have the same `Idempotency-Key` and body.
     ByKey,
-    /// As before, or they come from one address with the same body, which has a time.
+    /// Like [`Self::ByKey`], or both come from one address with the same body, which contains a timestamp.
     ByContent,
 }
 

@@ -41,7 +41,7 @@ pub(super) async fn respond(
             Ok(reservation) => export(intake, reservation, request).await,
             Err(refusal) => Status::from(refusal).into_http(),
         },
-        _ => Status::unimplemented(format!("only {PATH}")).into_http(),
+        _ => Status::unimplemented(format!("unknown method: use {PATH}")).into_http(),
     };
     // Only refusals have their status in the header.
     if response.headers().get("grpc-status").is_some_and(|status| status != "0") {

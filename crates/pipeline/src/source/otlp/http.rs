@@ -19,7 +19,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use tonic::body::Body;
 
-/// The pause before a retry that a temporary error asks for, in seconds.
+/// The value of `Retry-After` in responses to temporary errors, in seconds.
 const RETRY_SECONDS: &str = "5";
 
 impl Refusal {

@@ -29,19 +29,19 @@ pub(super) enum Format {
 /// The reason why a request was refused.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("only {}", PATH)]
+    #[error("unknown path: use {}", PATH)]
     Path,
-    #[error("only POST")]
+    #[error("method not allowed: use POST")]
     Method,
-    #[error("only application/x-protobuf and application/json")]
+    #[error("unsupported content type: use application/x-protobuf or application/json")]
     Format,
-    #[error("only gzip and identity")]
+    #[error("unsupported content encoding: use gzip or identity")]
     Encoding,
     #[error(transparent)]
     BadBody(#[from] BadBody),
     #[error("not an export request")]
     Malformed,
-    #[error("it would take {0} bytes of memory: send fewer records at once")]
+    #[error("decoding would take {0} bytes of memory: send fewer records at once")]
     TooMuch(usize),
     #[error("{0} records: send at most {RECORDS_MAX} at once")]
     TooMany(usize),
@@ -87,7 +87,7 @@ impl Intake {
         batcher.submit_durably(batcher.batches(lines)).await?;
         let partial_success = reason.map(|reason| ExportLogsPartialSuccess {
             rejected_log_records: rejected as i64,
-            error_message: format!("the first of them: {reason}"),
+            error_message: format!("first rejected record: {reason}"),
         });
         Ok(ExportLogsServiceResponse { partial_success })
     }

@@ -182,7 +182,7 @@ mod tests {
         let bytes = request(vec![LogRecord { body, attributes, ..LogRecord::default() }; 1_000]).encode_to_vec();
         let memory = protobuf(&bytes).unwrap();
         let size = bytes.len();
-        assert!(memory < 16 * size, "{memory} for {size} bytes: what is let in is sixteen times a body");
+        assert!(memory < 16 * size, "{memory} for {size} bytes exceeds sixteen times the body");
         let line =
             r#"{"body":{"stringValue":"x"},"attributes":[{"key":"http.method","value":{"stringValue":"GET"}}]},"#;
         assert!(json(line.as_bytes()) < 32 * line.len());

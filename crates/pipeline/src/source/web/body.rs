@@ -37,15 +37,15 @@ pub(in super::super) fn body_problem(body_size_bytes_max: usize) -> Option<Inval
 /// The reason why a body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(in super::super) enum BadBody {
-    #[error("larger than {0} bytes")]
+    #[error("the body is larger than {0} bytes")]
     TooLarge(usize),
-    #[error("not read in time")]
+    #[error("timed out reading the body")]
     Slow,
-    #[error("too much at once: send it again")]
+    #[error("too many concurrent requests: send it again")]
     Busy,
-    #[error("the body broke off")]
+    #[error("the body is incomplete")]
     Aborted,
-    #[error("not gzip")]
+    #[error("the body is not gzip")]
     NotGzip,
 }
 
@@ -60,7 +60,7 @@ pub(in super::super) struct Metered {
     body: Incoming,
     left: usize,
     limit: usize,
-    /// The deadline for the next part. It is never later than `end`, the deadline for the whole body.
+    /// The deadline for the next frame. It is never later than that of the whole body.
     until: Pin<Box<Sleep>>,
     end: Instant,
     reservation: Arc<Mutex<Reservation>>,

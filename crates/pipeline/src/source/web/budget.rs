@@ -109,7 +109,7 @@ mod tests {
         let mut greedy = budget.reserve(peer(1)).unwrap();
         assert_eq!(greedy.grow(100 * 1024), Err(Exhausted), "more than a third");
         greedy.grow(90 * 1024).unwrap();
-        assert!(budget.reserve(peer(1)).is_err(), "what a second request of its needs is more than a third");
+        assert!(budget.reserve(peer(1)).is_err(), "a second request exceeds the peer's third");
         let mut other = budget.reserve(peer(2)).unwrap();
         other.grow(80 * 1024).unwrap();
         greedy.shrink_to(0);

@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 #[derive(Clone, Default)]
 pub struct Lists {
     open: Arc<Mutex<Vec<Arc<ListFile>>>>,
-    /// The lists of the topology before, which need not be read again.
+    /// The lists of the previous topology, which need not be read again.
     earlier: Vec<Weak<ListFile>>,
     copies: Option<LastGood>,
 }
@@ -31,7 +31,7 @@ impl fmt::Debug for Lists {
 }
 
 impl Lists {
-    /// Returns the lists of a node. In the place of a bad one they use its last good copy, or else no rows.
+    /// Returns the lists of a node. In place of an invalid list they use its last good copy, or else no rows.
     pub fn kept_in(copies: LastGood) -> Self {
         Self { copies: Some(copies), ..Self::default() }
     }
@@ -74,9 +74,9 @@ pub struct ListFile {
 
 #[derive(Default)]
 struct State {
-    /// The file at the last look.
+    /// The file's stamp at the last poll.
     seen: Stamp,
-    /// The file when it was last read.
+    /// The file's stamp when it was last read.
     read: Stamp,
     /// The hash of the version in use.
     in_use: String,
@@ -94,11 +94,11 @@ fn stamp(path: &Path) -> Stamp {
 impl ListFile {
     fn open(path: &Path, shape: Shape, copies: Option<LastGood>) -> Result<Self, BadTransform> {
         let file = Self { path: path.to_owned(), shape, list: ArcSwapOption::empty(), copies, state: Mutex::default() };
-        // The copy comes first, so that the file is judged as if the node had kept running.
+        // The last good copy is loaded first, so that the file is checked against it as if the node had kept running.
         if let Some(bytes) = file.copies.as_ref().and_then(|copies| copies.read(&file.copy_name()))
             && let Err(error) = file.adopt(bytes.into())
         {
-            tracing::warn!(%error, "the last good copy of a list cannot be used");
+            tracing::warn!(%error, "cannot use the last good copy of a list");
         }
         match file.read() {
             Err(error) if file.copies.is_none() => Err(error),
@@ -110,7 +110,7 @@ impl ListFile {
         &self.path
     }
 
-    /// Returns whether a version without a fault is in use.
+    /// Returns whether a version without errors is in use.
     pub fn is_good(&self) -> bool {
         !self.state.lock().in_use.is_empty()
     }
@@ -120,7 +120,7 @@ impl ListFile {
         self.list.load().is_none()
     }
 
-    /// Returns the verdict on the version that was read last.
+    /// Returns the status of the version that was read last.
     pub fn verdict(&self) -> Verdict {
         self.state.lock().verdict.clone()
     }
@@ -131,7 +131,7 @@ impl ListFile {
         format!("{} {:?}", self.path.display(), (key, key_end, header, columns, numbers, matches))
     }
 
-    /// Reads the file if it has changed, and not since the last call, so that its writer is likely to be done.
+    /// Reloads the file if it has changed but was stable since the last poll, so that its writer is likely to be done.
     pub fn poll(&self) {
         let now = stamp(&self.path);
         let mut state = self.state.lock();
@@ -173,7 +173,7 @@ impl ListFile {
         let bad = |(line, why): BadLine| BadTransform::Line { path: path.clone(), line, why };
         let version = Verdict::version_of(&bytes);
         let (list, fault) = match List::parse(&path, bytes.clone(), &self.shape) {
-            // A node without a good version uses what it can of this one, and reports the fault.
+            // A node without a good version uses what it can of this one, and reports the error.
             Err(fault) if self.copies.is_some() && self.state.lock().in_use.is_empty() => {
                 let lenient = Shape { is_lenient: true, ..self.shape.clone() };
                 (List::parse(&path, bytes, &lenient).map_err(bad)?, Some(fault))

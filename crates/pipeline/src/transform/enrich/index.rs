@@ -86,8 +86,8 @@ impl<'a> Builder<'a> {
         Self { shape, index, ranges, known, evidence, prefix_count: 0, has_values: false, has_semicolons: false }
     }
 
-    /// Adds a row. `last` is the end of the range that begins at `key`. Of rows with the same key the first counts.
-    /// `line` is the row's place in an error of [`Self::finish`].
+    /// Adds a row. `range_end` is the end of the range that begins at `key`. Of rows with the same key the first
+    /// counts. `line` locates the row in an error of [`Self::finish`].
     pub(super) fn add(
         &mut self,
         line: u64,
@@ -158,8 +158,8 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// `has_header` says that the file names its columns in the usual way. Its cells then stay texts unless the
-    /// settings say otherwise, and a match adds only them.
+    /// Builds the index. With `has_header`, the file has an ordinary header row: its cells stay texts unless the
+    /// settings say otherwise, and a match adds only them, without the column `listed`.
     pub(super) fn finish(self, has_header: bool) -> Result<Index, BadLine> {
         let Self { shape, mut index, ranges, evidence, has_values, has_semicolons, .. } = self;
         index.ranges = Ranges::new(ranges);

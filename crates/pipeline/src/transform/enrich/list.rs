@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use sheets::Encoding;
 use std::io::Read as _;
 
-/// The maximum size of a list, packed and unpacked, in bytes.
+/// The maximum size of a list, before and after decompression, in bytes.
 pub(super) const BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// A list of at least this many rows is not expected to lose half of them at once.
 const STEADY_ROWS_MIN: u32 = 100;
@@ -19,7 +19,7 @@ const GZIP: [u8; 2] = [0x1f, 0x8b];
 #[derive(Debug)]
 pub(super) struct List {
     content: Content,
-    /// Whether the file is text that is not packed, and its last line has no end.
+    /// Whether the file is uncompressed text without a final newline.
     ends_in_line: bool,
 }
 
@@ -56,7 +56,7 @@ impl List {
         Ok(Self { content: Content::Rows(index), ends_in_line: !is_packed && !text.ends_with(b"\n") })
     }
 
-    /// Checks that this is not what a failed download has left of the list `before`.
+    /// Checks that this is not a version of `previous` that a failed download has truncated.
     pub(super) fn check_follows(&self, before: &Self) -> Result<(), String> {
         let now = self.count();
         let then = before.count();
@@ -104,13 +104,13 @@ impl List {
 fn unpack(packed: &[u8]) -> Result<Bytes, String> {
     let mut bytes = Vec::new();
     let read = flate2::read::MultiGzDecoder::new(packed).take(BYTES_MAX + 1).read_to_end(&mut bytes);
-    match read.map_err(|error| format!("not a whole gzip file: {error}"))? as u64 {
+    match read.map_err(|error| format!("incomplete or invalid gzip file: {error}"))? as u64 {
         size if size > BYTES_MAX => Err(format!("larger than {BYTES_MAX} bytes when unpacked")),
         _ => Ok(bytes.into()),
     }
 }
 
-/// Refuses what a server or a full disk leaves in the place of a list.
+/// Rejects an error page or an empty file, which a failed download or a full disk leaves in place of a list.
 fn check_is_list(text: &[u8], shape: &Shape) -> Result<(), String> {
     let is_one_line = memchr::memchr(b'\n', text.trim_ascii_end()).is_none();
     let is_status = matches!(text, [b'4' | b'5', b'0'..=b'9', b'0'..=b'9', b':' | b' ', ..]);
@@ -120,7 +120,7 @@ fn check_is_list(text: &[u8], shape: &Shape) -> Result<(), String> {
     if text.is_empty() && !shape.may_shrink {
         Err("is empty: a list without rows has a header or a comment".into())
     } else if is_markup || (is_status && is_one_line && shape.is_text()) {
-        Err(format!("is a server's page and no list: {}", quoted(&text::line(&text[..text.len().min(60)]))))
+        Err(format!("is a web page, not a list: {}", quoted(&text::line(&text[..text.len().min(60)]))))
     } else if memchr::memchr(0, text).is_some() {
         Err("is not text: unpack archives other than .gz, and end the name of a database with .mmdb".into())
     } else {

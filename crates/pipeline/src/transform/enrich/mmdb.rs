@@ -20,12 +20,12 @@ pub(super) struct Database(Reader<Bytes>);
 
 impl Database {
     pub(super) fn open(bytes: Bytes) -> Result<Self, String> {
-        Reader::from_source(bytes).map(Self).map_err(|error| format!("not a whole MaxMind database: {error}"))
+        Reader::from_source(bytes).map(Self).map_err(|error| format!("invalid MaxMind database: {error}"))
     }
 
     /// Checks that each of `columns` is in some record. A database has no list of them.
     pub(super) fn check_has(&self, columns: &[String]) -> Result<(), String> {
-        let damaged = |error: maxminddb::MaxMindDbError| format!("not a whole MaxMind database: {error}");
+        let damaged = |error: maxminddb::MaxMindDbError| format!("invalid MaxMind database: {error}");
         let mut networks = self
             .0
             .networks(WithinOptions::default().include_networks_without_data())

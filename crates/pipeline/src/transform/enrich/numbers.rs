@@ -40,7 +40,7 @@ impl Mark {
     }
 }
 
-/// The evidence of a column's cells about its numbers.
+/// Statistics on a column's cells, from which its decimal mark is inferred.
 #[derive(Default)]
 pub(super) struct Column {
     point: Reading,
@@ -86,7 +86,7 @@ impl Column {
         }
     }
 
-    /// Returns the mark that reads all cells, or else the cell to mend. Semicolons between cells speak for the comma.
+    /// Returns the mark that parses all cells, or else the cell to correct. Semicolons between cells suggest the comma.
     pub(super) fn mark(&self, name: &str, has_semicolons: bool) -> Result<Mark, BadLine> {
         let bad = |(line, cell): &BadLine, why: &str| (*line, format!("{cell} in the column {} {why}", quoted(name)));
         match (&self.point.misfit, &self.comma.misfit, &self.doubtful) {
@@ -96,7 +96,7 @@ impl Column {
             (Some(_), None, _) if self.has_comma => Ok(Mark::Comma),
             (Some(point), comma, _) => {
                 let comma = comma.as_ref().filter(|_| self.has_comma && self.comma.count > self.point.count);
-                Err(bad(comma.unwrap_or(point), "is not a number like the others: mend it, or leave the cell empty"))
+                Err(bad(comma.unwrap_or(point), "is not a number like the others: correct it, or leave the cell empty"))
             }
         }
     }

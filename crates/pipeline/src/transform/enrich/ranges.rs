@@ -68,7 +68,7 @@ pub(super) fn between(first: &str, last: &str) -> Option<Bounds> {
 /// A range of a list.
 pub(super) struct Range {
     pub(super) bounds: Bounds,
-    /// Its place in the list. Of equal ranges the first one counts.
+    /// Its position in the list. Of equal ranges the first one counts.
     pub(super) place: u32,
     pub(super) row: u32,
 }

@@ -10,7 +10,7 @@ pub(super) const LISTED: &str = "listed";
 /// The line of an error in a list, from 1, and the reason.
 pub(super) type BadLine = (u64, String);
 
-/// The kind of comparison.
+/// The kind of comparison. The `Debug` output is part of the name of a list's last good copy, so it must not change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Matches {
@@ -37,7 +37,7 @@ pub(super) struct Shape {
     pub(super) may_shrink: bool,
     /// Whether this is the list of `detection.addresses`.
     pub(super) is_countries: bool,
-    /// Whether faults are overlooked that leave the rest of the list usable.
+    /// Whether errors are ignored that leave the rest of the list usable.
     pub(super) is_lenient: bool,
 }
 

@@ -1,7 +1,10 @@
 //! Joins the records of a call by the ids of their channels, in any order.
 //!
-//! No record waits for another, so a crash loses none. Each reports what rules have not been told about its call, and
-//! one that adds nothing becomes a leg. An outbound call is one channel that was dialled.
+//! Each record reports the facts about its call that rules have not seen yet, and one that adds nothing becomes a leg.
+//! An outbound call is one channel that was dialled.
+//!
+//! Invariant: No record is held back to wait for another, so a crash loses none. A record that its sender repeats gets
+//! the same changes again, as long as it is remembered.
 
 use crate::record::Record;
 use events::event::{Fields, HOST_FIELD};
@@ -19,7 +22,7 @@ pub(super) const JOINED: &str = "call.is_joined";
 const REMEMBERED: usize = 20_000;
 /// The size limit of the fields `call.*` of a record that is joined.
 const CALL_BYTES_MAX: usize = 2_048;
-/// The pause after which an id means another channel. Asterisk counts from 0 at each start.
+/// The gap after which an id means another channel. Asterisk counts from 0 at each start.
 const GAP_MS: u64 = 60_000;
 /// The fields that only the record which dialled a channel has.
 const DIALLED: [&str; 12] = [
@@ -73,7 +76,7 @@ struct Channel {
     dialled: Option<Fields>,
     /// The times of its start, answer and end, over all records in which it was answered.
     talk_ms: Option<[u64; 3]>,
-    /// The state that rules know: the seconds unless it was unanswered, and whether it had a user.
+    /// The state last reported to rules: the seconds unless it was unanswered, and whether it had a user.
     told: Option<(Option<u64>, bool)>,
 }
 
@@ -127,6 +130,7 @@ impl Ids {
 }
 
 impl Calls {
+    /// Updates the channels with a record. Called for all records of a batch before [`Self::complete`].
     pub fn observe(&mut self, record: &Record) {
         let (Some(ids), fields) = (Ids::of(record), record.fields()) else { return };
         let [start_ms, end_ms, seconds] = ["call.start_ms", "time", "call.seconds"].map(|name| number(fields, name));
@@ -179,6 +183,7 @@ impl Calls {
         }
     }
 
+    /// Marks a record as joined, and sets or removes the fields that change by joining.
     pub fn complete(&mut self, record: &mut Record) {
         let Some(ids) = Ids::of(record) else { return };
         record.set(JOINED, true);
@@ -194,6 +199,7 @@ impl Calls {
         *self.results.at(key) = Some(changes);
     }
 
+    /// Returns the changes to a record's fields. A null value removes its field.
     fn news(&mut self, ids: &Ids, fields: &Fields) -> Fields {
         let own = self.channels.at(ids.own);
         let is_repeated = ids.is_second && own.dialled.as_ref().is_some_and(|first| is_same(left(first), left(fields)));
@@ -201,7 +207,8 @@ impl Calls {
         let leg = Fields::from([("logsource.category".into(), LEG.into())]);
         if let Some(channel) = called.map(|id| self.channels.at(id)) {
             channel.passed_ms = channel.passed_ms.max(number(fields, "time"));
-            // A later record of this batch ends the call. Told now, that time would make the events between them late.
+            // A later record of this batch ends the call. Reporting that time now would make the events between them
+            // late.
             if channel.dialled.is_some() && channel.talk_ms.is_some_and(|[.., end_ms]| end_ms > channel.passed_ms) {
                 return leg;
             }
@@ -237,7 +244,7 @@ impl Calls {
         let mut top = id;
         let caller = self.channels.at(id).parent.unwrap_or(id);
         let is_known = self.channels.at(caller).is_known;
-        // Forwards follow each other, and ids that a sender has made up may form a circle.
+        // Follows the chain of forwards. The steps are bounded, because ids that a sender has made up may form a cycle.
         for _ in 0..16 {
             let channel = self.channels.at(top);
             for (name, value) in [("user.name", &channel.cause.1), ("user.domain", &channel.domain)] {
@@ -262,7 +269,7 @@ impl Calls {
         let before = told.and_then(|(seconds, _)| seconds).filter(|_| !is_restated);
         let mut all = json!({"logsource.category": "call", "call.direction": "outbound", "call.caller": null, "call.is_restated": is_restated.then_some(true), "call.is_continued": before.map(|_| true)});
         DIALLED.into_iter().for_each(|name| all[name] = news.remove(name).unwrap_or_default());
-        // The charge of the dialling record is told once. Otherwise a record keeps its own.
+        // The cost of the dialling record is reported once. Otherwise a record keeps its own.
         if told.is_some() || all["call.cost"].is_null() {
             all.as_object_mut()?.remove("call.cost");
         }

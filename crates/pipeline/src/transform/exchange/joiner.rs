@@ -15,7 +15,7 @@ use std::sync::{Arc, LazyLock};
 static MARKS: LazyLock<[Finder<'static>; 4]> =
     LazyLock::new(|| ["\",\"", "\", \"", "illsec", "illableSeconds"].map(Finder::new));
 
-/// The name of the copy that a stop leaves.
+/// The name under which a stop saves the calls.
 const COPY: &str = "calls";
 
 /// The channels of recent calls, by source or transform, since two exchanges use the same names for theirs.
@@ -27,7 +27,7 @@ impl Joiner {
     pub(crate) fn load(copies: &LastGood) -> Self {
         let saved = copies.read(COPY).map(|json| serde_json::from_slice::<BTreeMap<String, Calls>>(&json));
         copies.retain(&[]);
-        let saved = saved.transpose().inspect_err(|error| tracing::warn!(%error, "the saved calls cannot be read"));
+        let saved = saved.transpose().inspect_err(|error| tracing::warn!(%error, "cannot read the saved calls"));
         let saved = saved.ok().flatten().unwrap_or_default().into_iter();
         Self(Mutex::new(saved.map(|(name, calls)| (name, Arc::new(Mutex::new(calls)))).collect()))
     }

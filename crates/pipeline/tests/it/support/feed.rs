@@ -55,7 +55,7 @@ impl Feed {
 
 /// Waits for the acknowledgement of a batch.
 pub async fn soon<T>(told: oneshot::Receiver<T>) -> Result<T, oneshot::error::RecvError> {
-    tokio::time::timeout(SOON, told).await.expect("it is told")
+    tokio::time::timeout(SOON, told).await.expect("the batch is acknowledged or lost in time")
 }
 
 /// Reads a topology that must be valid.

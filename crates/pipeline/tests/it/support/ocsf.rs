@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 static SCHEMA: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(include_str!("../../../../../tests/third-party/ocsf/schema.json"))
-        .expect("it was made by a program")
+        .expect("the schema is valid JSON")
 });
 
 /// Returns all errors in an event with their locations.

@@ -45,7 +45,7 @@ impl World {
             pending,
         }
     }
-    /// Returns a world in which a record begins with the line `header`.
+    /// Returns a fixture in which a record begins with the line `header`.
     fn joining() -> Self {
         Self { join: Some(Join::Starts("^header".into()).compile().unwrap()), ..Self::new("log") }
     }
@@ -260,7 +260,7 @@ fn a_joined_record_that_waited_has_the_same_lines_after_a_crash() {
     let mut world = World::joining();
     world.append(b"header\n a\nheader\n b\n");
     world.drain();
-    assert_eq!(world.taken.len(), 1, "the second record may go on");
+    assert_eq!(world.taken.len(), 1, "the second record may continue");
     world.now += FLUSH_AFTER;
     world.read(9);
     world.crash(true);
@@ -308,7 +308,7 @@ fn the_last_line_of_a_renamed_file_needs_no_newline_once_nobody_writes() {
     world.drain();
     let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
     assert_eq!(texts, ["a", "b"]);
-    assert_eq!(world.tail().count(), 0, "a file that is done is left");
+    assert_eq!(world.tail().count(), 0, "a finished file is closed");
 }
 
 #[test]
@@ -377,7 +377,8 @@ fn a_line_too_long_is_rejected_alone_and_over_a_restart() {
     world.append(b"a\n");
     world.append(&vec![b'x'; 5 * LINE_SIZE_BYTES_MAX]);
     world.read(9);
-    let reasons: Vec<bool> = world.pending.iter().flat_map(|c| &c.records).map(|r| r.bytes.is_ok()).collect();
+    let records = world.pending.iter().flat_map(|chunk| &chunk.records);
+    let reasons: Vec<bool> = records.map(|record| record.bytes.is_ok()).collect();
     assert_eq!(reasons, [true, false]);
     let ends: Vec<(u64, Cursor)> = world.pending.drain(..).map(|chunk| (chunk.file, chunk.end)).collect();
     ends.into_iter().for_each(|(file, end)| world.tail().acknowledge(file, end));
@@ -408,11 +409,11 @@ fn a_quote_that_is_never_closed_costs_one_line() {
 fn reading_from_the_end_begins_with_the_next_whole_line() {
     let mut world = World::new("log");
     world.append(b"old\nhal");
-    let settings = world.tail().settings.patterns.clone();
+    let patterns = world.tail().settings.patterns.clone();
     world.tail = None;
     let settings = Settings {
         name: "t".into(),
-        patterns: settings,
+        patterns,
         framing: Framing::Lines,
         join: None,
         from_end: true,
@@ -438,7 +439,7 @@ fn two_patterns_and_a_link_to_one_file_read_it_once() {
 }
 
 impl World {
-    /// Writes a file for each of some calls, one a second, without a last newline.
+    /// Writes `count` files of one line without a newline, as a telephone system does for calls, dated a second apart.
     fn calls(&mut self, count: usize) {
         for _ in 0..count {
             self.written += 1;
