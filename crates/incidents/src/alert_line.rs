@@ -1,4 +1,4 @@
-//! An alert as an incident lists it.
+//! The summary of an alert that an incident stores, bounded so that it fits into one change.
 
 use crate::EVENTS_OF_ALERT_MAX;
 use detection::alert::{Alert, Entity, EventSummary, Severity};
@@ -82,7 +82,7 @@ impl AlertLine {
     }
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
 const fn is_zero(number: &u64) -> bool {
     *number == 0
 }

@@ -1,4 +1,4 @@
-//! Reporting deadlines ([`Clock`]): obligations that run from the moment a breach becomes known.
+//! Reporting deadlines: obligations that run from the time at which a breach becomes known.
 //!
 //! GDPR art. 33(1): 72 hours to the authority; art. 33(2): the processor notifies the controller without undue delay;
 //! NIS2 art. 23(4): early warning within 24 hours, notification within 72. Pure: computes deadlines and sends nothing.

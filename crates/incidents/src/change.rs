@@ -110,12 +110,12 @@ pub enum ChangeKind {
         /// The undone change, of the same incident.
         change: ChangeId,
     },
-    /// Notifications are suppressed for a while; risk still counts.
+    /// Pages are muted for a while; risk still counts.
     Suppressed {
-        /// The end of the suppression.
+        /// The end of the mute.
         until_ms: u64,
     },
-    /// The suppression ended early.
+    /// The mute ended early.
     Unsuppressed,
     /// A reporting obligation began.
     ClockStarted {
@@ -238,18 +238,18 @@ impl Change {
     /// Returns the change's id: a hash of its content.
     pub fn id(&self) -> ChangeId {
         let mut hash = Digest::new("holdfast incident change 1");
-        let json = serde_json::to_vec(self).expect("a change has text keys only and its numbers are finite");
+        let json = serde_json::to_vec(self).expect("change has only string keys and finite numbers");
         hash.part(&json);
         ChangeId::of(hash)
     }
-    /// Returns the change as committed at `at`. If its clock was more than [`AHEAD_MS_MAX`] ahead, the commit time
-    /// counts instead, so that nobody can date an alarm into the future or make all later changes sort before this one.
+    /// Records the commit time. If the change's clock was more than [`AHEAD_MS_MAX`] ahead of it, the commit time is
+    /// used instead, so that nobody can date an alarm into the future or make all later changes sort before this one.
     pub fn committed(mut self, at: Hlc) -> Self {
         let is_ahead = self.hlc.wall_ms() > at.wall_ms().saturating_add(AHEAD_MS_MAX);
         self.counts = is_ahead.then_some(at);
         self
     }
-    /// Returns the time that counts for the order.
+    /// Returns the time by which the change is ordered.
     pub fn counts_at(&self) -> Hlc {
         self.counts.unwrap_or(self.hlc)
     }
@@ -257,7 +257,7 @@ impl Change {
     pub fn order(&self) -> Order {
         Order { hlc: self.counts_at(), region: self.region, id: self.id() }
     }
-    /// Returns the time that counts, in milliseconds since 1970.
+    /// Returns the effective time, in milliseconds since 1970.
     pub fn at_ms(&self) -> u64 {
         self.counts_at().wall_ms()
     }

@@ -99,12 +99,12 @@ pub enum IncidentCommand {
         /// The change to undo.
         change: ChangeId,
     },
-    /// Suppresses notifications for a while; needs a reason.
+    /// Mutes pages for a while; needs a reason.
     Suppress {
-        /// The end of the suppression.
+        /// The end of the mute.
         until_ms: u64,
     },
-    /// Ends the suppression.
+    /// Ends the mute.
     Unsuppress,
     /// Starts a reporting obligation.
     StartClock {

@@ -1,8 +1,10 @@
 //! The incident engine: groups alerts into incidents, turns commands into changes and refuses invalid ones.
 //!
-//! Deterministic: the same inputs in the same order make the same changes. Changes contain the engine's decisions, so
-//! an engine with other options folds them to the same incidents. An alert's `line` is its summary, its `home` its
-//! incident. An incident's `survivor` is itself, or the one it was merged into. A void change has no effect.
+//! Invariant: the same inputs in the same order make the same changes. Changes contain the engine's decisions, so an
+//! engine with other options folds them to the same incidents.
+//!
+//! An incident's *survivor* is the incident itself, or the one that it was merged into. A *void* change is recorded but
+//! has no effect.
 
 use crate::alert_line::AlertLine;
 use crate::change::{Change, ChangeKind, DETECTOR};
@@ -141,14 +143,14 @@ impl IncidentEngine {
             Input::Superseded { old, by } => {
                 self.update_alert(now_ms, old, ChangeKind::AlertSuperseded { old, by }, effects);
             }
-            // More events of an alert's burst. Of the counts by entity (`whom`), only new or higher ones are recorded.
+            // More events of an alert's burst. Of the counts by entity, only new or higher ones are recorded.
             Input::Extended { alert, count, last_ms, whom } => {
                 let incident = self.incidents.home(alert).and_then(|id| self.incidents.get(id));
                 let line = incident.and_then(|incident| incident.alerts.get(&alert));
                 let whom = line.map_or_else(EntityCounts::default, |line| whom.newer_than(&line.whom()));
                 whom.iter().for_each(|(entity, _)| self.presence.note(entity, last_ms));
-                // Guessing brings new names and addresses all the time, so only another host is news. A critical burst
-                // grows only if the attacker gets in again.
+                // Password guessing brings new logins and addresses all the time, so only a new host pages again. A
+                // critical burst grows only if the attacker gets in again, so there every new entity does.
                 let is_unseen = incident.zip(line).is_some_and(|(incident, line)| {
                     let is_news = |one: &&Entity| line.severity == Severity::Critical || one.kind == EntityKind::Host;
                     is_unseen(incident, line.severity, whom.iter().map(|(entity, _)| entity).filter(is_news), now_ms)
@@ -157,7 +159,7 @@ impl IncidentEngine {
                 self.update_alert(now_ms, alert, kind, effects);
             }
             Input::Command { incident, by, why, seen, command } => {
-                // `seen` works like `If-Match`. For a missing incident, `command` reports `Unknown` instead.
+                // The expected versions work like `If-Match`. A missing incident is refused as `Unknown` instead.
                 let is_current =
                     seen.is_none_or(|seen| self.incidents.version(incident).is_some_and(|now| seen.contains(&now)));
                 let done = match is_current || self.incidents.get(incident).is_none() {
@@ -248,8 +250,8 @@ impl IncidentEngine {
         links.into_iter().map(|(_, _, link)| link).collect()
     }
 
-    /// Returns whether the incident of `link` may be merged into `id`: only if nobody has worked on it, no person
-    /// separated the two, its paging does not end unseen, and the result stays within the limits.
+    /// Returns whether the candidate may be merged into `id`: only if nobody has worked on it, no person separated the
+    /// two, the merge silences no alert that people have not seen, and the result stays within the limits.
     fn may_merge(&self, id: IncidentId, link: &Link, now_ms: u64) -> bool {
         let (Some(one), Some(other)) = (self.incidents.get(id), self.incidents.get(link.incident)) else {
             return false;

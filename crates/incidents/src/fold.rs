@@ -1,7 +1,9 @@
 //! The fold from changes to incidents: replays them in their total order, leaving out those that were undone.
 //!
-//! The result depends on the set of changes alone. A change that a concurrent one made impossible is void: it stays in
-//! the history with the reason, but has no effect. `rules.rs` has the effect of each kind of change.
+//! A change that a concurrent one made impossible is *void*: it stays in the history with the reason, but has no
+//! effect. `apply.rs` has the effect of each kind of change.
+//!
+//! Invariant: the result depends only on the set of changes, so regions with the same changes have the same incidents.
 
 use crate::change::{Change, ChangeKind, Order};
 use crate::refusal::Refusal;
@@ -81,7 +83,8 @@ impl Folded {
         }
     }
 
-    /// Records that a split was void, so that the part's alerts, comments and deadlines go to the whole.
+    /// Records that a split was void, so that the alerts, comments and deadlines of the split-off incident go to the
+    /// original.
     fn record_void_split(&mut self, whole: IncidentId, part: IncidentId) {
         if let Some(whole) = self.survivor(whole)
             && !self.incidents.contains_key(&part)

@@ -1,8 +1,11 @@
-//! The incident cache: incidents folded from the changes received so far.
+//! The incident index: incidents folded from the changes received so far.
 //!
-//! Two caches with the same changes are equal, in whatever order and batches the changes came. Incidents that are
-//! related by a merge, a split or a common alert are folded together, and a new change refolds only those.
-//! [`IncidentIndex::extend`] never refuses a change: an impossible one is void, that is, recorded without effect.
+//! Incidents that are related by a merge, a split or a common alert are folded together, and a new change refolds only
+//! those. [`IncidentIndex::extend`] never refuses a change: an impossible one is void, that is, recorded without
+//! effect.
+//!
+//! Invariant: two indexes with the same changes have the same incidents, in whatever order and batches the changes
+//! came.
 
 use crate::LOG_MAX;
 use crate::change::{Change, ChangeKind, Order};
@@ -15,7 +18,7 @@ use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub struct IncidentIndex {
-    /// The changes addressed to each incident. `folded` has the incidents that are computed from them.
+    /// The changes addressed to each incident, from which the incidents are computed.
     logs: BTreeMap<IncidentId, BTreeMap<Order, Arc<Change>>>,
     folded: Folded,
     groups: Groups,
@@ -123,7 +126,7 @@ impl IncidentIndex {
     /// Evicts groups whose incidents are all closed or merged, the oldest last event first, until at most `keep`
     /// incidents of such groups are left. Returns the evicted incidents; the store keeps them.
     pub fn evict_settled(&mut self, keep: usize) -> BTreeSet<IncidentId> {
-        // The groups that may go, as (time of the last event, root); `count` is the number of their incidents.
+        // The evictable groups, as (time of the last event, root); `count` is the number of their incidents.
         let mut settled: Vec<(u64, IncidentId)> = Vec::new();
         let mut count = 0;
         for (root, members) in &self.groups.members {

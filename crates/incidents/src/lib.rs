@@ -39,7 +39,7 @@ pub use status::{Priority, Status};
 
 /// The most alerts that join one incident; a further one opens another incident.
 pub const ALERTS_MAX: usize = 256;
-/// The most alerts of an incident after merging; a merge beyond the limit is void.
+/// The most alerts of an incident after merging; a merge beyond the limit has no effect.
 pub const ALERTS_MERGED_MAX: usize = 1_024;
 /// The most entities of an incident that still accepts alerts: enough for a few attacks on very many entities.
 pub const ENTITIES_MAX: usize = 1_024;
@@ -47,7 +47,7 @@ pub const ENTITIES_MAX: usize = 1_024;
 pub const SPAN_MAX_MS: u64 = 7 * 24 * 3_600_000;
 /// The most changes of one incident by people; more are refused, except acknowledging and closing.
 pub const HISTORY_MAX: usize = 2_048;
-/// The most changes of one incident that are kept: the first in order.
+/// The most changes of one incident that are stored; the earliest are retained.
 pub const LOG_MAX: usize = 4 * HISTORY_MAX;
 /// The most bytes of a comment or post-mortem.
 pub const TEXT_SIZE_BYTES_MAX: usize = 16 * 1024;
@@ -61,7 +61,7 @@ pub const EVENTS_OF_ALERT_MAX: usize = 4;
 pub const CLOCKS_MAX: usize = 64;
 /// The most sent notifications that one incident records.
 pub const NOTIFIED_MAX: usize = 4_096;
-/// The longest suppression of an incident's notifications.
+/// The longest time for which pages can be muted.
 pub const SUPPRESSION_MAX_MS: u64 = 7 * 24 * 3_600_000;
 /// The most bytes of a stored change.
 pub const CHANGE_SIZE_BYTES_MAX: usize = 60 * 1024;

@@ -1,7 +1,7 @@
-//! Mutes: suppressed notifications about an entity or a rule.
+//! Mutes, which stop pages about an entity or a rule for a while.
 //!
 //! Muted alerts still open and join incidents, and their risk counts: [`super::risk`] ignores mutes. An incident is
-//! quiet only while all of its alerts are muted.
+//! muted only while all of its alerts are muted.
 
 use crate::alert_line::AlertLine;
 use crate::state::Incident;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 pub const VERSION: u32 = 1;
 /// The most mutes at a time.
 pub const MUTES_MAX: usize = 1_024;
-/// The most addresses and hosts that a mute remembers, so that it fits into a record.
+/// The most addresses and hosts that a mute stores, so that it fits into a record.
 const SEEN_MAX: usize = 128;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ pub enum Subject {
     Rule(Arc<str>),
 }
 
-/// A suppression of notifications about a subject.
+/// A mute of the pages about a subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mute {
     /// The version of the stored form.
@@ -42,7 +42,8 @@ pub struct Mute {
     /// The person who set the mute.
     pub by: Arc<str>,
     pub why: Arc<str>,
-    /// For a user, the addresses and hosts of their open incidents when the mute was set. Many machines have an `admin`.
+    /// For a user, the addresses and hosts of their open incidents when the mute was set. Serious alerts about other
+    /// ones are not muted, because the same login, such as `admin`, exists on many machines.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub seen: BTreeSet<Entity>,
 }
@@ -91,7 +92,7 @@ impl Mute {
     fn covers(&self, tenant: &str, line: &AlertLine) -> bool {
         let is_subject = match &self.subject {
             Subject::Entity(muted) => {
-                // A serious alert about Ann and Bob is news about Bob.
+                // A mute of Ann must not hide a serious alert that also concerns Bob.
                 let is_other = |one: &Entity| one.kind == muted.kind && !includes(muted, one);
                 let is_unseen = |one: &Entity| is_place(one) && !self.seen.is_empty() && !self.seen.contains(one);
                 let is_news = || line.entities.iter().any(|one| is_other(one) || is_unseen(one));
@@ -99,7 +100,7 @@ impl Mute {
             }
             Subject::Rule(rule) => line.rule == *rule,
         };
-        // The incidents of the built-in rules are the platform's, whosever events they have.
+        // Incidents of built-in rules belong to the platform, so the tenant of their events is compared too.
         let named = || line.entities.iter().filter(|one| one.kind == EntityKind::Tenant).map(|one| &*one.name);
         is_subject && self.tenant.as_deref().is_none_or(|own| own == tenant || named().eq([own]))
     }
@@ -122,8 +123,7 @@ pub fn seen_with<'a>(subject: &Subject, incidents: impl Iterator<Item = &'a Inci
     open.flat_map(|incident| &incident.entities).filter(|one| is_place(one)).take(SEEN_MAX).cloned().collect()
 }
 
-/// Returns the end of the time in which nobody is notified about an incident, because it is suppressed or all of its
-/// alerts are muted. `None` if people are notified.
+/// Returns the time until which the incident itself, or each of its alerts, is muted; `None` if it pages.
 pub fn quiet_until_ms(incident: &Incident, mutes: &[Mute], now_ms: u64) -> Option<u64> {
     let muted = |line: &AlertLine| {
         let covering = mutes.iter().filter(|mute| now_ms < mute.until_ms && mute.covers(&incident.tenant, line));

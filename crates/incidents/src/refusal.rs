@@ -10,7 +10,7 @@ pub enum Refusal {
     #[error("no such incident, alert or change")]
     Unknown,
     /// The incident has changed since the author read it.
-    #[error("the incident has changed since it was seen")]
+    #[error("the incident has changed since it was read")]
     Changed,
     /// The incident is closed.
     #[error("the incident is closed")]
@@ -34,7 +34,7 @@ pub enum Refusal {
     #[error("the history is full")]
     HistoryFull,
     /// The current status does not allow the new one.
-    #[error("the incident cannot go there from where it stands")]
+    #[error("the incident's current status does not allow this status")]
     Transition,
     /// A reporting obligation is open.
     #[error("a reporting deadline is still running: record that it is met, or stop it")]
@@ -49,7 +49,7 @@ pub enum Refusal {
     #[error("only some of the incident's own alerts can be split off")]
     NotAPart,
     /// A change that cannot be undone.
-    #[error("only merges, splits and undoings can be undone")]
+    #[error("only a merge, a split or an undo can be undone")]
     NotUndoable,
     /// The change has been undone.
     #[error("undone")]

@@ -1,4 +1,4 @@
-//! Commands on incidents: checks that need no other incident, and the conversion to changes.
+//! Validates commands, as far as that needs no other incident, and converts them to changes.
 
 use crate::change::ChangeKind;
 use crate::command::IncidentCommand;

@@ -2,7 +2,7 @@
 //!
 //! Each alert adds points by severity and length of its burst. Points decay with time and saturate per rule, so that
 //! one noisy rule does not outweigh several quiet ones. Critical assets and attacks that progress from tactic to tactic
-//! raise the score. Suppression does not lower it.
+//! raise the score. A mute does not lower it.
 
 use crate::alert_line::AlertLine;
 use crate::breach::Clock;
@@ -99,7 +99,7 @@ pub fn of_incident(incident: &Incident, weights: &Weights, now_ms: u64) -> Risk 
     of(incident.alerts.values(), weights, now_ms)
 }
 
-/// Returns the risk of an entity at `now_ms` over all given incidents that concern it, including closed and suppressed
+/// Returns the risk of an entity at `now_ms` over all given incidents that concern it, including closed and muted
 /// ones.
 pub fn of_entity<'a>(
     incidents: impl IntoIterator<Item = &'a Incident>,
@@ -175,8 +175,8 @@ const fn level(score: u64) -> Level {
     }
 }
 
-/// Returns the longest chain of ATT&CK tactics that advances both in the order of attack stages and through `lines`,
-/// which are sorted by time. Each alert adds at most one tactic.
+/// Returns the longest chain of ATT&CK tactics that advances both through the attack stages and through the alerts,
+/// which must be sorted by time. Each alert adds at most one tactic.
 fn chain(lines: &[&AlertLine]) -> Vec<Tactic> {
     // The longest chain so far that ends in each tactic.
     let mut best: BTreeMap<Tactic, Vec<Tactic>> = BTreeMap::new();

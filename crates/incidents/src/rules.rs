@@ -1,7 +1,8 @@
-//! The effect of each kind of change, and its preconditions. [`Folded::apply`] handles the changes that involve alerts
-//! or several incidents, `Incident::apply` the others. An error makes the change void: recorded, but without effect.
-//! `home` maps each alert to its incident, and `survivor` follows merges. An alarm is one round of paging, until it is
-//! acknowledged; a clock is a deadline to report a breach.
+//! Applies each kind of change, and checks its preconditions.
+//!
+//! [`Folded::apply`] handles the changes that involve alerts or several incidents, `Incident::apply` the others. An
+//! error makes the change void: recorded, but without effect. An *alarm* is one round of paging, which lasts until
+//! someone acknowledges it.
 
 use crate::alert_line::AlertLine;
 use crate::breach::{Clock, ClockKind};
@@ -23,7 +24,8 @@ impl Folded {
             return self.open(order, change.incident, *alert, tenant, line);
         }
         let id = self.survivor(change.incident).ok_or(Refusal::Unknown)?;
-        // A verdict on a part says nothing about the other alerts, among which a void split has left it.
+        // The split that would have created this incident is void, so its alerts are back in the original. A verdict on
+        // them must not apply to the original's other alerts.
         if !self.incidents.contains_key(&change.incident) && change.kind.is_verdict() {
             return Err(Refusal::Undone);
         }
@@ -113,7 +115,7 @@ impl Folded {
         incident.absorbed.insert(from);
         incident.superseded.extend(superseded);
         for clock in clocks {
-            // The limit was checked above. If the same clock exists here, it takes the earlier times.
+            // The limit was checked above. If the same deadline exists here, it takes the earlier times.
             let _ = incident.add_clock(clock);
         }
         for (alert, line) in alerts {
@@ -206,7 +208,7 @@ impl Incident {
         }
     }
 
-    /// Ends the acknowledgement and the suppression, which cover only what people have seen.
+    /// Ends the acknowledgement and the mute, which cover only the alerts that people have seen.
     fn page_again_if(&mut self, is_unseen: bool, order: &Order) {
         if is_unseen {
             self.suppression = None;
@@ -236,7 +238,7 @@ impl Incident {
         counts: &EntityCounts,
     ) -> Result<(), Refusal> {
         let line = self.alerts.get_mut(&alert).ok_or(Refusal::Unknown)?;
-        // `learn` stores the higher counts by entity. If neither they nor the total rose, the change is a repetition.
+        // The merge stores the higher counts by entity. If neither they nor the total rose, the change is a duplicate.
         if !line.learn(counts) && count <= line.count {
             return Err(Refusal::NoEffect);
         }
@@ -296,7 +298,7 @@ impl Incident {
             | ChangeKind::AlertExtended { .. }
             | ChangeKind::Merged { .. }
             | ChangeKind::Split { .. }
-            | ChangeKind::Undone { .. } => unreachable!("these are done where all incidents are known"),
+            | ChangeKind::Undone { .. } => unreachable!("changes across incidents are applied by the fold"),
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
-//! Decides whether an equal name in an alert and in an incident is a reason to join them, and whether an alert is news.
+//! Decides whether an entity that an alert shares with an incident joins the two, and whether an alert must page again.
 //!
-//! Only the engine asks, before it makes a change. The fold never does, so stored incidents do not depend on it.
+//! Only the engine calls this, before it makes a change. The fold never does, so stored incidents do not depend on it.
 
 use crate::alert_line::AlertLine;
 use crate::state::Incident;
@@ -39,7 +39,8 @@ pub(super) fn is_unseen<'a>(
         && entities.into_iter().any(|entity| is_party(entity) && !is_known(entity))
 }
 
-/// Returns whether two alerts are about other hosts, and come from other addresses. Many machines have an `admin`.
+/// Returns whether two alerts have neither a host nor an address in common. Then an equal login proves nothing, because
+/// many machines have an `admin`.
 fn are_apart(new: &AlertLine, old: &AlertLine) -> bool {
     [EntityKind::Address, EntityKind::Host].into_iter().all(|kind| {
         has(new, kind) && has(old, kind) && names(new, kind).all(|name| names(old, kind).all(|other| other != name))
@@ -55,7 +56,8 @@ fn connects(entity: &Entity, new: &AlertLine, old: &AlertLine) -> bool {
         EntityKind::User | EntityKind::Address | EntityKind::Host | EntityKind::Badge => have_same_names(new, old),
         // Unrelated agents dial the same service number. A caller and the extension that calls back are related.
         EntityKind::Number => have_same_names(new, old) && !(has(new, EntityKind::User) && has(old, EntityKind::User)),
-        // These connect faults of the platform, and repeated alerts of one rule, if nobody is named.
+        // Broad entities connect only platform faults and repeated alerts of one rule, and only if the old alert has no
+        // specific entity.
         EntityKind::Tenant | EntityKind::Node | EntityKind::Region => {
             let is_fault = |line: &AlertLine| names(line, EntityKind::Tenant).all(|tenant| tenant == PLATFORM);
             old.entities.iter().all(|entity| is_broad(entity.kind))

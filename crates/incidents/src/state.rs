@@ -50,13 +50,13 @@ pub struct Alarm {
     pub acknowledged: Option<Acknowledgement>,
 }
 
-/// A suppression of notifications. Risk still counts.
+/// A mute of one incident's pages. Risk still counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suppression {
     pub until_ms: u64,
-    /// The severity of the incident when it was suppressed; a higher one breaks through.
+    /// The severity of the incident when it was muted; a higher one pages again.
     pub severity: Severity,
-    /// The person who suppressed the notifications.
+    /// The person who muted the incident.
     pub by: String,
 }
 
@@ -127,7 +127,7 @@ impl Incident {
     pub fn revision(&self) -> u64 {
         self.history.len() as u64
     }
-    /// Returns the last time at which it was opened or reopened, absorbed another, or got an entity that it lacked.
+    /// Returns the last time at which it was opened or reopened, absorbed another, or gained an entity.
     pub fn widened_ms(&self) -> u64 {
         let mut known = BTreeSet::new();
         let mut widened_ms = self.opened_ms;
@@ -145,7 +145,7 @@ impl Incident {
         widened_ms
     }
 
-    /// Returns the end of the suppression; `None` if notifications are not suppressed at `now_ms`.
+    /// Returns the end of the mute; `None` if the incident is not muted at `now_ms`.
     pub fn quiet_until_ms(&self, now_ms: u64) -> Option<u64> {
         let active = self.suppression.as_ref().filter(|it| now_ms < it.until_ms && self.peak_severity() <= it.severity);
         active.map(|active| active.until_ms)
@@ -169,7 +169,7 @@ impl Incident {
     /// Returns the entities concerned with their numbers of events. The numbers are lower bounds, because several rules
     /// may have counted the same events.
     pub fn whom(&self) -> EntityCounts {
-        // Alerts of one rule have different events, so they add up (`absorb`). Across rules the highest wins (`learn`).
+        // Alerts of one rule have different events, so their counts add up. Across rules the highest count wins.
         let mut by_rule: BTreeMap<&str, EntityCounts> = BTreeMap::new();
         for line in self.alerts.values() {
             by_rule.entry(&line.rule).or_default().absorb(&line.whom());
@@ -198,7 +198,7 @@ impl Incident {
         // The history alone is not enough: a change addressed to an absorbed incident is recorded only in that one.
         let set = (self.status, self.severity_set, self.priority_set, &self.assignee, &self.post_mortem);
         let rest = (&self.merged_into, &self.absorbed, &self.clocks, &self.suppression, &self.alarm);
-        let json = serde_json::to_vec(&(set, rest)).expect("names and numbers, and no map whose keys are not text");
+        let json = serde_json::to_vec(&(set, rest)).expect("incident state has only string keys");
         hash.part(&json);
         for alert in self.alerts.keys() {
             hash.part(alert.as_bytes());

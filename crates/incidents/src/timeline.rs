@@ -69,7 +69,7 @@ pub fn timeline<'a>(
     for (alert, line) in incident.alerts.iter().take(ITEMS_MAX - items.len()) {
         items.push(Item { time_ms: line.last_ms, what: What::Alert { alert: *alert, line: line.clone() } });
     }
-    // Changes and alerts have their places; events fill the rest. Each is listed once, with all alerts that have it.
+    // Events fill the capacity that changes and alerts leave. Each is listed once, with all alerts that have it.
     let mut events: BTreeMap<(u64, EventId), (Arc<EventSummary>, BTreeSet<AlertId>)> = BTreeMap::new();
     let room = ITEMS_MAX - items.len();
     let mut left_out: BTreeSet<EventId> = BTreeSet::new();

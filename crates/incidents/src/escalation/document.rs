@@ -52,7 +52,7 @@ pub fn parse(file: &str, bytes: &[u8]) -> Result<EscalationConfig, Vec<PolicyErr
     if reader.errors.is_empty() { Ok(reader.config) } else { Err(reader.errors) }
 }
 
-/// Validates the raw document item by item, adding each to `config` and each problem to `errors`.
+/// Validates the raw document item by item, and collects valid items in `config` and errors in `errors`.
 struct Reader<'a> {
     file: Arc<str>,
     text: &'a str,
@@ -99,7 +99,7 @@ impl Reader<'_> {
             self.asset(asset.into_inner());
         }
         if raw.joining.never.len() > ITEMS_MAX {
-            self.error(0..0, Reason::TooMany { what: "entities that join nothing", max: ITEMS_MAX });
+            self.error(0..0, Reason::TooMany { what: "entities in joining.never", max: ITEMS_MAX });
         }
         for text in &raw.joining.never {
             let entity = self.entity(text);

@@ -43,7 +43,7 @@ pub enum RunStatus {
     Stopped(Stop),
     /// No policy covers the incident.
     NoPolicy,
-    /// Notifications are suppressed.
+    /// Pages are muted.
     Quiet,
     /// Further steps will follow.
     Running,
@@ -71,13 +71,13 @@ pub struct Due {
     /// The time at which to call [`due`] again, unless the incident changes earlier.
     pub next_ms: Option<u64>,
     pub status: RunStatus,
-    /// The last step that became due; `None` if the escalation stopped, is suppressed or has no policy.
+    /// The last step that became due; `None` if the escalation stopped, is muted or has no policy.
     pub reached: Option<Reached>,
     /// The policy that applies and the time from which its steps count.
     pub begun: Option<ActivePolicy>,
 }
 
-/// A point in time at which a policy notifies people.
+/// A step of a policy, with the time at which it becomes due.
 #[derive(Clone, Copy)]
 struct Slot<'a> {
     round: u32,
@@ -103,7 +103,7 @@ pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
     let slots = slots(policy, from_ms);
     let next_ms = slots.iter().map(|slot| slot.at_ms).find(|at_ms| *at_ms > now_ms);
     let mut notifications = Vec::new();
-    // The slots that have passed, the latest first, so that `paged` keeps earlier steps off a channel.
+    // Goes through past steps from the latest, so that a channel gets only the page of its latest step.
     let mut paged: BTreeSet<Channel> = BTreeSet::new();
     for slot in slots.iter().rev().filter(|slot| slot.at_ms <= now_ms) {
         for (target, person, channel) in recipients(config, policy, slot, now_ms) {
@@ -139,7 +139,7 @@ pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
     Due { notifications, next_ms, status, reached, begun }
 }
 
-/// Returns all slots of a policy in order; the last is the fallback after all rounds.
+/// Returns the steps of all rounds in order; the last is the fallback.
 fn slots(policy: &Policy, begun_ms: u64) -> Vec<Slot<'_>> {
     let mut slots = Vec::new();
     let mut at_ms = begun_ms;
@@ -154,7 +154,7 @@ fn slots(policy: &Policy, begun_ms: u64) -> Vec<Slot<'_>> {
     slots
 }
 
-/// Resolves the targets of a slot to the people on call at `now_ms`. Target names do not depend on who that is.
+/// Resolves the targets of a step to the people on call at `now_ms`. Target names do not depend on who that is.
 fn recipients(
     config: &EscalationConfig,
     policy: &Policy,

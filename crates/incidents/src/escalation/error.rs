@@ -36,7 +36,7 @@ pub enum Reason {
         cause: String,
     },
     /// The document has an unsupported version.
-    #[error("version {found} is not known; this program reads version 1")]
+    #[error("unsupported version {found}; this program reads version 1")]
     Version { found: u32 },
     /// The document has too many items of a kind.
     #[error("more than {max} {what}")]
@@ -46,7 +46,7 @@ pub enum Reason {
         max: usize,
     },
     /// A required list is empty.
-    #[error("at least one of {what} is needed")]
+    #[error("missing {what}: at least one is required")]
     Empty {
         /// The kind of item.
         what: &'static str,
@@ -58,10 +58,10 @@ pub enum Reason {
         what: &'static str,
     },
     /// Two items have the same name.
-    #[error("{name} is there twice")]
+    #[error("duplicate name '{name}'")]
     Duplicate { name: String },
     /// A name refers to nothing.
-    #[error("there is no {what} called {name}")]
+    #[error("unknown {what} '{name}'")]
     Unknown {
         /// The kind of item.
         what: &'static str,
@@ -104,7 +104,7 @@ pub enum Reason {
         range: &'static str,
     },
     /// A time span ends before it begins.
-    #[error("ends before it begins")]
+    #[error("override ends before it starts")]
     Backwards,
     /// A policy notifies a schedule, which may have gaps, but its fallback is empty or contains a schedule.
     #[error("policy {name} needs a fallback of people, teams or webhooks")]

@@ -1,4 +1,4 @@
-//! Escalation: who is notified of an incident, when, and who is next if nobody acknowledges.
+//! Escalation: decides whom to page about an incident, when, and whom to page next if nobody acknowledges.
 //!
 //! Read [`parse`] first, which turns a policy document into an [`EscalationConfig`], then [`due()`], which computes the
 //! due pages, and [`advance`], which records them in a [`Run`].
@@ -39,7 +39,7 @@ pub const MEMBERS_MAX: usize = 64;
 pub const LAYERS_MAX: usize = 16;
 /// The most overrides of a schedule.
 pub const OVERRIDES_MAX: usize = 512;
-/// The most days of one turn on call.
+/// The most days of one on-call rotation.
 pub const TURN_DAYS_MAX: u32 = 366;
 /// The most steps of a policy.
 pub const STEPS_MAX: usize = 16;

@@ -1,6 +1,6 @@
-//! On-call schedules: turns by local calendar days, with overrides.
+//! On-call schedules: rotations by local calendar days, with overrides.
 //!
-//! Times of day are local, so a turn begins at the same time in summer and in winter. If a clock change skips the
+//! Times of day are local, so a rotation starts at the same time in summer and winter. If a clock change skips the
 //! hand-over time, the hand-over is as long after midnight as it would have been; if the time occurs twice, the first
 //! counts. Time zones are compiled in, so that all nodes agree.
 
@@ -13,16 +13,16 @@ use std::sync::Arc;
 /// The number of days ahead in which daily hours are searched for the next hand-over.
 const DAYS_AHEAD: i64 = 15;
 
-/// A layer of a schedule: members take turns.
+/// A layer of a schedule, through whose members the on-call role rotates.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Layer {
-    /// The logins in the order of turns; not empty.
+    /// The logins in rotation order; not empty.
     pub members: Vec<Arc<str>>,
-    /// The day of the first turn.
+    /// The first day of the first rotation.
     pub from: Date,
-    /// The local time at which turns begin.
+    /// The local time at which each rotation starts.
     pub hand_over: Time,
-    /// The number of days of a turn; at least one.
+    /// The number of days of a rotation; at least one.
     pub every_days: u32,
     /// The days on which someone is on call, from Monday. A shift that passes midnight counts for the day on which it
     /// begins.
@@ -35,7 +35,7 @@ pub struct Layer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Override {
     pub login: Arc<str>,
-    /// The begin, in milliseconds since 1970.
+    /// The start, in milliseconds since 1970.
     pub from_ms: u64,
     /// The end, exclusive, in milliseconds since 1970.
     pub to_ms: u64,
@@ -71,7 +71,7 @@ impl Schedule {
     }
 
     /// Returns the time of the next hand-over and the person then on call, `None` if nobody is. Searches each member's
-    /// next turn and the daily hours of the next [`DAYS_AHEAD`] days.
+    /// next rotation and the daily hours of the next [`DAYS_AHEAD`] days.
     pub fn next_hand_over(&self, at_ms: u64) -> Option<(u64, Option<&str>)> {
         let now = self.on_call(at_ms);
         let mut edges: BTreeSet<u64> = self.overrides.iter().flat_map(|one| [one.from_ms, one.to_ms]).collect();
@@ -91,7 +91,7 @@ impl Layer {
         self.members.get(index).map(|login| &**login)
     }
 
-    /// Returns the number of turns before the one at a time.
+    /// Returns the index of the rotation at a time; `None` before the first.
     fn turn(&self, zone: &TimeZone, at: Timestamp) -> Option<i64> {
         let mut day = zone.to_datetime(at).date();
         if at < zone.to_timestamp(day.to_datetime(self.hand_over)).ok()? {

@@ -1,5 +1,5 @@
-//! Escalation runs: the stored state of an incident's escalation. A run belongs to one alarm, which begins when the
-//! incident is opened, is reopened or becomes more severe. `due` computes the pages that its steps ask for.
+//! Escalation runs: the stored state of an incident's escalation. A run belongs to one alarm, which starts when the
+//! incident is opened, is reopened or becomes more severe.
 //!
 //! Pure. The leaseholder calls [`advance`], stores the run and its notifications in one transaction, and only then are
 //! they sent. So after a failover a stored step is not repeated, and a step that was not stored has sent nothing.
@@ -91,7 +91,7 @@ pub fn advance(stored: Option<&Run>, config: &EscalationConfig, state: &State, n
         sent: BTreeSet::new(),
         waiting: stored.map(|stored| stored.waiting.clone()).unwrap_or_default(),
     });
-    // Tells `due` what was sent already, and which policy has paged: that one keeps its start time.
+    // Passes on which pages were sent, and which policy sent them: that policy keeps its start time.
     let active = run.policy.clone().filter(|_| !run.sent.is_empty());
     let active = active.map(|policy| ActivePolicy { policy, from_ms: run.from_ms.unwrap_or(run.begun_ms) });
     let state = State { sent: state.sent.union(&run.sent).copied().collect(), active, ..state.clone() };

@@ -43,7 +43,7 @@ pub struct State {
     pub active: Option<ActivePolicy>,
     /// The reason why the escalation stopped, if it did.
     pub stop: Option<Stop>,
-    /// The end of the suppression, if notifications are suppressed.
+    /// The end of the mute, if the incident is muted.
     pub quiet_until_ms: Option<u64>,
     pub sent: BTreeSet<NotificationId>,
 }
@@ -75,7 +75,7 @@ impl State {
             urgency: Urgency { priority: Priority::Low, risk: 0, last_ms: incident.last_ms },
             active: None,
             stop,
-            // Time 0 returns the end of the suppression even if it has passed; `due` compares it with the clock.
+            // Time 0 returns the end of the mute even if it has passed; `due_pages` compares it with the clock.
             quiet_until_ms: incident.quiet_until_ms(0),
             sent: incident.notified.clone(),
         }

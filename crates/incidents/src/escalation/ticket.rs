@@ -71,7 +71,7 @@ pub enum TicketAct {
         /// The target of the link.
         to: String,
     },
-    /// A person asked to send the ticket again to sinks that refused it or have not answered.
+    /// A person asked to send the ticket again to sinks that refused it or have not responded.
     Retried,
     /// A sink accepted a revision.
     Sent { sink: String, revision: u64 },
@@ -133,25 +133,25 @@ impl TicketChange {
     /// Returns the storage key. Keys of one ticket are adjacent and sorted by time.
     pub fn key(&self, ticket: TicketId) -> String {
         let mut hash = Digest::new("holdfast ticket change 1");
-        hash.part(&serde_json::to_vec(self).expect("a change has text keys only and its numbers are finite"));
+        hash.part(&serde_json::to_vec(self).expect("change has only string keys and finite numbers"));
         format!("{ticket}/{:016x}-{:05}-{}", self.hlc.bits(), self.region.get(), TicketId::of(hash))
     }
 }
 
-/// The last answer of a sink.
+/// The last response of a sink.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum SyncState {
     /// The sink accepted a revision.
     Sent {
         revision: u64,
-        /// The time of the answer.
+        /// The time of the response.
         at_ms: u64,
     },
     /// The sink finally refused a revision.
     Failed {
         revision: u64,
-        /// The time of the answer.
+        /// The time of the response.
         at_ms: u64,
         reason: String,
     },
@@ -161,7 +161,7 @@ pub enum SyncState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sync {
-    /// A sink has not answered yet.
+    /// A sink has not responded yet.
     Pending,
     /// Every expected sink has accepted the revision.
     Sent,
@@ -199,7 +199,7 @@ pub struct Ticket {
     pub updated_ms: u64,
     /// The number of changes that sinks must receive.
     pub revision: u64,
-    /// The last answer of each sink, by name.
+    /// The last response of each sink, by name.
     pub sync: BTreeMap<String, SyncState>,
 }
 
@@ -295,7 +295,7 @@ impl Ticket {
         Ok(())
     }
 
-    /// Records a sink's answer. The answer about the newest revision counts; for the same revision, acceptance replaces
+    /// Records a sink's response. The one about the newest revision counts; for the same revision, acceptance replaces
     /// a refusal.
     fn record_response(&mut self, sink: &str, state: SyncState) -> Result<(), NotDone> {
         let revision_of = |state: &SyncState| match state {

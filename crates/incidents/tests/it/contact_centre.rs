@@ -1,4 +1,5 @@
-//! The life of the sample company, from the lines of its exchanges, servers and clouds through the built-in rules to incidents.
+//! Replays the logs of the sample company's exchanges, servers and clouds through the built-in rules, and checks the
+//! resulting incidents.
 
 use company::{CUSTOMERS, Company, Happening, plots};
 use detection::engine::{self, Detector};

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
 fn at(text: &str) -> u64 {
-    let at: jiff::Timestamp = text.parse().expect("a time of these tests");
+    let at: jiff::Timestamp = text.parse().expect("valid timestamp");
     u64::try_from(at.as_millisecond()).expect("after 1970")
 }
 
@@ -74,7 +74,7 @@ fn who_stands_in_comes_before_all_layers() {
     assert_eq!(on_call(&config, "2026-03-04T07:59:59Z").as_deref(), Some("ann"));
     assert_eq!(on_call(&config, "2026-03-04T08:00:00Z").as_deref(), Some("eve"));
     assert_eq!(on_call(&config, "2026-03-05T08:00:00Z").as_deref(), Some("ann"));
-    assert_eq!(config.schedules["primary"].on_call(u64::MAX), None, "a time that is none");
+    assert_eq!(config.schedules["primary"].on_call(u64::MAX), None, "timestamp out of range");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn opened(engine: &mut IncidentEngine, severity: Severity) -> (IncidentId, u64) 
 }
 
 fn asked(config: &EscalationConfig, engine: &IncidentEngine, id: IncidentId, now_ms: u64) -> Due {
-    due(config, &State::of(engine.get(id).expect("an incident of this test")), now_ms)
+    due(config, &State::of(engine.get(id).expect("incident exists")), now_ms)
 }
 
 fn told(due: &Due) -> Vec<(u32, u32, &str)> {
@@ -129,7 +129,7 @@ fn steps_come_in_order_repeat_and_end_with_the_fallback() {
             seen.push((now_ms - begun_ms) / MINUTE_MS);
             send(&mut engine, now_ms, one);
         }
-        assert!(asked(&config, &engine, id, now_ms).notifications.is_empty(), "what was sent is not due");
+        assert!(asked(&config, &engine, id, now_ms).notifications.is_empty(), "sent pages are not due again");
         match due.next_ms {
             Some(next_ms) => now_ms = next_ms,
             None => break assert_eq!(due.status, RunStatus::Exhausted),
@@ -172,7 +172,7 @@ fn suppressed_incidents_call_nobody_and_call_again_afterwards() {
     step(&mut engine, begun_ms + 2, Input::Alert(alert(2, begun_ms, Severity::Critical, &[(User, "mallory")])));
     assert!(
         !asked(&config, &engine, id, begun_ms + MINUTE_MS).notifications.is_empty(),
-        "what is graver breaks through"
+        "a more severe alert overrides the mute"
     );
 }
 
@@ -207,14 +207,14 @@ fn whoever_takes_over_after_a_hand_over_does_not_tell_a_step_again() {
     let (incident, _) = step(&mut engine, begun_ms, Input::Alert(alert(1, begun_ms, Severity::High, &[(User, "m")])));
     let first = asked(&config, &engine, incident.id, begun_ms);
     let taken_over = asked(&config, &engine, incident.id, begun_ms + 6 * MINUTE_MS);
-    assert_eq!(first.notifications[0].id, taken_over.notifications[0].id, "one id for whoever is on call");
-    assert_ne!(first.notifications[0].channel, taken_over.notifications[0].channel, "who is on call now is told");
+    assert_eq!(first.notifications[0].id, taken_over.notifications[0].id, "the id ignores the hand-over");
+    assert_ne!(first.notifications[0].channel, taken_over.notifications[0].channel, "the new person is paged");
     send(&mut engine, begun_ms + 1, &first.notifications[0]);
     assert!(asked(&config, &engine, incident.id, begun_ms + 6 * MINUTE_MS).notifications.is_empty());
 }
 
 proptest! {
-    /// Nodes ask at random times, send, and crash before or after they record the sent notifications.
+    /// Nodes poll at random times, send, and crash before or after they record the sent notifications.
     #[test]
     fn failover_sends_no_id_twice_to_who_tells_repetitions_by_it(
         asks in prop::collection::vec((0..90 * MINUTE_MS, any::<bool>()), 1..40),
@@ -237,13 +237,13 @@ proptest! {
             }
             let due = asked(&config, &engine, id, begun_ms + after_ms);
             prop_assert!(!is_acknowledged || due.notifications.is_empty());
-            prop_assert_eq!(&asked(&config, &engine, id, begun_ms + after_ms), &due, "two who ask at once say the same");
+            prop_assert_eq!(&asked(&config, &engine, id, begun_ms + after_ms), &due, "concurrent polls agree");
             for one in due.notifications {
                 prop_assert!(!recorded.contains(&one.id), "sent again though it was recorded");
                 prop_assert!(one.due_ms <= begun_ms + after_ms);
                 let place = (one.round, one.step, one.target.clone());
                 let known = received.insert(one.id, place.clone());
-                prop_assert!(known.is_none_or(|known| known == place), "one id for two things");
+                prop_assert!(known.is_none_or(|known| known == place), "two different pages share an id");
                 if is_recorded {
                     recorded.insert(one.id);
                     send(&mut engine, begun_ms + after_ms, &one);
@@ -251,7 +251,7 @@ proptest! {
             }
         }
         let places: BTreeSet<_> = received.values().collect();
-        // Eve gets e-mail and pager: two ids for the same place, in the team's step of each round and in the fallback.
+        // Eve gets e-mail and pager: two ids for the same target, in the team's step of each round and in the fallback.
         prop_assert!(received.len() <= places.len() + 3);
     }
 }

@@ -48,7 +48,7 @@ impl Leader {
     fn turn(&mut self, store: &mut Store, config: &EscalationConfig, state: &State, now_ms: u64) -> bool {
         let next = advance(self.run.as_ref(), config, state, now_ms);
         let Some(run) = next.run else {
-            assert!(next.notifications.is_empty(), "nothing leaves that is not stored");
+            assert!(next.notifications.is_empty(), "pages are sent only with a stored run");
             return true;
         };
         if self.seen != store.run.as_ref().map_or(0, |(version, _)| *version) {
@@ -59,7 +59,7 @@ impl Leader {
         store.run = Some((self.seen, run));
         for one in next.notifications {
             let known = store.left.insert(one.id, (one.round, one.step, one.target));
-            assert_eq!(known, None, "a step is made once");
+            assert_eq!(known, None, "step sent twice");
         }
         true
     }
@@ -70,7 +70,7 @@ fn opened(engine: &mut IncidentEngine) -> IncidentId {
 }
 
 fn state(engine: &IncidentEngine, id: IncidentId) -> State {
-    State::of(engine.get(id).expect("an incident of this test"))
+    State::of(engine.get(id).expect("incident exists"))
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn whoever_takes_over_goes_on_where_the_other_was() {
     assert_eq!(store.run.as_ref().unwrap().1.status, RunStatus::Stopped(Stop::Acknowledged));
 }
 
-/// Returns the steps that are sent at a time, as rounds and steps.
+/// Advances the run. Returns it with the round and step of each page that is sent.
 fn leaving(
     known: Option<&Run>,
     config: &EscalationConfig,
@@ -120,7 +120,7 @@ fn a_policy_that_comes_later_begins_with_its_first_step_and_goes_on_from_there()
     let applied_ms = NOW_MS + 100 * HOUR_MS;
     let config = EscalationConfig { applied_ms, ..config() };
     let (run, steps) = leaving(None, &config, &state(&engine, id), applied_ms + 1_000);
-    assert_eq!(steps, [(0, 0)], "not all that would have been due for days");
+    assert_eq!(steps, [(0, 0)], "steps before the policy applied are not due");
     // A later revision of the policy does not restart the escalation.
     let later = EscalationConfig { applied_ms: applied_ms + 4 * MINUTE_MS, ..config };
     let at = |minutes: u64| leaving(run.as_ref(), &later, &state(&engine, id), applied_ms + minutes * MINUTE_MS).1;
@@ -142,7 +142,7 @@ fn conditions_keep_what_is_old_or_not_urgent_from_calling_anybody() {
         !advance(None, config, &state, now_ms).notifications.is_empty()
     };
     let calls = |condition: &str| [old, fresh].map(|id| is_called(&with(condition), id, NOW_MS));
-    assert_eq!(calls(""), [true, true], "as ever");
+    assert_eq!(calls(""), [true, true], "no conditions");
     for condition in ["events_within = \"1d\"", "risk_min = 10", "priority_min = \"medium\""] {
         assert_eq!(calls(condition), [false, true], "{condition}");
     }
@@ -186,8 +186,8 @@ fn those_on_call_are_reminded_of_a_duty_at_half_three_quarters_and_the_end() {
         |engine: &IncidentEngine, hours: u64| remind(&config, engine.get(id).unwrap(), NOW_MS + hours * HOUR_MS);
     let marks = |engine: &IncidentEngine, hours| asked(engine, hours).0.iter().map(|one| one.mark).collect::<Vec<_>>();
     assert_eq!((marks(&engine, 35), asked(&engine, 35).1), (vec![], Some(NOW_MS + 36 * HOUR_MS)));
-    assert_eq!(marks(&engine, 36), [Mark::Half], "an acknowledgement does not end a duty");
-    assert_eq!(asked(&engine, 37).0[0].id, asked(&engine, 53).0[0].id, "one id whenever it is asked");
+    assert_eq!(marks(&engine, 36), [Mark::Half], "an acknowledgement does not end a deadline");
+    assert_eq!(asked(&engine, 37).0[0].id, asked(&engine, 53).0[0].id, "the id does not depend on the time");
     assert_eq!((marks(&engine, 54), marks(&engine, 100)), (vec![Mark::ThreeQuarters], vec![Mark::Over]));
     assert_eq!(asked(&engine, 100).1, None);
     let met = IncidentCommand::MeetClock { clock, subject: "CNIL".into(), at_ms: NOW_MS, reference: "C-1".into() };
@@ -207,8 +207,8 @@ fn assets_are_named_once_each_and_by_what_they_are() {
     assert_eq!(assets.into_iter().collect::<Vec<_>>(), [(entity(Host, "db-1"), Criticality::Vital)]);
     let wrong = [
         ("[[asset]]\nentity = \"db-1\"\ncriticality = \"vital\"\n", "test.toml:12: db-1 is not an entity"),
-        ("[[asset]]\nentity = \"host:x\"\ncriticality = \"much\"\n", "test.toml:13: there is no criticality"),
-        (&format!("{vital}{vital}"), "test.toml:15: host:DB-1. is there twice"),
+        ("[[asset]]\nentity = \"host:x\"\ncriticality = \"much\"\n", "test.toml:13: unknown criticality"),
+        (&format!("{vital}{vital}"), "test.toml:15: duplicate name 'host:DB-1.'"),
     ];
     for (asset, expect) in wrong {
         let errors = with(asset).unwrap_err();
@@ -250,7 +250,7 @@ proptest! {
         let end_ms = NOW_MS + 30 * MINUTE_MS;
         prop_assert!(last.turn(&mut store, &config, &state(&engine, id), end_ms + 10 * MINUTE_MS));
         let fallback = store.left.values().filter(|(round, _, target)| *round == 2 && target == "person:bob").count();
-        prop_assert_eq!(fallback, 1, "the fallback at the end comes, and once");
+        prop_assert_eq!(fallback, 1, "the final fallback is paged exactly once");
         let mut places: Vec<_> = store.left.values().collect();
         let count = places.len();
         places.dedup();
@@ -275,7 +275,7 @@ fn a_notification_that_nobody_took_in_time_is_known_and_told_once() {
     assert_eq!((after.waiting.len(), late.len()), (0, 1));
     command(&mut engine, NOW_MS + 1, id, IncidentCommand::Acknowledge).unwrap();
     let stopped = advance(Some(&run), &config, &state(&engine), NOW_MS + 2).run.unwrap();
-    assert!(stopped.waiting.is_empty(), "who has acknowledged need not be told");
+    assert!(stopped.waiting.is_empty(), "an acknowledgement ends delivery tracking");
 }
 
 /// A run stored before delivery was tracked.

@@ -1,4 +1,4 @@
-//! The lifecycle of an incident: joining, handling, merging, splitting, closing, reporting and suppression.
+//! The lifecycle of an incident: joining, handling, merging, splitting, closing, reporting and muting.
 
 use crate::incident_support;
 
@@ -32,7 +32,7 @@ fn what_is_in_alerts_hour_after_hour_joins_nothing() {
         );
     }
     assert_eq!(ids[0], ids[5], "at first it is rare");
-    assert_ne!(ids[98], ids[99], "then it is known to be everywhere");
+    assert_ne!(ids[98], ids[99], "later it is common");
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn a_host_of_everyone_and_names_of_nobody_join_nothing() {
     let platform = [(Node, "n1"), (Region, "eu")];
     let first = step(&mut engine, NOW_MS, Input::Alert(alert(101, NOW_MS, Severity::Low, &platform)));
     let other = step(&mut engine, NOW_MS, Input::Alert(alert(102, NOW_MS, Severity::Low, &platform)));
-    assert_eq!(first.0.id, other.0.id, "what has nothing better joins by its node");
+    assert_eq!(first.0.id, other.0.id, "alerts without specific entities join by node");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn an_alert_that_shares_much_with_two_incidents_makes_them_one_unless_somebody_p
     command(&mut engine, NOW_MS + 2, kept.id, IncidentCommand::Undo { change: merge.id }).unwrap();
     assert_eq!(engine.iter().filter(|incident| incident.merged_into.is_none()).count(), 2);
     step(&mut engine, NOW_MS + 3, Input::Alert(alert(4, NOW_MS, Severity::Low, &both)));
-    assert_eq!(engine.iter().filter(|incident| incident.merged_into.is_none()).count(), 2, "a machine does not insist");
+    assert_eq!(engine.iter().filter(|incident| incident.merged_into.is_none()).count(), 2, "not merged again");
 }
 
 #[test]
@@ -113,17 +113,17 @@ fn a_merge_and_a_split_can_be_undone_and_done_again() {
     assert_eq!(
         command(&mut engine, NOW_MS, b, IncidentCommand::Merge { from: a }),
         Err(Refusal::NoEffect),
-        "no circles"
+        "no merge cycles"
     );
     command(&mut engine, NOW_MS, b, IncidentCommand::Assign { to: "eve".into() }).unwrap();
     assert_eq!(
         engine.get(a).unwrap().assignee.as_deref(),
         Some("eve"),
-        "what is done to it is done to what it went up in"
+        "commands on a merged incident apply to its survivor"
     );
     let undo = command(&mut engine, NOW_MS, a, IncidentCommand::Undo { change: merge.id }).unwrap();
     assert_eq!((engine.get(a).unwrap().alerts.clone(), engine.get(b).unwrap().alerts.clone()), before);
-    assert_eq!(engine.get(b).unwrap().assignee.as_deref(), Some("eve"), "and to itself again when it is itself again");
+    assert_eq!(engine.get(b).unwrap().assignee.as_deref(), Some("eve"), "the assignment returns after the undo");
     assert_eq!(command(&mut engine, NOW_MS, a, IncidentCommand::Undo { change: merge.id }), Err(Refusal::NoEffect));
     command(&mut engine, NOW_MS, a, IncidentCommand::Undo { change: undo.id }).unwrap();
     assert_eq!(engine.get(b).unwrap().merged_into, Some(a));
@@ -155,7 +155,7 @@ fn an_incident_goes_only_where_its_life_leads() {
     assert_eq!(engine.get(id).unwrap().status.ocsf_id(), 1);
     assert_eq!(set(&mut engine, Status::Closed), Err(Refusal::Transition));
     assert_eq!(set(&mut engine, Status::OnHold), Ok(()));
-    assert!(engine.get(id).unwrap().alarm.acknowledged.is_some(), "who works on it has seen it");
+    assert!(engine.get(id).unwrap().alarm.acknowledged.is_some(), "setting the status acknowledges");
     assert_eq!(set(&mut engine, Status::New), Err(Refusal::Transition));
     assert_eq!(set(&mut engine, Status::Resolved), Ok(()));
     assert_eq!(set(&mut engine, Status::OnHold), Err(Refusal::Transition));
@@ -190,7 +190,7 @@ fn a_burst_that_goes_on_after_the_end_opens_the_incident_again() {
         NOW_MS + 6_000,
         Input::Extended { alert, count: 2, last_ms: NOW_MS + 4_000, whom: EntityCounts::default() },
     );
-    assert_eq!(still.status, Status::Closed, "what came before the end was known to whoever ended it");
+    assert_eq!(still.status, Status::Closed, "events from before the closing do not reopen");
     let (again, _) = step(
         &mut engine,
         NOW_MS + 9_000,
@@ -239,9 +239,9 @@ fn suppression_rests_notifications_and_never_risk() {
     assert!(risk::of_incident(suppressed, &weights, NOW_MS).score > before);
     let ann = entity(User, "ann");
     assert!(risk::of_entity(engine.iter(), &ann, &weights, NOW_MS).score > before);
-    assert_eq!(suppressed.quiet_until_ms(until_ms), None, "it ends by itself");
+    assert_eq!(suppressed.quiet_until_ms(until_ms), None, "the mute expires");
     raised(&mut engine, 4, Severity::Critical, "ann");
-    assert_eq!(engine.get(id).unwrap().quiet_until_ms(NOW_MS + 9_000), None, "what is graver breaks through");
+    assert_eq!(engine.get(id).unwrap().quiet_until_ms(NOW_MS + 9_000), None, "a higher severity ends the mute");
 }
 
 #[test]
@@ -410,7 +410,7 @@ fn what_goes_on_after_it_was_resolved_opens_again_and_calls_people() {
     let id = step(&mut engine, NOW_MS, Input::Alert(one.clone())).0.id;
     command(&mut engine, NOW_MS + 10, id, IncidentCommand::SetStatus { to: Status::Resolved }).unwrap();
     goes_on(&mut engine, one.id, 5, NOW_MS + 5);
-    assert_eq!(engine.get(id).unwrap().status, Status::Resolved, "what happened before its end is no news");
+    assert_eq!(engine.get(id).unwrap().status, Status::Resolved, "earlier events do not reopen");
     goes_on(&mut engine, one.id, 9, NOW_MS + 20);
     let incident = engine.get(id).unwrap();
     assert_eq!((incident.status, incident.alarm.acknowledged.is_none()), (Status::New, true));
@@ -429,7 +429,7 @@ fn whoever_calls_it_graver_than_people_were_called_for_calls_them_again() {
     assert_eq!((alarm.cause, alarm.severity), (Cause::Graver { severity: Severity::Critical }, Severity::Critical));
     assert!(alarm.acknowledged.is_none());
     command(&mut engine, NOW_MS + 4_000, id, set(Severity::Low)).unwrap();
-    assert_eq!(engine.get(id).unwrap().alarm, alarm, "calling it less grave calls nobody");
+    assert_eq!(engine.get(id).unwrap().alarm, alarm, "lowering the severity pages nobody");
 }
 
 #[test]
@@ -460,7 +460,7 @@ fn however_long_its_history_an_incident_can_be_acknowledged_and_closed() {
         &mut engine,
         NOW_MS + 4_000,
         id,
-        IncidentCommand::Comment { text: "what machines do takes no room".into() },
+        IncidentCommand::Comment { text: "automatic changes do not count".into() },
     )
     .unwrap();
     let comment = |number: usize| IncidentCommand::Comment { text: number.to_string() };
@@ -483,7 +483,7 @@ fn one_node_with_a_clock_that_is_ahead_does_not_put_an_alarm_into_the_future() {
     let mut right = engine(1);
     right.restore([stored]);
     assert_eq!(right.get(incident.id).unwrap().alarm.begun_ms, NOW_MS);
-    assert_eq!(right.clock().wall_ms(), NOW_MS, "what others do is not stamped after it");
+    assert_eq!(right.clock().wall_ms(), NOW_MS, "the engine's clock does not jump ahead");
     command(&mut right, NOW_MS + 1_000, incident.id, IncidentCommand::Acknowledge).unwrap();
     assert!(right.get(incident.id).unwrap().alarm.acknowledged.is_some());
 }

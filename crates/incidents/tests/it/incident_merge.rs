@@ -80,7 +80,7 @@ fn asked(engine: &IncidentEngine, at_ms: u64, incident: IncidentId, what: u8, ot
     }
 }
 
-/// Plays the moves in three regions that sometimes exchange changes. Returns all changes.
+/// Runs the actions in three regions that sometimes exchange changes. Returns all changes.
 fn play(moves: Vec<(usize, u64, Move)>) -> Vec<Change> {
     let mut desks = [engine(1), engine(2), engine(3)];
     let mut made: [Vec<Change>; 3] = Default::default();
@@ -180,7 +180,7 @@ fn every_order_of_contradicting_changes_gives_the_same_incidents() {
     let expect = incidents(made.clone());
     check_whole(&expect, &made);
     let survivor = expect.survivor(b.id).unwrap();
-    assert_eq!(survivor.id, a.id, "the first merge in order holds, the one against it is void");
+    assert_eq!(survivor.id, a.id, "the first merge wins, and the opposite one is void");
     assert_eq!((survivor.alerts.len(), survivor.severity), (3, Severity::Critical));
     assert_eq!(all(&expect).iter().filter(|incident| incident.merged_into.is_none()).count(), 1);
     let mut orders = 0;
@@ -222,7 +222,7 @@ fn an_alert_that_two_regions_file_differently_is_in_one_incident() {
     check_whole(&incidents, &made);
     assert_eq!(incidents.survivor(own.id).unwrap().id, ann.id);
     let acknowledged = incidents.get(ann.id).unwrap().alarm.acknowledged.clone();
-    assert_eq!(acknowledged.map(|seen| seen.by), Some("soc".into()), "what was done there is done here");
+    assert_eq!(acknowledged.map(|seen| seen.by), Some("soc".into()), "the acknowledgement carries over");
 }
 
 #[test]

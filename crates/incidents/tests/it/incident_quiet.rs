@@ -1,4 +1,4 @@
-//! Suppressed notifications, and the detection of concurrent edits.
+//! Mutes, the detection of concurrent edits, and the entity graph.
 
 use crate::incident_support;
 
@@ -34,7 +34,7 @@ fn a_muted_entity_calls_nobody_while_its_risk_accrues() {
         let (incident, _) =
             step(&mut engine, at_ms, Input::Alert(alert(number, at_ms, Severity::Medium, &[(User, "ann")])));
         assert_eq!(quiet_until_ms(&incident, &mutes, NOW_MS + 9), Some(until_ms));
-        assert_eq!(quiet_until_ms(&incident, &mutes, until_ms), None, "it ends by itself");
+        assert_eq!(quiet_until_ms(&incident, &mutes, until_ms), None, "the mute expires");
         scores.push(risk::of_entity(engine.iter(), &ann, &Weights::default(), NOW_MS + 9).score);
     }
     assert!(scores.is_sorted_by(|one, other| one < other), "{scores:?}");
@@ -90,7 +90,7 @@ fn nothing_is_done_to_an_incident_that_is_not_as_it_was_seen() {
         whom: EntityCounts::default(),
     };
     step(&mut engine, NOW_MS + 1, extended);
-    assert_eq!(act_as_seen(&mut engine, seen), Ok(()), "a burst that goes on is in nobody's way");
+    assert_eq!(act_as_seen(&mut engine, seen), Ok(()), "a continued burst keeps the version");
     assert_eq!(act_as_seen(&mut engine, seen), Err(Refusal::Changed));
     command(&mut engine, NOW_MS + 2, b.id, IncidentCommand::Merge { from: a.id }).unwrap();
     let merged = engine.incidents().version(a.id).unwrap();
@@ -98,7 +98,7 @@ fn nothing_is_done_to_an_incident_that_is_not_as_it_was_seen() {
     assert_eq!(
         act_as_seen(&mut engine, merged),
         Err(Refusal::Changed),
-        "what is done to what it went up in is seen too"
+        "a change of the survivor changes the version"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Equal names that are no reason to join alerts.
+//! Cases in which an equal entity name does not join alerts.
 
 use crate::incident_support::{NOW_MS, alert, engine, step};
 use detection::EntityKind::{self, Address, Node, Number, Tenant, User};

@@ -21,11 +21,11 @@ fn alerts_that_share_an_address_are_one_incident_and_others_are_not() {
     assert!(matches!(change.change.kind, ChangeKind::AlertJoined { .. }));
     let (third, _) =
         step(&mut engine, NOW_MS, Input::Alert(alert(3, 3_000, Severity::Low, &[(EntityKind::Address, "b"), region])));
-    assert_ne!(third.id, first.id, "a region alone joins nothing that has better");
+    assert_ne!(third.id, first.id, "a region does not join alerts that have specific entities");
     let late = 3_000 + 2 * 60 * 60 * 1_000;
     let (fourth, _) =
         step(&mut engine, NOW_MS, Input::Alert(alert(4, late, Severity::Low, &[(EntityKind::Address, "a")])));
-    assert_ne!(fourth.id, first.id, "too long after");
+    assert_ne!(fourth.id, first.id, "outside the join window");
     let mut effects = Vec::new();
     engine.step(
         9,

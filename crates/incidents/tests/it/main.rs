@@ -1,4 +1,4 @@
-//! Integration tests of the incidents crate, in one program to save link time.
+//! Integration tests of the incidents crate, in one binary to save link time.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
 mod contact_centre;

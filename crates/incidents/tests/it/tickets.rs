@@ -51,13 +51,13 @@ fn a_ticket_says_whether_the_others_know_its_newest_revision() {
     assert_eq!(ticket.sync["jira"], SyncState::Failed { revision: 2, at_ms: NOW_MS + 3, reason });
     assert_eq!(ticket.sync(&none), Sync::Failed);
     ticket.apply(&change(4, 1, TicketAct::Retried)).unwrap();
-    assert_eq!((ticket.revision, ticket.sync(&none)), (3, Sync::Pending), "what is told again has another key");
+    assert_eq!((ticket.revision, ticket.sync(&none)), (3, Sync::Pending), "a retry is a new revision");
     ticket.apply(&change(5, 1, TicketAct::Retried)).unwrap();
     ticket.apply(&change(6, 1, sent(4))).unwrap();
-    assert_eq!(ticket.apply(&change(7, 1, failed(2))), Err(NotDone::NoEffect), "old news");
+    assert_eq!(ticket.apply(&change(7, 1, failed(2))), Err(NotDone::NoEffect), "stale response");
     assert_eq!(ticket.sync(&none), Sync::Sent);
     let both = BTreeSet::from(["jira".to_owned(), "servicenow".to_owned()]);
-    assert_eq!(ticket.sync(&both), Sync::Pending, "one that never answers does not hide behind one that did");
+    assert_eq!(ticket.sync(&both), Sync::Pending, "every expected sink must respond");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn a_sink_that_took_what_it_had_refused_has_taken_it() {
     assert_eq!(
         ticket.apply(&change(3, 1, failed(1))),
         Err(NotDone::NoEffect),
-        "what was taken is not refused any more"
+        "a failure does not replace an acceptance"
     );
 }
 

@@ -1,4 +1,4 @@
-//! The schedules of a policy document: time zones, days, times of day, turns and overrides.
+//! Parses the schedules of a policy document: time zones, days, times of day, rotations and overrides.
 
 use super::raw::{RawLayer, RawOverride, RawSchedule};
 use super::{Name, Reader, shown};

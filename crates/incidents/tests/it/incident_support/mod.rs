@@ -68,7 +68,7 @@ pub fn command(
     match effects.pop() {
         Some(Effect::Changed { change, .. }) => Ok(change),
         Some(Effect::Refused { reason, .. }) => Err(reason),
-        None => panic!("no answer"),
+        None => panic!("command had no effect"),
     }
 }
 
