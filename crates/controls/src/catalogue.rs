@@ -1,4 +1,4 @@
-//! The catalogue of measures, from `cluster/controls/measures/`. It is part of the program, so no cluster can weaken it.
+//! The catalogue of measures, from `cluster/controls/measures/`. It is compiled in, so no cluster can weaken it.
 
 use crate::types::MeasureClass;
 use serde::{Deserialize, Deserializer};
@@ -28,7 +28,7 @@ const FILES: [&str; 14] = files![
 
 /// The sections, in the order of the specification.
 pub static SECTIONS: LazyLock<Vec<Section>> = LazyLock::new(|| {
-    FILES.iter().map(|text| toml::from_str(text).unwrap_or_else(|error| panic!("the catalogue: {error}"))).collect()
+    FILES.iter().map(|text| toml::from_str(text).unwrap_or_else(|error| panic!("invalid catalogue: {error}"))).collect()
 });
 
 #[derive(Debug, Deserialize)]
@@ -45,18 +45,18 @@ pub struct Measure {
     /// The id, such as `tom-4.7.2`.
     pub id: String,
     pub title: String,
-    /// The demand of the specification.
+    /// The requirement of the specification.
     pub text: String,
-    /// The way in which the platform carries it.
+    /// A description of how the platform implements it.
     pub carried_by: String,
     pub class: MeasureClass,
     /// The part that is not enforced although it was planned to be, and the reason.
     pub lowered: Option<String>,
     /// The feature that does not exist yet, and without which the measure cannot be satisfied.
     pub waits_for: Option<String>,
-    /// The office that answers for it.
+    /// The office that is responsible for it.
     pub owner: String,
-    /// The greatest age of a probe's result, an observation or evidence, in milliseconds.
+    /// The maximum age of a probe's result, an observation or evidence, in milliseconds.
     #[serde(rename = "freshness", deserialize_with = "duration")]
     pub freshness_ms: u64,
     /// Controls of ISO/IEC 27001:2022 Annex A, such as `A.5.18`.
@@ -76,9 +76,9 @@ pub enum Check {
     Observed {
         observed: String,
         per: Subject,
-        /// The thing that holds if it passes.
+        /// The claim that is true if the check passes.
         holds: String,
-        /// The next step if it does not.
+        /// The remedy if it does not pass.
         next: String,
     },
     /// A [`crate::condition::Condition`] holds now.
@@ -89,7 +89,7 @@ pub enum Check {
         /// The values that an entry's fields must have for it to count. Of a list, one item must be equal.
         #[serde(default)]
         only: BTreeMap<String, String>,
-        /// The topic on which each entry needs evidence that has passed and is young enough.
+        /// The topic on which each entry needs evidence that has passed and is recent enough.
         topic: Option<String>,
         /// Whether every enabled person of the tenant must have acknowledged each entry.
         #[serde(default)]
@@ -100,7 +100,7 @@ pub enum Check {
     },
 }
 
-/// The things of which each needs an observation. The observation's subject is the name, or `cluster`.
+/// The unit for which an observation is required. The observation's subject is the unit's name, or `cluster`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Subject {
@@ -114,7 +114,7 @@ pub fn measures() -> impl Iterator<Item = (&'static Section, &'static Measure)> 
     SECTIONS.iter().flat_map(|section| section.measures.iter().map(move |measure| (section, measure)))
 }
 
-/// Returns the measure with an id, which may lack `tom-` and be in any case.
+/// Returns the measure with an id. The prefix `tom-` is optional, and case is ignored.
 pub fn measure(id: &str) -> Option<&'static Measure> {
     let id = id.trim().to_lowercase();
     let number = id.strip_prefix("tom-").unwrap_or(&id);

@@ -1,4 +1,4 @@
-//! Conditions: checks that read the present state of the cluster, such as whether a tenant is in strict mode.
+//! Conditions: checks that read the current state of the cluster, such as whether a tenant is in strict mode.
 //!
 //! Each folder has its own in a file `conditions.rs`, and `status` looks them up by name.
 
@@ -16,9 +16,9 @@ pub(crate) const NO_RESULT: &str = "no result yet";
 pub struct Condition {
     /// The name in the catalogue.
     pub name: &'static str,
-    /// The thing that holds if it passes.
+    /// The claim that is true if the condition passes.
     pub holds: &'static str,
-    /// The next step if it does not.
+    /// The advice to the operator if it does not pass.
     pub next: &'static str,
     pub test: Test,
 }
@@ -62,7 +62,7 @@ impl Finding {
         Self { state: CheckState::Passed, detail: detail.into() }
     }
 
-    /// Nothing says whether it holds, or what does is too old.
+    /// Returns the finding that there is no evidence, or that it is too old.
     pub fn missing(detail: impl Into<String>) -> Self {
         Self { state: CheckState::Missing, detail: detail.into() }
     }
@@ -72,7 +72,7 @@ impl Finding {
     }
 }
 
-/// Returns the nodes that owe evidence: all but those that join or leave. A node that is down or fenced counts.
+/// Returns the nodes that must have results: all but those that join or leave. A node that is down or fenced counts.
 pub(crate) fn established_nodes(topology: &Topology) -> Vec<&NodeConfig> {
     let nodes = established_regions(topology).into_iter().flat_map(|region| &region.nodes);
     nodes.filter(|node| !matches!(topology.state_of(node.id), Some(NodeState::Joining | NodeState::Leaving))).collect()

@@ -1,4 +1,4 @@
-//! The measures of the specification, and the mechanisms that carry them or show that they hold.
+//! The measures of the specification, and the mechanisms that enforce them or show that they hold.
 //!
 //! Read [`catalogue`] first: each measure is a list of checks. A check reads an entry of the [`registers`], the result
 //! of one of the [`probes`], an observation of a node, or a [`condition`]. [`status`] combines them, and [`reports`]

@@ -1,4 +1,4 @@
-//! The time for which each place of the inventory keeps a tenant's data, beside the time that its agreement allows.
+//! The time for which each storage location retains a tenant's data, and the time that the tenant's agreement allows.
 
 use machine::command::IDEMPOTENCY_KEPT_MS;
 use machine::control::Control;
@@ -8,7 +8,7 @@ use model::Tenant;
 use model::duration::DAY_MS;
 use replica::Node;
 
-/// The times of one place, in milliseconds.
+/// The actual and the allowed retention of one location, in milliseconds.
 #[derive(Default)]
 pub(crate) struct Period {
     /// `None` if each table or node has its own, or there is none.

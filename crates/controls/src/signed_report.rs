@@ -1,4 +1,4 @@
-//! Signed reports of tests and drills. The signature is a last line, which binds the text to a stage and a program.
+//! Signed reports of tests and drills. The signature is a last line, which binds the text to a stage and a binary.
 
 use keyring::mac::sha256;
 use keyring::{Signature, SigningKey, VerifyingKey};
@@ -17,7 +17,7 @@ struct Line {
     signature: Signature,
 }
 
-/// The id of a registered tester, and the SHA-256 of the program that it has tested.
+/// The id of a registered tester, and the SHA-256 of the binary that it has tested.
 pub(crate) struct Origin {
     pub tester: String,
     pub program: String,
@@ -37,7 +37,7 @@ pub fn text(report: &str) -> &str {
     report.rsplit_once(MARK).map_or(report, |(text, _)| text)
 }
 
-/// Returns the origin of a report, or `None` if it is not signed.
+/// Returns the signer of a report, or `None` if it is not signed.
 pub(crate) fn verify(control: &Control, report: &str, wanted: &str, now_ms: u64) -> Result<Option<Origin>, String> {
     let Some((text, line)) = report.rsplit_once(MARK) else { return Ok(None) };
     let Line { stage, program, key, signature } = serde_json::from_str(line).map_err(|_| "its signature is damaged")?;

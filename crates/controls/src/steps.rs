@@ -10,7 +10,7 @@ const WAIT: &str = "Wait a minute for the first observations, and see that all n
 
 static FILE: LazyLock<File> = LazyLock::new(|| {
     let text = include_str!("../../../cluster/controls/steps.toml");
-    toml::from_str(text).unwrap_or_else(|error| panic!("the steps: {error}"))
+    toml::from_str(text).unwrap_or_else(|error| panic!("invalid steps.toml: {error}"))
 });
 
 #[derive(Deserialize)]
@@ -30,7 +30,7 @@ struct SetUpStep {
     #[serde(default)]
     after: Vec<String>,
     commands: Vec<String>,
-    /// The names of the checks that it lets pass. A `*` stands for any beginning or end, and `probe:*` for all probes.
+    /// The names of the checks that it lets pass. A `*` stands for any prefix or suffix, and `probe:*` for all probes.
     checks: Vec<String>,
 }
 
@@ -49,7 +49,7 @@ pub struct Step {
 
 impl SetUpStep {
     fn covers(&self, check: &CheckView) -> bool {
-        // A violation that got through is no matter of the set-up.
+        // No set-up step fixes a violation that got through.
         if check.kind == CheckKind::Probe {
             return check.state == CheckState::Missing && self.checks.iter().any(|pattern| pattern == "probe:*");
         }

@@ -11,7 +11,7 @@ use store::records::recovery_point::ANALYSIS;
 
 const SILENT: &str = "has not reported its listeners; a node that runs does so within a minute";
 
-/// Returns all differences. A node that has not reported is one, so that silence hides nothing.
+/// Returns all differences. A missing report of a node counts as one, so that it cannot hide others.
 pub(super) fn differences(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<Difference>> {
     let control = node.control();
     let mut real = Inventory::default();
@@ -50,7 +50,7 @@ pub(super) fn is_silence(difference: &Difference) -> bool {
     difference.detail == SILENT
 }
 
-/// Returns the analysis that drives each node's backups and target of replication.
+/// Returns for each node the analysis that its backups and its replication target follow.
 pub(super) fn in_use(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<BiaInUse>> {
     let is_binding = node.json_record::<Applied>(CONTINUITY, ANALYSIS)?.is_some_and(|(_, applied)| applied.is_binding);
     let points = bia.recovery_points();

@@ -79,7 +79,7 @@ pub(crate) const ALL: &[Condition] = &[
     },
 ];
 
-/// The name of each drill's scenario, with the end of its report.
+/// The name of each drill's scenario, with the time at which its report expires.
 type DrillEnds = Vec<(String, u64)>;
 
 /// Returns the times from which the applied analysis and the drills no longer count.
@@ -88,7 +88,7 @@ pub(crate) fn ends_ms(node: &replica::Node) -> ApiResult<(Option<u64>, DrillEnds
     Ok((stored::applied(node)?.map(|(applied, _)| applied.at_ms.saturating_add(AGE_MS_MAX)), drills.collect()))
 }
 
-/// Runs a test on the applied analysis, if that is young enough and still complete by this version's rules.
+/// Runs a test on the applied analysis, if that is recent enough and still complete by this version's rules.
 fn analysed(facts: &Facts<'_>, test: fn(&Facts<'_>, &Bia) -> ApiResult<Finding>) -> Finding {
     let finding = stored::applied(facts.node).and_then(|applied| match applied {
         None => Ok(Finding::missing("no business impact analysis is applied: run `holdfast bia apply FILE`")),
@@ -166,7 +166,7 @@ fn measures(_: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
 
 fn in_use(facts: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
     let nodes = comparison::in_use(facts.node, bia, facts.now_ms)?;
-    // A node that differs comes before one that is silent.
+    // A node that differs is reported in preference to one without a report.
     Ok(match nodes.iter().filter(|one| !one.agrees).max_by_key(|one| one.sha256.is_some()) {
         Some(one) if one.sha256.is_some() => Finding::failed(format!("node {} has other recovery points", one.node)),
         Some(one) => Finding::missing(format!("node {} has not reported its analysis", one.node)),

@@ -1,4 +1,4 @@
-//! Reads the JSON report of a drill, and puts it beside the targets of an analysis.
+//! Parses the JSON report of a drill, and compares it with the targets of an analysis.
 
 use crate::types::{DrillReport, DrillView};
 use bia::{Bia, Disruption};
@@ -89,7 +89,7 @@ pub fn parse_drill_report(bytes: &[u8]) -> Result<DrillReport, String> {
     })
 }
 
-/// Judges a drill by the targets of an analysis, which may be stricter than those that the drill had.
+/// Evaluates a drill against the targets of an analysis, which may be stricter than those that the drill had.
 pub(super) fn judged(report: DrillReport, bia: Option<&Bia>) -> DrillView {
     let disruption = Disruption::ALL.into_iter().find(|one| one.as_str() == report.disruption);
     let target = bia.and_then(|bia| Some(bia.asset_target(bia.asset(&report.asset)?, disruption?)));

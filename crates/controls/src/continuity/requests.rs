@@ -1,4 +1,4 @@
-//! Requests about the business impact analysis and its drills. Only the platform's staff may make them.
+//! Handlers for the business impact analysis and its drills. Only the platform's staff may call them.
 
 use super::stored::{self, Applied, DRILLS};
 use super::{Continuity, comparison, drill};
@@ -19,11 +19,11 @@ use replica::platform::{put, word};
 use std::collections::BTreeMap;
 use store::records::recovery_point::ANALYSIS;
 
-/// The number of faults in a refusal. `holdfast bia lint` lists all.
+/// The most errors in a refusal. `holdfast bia lint` lists all.
 const FAULTS_MAX: usize = 100;
-/// The number of differences in a response.
+/// The most differences in a response.
 const DIFFERENCES_MAX: usize = 1_000;
-/// The number of scenarios whose drills are kept. Further ones are refused.
+/// The most scenarios whose drills are stored. Further ones are refused.
 const SCENARIOS_MAX: usize = 100;
 /// The time by which the clock of a drill's machine may be ahead.
 const AHEAD_MS_MAX: u64 = HOUR_MS;
@@ -69,7 +69,7 @@ impl Continuity {
         self.drill_list(applied.as_ref().map(|(_, bia)| bia))
     }
 
-    /// Keeps the reports that are later than the stored ones of their scenarios.
+    /// Stores the reports that are later than the stored ones of their scenarios.
     pub(super) async fn import(&self, who: &Who, request: NewDrills) -> ApiResult<DrillList> {
         let node = &self.node;
         let action = audit::Action::DrillImport;
@@ -121,7 +121,7 @@ impl Continuity {
 fn checked(applied: &Applied) -> ApiResult<Bia> {
     let size_bytes = serde_json::to_vec(applied).map_err(|_| Problem::Internal)?.len();
     if size_bytes > VALUE_BYTES_MAX {
-        let why = format!("it takes {size_bytes} bytes, and at most {VALUE_BYTES_MAX} are kept: shorten its texts");
+        let why = format!("the analysis has {size_bytes} bytes, and the limit is {VALUE_BYTES_MAX}: shorten it");
         return Err(Problem::invalid("text", why));
     }
     let violation = |error: BiaError| Violation { at: "text".into(), message: error.to_string() };
@@ -150,7 +150,7 @@ fn newer(
         if report.at_ms > now_ms + AHEAD_MS_MAX {
             return Err(invalid("time_s is in the future: check the clock of the drill's machine".into()));
         }
-        // Bad news needs no signature.
+        // An unsigned report may replace a signed one only if it reports a failure.
         if report.passed
             && report.tester.is_none()
             && latest.get(&report.scenario).is_some_and(|(_, is_signed)| *is_signed)

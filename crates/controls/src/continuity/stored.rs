@@ -53,7 +53,7 @@ pub(super) struct NodeReport {
 /// Parses an analysis that must be complete, and name only measures of the catalogue.
 ///
 /// # Errors
-/// All faults, by line.
+/// All errors, by line.
 pub fn lint(text: &str) -> Result<Bia, Vec<BiaError>> {
     bia::lint(text, |id| catalogue::measure(id).is_some())
 }
@@ -94,7 +94,8 @@ pub fn check_entry(node: &Node, content: &Content) -> ApiResult<()> {
     Err(Problem::invalid("fields.bia", why))
 }
 
-/// Refuses an agreement that does not instruct the backups of its regions, which have all of their tenants.
+/// Refuses an agreement that does not name the recipient and purpose of its regions' backups, because a backup contains
+/// all tenants of its region.
 fn check_backups(node: &Node, agreement: &Content) -> ApiResult<()> {
     let control = node.control();
     let list = |name: &str| items(agreement.fields.get(name).map_or("", String::as_str));
@@ -113,7 +114,7 @@ pub(super) fn drills(node: &Node) -> ApiResult<Vec<DrillReport>> {
     Ok(node.json_records::<DrillReport>(CONTINUITY, DRILLS)?.into_iter().map(|(_, _, report)| report).collect())
 }
 
-/// Returns the name of each node that neither joins nor leaves, with its report if that is young enough.
+/// Returns the name of each node that neither joins nor leaves, with its report if that is recent enough.
 pub(super) fn reports(node: &Node, now_ms: u64) -> ApiResult<Vec<(String, Option<NodeReport>)>> {
     let mut all = Vec::new();
     for member in established_nodes(&node.topology()) {

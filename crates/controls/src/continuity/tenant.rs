@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 const RESOURCE: &str = "bia/drills/access";
 const TABLE: &str = "load";
-/// The beginnings of the logins. A random ending follows, because another tenant could have taken any fixed one.
+/// The prefixes of the logins. A random suffix follows, because another tenant could have taken any fixed login.
 const OWNER: &str = "drill-owner-";
 const WRITER: &str = "drill-writer-";
 /// The lifetime of a secret. It exceeds that of the longest drill that a plan can describe.
@@ -107,7 +107,7 @@ impl Continuity {
         Ok((secret, expires_ms))
     }
 
-    /// Returns the tenant's account whose login begins so, or a new one with the id 0.
+    /// Returns the tenant's account whose login has the prefix, or a new one with the id 0.
     fn drill_account(&self, tenant: TenantId, prefix: &str) -> ApiResult<Account> {
         let control = self.node.control();
         let stored = control.users.values().find(|one| one.tenant == tenant && one.login.as_str().starts_with(prefix));

@@ -12,12 +12,12 @@ use identity::{Account, Profile, Role};
 use model::duration::DAY_MS;
 use model::{TenantId, UserId};
 
-/// The times for which the review of an access, of an emergency and of a log can be due before it is overdue.
+/// The times for which the review of a grant, of an emergency and of a log can be due before it is overdue.
 const GRACE_MS: u64 = 14 * DAY_MS;
 const EMERGENCY_GRACE_MS: u64 = DAY_MS;
 const LOGS_GRACE_MS: u64 = 3 * DAY_MS;
 
-/// The kinds of which `iam::access::notifications` tells at once.
+/// The kinds about which `iam::access::notifications` already notifies at once.
 pub(super) const APPROVALS: [&str; 2] = ["request", "proposal"];
 
 pub(super) fn survey(survey: &mut Survey<'_>) {
@@ -126,13 +126,13 @@ fn service_account(survey: &mut Survey<'_>, account: &Account, profile: &Profile
     }
 }
 
-/// Returns the other accesses of the same account to the same group.
+/// Returns the account's other requests and grants for the same group.
 fn alike<'a>(survey: &Survey<'a>, access: &'a Access) -> impl Iterator<Item = &'a Access> + use<'a> {
     let all = survey.control.access.of(access.user).map(|other| &**other);
     all.filter(|other| other.id != access.id && other.request.group == access.request.group)
 }
 
-/// Lists the end of a grant. Its renewal is a second grant beside it, so the roles count without a gap.
+/// Adds the expiry of a grant. Its renewal is a second, overlapping grant, so the roles count without a gap.
 fn grant(survey: &mut Survey<'_>, account: &Account, access: &Access) {
     let control = survey.control;
     let until_ms = access.request.until_ms;
@@ -203,8 +203,8 @@ fn review(survey: &mut Survey<'_>, account: &Account, access: &Access) {
     survey.duty(Deadline { report: Some(Report::Review { resource: format!("access/{id}"), grace_ms }), ..one });
 }
 
-/// Adds a deadline if one of this account's, which begin at `from`, leaves the tenant without an administrator. The
-/// platform would have to appoint one, so it is told, and learns nothing but the tenant and the day.
+/// Adds a deadline if one of this account's, which start at `first_index`, leaves the tenant without an administrator.
+/// The platform would have to appoint one, so it is notified, and learns only the tenant and the day.
 fn last_administrator(survey: &mut Survey<'_>, account: &Account, from: usize) {
     let control = survey.control;
     let tenant = survey.tenant;
@@ -265,7 +265,7 @@ fn logs(survey: &mut Survey<'_>) {
     }
 }
 
-/// Lists the end of the last term of office, and of standing deputies. A short one stands in for a holiday.
+/// Adds the expiry of the last term of office, and of long-term deputies. Short terms cover holidays, and may lapse.
 fn terms(survey: &mut Survey<'_>) {
     const NEXT: &str = "holdfast access policy apply FILE";
     let control = survey.control;
@@ -290,7 +290,7 @@ fn terms(survey: &mut Survey<'_>) {
 fn delegations(survey: &mut Survey<'_>) {
     let mode = survey.control.strict_mode(survey.tenant.id);
     for scope in [Scope::Accounts, Scope::Values] {
-        // The beginning is not stored. Leaving the last day out leaves out those that were given for some hours.
+        // The start is not stored, so the last day is skipped: that omits delegations that were given for a few hours.
         if let Some(due_ms) = mode.delegated_until(scope, survey.now_ms + DAY_MS) {
             let task = format!("renew the delegation of {} to the platform, if it is still needed,", scope.name());
             let next = format!("holdfast strict delegate {} --for DURATION", scope.name());

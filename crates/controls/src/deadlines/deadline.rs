@@ -1,4 +1,4 @@
-//! A deadline, and the survey of a tenant that collects them.
+//! A deadline, and the collector of one tenant's deadlines.
 
 use crate::registers::dates;
 use crate::registers::due::{WARNING_MS, warning_ms};
@@ -9,9 +9,9 @@ use model::duration::DAY_MS;
 use model::{Tenant, TenantId, UserId};
 use std::fmt::Display;
 
-/// The time before a vital deadline from which it is urgent.
+/// The time before a critical deadline from which it is urgent.
 const URGENT_MS: u64 = 7 * DAY_MS;
-/// The longest time for which something that has ended is listed. After it, the end counts as intended.
+/// The longest time for which something that has expired is listed. After it, the expiry counts as intended.
 const LAPSED_MS: u64 = 14 * DAY_MS;
 
 #[derive(Clone)]
@@ -19,16 +19,16 @@ pub(super) struct Deadline {
     /// The stable name of its kind, as in the API.
     pub kind: &'static str,
     pub tenant: TenantId,
-    /// The work, as an order: `change the password of ann`.
+    /// The task, in the imperative: `change the password of ann`.
     pub task: String,
     pub due_ms: u64,
-    /// The time before `due_ms` from which people are asked.
+    /// The time before `due_ms` from which people are reminded.
     pub warning_ms: u64,
     /// The command line that does the work. Words in capitals stand for what a person must supply.
     pub next: Option<String>,
-    /// The people who may run `next`.
+    /// The people who may run the command.
     pub actors: Vec<UserId>,
-    /// The other accounts that are told, whatever their roles and their tenant.
+    /// The other accounts that are notified, whatever their roles and their tenant.
     pub concerned: Vec<UserId>,
     /// Whether missing it stops a service, or leaves a tenant without somebody whom it needs.
     pub is_vital: bool,
@@ -37,7 +37,7 @@ pub(super) struct Deadline {
     pub signature: Option<InboxSignature>,
 }
 
-/// The audit action of its own by which a deadline is reported. Rules and reports rely on each.
+/// The dedicated audit action that reports a deadline. Rules and reports rely on each.
 #[derive(Clone)]
 pub(super) enum Report {
     /// `program.expiring`, about this resource.
@@ -51,7 +51,7 @@ pub(super) enum Report {
 }
 
 impl Deadline {
-    /// Sets the time for which the thing was given, or after which it recurs.
+    /// Derives the warning time from the item's lifetime, or from the interval at which it recurs.
     pub(super) fn every(self, period_ms: u64) -> Self {
         Self { warning_ms: warning_ms(period_ms), ..self }
     }
@@ -92,7 +92,7 @@ pub(super) struct Survey<'a> {
     /// The people who manage the tenant's accounts, and who read its audit log.
     pub administrators: Vec<UserId>,
     pub auditors: Vec<UserId>,
-    /// Whether to ask at once for the signatures that the measures lack, although nothing depends on them yet.
+    /// Whether signatures that the measures need are due at once, although nothing depends on them yet.
     pub is_eager: bool,
     pub found: Vec<Deadline>,
 }
@@ -122,19 +122,19 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Lists a duty, which stays until it is done. One that recurs within [`WARNING_MS`] is thus always listed.
+    /// Adds a task, which stays listed until it is done. One that recurs within [`WARNING_MS`] is thus always listed.
     pub fn duty(&mut self, one: Deadline) {
         if one.due_ms <= self.now_ms.saturating_add(WARNING_MS.max(one.warning_ms)) {
             self.found.push(one);
         }
     }
 
-    /// Lists a duty that was never done. An eager survey asks for it at once.
+    /// Adds a task that was never done. An eager collector reminds of it at once.
     pub fn first_duty(&mut self, one: Deadline) {
         self.duty(if self.is_eager { Deadline { warning_ms: u64::MAX, ..one } } else { one });
     }
 
-    /// Lists the end of something that people may also let lapse.
+    /// Adds the expiry of something that people may also let lapse.
     pub fn end(&mut self, one: Deadline) {
         if self.now_ms < one.due_ms.saturating_add(LAPSED_MS.min(one.warning_ms)) {
             self.duty(one);
@@ -158,7 +158,7 @@ pub(super) fn is_person(control: &Control, account: &Account) -> bool {
     !account.disabled && control.profile(account.id).program.is_none()
 }
 
-/// Returns whether an account has such a role at a time, and the role counts.
+/// Returns whether an account has a matching role at a time that is not withheld.
 pub(super) fn holds(control: &Control, account: &Account, at_ms: u64, is_such: impl Fn(&Grant) -> bool) -> bool {
     control.roles(account, at_ms).iter().any(|role| role.withheld.is_none() && is_such(&role.grant))
 }

@@ -1,4 +1,4 @@
-//! Joins the deadlines of all kinds.
+//! Collects the deadlines of all kinds into one list.
 
 use super::deadline::{Deadline, Survey};
 use super::{access, papers};
@@ -21,7 +21,7 @@ pub(super) fn of(node: &Node, control: &Control, only: Option<TenantId>, now_ms:
     Ok(all)
 }
 
-/// Returns the deadlines that a person can meet now, and the signatures that the measures lack from them.
+/// Returns the deadlines that a person can meet now, and the signatures that the measures need from them.
 pub(super) fn of_person(node: &Node, control: &Control, account: &Account, now_ms: u64) -> ApiResult<Vec<Deadline>> {
     // The platform's administrators also answer enquiries, and stand in for a tenant's approvers.
     let mut all = if account.tenant == TenantId::PLATFORM { of_control(control, None, now_ms) } else { Vec::new() };

@@ -1,7 +1,8 @@
-//! The one list of everything that ends by the calendar unless a person acts. Certificates are the node's.
+//! Deadlines: everything that expires or becomes due unless a person acts, except certificates, which the node reports.
 //!
-//! `access` and `papers` find the deadlines of a tenant. [`view`] shows a reader's share in `holdfast status`, and
-//! [`reminders`] turns the same list into notifications and alerts. It is computed from the state, and never stored.
+//! `access` and `documents` collect the deadlines of a tenant. [`view`] shows a reader's share in `holdfast status`,
+//! and [`reminders`] turns the same list into notifications and alerts. It is computed from the state, and never
+//! stored.
 
 mod access;
 mod deadline;

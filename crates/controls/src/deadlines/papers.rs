@@ -66,7 +66,7 @@ fn entry(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
     survey.deadline("entry", format!("{task} the {kind} {id}{of}"), one.due_ms).by(&actors, next)
 }
 
-/// Returns the command of the first step that the request of a data subject lacks. Closing it is the last.
+/// Returns the command for the next step of a data subject's request. Closing it is the last.
 fn subject_step(request: &Entry, id: &str) -> String {
     let is_done = |step| request.latest(step).is_some();
     let act = match request.field("right") {

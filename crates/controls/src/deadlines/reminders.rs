@@ -27,15 +27,15 @@ const NOTIFY_INTERVAL: Duration = Duration::from_secs(60);
 const REPEAT_MS: u64 = DAY_MS;
 /// The days before a deadline on which people are notified again.
 const AGAIN_DAYS: [u64; 4] = [14, 7, 1, 0];
-/// The days before its end from which a secret has an entry of its own, on which released rules rely.
+/// The days before its expiry from which a secret gets its own audit entry, on which released rules rely.
 const SECRET_DAYS: u64 = 14;
-/// The number of things that one reminder lists, most urgent first.
+/// The most items that one reminder lists, most urgent first.
 const LISTED_MAX: usize = 100;
 
 /// Writes the entries of the audit log until the node stops. Only the leader of the control group does.
 pub async fn run(node: Arc<Node>) {
     let mut reminded: BTreeMap<_, u64> = BTreeMap::new();
-    // A node that restarts often must remind too.
+    // The first delay is short, so that a node that restarts often still reminds.
     for pause in std::iter::once(NOTIFY_INTERVAL).chain(std::iter::repeat(AUDIT_INTERVAL)) {
         tokio::time::sleep(pause).await;
         let control = node.control();
@@ -163,7 +163,7 @@ pub fn notices(node: &Node) -> ApiResult<Vec<Notification>> {
     let now_ms = node.world.clock.wall_ms();
     let all = list::of(node, &control, None, now_ms)?;
     let mut groups = BTreeMap::<_, Vec<&Deadline>>::new();
-    // A service account without an owner is due anew at each moment, and has its daily alert.
+    // A service account without an owner is always due now, and has its daily alert.
     let is_told = |one: &&Deadline| !APPROVALS.contains(&one.kind) && !matches!(one.report, Some(Report::Orphan(_)));
     for one in all.iter().filter(is_told).filter(|one| one.asked_ms() <= now_ms) {
         for user in BTreeSet::from_iter(one.actors.iter().chain(&one.concerned)) {

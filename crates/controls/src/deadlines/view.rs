@@ -86,7 +86,7 @@ pub async fn lines(node: &Arc<Node>, who: &Who) -> ApiResult<Vec<Line>> {
     let mut lines = Vec::new();
     let mut rest = BTreeMap::<_, (Line, usize)>::new();
     for one in all {
-        // A customer's lapse is no fault of the cluster, whose monitors read the level.
+        // A customer's missed deadline must not raise the cluster's status level, which monitors read.
         let is_urgent = one.tenant == own && one.is_urgent(now_ms);
         let line = Line { kind: one.kind, text: one.text(now_ms), due_ms: one.due_ms, is_urgent, next: None };
         let Deadline { kind, actors, concerned, .. } = &one;

@@ -1,4 +1,4 @@
-//! One attempt at a probe: sends its steps through the node's router, and judges the responses.
+//! One attempt at a probe: sends its steps through the node's router, and checks the responses.
 //!
 //! A finding never has the body of a successful response, which could hold the very values that a broken guard leaks.
 
@@ -21,7 +21,7 @@ use tower::ServiceExt as _;
 
 /// The size limit of a response. A step with a larger one has no result.
 const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// The repetitions of a read that does not yet contain its text: reads reach the audit log after their response.
+/// The most retries of a read that does not yet contain its text: reads reach the audit log after their response.
 const REPEATS_MAX: u32 = 10;
 const REPEAT_PAUSE: Duration = Duration::from_millis(200);
 /// The record `k` of each table.
@@ -59,7 +59,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Sends the steps until one goes wrong.
+    /// Runs the steps until one does not pass.
     pub async fn run(mut self, probe: &Probe) -> Finding {
         for (number, step) in (1..).zip(&probe.steps) {
             if let Err(Finding { state, detail }) = self.step(step).await {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// The bucket of the probes' tenant.
 pub(super) const BUCKET: &str = "recordings";
 const TEXT: &str = "The canary of the probes. ";
-/// Several, so that a file has a whole one even if only a part of it is plain.
+/// The text is repeated, so that a file contains a complete copy even if only a part of it is unencrypted.
 const REPETITIONS: usize = 40;
 
 /// Returns the content, in base64.

@@ -27,7 +27,7 @@ pub(super) struct Actor {
     pub access: Option<(&'static str, &'static str)>,
 }
 
-/// The way in which an actor differs from a person with whom everything is in order.
+/// The way in which an actor differs from an ordinary person who meets all requirements.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Part {
     Plain,
@@ -116,7 +116,7 @@ impl Cast {
         Some(Self { control, tenant, now_ms: node.world.clock.wall_ms(), secret })
     }
 
-    /// Returns an actor's login. If another tenant has the usual one, it gets an ending that nobody can foresee.
+    /// Returns an actor's login. If another tenant has the usual one, it gets an unpredictable suffix.
     pub fn login(&self, name: &str) -> String {
         let usual = format!("probe-{name}");
         let holder = self.control.user_ids.get(&usual).and_then(|id| self.control.users.get(id));
@@ -154,7 +154,7 @@ impl Cast {
         let effective = self.control.effective_account(stored.id, self.now_ms)?;
         let account = match actor.part {
             Part::Service => return self.service(stored).map(|(_, token)| token),
-            // The stored epoch does not count the loss of the grant, just as that of a session from before it.
+            // The stored epoch does not reflect the revocation, so the token equals one that was issued before it.
             Part::Revoked => stored,
             _ => &*effective,
         };

@@ -23,7 +23,7 @@ pub(crate) const ALL: &[Condition] = &[
         holds: "Every role comes from a grant, also those of administrators and service accounts.",
         next: "Request a group with the same roles: `holdfast access request`. Its grant replaces the direct ones.",
         test: Test::TenantAndPlatform(|facts, tenant| {
-            let direct = facts.control.accounts_in(tenant.id).filter(|one| !one.disabled && !one.grants.is_empty());
+            let direct = facts.control.accounts_in(tenant.id).filter(|user| !user.disabled && !user.grants.is_empty());
             none_of(direct.count(), "accounts with a role that nobody has requested")
         }),
     },
@@ -174,7 +174,7 @@ fn access_policy(control: &Control, tenant: TenantId, now_ms: u64) -> Finding {
     }
 }
 
-/// Any text lets a person's roles count, also one that promises the paper for later. So only a document passes.
+/// Any attestation text lets a person's roles count, even a promise of a later document. So only a document passes.
 fn needs(control: &Control, tenant: TenantId, attestation: &str, now_ms: u64) -> Finding {
     let Some(policy) = control.access.concepts.get(&tenant) else {
         return Finding::missing("there is no access policy");
@@ -199,7 +199,7 @@ fn is_granted(control: &Control, account: &Account, now_ms: u64) -> bool {
     !account.grants.is_empty() || control.access.of(account.id).any(|access| access.is_active(now_ms))
 }
 
-/// A team has no passport. A second account shows by its name or by its record.
+/// A shared account has no identity document, and a person's second account repeats their name or document.
 fn personal_accounts(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let mut names = BTreeSet::new();
     let mut records = BTreeSet::new();
@@ -219,7 +219,7 @@ fn personal_accounts(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     }
 }
 
-/// People without a group are no incident: each newcomer is one until the first grant, and reaches nothing.
+/// People without a group are reported as missing, not failed: each newcomer has none at first, and reaches nothing.
 fn everybody_in_a_group(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let Facts { control, now_ms, .. } = *facts;
     let superiors = people(control, tenant.id).filter_map(|account| control.profiles.get(&account.id)?.superior);

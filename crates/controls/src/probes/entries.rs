@@ -6,10 +6,10 @@ use machine::control::duty::DEVICE_TOPICS;
 use model::duration::DAY_MS;
 use model::register::{Content, Evidence, RegisterChange, kind, safeguard};
 
-/// The end of the entries that must have one: 2200-01-01.
+/// The expiry of the entries that must have one: 2200-01-01.
 const NEVER_MS: u64 = 7_258_118_400_000;
 const POLICY: &str = "conduct";
-/// The recipients, each with its end. The agreement does not name the second.
+/// The recipients, each with its expiry. The agreement does not name the second.
 const RECIPIENTS: [(&str, u64); 3] = [("partner", NEVER_MS), ("stranger", NEVER_MS), ("lapsed", DAY_MS)];
 /// Recipients that differ from `partner` in one field. `unvetted` only lacks the evidence of its security.
 const FLAWED: [(&str, &str, &str); 5] = [

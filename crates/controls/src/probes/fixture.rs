@@ -1,7 +1,7 @@
-//! The upkeep of the probes' tenant: finds its first difference from what the probes expect, mends it, and looks again.
+//! Reconciles the probes' tenant: finds its first difference from what the probes expect, repairs it, and looks again.
 //!
-//! Every command follows from the state alone, and those that replace something compare its version. So the upkeep can
-//! stop anywhere, and two regions can do it at once. The commands have no session, and the address of the probes.
+//! Every command follows from the state alone, and those that replace something compare its version. So reconciliation
+//! can stop anywhere, and two regions can run it at once. The commands have no session, and the address of the probes.
 
 use super::canary::BUCKET;
 use super::cast::{ACTORS, Actor, Cast, Part};
@@ -26,14 +26,14 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The highest number of commands of one upkeep. A new tenant needs about eighty.
+/// The most commands of one reconciliation. A new tenant needs about eighty.
 const COMMANDS_MAX: usize = 400;
-/// The highest number of refusals of the same mend in a row. Another region that does it first causes one or two.
+/// The most refusals of the same repair in a row. Another region that does it first causes one or two.
 const REFUSALS_MAX: u32 = 5;
 /// The age at which credentials are replaced, and the time before its end at which a grant is renewed.
 const RENEWAL_MS: u64 = 30 * DAY_MS;
 const GRANT_DAYS: u16 = 365;
-/// The reason in the fixture's own requests for access, which tells them from those of probes.
+/// The reason in the fixture's own requests for access, which distinguishes them from those of probes.
 const WHY: &str = "The probes need it.";
 /// The numbers of an actor's newest open proposals and requests that stay: a probe in another region may use them.
 const PROPOSALS_KEPT: usize = 32;
@@ -77,7 +77,7 @@ pub(super) async fn keep_up(node: &Node) -> ApiResult<()> {
         );
         refusals = if is_refused && name == last { refusals + 1 } else { u32::from(is_refused) };
         if refusals == REFUSALS_MAX {
-            return Err(Problem::conflict(format!("the tenant of the probes cannot be mended: {name}: {outcome:?}")));
+            return Err(Problem::conflict(format!("the tenant of the probes cannot be repaired: {name}: {outcome:?}")));
         }
         last = name;
     }
@@ -279,7 +279,7 @@ impl Fixture<'_> {
         })
     }
 
-    /// Returns the next act of the access workflow on the way to an actor's grant, or to the stage at which it waits.
+    /// Returns the next action of the access workflow towards an actor's grant, or to the stage at which it waits.
     fn grant(&self, actor: &Actor) -> Option<Mend> {
         let (group, purpose) = actor.access?;
         let user = self.cast.id(actor.name)?;

@@ -1,7 +1,7 @@
 //! Probes: requests that try a violation in a tenant made for it, and expect the refusal.
 //!
 //! Start with `probe`, which reads `cluster/controls/probes/`, and `attempt`, which sends a probe's steps through the
-//! node's own router. `cast` has the accounts that act, and `fixture` keeps their tenant as the probes expect it.
+//! node's own router. `accounts` has the test accounts, and `fixture` keeps their tenant as the probes expect it.
 //! `canary` looks into the file of a recording. A probe must never act as an account of another tenant.
 
 mod attempt;

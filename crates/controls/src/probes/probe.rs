@@ -1,4 +1,4 @@
-//! The probes of `cluster/controls/probes/`. They are part of the program, so no cluster can weaken one.
+//! The probes of `cluster/controls/probes/`. They are compiled in, so no cluster can weaken one.
 
 use super::cast::{ANONYMOUS, Actor};
 use serde::Deserialize;
@@ -62,9 +62,9 @@ pub(super) struct Step {
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
     pub from: Option<Origin>,
-    /// Whether the session began with a second factor, as it does by default.
+    /// Whether the session started with a second factor, as it does by default.
     pub factor: Option<bool>,
-    /// The status of a request that prepares the violation, or shows that the way works at all.
+    /// The status of a request that prepares the violation, or shows that the route works at all.
     pub expect: Option<u16>,
     /// The status of a request that is a violation.
     pub refused: Option<u16>,
@@ -198,7 +198,7 @@ mod tests {
     fn every_file_is_embedded_and_every_probe_has_a_name_of_its_own() {
         assert_eq!(std::fs::read_dir("../../cluster/controls/probes").unwrap().count(), FILES.len());
         for probe in all() {
-            assert!(std::ptr::eq(find(&probe.name).unwrap(), probe), "{} is there twice", probe.name);
+            assert!(std::ptr::eq(find(&probe.name).unwrap(), probe), "duplicate probe {}", probe.name);
         }
     }
 

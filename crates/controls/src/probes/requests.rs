@@ -1,4 +1,4 @@
-//! Setting the probes up, running them, and storing their findings.
+//! Handlers that set the probes up, run them, and store their findings.
 
 use super::Prober;
 use super::attempt::Attempt;
@@ -21,7 +21,7 @@ use std::time::Duration;
 const RESOURCE: &str = "controls/probes";
 /// The time limit of a probe. One that takes longer has no result.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
-/// The time after which a request begins no further probe, so that it ends within the limit of all requests.
+/// The time after which a request starts no further probe, so that it ends within the limit of all requests.
 const RUN_TIME_MAX: Duration = Duration::from_secs(10);
 const NAMES_MAX: usize = 1_000;
 
@@ -72,7 +72,7 @@ impl Prober {
         Ok(run)
     }
 
-    /// Tries a probe on the tenant as it is, without mending it first, and stores nothing.
+    /// Tries a probe on the tenant as it is, without repairing it first, and stores nothing.
     pub async fn attempt(&self, probe: &Probe) -> ApiResult<Finding> {
         Ok(self.attempt_through(self.router()?, probe).await)
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// The first pause after a round in which a probe had no result. It doubles up to the longest.
+/// The first backoff after a round in which a probe had no result. It doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_secs(20);
 const RETRY_MAX: Duration = Duration::from_secs(10 * 60);
 /// Regions change the same tenant in their probes, and would collide again if they retried at the same time.

@@ -1,4 +1,4 @@
-//! The conditions on agreements, recipients and the way to them.
+//! The conditions on agreements, recipients, and the transmission of data to them.
 
 use crate::condition::{Condition, Facts, Finding, Test};
 use crate::types::CheckState;
@@ -158,7 +158,7 @@ fn agreement(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     }
 }
 
-/// The rules about recipients bind a service account only once it is known whose it is.
+/// The rules about recipients apply to a service account only once it is registered as internal or as a recipient's.
 fn applications_declared(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let control = facts.control;
     let is_declared = |account: &Account| {
@@ -194,7 +194,8 @@ fn agreed_backups(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     Finding::passed("the backups of each region go to an agreed recipient")
 }
 
-/// The third release left an entry with its name in a swap, so that a renamed field fell to the category of `*`.
+/// In the third release, categories stayed with the table's name in a swap, so a renamed field fell back to that of
+/// `*`.
 fn swapped_categories(control: &Control, tenant: &Tenant) -> Finding {
     let mut swapped = tenant.tables.iter().filter(|table| control.former_names.contains_key(&(tenant.id, table.id)));
     let stale = swapped.find_map(|table| {
@@ -223,7 +224,7 @@ fn each(facts: &Facts<'_>, tenant: &Tenant, check: impl Fn(Recipient<'_>) -> Res
         let Some(recipient) = control.recipient(tenant.id, id) else {
             return Finding::missing(format!("the agreement names the recipient '{id}', which is not registered"));
         };
-        // A closed one gets nothing, so its papers may lapse.
+        // A closed recipient gets no data, so its documents may lapse.
         if recipient.entry.is_open() {
             count += 1;
             if let Err(reason) = check(recipient) {
@@ -234,7 +235,7 @@ fn each(facts: &Facts<'_>, tenant: &Tenant, check: impl Fn(Recipient<'_>) -> Res
     Finding::passed(format!("recipients: {count}"))
 }
 
-/// Like [`each`]. If all pass, a recipient whose papers are only named in words lacks evidence.
+/// Like [`each`], but reports missing evidence if all pass and a recipient's document has no hash.
 fn documented(
     facts: &Facts<'_>,
     tenant: &Tenant,

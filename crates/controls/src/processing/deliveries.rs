@@ -13,7 +13,7 @@ use model::{Tenant, TenantId};
 use replica::ledger::{Amount, BACKUP, Delivery};
 use std::ops::Range;
 
-/// The number of tenants that one page reads. The page may be short then.
+/// The most tenants that one page reads. A page that reaches the limit may be short.
 const TENANTS_MAX: usize = 1_000;
 
 impl Processing {
@@ -94,7 +94,7 @@ fn position(text: &str) -> ApiResult<(TenantId, usize)> {
         let (tenant, listed) = text.split_once('/')?;
         Some((TenantId::new(tenant.parse().ok()?), listed.parse().ok()?))
     };
-    parsed().ok_or_else(|| Problem::invalid("page_token", "it is not of this list"))
+    parsed().ok_or_else(|| Problem::invalid("page_token", "the token belongs to another list"))
 }
 
 fn view(tenant: &Tenant, delivery: Delivery, amount: Amount) -> DeliveryView {

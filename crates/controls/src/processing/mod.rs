@@ -1,7 +1,8 @@
-//! Data that leaves, as auditors see it: the log of deliveries, the record of processing, and the conditions on
+//! Transfers of data, as auditors see them: the log of deliveries, the record of processing, and the conditions on
 //! agreements and recipients.
 //!
-//! The refusals are in `machine::control::transfer`, and `replica::ledger` counts. [`upkeep`] stores its counts.
+//! The refusals are in `machine::control::transfer`. `replica::ledger` counts uses and deliveries, and [`upkeep`]
+//! stores its counts.
 
 pub(crate) mod conditions;
 mod deliveries;

@@ -1,5 +1,5 @@
 //! The record of processing (GDPR article 30(2)), made from the tables that exist and from the uses and deliveries that
-//! were observed. Each activity is held against the agreement and the registers as they are now.
+//! were observed. Each activity is compared with the agreement and the registers as they are now.
 
 use super::Processing;
 use super::deliveries::{date, days};
@@ -14,7 +14,7 @@ use replica::ledger::{Amount, BACKUP, Days, Delivery, EXPORT, Use};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-/// The kind and the id of the platform's entry whose title names the processor, and whose owner answers for the record.
+/// The kind and the id of the platform's entry whose title names the processor, and whose owner is responsible for it.
 const PROCESSOR: (&str, &str) = ("process", "record-of-processing");
 const NO_AGREEMENT: &str = "the tenant has no processing agreement";
 const NO_PURPOSE: &str = "no purpose was stated for it";
@@ -26,7 +26,7 @@ struct Observed {
     days: Days,
 }
 
-/// A tenant and its agreement at one moment.
+/// Builds one tenant's activities, and compares them with its agreement as it is now.
 struct Instructions<'a> {
     control: &'a Control,
     tenant: &'a Tenant,
@@ -81,7 +81,7 @@ impl Instructions<'_> {
         model::register::items(self.field(list)).any(|named| named == item)
     }
 
-    /// Returns the storage of a table.
+    /// Returns the activity of storing a table.
     fn stored(&self, table: &Table, regions: &[String]) -> ProcessingActivity {
         let category = |field: &model::Field| self.control.category(self.tenant.id, table.id, field.id).to_owned();
         let categories: BTreeSet<String> = table.fields.iter().map(category).collect();
@@ -180,7 +180,7 @@ impl Instructions<'_> {
         ProcessingActivity { recipient: id.to_owned(), country: field("country").to_owned(), safeguard, ..activity }
     }
 
-    /// Completes the observed activities with the instructions that none of them has used.
+    /// Completes the observed activities with the agreed purposes and recipients that none of them has used.
     fn with(&self, mut activities: Vec<ProcessingActivity>) -> TenantProcessing {
         let none = || ProcessingActivity { operation: "none".into(), ..ProcessingActivity::default() };
         let unused = || ProcessingActivity { differences: vec!["agreed, but not observed".into()], ..none() };
@@ -224,7 +224,7 @@ impl Observed {
     }
 }
 
-/// Returns the storage in a place other than tables and buckets.
+/// Returns the activity of retaining data in a location other than tables and buckets.
 fn kept(place: Place, period: &Period) -> ProcessingActivity {
     ProcessingActivity {
         operation: format!("keep:{}", place.name()),
@@ -234,7 +234,7 @@ fn kept(place: Place, period: &Period) -> ProcessingActivity {
     }
 }
 
-/// Returns a name from an entry, and says so if the entry is made up.
+/// Returns a name from an entry, with a suffix if the entry is sample data.
 fn marked(entry: &Entry, name: &str) -> String {
     if entry.content.is_sample { format!("{name} (sample)") } else { name.to_owned() }
 }

@@ -17,7 +17,7 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// The length of the period if its beginning is not given.
+/// The length of the period if its start is not given.
 const PERIOD_MS: u64 = 30 * DAY_MS;
 
 pub fn router() -> OpenApiRouter<Arc<Processing>> {

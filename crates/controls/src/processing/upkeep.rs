@@ -1,4 +1,5 @@
-//! The task of every node: stores its counts, observes its sinks, and removes old records of the ledger.
+//! The background task of every node: flushes the ledger, checks the node's sinks, and removes old records of the
+//! ledger.
 
 use api::ApiResult;
 use machine::command::{Command, Select};
@@ -18,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The time for which a record of the ledger is kept after its last change: three years.
+/// The time for which a record of the ledger is retained after its last change: three years.
 const KEPT_MS: u64 = 1_096 * DAY_MS;
 /// The same for the tenant of the probes, which make new ones every day.
 const PROBES_KEPT_MS: u64 = 7 * DAY_MS;
@@ -29,7 +30,7 @@ pub async fn run(node: Arc<Node>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         if let Err(problem) = round(&node, &mut swept_day).await {
-            tracing::warn!(%problem, "the deliveries and uses cannot be stored now");
+            tracing::warn!(%problem, "cannot store deliveries and uses; retrying in a minute");
         }
     }
 }
@@ -75,7 +76,7 @@ async fn sweep(node: &Node, table: TableId) -> ApiResult<()> {
             let due = page.records.iter().filter(|(key, record)| is_due(&control, key, record.version().hlc, now_ms));
             due.map(|(key, _)| key.clone()).collect::<Vec<_>>()
         };
-        // Only a majority confirms the time, and that no hold is unknown here.
+        // Deleting needs a majority to confirm the time, and that this node knows every legal hold.
         if !due(node.world.clock.wall_ms()).is_empty()
             && let Some(now_ms) = node.confirmed_now().await
         {

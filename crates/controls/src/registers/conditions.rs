@@ -99,11 +99,11 @@ fn servers_registered(facts: &Facts<'_>) -> Finding {
 fn vulnerabilities_in_time(facts: &Facts<'_>) -> Finding {
     let register = platform(facts);
     let open = register.open(VULNERABILITY).count();
-    // An empty register says nothing unless somebody has looked.
+    // An empty register proves nothing unless the servers were scanned.
     let mut scans = register.open(SERVER).map(|server| server.latest(SCAN)).peekable();
     let is_recent = |scan: &Evidence| facts.now_ms < scan.expires_ms && !is_undated(scan);
     let is_scanned = scans.peek().is_some() && scans.all(|scan| scan.is_some_and(is_recent));
-    // Closing an overdue finding of a scanner mends nothing until the next scan agrees.
+    // Closing an overdue finding of a scanner does not count until the next scan confirms it.
     let is_hidden = |entry: &&Arc<Entry>| {
         let server = entry.field("component").split(' ').next().and_then(|id| register.get(SERVER, id));
         let scan = server.filter(|server| server.is_open()).and_then(|server| server.latest(SCAN));

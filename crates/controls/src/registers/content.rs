@@ -95,7 +95,7 @@ fn check_id(kind: &Kind, id: &str) -> Result<(), String> {
     Err(format!("{} is no id: use 1 to {ID_BYTES_MAX} letters, digits and - _ . : @, without spaces", quoted(id)))
 }
 
-/// Returns the named owner; else the present one, the author, or the owner of the service account that writes.
+/// Returns the named owner; else the current one, the author, or the owner of the service account that writes.
 fn owner(ctx: &Context<'_>, named: Option<&str>, stored: Option<&Content>) -> Result<String, String> {
     let is_present = |login: &&str| ctx.person(login).is_some_and(|person| !person.disabled);
     if let Some(named) = named.map(|login| login.trim().to_lowercase()) {

@@ -23,7 +23,7 @@ const TIMES: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
 const EITHER_ORDER: &str = "write it as YYYY-MM-DD, or import with `--dates day-first` or `--dates month-first`";
 
 /// Parses a date, with or without a time, into Unix milliseconds. Without an offset it is in UTC, and a day stands for
-/// its beginning.
+/// its start.
 pub fn parse(text: &str, order: Option<DateOrder>) -> Result<u64, String> {
     let text = text.trim();
     let shown: String = text.chars().take(40).collect();

@@ -5,10 +5,10 @@ use crate::types::RegisterDueView;
 use model::duration::DAY_MS;
 use model::register::{Entry, Register};
 
-/// The time before any deadline from which people are asked: somebody who looks once a month still has over a week.
+/// The time before any deadline from which people are reminded: a monthly look still leaves over a week.
 pub const WARNING_MS: u64 = 40 * DAY_MS;
 
-/// The end of an entry, or of its evidence on a topic.
+/// The expiry of an entry, or of its evidence on a topic.
 pub struct Due<'a> {
     pub entry: &'a Entry,
     pub topic: Option<&'a str>,
@@ -27,7 +27,7 @@ impl Due<'_> {
     }
 }
 
-/// Returns [`WARNING_MS`], or the last quarter of a period that is no longer than that, and would always be due.
+/// Returns [`WARNING_MS`], or a quarter of a period that is not longer than that and so would always be due.
 pub const fn warning_ms(period_ms: u64) -> u64 {
     if period_ms > WARNING_MS { WARNING_MS } else { period_ms / 4 }
 }
@@ -42,7 +42,7 @@ pub fn latest(entry: &Entry) -> impl Iterator<Item = &model::register::Evidence>
     entry.evidence.iter().filter(move |one| entry.latest(&one.topic).is_some_and(|last| std::ptr::eq(last, *one)))
 }
 
-/// Returns the ends of all open entries and of their latest evidence.
+/// Returns the expiries of all open entries and of their latest evidence.
 pub fn each(register: &Register) -> impl Iterator<Item = Due<'_>> {
     register.entries().filter(|entry| entry.is_open() && !is_answered(entry)).flat_map(|entry| {
         let own = entry.content.expires_ms.map(|due_ms| Due { entry, topic: None, due_ms, warning_ms: WARNING_MS });

@@ -1,8 +1,9 @@
-//! Whether evidence counts for the measures. The safeguards take any that has passed, so that no import locks people out.
+//! Decides whether evidence counts for the measures. The safeguards accept any that has passed, so that no import locks
+//! people out.
 
 use model::register::{Entry, Evidence};
 
-/// The end of the text of evidence that was imported without a date. Its stored form has no room for a flag.
+/// The suffix of the text of evidence that was imported without a date. Its stored form has no room for a flag.
 pub(super) const UNDATED: &str = "[undated]";
 
 /// Returns whether the date of evidence is only that of its import, so that it may be of any age.
@@ -10,8 +11,7 @@ pub(crate) fn is_undated(evidence: &Evidence) -> bool {
     evidence.text.ends_with(UNDATED)
 }
 
-/// Returns the latest evidence on a topic that has found a fault, unless somebody else than the entry's user has
-/// cleared it since.
+/// Returns the latest failed evidence on a topic, unless somebody other than the entry's user has cleared it since.
 pub(crate) fn open_fault<'a>(entry: &'a Entry, topic: &str) -> Option<&'a Evidence> {
     let counts = |one: &&Evidence| one.topic == topic && (!one.is_passed || one.by != entry.field("user"));
     entry.evidence.iter().rfind(counts).filter(|one| !one.is_passed)

@@ -1,4 +1,4 @@
-//! The kinds of registers, from `cluster/controls/registers.toml`. They are part of the program, as the catalogue is.
+//! The kinds of registers, from `cluster/controls/registers.toml`. They are compiled in, as the catalogue is.
 
 use crate::catalogue::duration;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ pub const ENTRY_REVIEW: &str = "entry-review";
 
 static FILE: LazyLock<File> = LazyLock::new(|| {
     let text = include_str!("../../../../cluster/controls/registers.toml");
-    toml::from_str(text).unwrap_or_else(|error| panic!("the kinds of registers: {error}"))
+    toml::from_str(text).unwrap_or_else(|error| panic!("invalid registers.toml: {error}"))
 });
 
 #[derive(Deserialize)]
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn the_kinds_are_consistent() {
-        assert!(all().is_sorted_by(|one, other| one.name < other.name));
+        assert!(all().is_sorted_by(|left, right| left.name < right.name));
         for kind in all() {
             assert!(!kind.about.is_empty(), "{}", kind.name);
             let mut named = kind.published.iter().chain(kind.published_if.keys());

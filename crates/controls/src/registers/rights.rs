@@ -115,7 +115,7 @@ impl Registers {
         Ok(who.session.tenant())
     }
 
-    /// Refuses to let people end a fault of their own device, on one topic or on any, under change control.
+    /// Under change control, refuses to let people clear failed evidence of their own device, on one topic or on any.
     pub(super) async fn refuse_clearing(&self, who: &Who, kind: &Kind, change: &RegisterChange) -> ApiResult<()> {
         let control = self.node.control();
         let account = who.session.account();
@@ -152,7 +152,7 @@ impl Registers {
         self.node.control().tenant(name).map(|tenant| tenant.id).ok_or(Problem::not_found("tenant"))
     }
 
-    /// Checks the conditions that hold for every role, and for none.
+    /// Checks the preconditions that apply to every caller, with or without a role.
     async fn admit(&self, who: &Who, kind: &Kind) -> ApiResult<()> {
         require_complete_login(who)?;
         if kind.written_by == Writers::Subjects {

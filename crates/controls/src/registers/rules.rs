@@ -55,7 +55,7 @@ fn field<'a>(content: &'a Content, name: &str) -> &'a str {
 
 /// Returns the time of a field that is a date, which must not be in the future.
 fn past(ctx: &Context<'_>, content: &Content, name: &str) -> Result<Option<u64>, Violation> {
-    // East of UTC the next day has begun.
+    // Allows one more day, because east of UTC it has already started.
     match dates::parse(field(content, name), None).ok() {
         Some(ms) if ms > ctx.now_ms.saturating_add(DAY_MS) => Err(wrong(name, "the date is in the future")),
         ms => Ok(ms),

@@ -1,4 +1,4 @@
-//! The normal form of one value, by the type of its field.
+//! Validates and normalises one value, by the type of its field.
 
 use super::dates;
 use super::kinds::{Field, Form, fold};
@@ -55,7 +55,7 @@ pub fn wrong(at: &str, message: impl Into<String>) -> Violation {
     Violation { at: at.to_owned(), message: message.into() }
 }
 
-/// Quotes the beginning of a value for a message.
+/// Quotes the start of a value for a message.
 pub fn quoted(value: &str) -> String {
     let shown: String = value.chars().filter(|letter| !letter.is_control()).take(QUOTED_CHARACTERS_MAX).collect();
     format!("'{shown}'")
@@ -85,7 +85,7 @@ pub fn normal(ctx: &Context<'_>, field: &Field, text: &str) -> Result<String, St
     Ok(items.join(", "))
 }
 
-/// Returns the normal form of a value as far as a client can tell, which knows no names of the cluster.
+/// Normalises a value as far as a client can, which does not know the cluster's names.
 pub fn spelled(field: &Field, text: &str) -> String {
     let ctx = Context { control: &Control::default(), tenant: TenantId::PLATFORM, author: "", now_ms: 0, order: None };
     let names = || Vec::from_iter(text.split(',').map(str::trim)).join(", ");

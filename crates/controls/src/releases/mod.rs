@@ -1,7 +1,7 @@
-//! Releases: a program with its test and drill reports, which a member of the signers' group signs off.
+//! Releases: a binary with its test and drill reports, which a member of the signers' group signs off.
 //!
-//! A release is an entry of the platform's register, and its sign-off the approval of a proposal. A node compares its
-//! own program with them in `node::host::program`.
+//! A release is an entry of the platform's register, and its sign-off the approval of a proposal. Each node checks its
+//! own binary against the releases (`node::host`).
 
 pub(crate) mod conditions;
 mod report;

@@ -22,7 +22,7 @@ fn junit(report: &str) -> (u64, u64) {
     (count("testcase").saturating_sub(count("skipped")), count("failure") + count("error"))
 }
 
-/// Sums lines such as `test result: ok. 12 passed; 0 failed; 0 ignored`. A test program that crashed has no such line.
+/// Sums lines such as `test result: ok. 12 passed; 0 failed; 0 ignored`. A test binary that crashed has no such line.
 fn libtest(report: &str) -> (u64, u64) {
     let results: Vec<&str> = report.lines().filter_map(|line| Some(line.split_once("test result: ")?.1)).collect();
     let sum = |word: &str| {

@@ -135,7 +135,7 @@ fn content(release: NewRelease, owner: &str) -> ApiResult<Content> {
     })
 }
 
-/// Returns the entries that keep releases from being signed off, in words.
+/// Describes the entries that block the sign-off of releases; `None` if there are none.
 fn obstacle(control: &Control, now_ms: u64) -> Option<String> {
     let register = control.register(TenantId::PLATFORM);
     let errors = register.open("known-error").filter(|error| error.field("blocks") == "yes");

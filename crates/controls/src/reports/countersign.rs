@@ -49,8 +49,8 @@ pub async fn run(node: Arc<Node>) {
     }
 }
 
-/// Has each log countersigned that has entries of an age without it. Returns the finding; `None` if there is no other
-/// region, or one is unavailable and nothing is overdue yet.
+/// Has each log countersigned whose oldest unsigned entry is at least `delay_ms` old. Returns the finding; `None` if
+/// there is no other region, or one is unavailable and nothing is overdue yet.
 pub async fn round(node: &Arc<Node>, delay_ms: u64) -> Option<Result<String, String>> {
     let mut current = Vec::new();
     let mut faults = Vec::new();
@@ -75,7 +75,7 @@ pub(super) fn witnesses(node: &Node) -> Vec<Region> {
     topology.cluster.regions.iter().filter(is_witness).cloned().collect()
 }
 
-/// Returns whether a witness has countersigned all that is due, or else the fault if it refuses or is overdue.
+/// Returns whether a witness has countersigned all that is due, or an error if it refuses or is overdue.
 async fn bring_up_to_date(node: &Arc<Node>, witness: &Region, delay_ms: u64) -> Result<bool, String> {
     let now_ms = node.world.clock.wall_ms();
     let name = &witness.name;
@@ -105,7 +105,7 @@ async fn bring_up_to_date(node: &Arc<Node>, witness: &Region, delay_ms: u64) -> 
     Ok(is_available)
 }
 
-/// Returns the checkpoint that a witness has signed last in the present history, as far as this node knows.
+/// Returns the checkpoint that a witness has signed last in the current history, as far as this node knows.
 fn last_signed(node: &Node, group: GroupId, witness: &Region) -> Option<Countersigned> {
     let found = node.json_record::<Countersigned>(COUNTERSIGNATURES, &row(&node.region.name, group, &witness.name));
     found.ok().flatten().map(|(_, last)| last).filter(|last| Some(last.history) == history(node, node.region.id))
@@ -133,14 +133,14 @@ pub(super) async fn open_current(node: &Arc<Node>, group: GroupId) -> Option<Log
     LogReader::open(node, group, Freshness::Committed).await.ok()
 }
 
-/// Has a witness countersign a log's present checkpoint. Returns the log at that size, and the note.
+/// Has a witness countersign a log's current checkpoint. Returns the log at that size, and the note.
 pub(super) async fn obtain(node: &Arc<Node>, group: GroupId, witness: &Region) -> Result<(LogReader, String), Failure> {
-    // A node that has not heard of its region's restore yet would present the restored log as a fork.
+    // A node that has not learned of its region's restore yet would present the restored log as a fork.
     node.confirmed_now().await.ok_or(Failure::Unavailable)?;
     let mut earlier = last_signed(node, group, witness).map_or(0, |last| last.size);
     for member in &witness.nodes {
         for _ in 0..ATTEMPTS_MAX {
-            // Opened after `earlier` is known, so that a replica that lags is not taken for a rollback.
+            // Opened after the previous size is known, so that a lagging replica is not mistaken for a rollback.
             let log = open_current(node, group).await.ok_or(Failure::Unavailable)?;
             let request = request(node, group, &log, earlier).await.map_err(|_| Failure::Unavailable)?;
             match node.call(member.id, &request).await.ok() {

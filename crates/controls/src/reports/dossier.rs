@@ -32,7 +32,7 @@ pub(super) struct ThirdParty {
     pub sample: bool,
 }
 
-/// It is also the content of a bundle, which has the period in its subject.
+/// The data of a report. It is also the content of an evidence bundle, which has the period in its subject.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Dossier {
     #[serde(default)]
@@ -130,7 +130,7 @@ pub(super) fn has_samples(control: &Control, tenant: Option<&Tenant>) -> bool {
     registers.any(|(_, register)| register.entries().any(|entry| entry.is_open() && entry.content.is_sample))
 }
 
-/// Returns a dossier with one measure, in which every text that people write is `text`.
+/// Returns report data with one measure, in which every user-written text is `text`.
 #[cfg(test)]
 pub(super) fn sample(text: &str) -> Dossier {
     let check = serde_json::json!({"name": "site", "kind": "attestation", "holds": text, "state": "failed",

@@ -1,6 +1,6 @@
-//! Writes HTML in which text stays text: markup can only come from the program's own constants.
+//! Writes HTML that escapes all text: markup can only come from string constants.
 
-/// A piece of HTML.
+/// A buffer of HTML.
 #[derive(Default)]
 pub(super) struct Html(String);
 

@@ -1,7 +1,8 @@
 //! Documents for outsiders: the printable report, spreadsheets, OSCAL, and evidence that is verified offline.
 //!
-//! `dossier` gathers the facts, and each format writes them. A document about one tenant must never name another, and
-//! none may show an attestation as enforcement. [`countersign`] and [`witness`] are the two sides of countersigning.
+//! `report_data` collects the facts, and each format writes them. A document about one tenant must never name another,
+//! and none may show an attestation as enforcement. [`countersign`] and [`witness`] are the two sides of
+//! countersigning.
 
 pub(crate) mod conditions;
 pub mod countersign;
@@ -37,7 +38,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// The length of a period whose beginning is not given: a quarter.
+/// The length of a period whose start is not given: a quarter.
 const PERIOD_MS: u64 = 91 * DAY_MS;
 /// The number of documents that are written at once. Further requests wait, within their time limit.
 const EXPORTS_MAX: usize = 2;
@@ -66,7 +67,7 @@ impl Reports {
         let tenant = permission::scope(&self.node, who, named, &resource).await?;
         let period_ms = period(from_ms, until_ms, self.node.world.clock.wall_ms())?;
         let permit = Arc::clone(&self.exports).acquire_owned().await;
-        let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
+        let permit = permit.map_err(|error| internal("export semaphore closed", &error))?;
         let reports = Arc::clone(self);
         let about = tenant.clone();
         let reader = who.session.tenant();
@@ -111,7 +112,7 @@ impl Reports {
     }
 }
 
-/// Returns the part of a period that has passed, including the present millisecond.
+/// Returns the part of a period that has passed, including the current millisecond.
 fn period(from_ms: Option<u64>, until_ms: Option<u64>, now_ms: u64) -> ApiResult<Range<u64>> {
     let until_ms = until_ms.unwrap_or(u64::MAX).min(now_ms + 1);
     match from_ms.unwrap_or(until_ms.saturating_sub(PERIOD_MS)) {

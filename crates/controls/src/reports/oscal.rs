@@ -157,7 +157,7 @@ fn line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Escapes the characters with which a text of people could put HTML, links or images into OSCAL's Markdown.
+/// Escapes the characters with which a user's text could put HTML, links or images into OSCAL's Markdown.
 fn literal(text: &str) -> String {
     ['\\', '<', '[', '{'].into_iter().fold(text.to_owned(), |text, mark| text.replace(mark, &format!("\\{mark}")))
 }

@@ -16,7 +16,7 @@ use replica::Node;
 use serde::{Deserialize, Serialize};
 
 const UNKNOWN: &str = "not on record";
-/// The places with a period of their own that a customer asks about, each with its name in the report.
+/// The storage locations with their own retention that customers ask about, each with its name in the report.
 const PLACES: [(Place, &str); 6] = [
     (Place::Versions, "Earlier versions of records"),
     (Place::Copies, "Dropped tables"),

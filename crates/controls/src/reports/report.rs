@@ -32,7 +32,7 @@ const LEGEND: [(&str, &str); 5] = [
     ("Organisational:", "people carry the measure out, and attest it. The platform keeps owner, date and deadline."),
 ];
 
-/// The parts of the report, each with the markup of its link and the tag of its heading.
+/// Builds the chapters of the report, each with the markup of its link and the tag of its heading.
 macro_rules! parts {
     ($($id:literal: $title:literal),*) => { [$((concat!("a href=#", $id), concat!("h2 id=", $id), $title)),*] };
 }
@@ -104,7 +104,7 @@ pub(super) fn write(dossier: &Dossier, proof: &str) -> String {
 
 fn heading<'a>(page: &'a mut Html, id: &str) -> &'a mut Html {
     let (number, (_, tag, title)) =
-        (1..).zip(PARTS).find(|(_, part)| part.1.ends_with(id)).expect("a test writes all parts");
+        (1..).zip(PARTS).find(|(_, part)| part.1.ends_with(id)).expect("chapter id is listed");
     page.element(tag, &format!("{number}. {title}"))
 }
 
@@ -247,7 +247,7 @@ fn history(page: &mut Html, dossier: &Dossier, gaps: &[[String; 5]]) {
     page.table("No review was overdue.", ["Review of", "Duty of", "Overdue from", "Until", "Finding"], reviews);
 }
 
-/// Writes the measures that are not satisfied, the exceptions and the lowerings.
+/// Writes the measures that are not satisfied, the exceptions, and the parts that are not enforced.
 fn deviations(page: &mut Html, measures: &[MeasureView]) {
     let open = measures.iter().filter(|measure| measure.state != MeasureState::Satisfied).map(|measure| {
         let unpassed = measure.checks.iter().filter(|check| check.state != CheckState::Passed);

@@ -1,7 +1,7 @@
 //! A region as the witness of the other regions' audit logs, in the manner of C2SP tlog-witness.
 //!
-//! It must never countersign a checkpoint that does not continue the last one that it signed, unless the control plane
-//! knows that the log's region has begun a new history.
+//! Invariant: a witness countersigns only a checkpoint that continues the last one that it signed, unless the control
+//! plane knows that the log's region has started a new history.
 
 use api::ApiResult;
 use audit::checkpoint::{CosignerKey, Note, cosign};
@@ -67,7 +67,7 @@ impl Call for Request {
     type Response = Response;
 }
 
-/// Returns the present history of a region, or `None` if it is not in the cluster.
+/// Returns the current history of a region, or `None` if it is not in the cluster.
 pub(super) fn history(node: &Node, region: RegionId) -> Option<History> {
     let control = node.control();
     let cluster = node.cluster();
@@ -82,10 +82,10 @@ pub(super) fn row(region: &str, group: GroupId, witness: &str) -> String {
 /// Returns the public audit key of this node's region.
 pub(super) fn own_key(node: &Node) -> ApiResult<CosignerKey> {
     CosignerKey::new(&node.cluster().name, &node.region.name, node.audit_signer().verifying_key())
-        .map_err(|error| internal("the region's name cannot be signed for", &error))
+        .map_err(|error| internal("region name is invalid for a cosigner key", &error))
 }
 
-/// Responds to the request of another region. Returns `None` if it is malformed, or cannot be decided at present.
+/// Responds to the request of another region. Returns `None` if it is malformed, or cannot be decided now.
 pub async fn answer(node: &Node, from: RegionId, request: Request) -> Option<Response> {
     let cluster = node.cluster();
     let region = cluster.region(from).filter(|region| region.id != node.region.id)?;
@@ -127,7 +127,7 @@ async fn decide(node: &Node, region: &Region, request: &Request, checkpoint: &Ch
         }
         return Ok(Response::Refused(why));
     }
-    let note = Note::parse(&request.checkpoint).map_err(|error| internal("it was opened before", &error))?;
+    let note = Note::parse(&request.checkpoint).map_err(|error| internal("cannot parse verified checkpoint", &error))?;
     let note = cosign(note, &own_key(node)?, &node.audit_signer(), node.world.clock.wall_ms() / SECOND_MS).to_string();
     let history = request.history;
     let size = checkpoint.size;

@@ -1,4 +1,4 @@
-//! The words for states, kinds of checks and times, which all documents share.
+//! The labels of states and kinds of checks, and the formats of times, which all documents share.
 
 pub(super) use crate::registers::dates::day;
 use crate::types::{Assessment, CheckKind, CheckState, MeasureClass, MeasureState, MeasureView};
@@ -58,7 +58,7 @@ pub(super) fn scope(assessment: &Assessment) -> String {
     }
 }
 
-/// Formats Unix milliseconds as RFC 3339, to the second. A time that the calendar lacks is the end of the year 9999.
+/// Formats Unix milliseconds as RFC 3339, to the second. A time out of range becomes the end of the year 9999.
 pub(super) fn instant(ms: u64) -> String {
     let time = jiff::Timestamp::from_second((ms / 1_000).cast_signed());
     time.map_or_else(|_| "9999-12-31T23:59:59Z".to_owned(), |time| time.to_string())
@@ -80,7 +80,8 @@ pub(super) fn span(ms: u64) -> String {
     }
 }
 
-/// Returns a text for people who operate nothing: without backticks, and each sentence ends before its first command.
+/// Returns a text for readers who are not operators: without backticks, and with each sentence cut before its first
+/// command.
 pub(super) fn plain(text: &str) -> String {
     let kept = text.split_inclusive(". ").filter_map(|sentence| {
         let Some(command) = ["`holdfast ", "`GET /"].iter().filter_map(|start| sentence.find(start)).min() else {

@@ -21,7 +21,7 @@ const ROW: &[u8] = b"absences";
 pub(super) struct Absences {
     /// The first entry of the audit log that was not read.
     next: u64,
-    /// The beginning and the end of each period, in Unix milliseconds, by login.
+    /// The start and the end of each period, in Unix milliseconds, by login.
     periods: BTreeMap<String, Vec<(u64, Option<u64>)>>,
 }
 

@@ -116,7 +116,8 @@ fn register<'a>(facts: &Facts<'a>) -> &'a Register {
     facts.control.register(TenantId::PLATFORM)
 }
 
-/// Tests the open sites that `only` selects, and returns the worst objection.
+/// Tests the open sites that `filter` selects, and returns the worst finding. `test` returns `None` for a site that
+/// passes.
 fn each_site(
     facts: &Facts<'_>,
     only: fn(&Entry) -> bool,

@@ -14,9 +14,9 @@ use model::register::Entry;
 use replica::Node;
 use replica::platform::word;
 
-/// The shortest time for which visits are kept: four quarterly reviews. The audit log's period may be longer.
+/// The shortest time for which visits are retained: four quarterly reviews. The audit log's period may be longer.
 const KEPT_MS_MIN: u64 = 400 * DAY_MS;
-/// The time by which each region reports a deadline after the one before it, whose record has arrived by then.
+/// Each region reports a deadline this much later than the region before it, whose record has arrived by then.
 const STAGGER_MS: u64 = 2 * MINUTE_MS;
 
 pub(super) struct Findings<'a> {
@@ -30,7 +30,7 @@ impl<'a> Findings<'a> {
         Self { batch: Batch::new(node), roster, now_ms }
     }
 
-    /// Takes an event. One that is dated after its receipt counts as of its receipt.
+    /// Processes an event. One that is dated after its receipt counts as of its receipt.
     pub fn take(&mut self, signal: Signal, received_ms: u64) -> ApiResult<()> {
         match signal {
             Signal::Swipe(swipe) => self.swipe(&swipe, swipe.at_ms.min(received_ms)),

@@ -30,11 +30,11 @@ const EXPIRED_MAX: u32 = 100;
 pub(super) struct Latest {
     pub at_ms: u64,
     pub value: Option<f64>,
-    /// The region that received it. Earlier releases did not note it.
+    /// The region that received it. Earlier releases did not store it.
     pub region: Option<RegionId>,
 }
 
-/// The writes of one report.
+/// The writes of one checkpoint of the lease.
 pub(super) struct Batch<'a> {
     pub node: &'a Node,
     writes: BTreeMap<String, Transact>,
@@ -100,7 +100,7 @@ impl<'a> Batch<'a> {
         Ok(true)
     }
 
-    /// Notes an event, unless a later one is known.
+    /// Records an event, unless a later one is known.
     pub fn advance(&mut self, key: String, at_ms: u64, value: Option<f64>) -> ApiResult<()> {
         let event = Latest { at_ms, value, region: Some(self.node.region.id) };
         let is_later = match self.latest.get(&key) {

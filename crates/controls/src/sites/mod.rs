@@ -1,6 +1,6 @@
-//! Sites: badge events reconciled with the grants, the watch over readers, sensors and badges, and reviews.
+//! Sites: compares badge events with the grants, monitors readers, sensors and badges, and handles reviews.
 //!
-//! Start at [`task`]: it reads a `signal` from each event, asks the `roster` for a verdict, and stores it in the
+//! Start at [`task`]: it reads a `signal` from each event, gets a verdict from the `roster`, and stores it in the
 //! `ledger`. Nothing here opens or locks a door.
 
 mod absence;

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 /// The number of visits, and of mismatches, that a response lists. The hash covers all.
 const LISTED_MAX: usize = 1_000;
-/// The time after which the visits of a moment are stored, and all clocks have passed it.
+/// The delay after which all visits of a timestamp are stored, and all clocks have passed it.
 const SETTLED_MS: u64 = 2_000;
 
 /// Returns the end of the last review, or else the time at which the site was registered.

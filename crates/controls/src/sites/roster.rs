@@ -107,7 +107,7 @@ impl<'a> Roster<'a> {
         let badge = swipe.badge.as_deref().and_then(|id| find(self.register(), BADGE, id));
         let badge = badge.map(|badge| self.control.entry_at(badge, at_ms));
         let named = swipe.person.as_deref().and_then(|login| self.person(login));
-        // For times before the oldest version that is kept, the reader's word counts.
+        // For times before the oldest version that is stored, the person that the reader states counts.
         let holder = badge.and_then(|badge| {
             let earlier = named.filter(|_| badge.version > 1 && at_ms < badge.changed_ms);
             earlier.or_else(|| self.person(badge.field("user")))

@@ -116,7 +116,7 @@ mod tests {
         event["product"] = json!("badge");
         event["badge"] = json!(17);
         assert_eq!(read(SourceKind::Ndjson, "platform", &event), expected);
-        assert_eq!(read(SourceKind::Ndjson, "acme", &event), None, "a tenant speaks for no site");
+        assert_eq!(read(SourceKind::Ndjson, "acme", &event), None, "events of tenants are ignored");
     }
 
     #[test]

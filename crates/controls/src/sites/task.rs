@@ -25,14 +25,14 @@ use tokio::runtime::Handle;
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of rounds for which a region that is cut off waits for newer grants. Then it uses those that it has.
 const UNCONFIRMED_ROUNDS_MAX: u32 = 5;
-/// A report takes no further batch of events once it has this many writes, or covers this many events.
+/// A checkpoint takes no further batch of events once it has this many writes, or covers this many events.
 const WRITES_MAX: usize = 512;
 const EVENTS_MAX: u64 = 100_000;
 
 /// The reason why a round ended early.
 #[derive(Debug, thiserror::Error)]
 enum Stop {
-    #[error("the lease has ended")]
+    #[error("lease lost")]
     Lost,
     #[error(transparent)]
     Disk(#[from] io::Error),
@@ -119,7 +119,7 @@ async fn round(
     report(lease, rows, findings).await
 }
 
-/// Takes one batch of events, and returns the position after it.
+/// Processes one batch of events, and returns the position after it.
 fn read(node: &Node, stream: &str, (from, head): (u64, u64), findings: &mut Findings<'_>) -> Result<u64, Stop> {
     let turn = streams::try_turn(node, None, stream, from)?;
     let events = turn.events.iter().filter(|(position, _)| *position < head);

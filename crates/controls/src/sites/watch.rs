@@ -73,8 +73,8 @@ pub(super) fn resource(site: &Entry, kind: &str, name: &str) -> String {
     format!("sites/{}/{kind}/{name}", site.content.id)
 }
 
-/// Returns whether this region watches a device. Among the regions that serve, that is the one which heard it last, or
-/// else the first of its site, or else the first of all.
+/// Returns whether this region monitors a device. Among the regions that serve, that is the one which received its last
+/// event, or else the first of its site, or else the first of all.
 fn is_watched_here(node: &Node, site: &Entry, latest: Option<Latest>) -> bool {
     let serving = node.serving_regions();
     let cluster = node.cluster();

@@ -1,9 +1,9 @@
-//! The present state of all measures, for the whole cluster or for one tenant.
+//! The current state of all measures, for the whole cluster or for one tenant.
 //!
 //! A tenant's assessment names no other tenant, and none of the provider's people or entries.
 
 use super::Assessor;
-use super::outcome::{self, Outcome, date};
+use super::outcome::{self, Outcome, day};
 use super::plan::{self, Item, PLAN, Planned};
 use super::round::Round;
 use crate::catalogue::{Check, Measure};
@@ -22,8 +22,8 @@ const SCAN_STEP: &str =
 const PROVIDER: &str = "the provider";
 
 impl Assessor {
-    /// Assesses all measures for a tenant, or for the cluster with all its customers. The latter keeps a processor
-    /// busy for a moment.
+    /// Assesses all measures for a tenant, or for the cluster with all its customers. The latter is CPU-bound, so run
+    /// it on a blocking thread.
     pub fn assess(&self, tenant: Option<&Tenant>) -> ApiResult<Assessment> {
         let control = self.node.control();
         let round = Round::new(&self.node, &control)?;
@@ -59,7 +59,7 @@ fn measure_view(round: &Round<'_>, planned: &Planned, outcomes: &[Outcome], tena
     let (excepted, exception) = exception(round, measure, tenant).unzip();
     let state = excepted.unwrap_or_else(|| outcome::state(measure, worst));
     let next = match (&exception, &measure.waits_for) {
-        (Some(exception), _) => Some(format!("The exception ends on {}: decide again.", date(exception.until_ms))),
+        (Some(exception), _) => Some(format!("The exception ends on {}: decide again.", day(exception.until_ms))),
         (None, Some(feature)) if state == MeasureState::Waiting => Some(format!("This version lacks it: {feature}")),
         _ => checks.iter().find(|check| check.state == worst).and_then(|check| check.next.clone()),
     };

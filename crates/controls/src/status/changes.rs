@@ -108,9 +108,11 @@ impl Snapshot {
         rows
     }
 
-    /// Returns the new state of each measure that has broken since `before`, by its place in the plan. Tenants count
-    /// singly, so that one which has never met a measure does not hide another that stops meeting it. One that lacks
-    /// what all others have breaks a measure too, once it has had its time for the set-up.
+    /// Returns the new state of each measure that has broken since `before`, by its index in the plan.
+    ///
+    /// Each tenant is compared separately, so that one which has never met a measure does not hide another that stops
+    /// meeting it. A new tenant that fails a check which all others pass breaks the measure too, once its set-up time
+    /// is over.
     pub fn broken(&self, before: &Self) -> BTreeMap<usize, MeasureState> {
         let mut broken = BTreeMap::new();
         let settled = [before, self].map(|snapshot| snapshot.settled(self));

@@ -1,7 +1,7 @@
 //! Conditions on the audit log, retention, redundancy, and the assessment itself.
 
 use super::heartbeat;
-use super::outcome::date;
+use super::outcome::day;
 use crate::condition::{Condition, Facts, Finding, Test};
 use crate::periods::Period;
 use identity::access::LogKind;
@@ -131,8 +131,8 @@ fn access_log_review(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
         oldest_ms = oldest_ms.min(until_ms);
     }
     match facts.now_ms < oldest_ms.saturating_add(LogKind::AccessLog.every_ms()) {
-        true => Finding::passed(format!("reviewed until {}", date(oldest_ms))),
-        false => Finding::failed(format!("not reviewed since {}", date(oldest_ms))),
+        true => Finding::passed(format!("reviewed until {}", day(oldest_ms))),
+        false => Finding::failed(format!("not reviewed since {}", day(oldest_ms))),
     }
 }
 
@@ -151,7 +151,7 @@ fn tenant_rules(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 fn assessed(facts: &Facts<'_>) -> Finding {
     match heartbeat::last_ms(facts.node).ok().flatten() {
         Some(last_ms) if heartbeat::is_silent(last_ms, facts.now_ms) => {
-            Finding::missing(format!("the assessments stopped on {}", date(last_ms)))
+            Finding::missing(format!("the assessments stopped on {}", day(last_ms)))
         }
         Some(_) => Finding::passed("the assessments are running"),
         None => Finding::missing("no assessment is stored"),

@@ -1,6 +1,6 @@
-//! Checks of registers. Evidence counts by the time that it speaks for, never by that of its arrival.
+//! Checks of registers. Evidence ages from the date that it states, never from its arrival.
 
-use super::outcome::{Aggregate, NAMED_MAX, Outcome, date};
+use super::outcome::{Aggregate, NAMED_MAX, Outcome, day};
 use crate::condition::Finding;
 use crate::registers::evidence::{is_undated, open_fault};
 use crate::registers::kinds;
@@ -8,7 +8,7 @@ use identity::Account;
 use model::register::{Entry, Register};
 use std::collections::BTreeMap;
 
-/// The demands on the open entries of a kind.
+/// The requirements on the open entries of a kind.
 pub(super) struct Demand<'a> {
     pub kind: &'a str,
     /// The values of the entries that count.
@@ -38,7 +38,7 @@ impl Demand<'_> {
 
     fn finding(&self, entry: &Entry, now_ms: u64) -> Finding {
         if let Some(expires_ms) = entry.content.expires_ms.filter(|expires_ms| *expires_ms <= now_ms) {
-            return Finding::failed(format!("expired on {}", date(expires_ms)));
+            return Finding::failed(format!("expired on {}", day(expires_ms)));
         }
         if let Some(topic) = self.topic {
             let Some(evidence) = entry.latest(topic) else {
@@ -46,13 +46,13 @@ impl Demand<'_> {
             };
             if let Some(fault) = open_fault(entry, topic) {
                 let cleared = if evidence.is_passed { ", which only its own user has cleared" } else { "" };
-                return Finding::failed(format!("the evidence of {} found a fault{cleared}", date(fault.dated_ms)));
+                return Finding::failed(format!("the evidence of {} found a fault{cleared}", day(fault.dated_ms)));
             }
             if is_undated(evidence) {
                 return Finding::missing("its evidence was imported without a date");
             }
             if now_ms >= evidence.expires_ms.min(evidence.dated_ms.saturating_add(self.freshness_ms)) {
-                return Finding::missing(format!("the evidence of {} is too old", date(evidence.dated_ms)));
+                return Finding::missing(format!("the evidence of {} is too old", day(evidence.dated_ms)));
             }
         }
         if kinds::find(self.kind).is_some_and(|kind| kind.is_document) && entry.field("sha256").is_empty() {

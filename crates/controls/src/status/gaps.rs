@@ -1,4 +1,4 @@
-//! The times in which measures were not satisfied, replayed from the history. A time without assessments is one.
+//! Gaps: the times in which measures were not satisfied or not assessed, replayed from the history.
 
 use super::history::{Marks, Row, Scope, ScopeMarks, assessed_slot};
 use super::plan::{self, PLAN};
@@ -45,7 +45,7 @@ struct Replay<'a> {
     own: Marks,
     /// The latest finding of each slot, by whether it is the shared one.
     details: BTreeMap<(bool, usize), &'a str>,
-    /// The gaps of each measure, by its place in the plan. The last one may still be open.
+    /// The gaps of each measure, by its index in the plan. The last one may still be open.
     gaps: BTreeMap<usize, Vec<MeasureGap>>,
 }
 
@@ -68,7 +68,7 @@ fn replay(shared: &[Row], own: &[Row], period_ms: Range<u64>) -> Vec<MeasureGap>
 }
 
 impl<'a> Replay<'a> {
-    /// Applies rows, and then ends and begins gaps at a time.
+    /// Applies rows, and then ends and starts gaps at a time.
     fn step(&mut self, rows: &[(bool, &'a Row)], at_ms: u64) {
         for &(is_shared, row) in rows {
             let marks = if is_shared { &mut self.shared } else { &mut self.own };

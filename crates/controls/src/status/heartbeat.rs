@@ -1,4 +1,5 @@
-//! The heartbeat of the assessments. Only changes are stored, so it tells a quiet time from one in which nobody looked.
+//! The heartbeat of the assessments. Only changes are stored, so it distinguishes a time without changes from one
+//! without assessments.
 
 use api::ApiResult;
 use machine::control::platform::ASSESSMENTS;

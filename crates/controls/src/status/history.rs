@@ -44,6 +44,7 @@ pub(super) struct Change {
     pub detail: String,
 }
 
+/// The value of a slot: the result of a check, or the state that an exception gives a measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Mark {
@@ -63,7 +64,7 @@ pub(super) struct ScopeMarks<'a> {
 }
 
 impl Scope {
-    /// Returns the beginning of its rows' keys.
+    /// Returns the prefix of its rows' keys.
     pub fn prefix(self) -> String {
         match self {
             Self::Shared => "0/shared/".into(),
@@ -132,7 +133,7 @@ impl ScopeMarks<'_> {
         shared.max(item.is_per_tenant().then(|| self.own.check(slot))).unwrap_or(CheckState::Missing)
     }
 
-    /// Returns the state of the measure at a place of the plan.
+    /// Returns the state of the measure at an index of the plan.
     pub fn state(self, place: usize) -> MeasureState {
         let planned = &PLAN.measures[place];
         let slot = exception_slot(place);
@@ -147,7 +148,7 @@ impl ScopeMarks<'_> {
     }
 }
 
-/// Returns the slot of the exception from the measure at a place of the plan.
+/// Returns the slot of the exception from the measure at an index of the plan.
 pub(super) fn exception_slot(place: usize) -> usize {
     PLAN.items.len() + place
 }

@@ -2,7 +2,7 @@
 
 use crate::catalogue::Measure;
 use crate::condition::Finding;
-pub(super) use crate::registers::dates::day as date;
+pub(super) use crate::registers::dates::day;
 use crate::types::{CheckState, MeasureState};
 
 /// The number of tenants, entries or nodes that a finding names. The others are counted.
@@ -14,7 +14,7 @@ pub(super) struct Outcome {
     pub detail: String,
     /// The finding without names, if the detail has some that other tenants must not see.
     pub summary: Option<String>,
-    /// The time that the oldest part of the finding speaks for, in Unix milliseconds.
+    /// The time of the oldest part of the finding, in Unix milliseconds.
     pub at_ms: Option<u64>,
     pub is_sample: bool,
 }
@@ -31,7 +31,7 @@ impl Outcome {
         Self { detail: self.summary.unwrap_or(self.detail), summary: None, ..self }
     }
 
-    /// Keeps the detail from tenants, who learn only whether the check has passed.
+    /// Hides the detail from tenants, who learn only whether the check has passed.
     pub fn of_provider(self) -> Self {
         let summary = match self.state {
             CheckState::Passed => "the provider meets this in its own operations",
@@ -84,7 +84,8 @@ impl Aggregate {
         }
     }
 
-    /// Returns the worst outcome. `things` is their name in the plural, and `none` the finding if there are none.
+    /// Returns the worst outcome. `plural` names the checked things, and `empty_detail` is the finding if there are
+    /// none.
     pub fn outcome(self, things: &str, none: &str) -> Outcome {
         let Self { count, lacking, named, at_ms, is_sample } = self;
         let Some(state) = named.first().map(|(state, _)| *state) else {

@@ -39,7 +39,7 @@ pub(super) struct Item {
 pub(super) struct Planned {
     pub section: &'static Section,
     pub measure: &'static Measure,
-    /// The place of each of its checks in [`Plan::items`].
+    /// The index of each of its checks in [`Plan::items`].
     pub items: Vec<usize>,
 }
 

@@ -5,7 +5,7 @@
 
 use super::Assessor;
 use super::groups::{self, GroupHealth};
-use super::outcome::date;
+use super::outcome::day;
 use api::ApiResult;
 use backup::Catalog;
 use backup::rehearsal::{Outcome, Rehearsal};
@@ -20,17 +20,25 @@ use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The thing that holds, or the thing that does not.
+/// The text of a passed (`Ok`) or a failed (`Err`) observation.
 type Found = Result<String, String>;
+
+/// The facts that are read from the destination of backups.
+#[derive(Clone)]
+struct DestinationFindings {
+    encryption: Found,
+    /// The backup zone's last report, or the reason why there is none.
+    zone_report: Result<Rehearsal, String>,
+}
 
 /// The age of a change that another region lacks, or that detection has not read, from which either is behind.
 const REPLICATION_LAG_MS_MAX: u64 = MINUTE_MS;
 const DETECTION_LAG_MS_MAX: u64 = 5 * MINUTE_MS;
-/// The greatest age of the last backup while attempts fail.
+/// The maximum age of the last backup while attempts fail.
 const FAILING_MS_MAX: u64 = 5 * MINUTE_MS;
-/// The greatest age of the last backup. Observations are written every hour, and the longest interval is an hour.
+/// The maximum age of the last backup. Observations are written every hour, and the longest interval is an hour.
 const BACKUP_AGE_MS_MAX: u64 = 3 * HOUR_MS;
-/// The greatest age of a test restore, after which `backup.overdue` is written too.
+/// The maximum age of a test restore, after which `backup.overdue` is written too.
 const RESTORE_AGE_MS_MAX: u64 = 8 * DAY_MS;
 /// The longest wait for the destination of backups.
 const DESTINATION_WAIT: Duration = Duration::from_secs(15);
@@ -52,7 +60,7 @@ impl Assessor {
             Some(to) => read_destination(node, to, status.number).await,
             None => Err(NO_BACKUPS.to_owned()),
         };
-        let report = read.clone().and_then(|(_, report)| report);
+        let report = read.clone().and_then(|findings| findings.zone_report);
         let is_shadowed = self
             .detection
             .whole_status()
@@ -72,7 +80,7 @@ impl Assessor {
             ("backup-lock", configured.clone().and_then(|to| lock(node, to))),
             ("backup-site", configured.and_then(|to| zone_site(to, report.clone()?))),
             ("backup-zone", report.clone().and_then(|report| zone_machine(node, report))),
-            ("backup-encryption", read.clone().and_then(|(encryption, _)| encryption)),
+            ("backup-encryption", read.clone().and_then(|findings| findings.encryption)),
             ("test-restore", report.and_then(|report| test_restore(report, now_ms))),
         ];
         for (name, finding) in found {
@@ -130,9 +138,9 @@ fn schedule(status: &Status, now_ms: u64) -> Found {
     if status.number == 0 {
         Err("no backup has been made".into())
     } else if age_ms > BACKUP_AGE_MS_MAX || (status.failed.is_some() && age_ms > FAILING_MS_MAX) {
-        Err(format!("backups have stopped; the last one is of {}", date(status.moment_ms)))
+        Err(format!("backups have stopped; the last one is of {}", day(status.moment_ms)))
     } else {
-        Ok(format!("backups follow their schedule; the last full one is of {}", date(status.full_ms)))
+        Ok(format!("backups follow their schedule; the last full one is of {}", day(status.full_ms)))
     }
 }
 
@@ -166,12 +174,8 @@ fn zone_machine(node: &Node, report: Rehearsal) -> Found {
     }
 }
 
-/// Returns the finding about the encryption of a backup, and the zone's last report, unless the destination fails.
-async fn read_destination(
-    node: &Node,
-    to: &Arc<Destination>,
-    number: u64,
-) -> Result<(Found, Result<Rehearsal, String>), String> {
+/// Checks the encryption of a backup and reads the zone's last report. Fails if the destination cannot be read.
+async fn read_destination(node: &Node, to: &Arc<Destination>, number: u64) -> Result<DestinationFindings, String> {
     let zone = to.zone;
     let read = move |all: Catalog| -> io::Result<_> {
         let restore = match (zone, Rehearsal::names(&*all.store, &all.cluster, &all.region)?.pop()) {
@@ -180,20 +184,20 @@ async fn read_destination(
             (Some(zone), Some(name)) => Rehearsal::read(&*all.store, &name, &zone)?
                 .ok_or("the latest report is damaged, or not signed by the backup zone".to_owned()),
         };
-        Ok((encryption(&all, number)?, restore))
+        Ok(DestinationFindings { encryption: encryption(&all, number)?, zone_report: restore })
     };
-    // One failed request is no broken measure.
+    // Tries twice, so that one failed request does not break a measure.
     for _ in 0..2 {
         match tokio::time::timeout(DESTINATION_WAIT, to.with(node, read)).await.unwrap_or_else(|late| Err(late.into()))
         {
-            Ok(found) => return Ok(found),
+            Ok(findings) => return Ok(findings),
             Err(error) => tracing::warn!(%error, "the backups cannot be read at their destination"),
         }
     }
     Err("the last backup cannot be read at its destination".into())
 }
 
-/// Reads the beginning of each file of a backup, and of the full one that it rests on.
+/// Reads the header of each file of a backup, and of the full one that it rests on.
 fn encryption(all: &Catalog, number: u64) -> io::Result<Found> {
     if number == 0 {
         return Ok(Err("no backup has been made".into()));
@@ -213,7 +217,7 @@ fn encryption(all: &Catalog, number: u64) -> io::Result<Found> {
 }
 
 fn test_restore(report: Rehearsal, now_ms: u64) -> Found {
-    let day = date(report.at_ms);
+    let day = day(report.at_ms);
     let is_old = now_ms > report.at_ms.saturating_add(RESTORE_AGE_MS_MAX);
     match report.outcome {
         Outcome::Failed(_) => Err(format!("the test restore of {day} has failed")),

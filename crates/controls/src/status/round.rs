@@ -2,7 +2,7 @@
 //! or both.
 
 use super::entries::Demand;
-use super::outcome::{Aggregate, Outcome, date};
+use super::outcome::{Aggregate, Outcome, day};
 use super::plan::Item;
 use crate::catalogue::{CONFIDENTIAL, Check, Measure, Subject};
 use crate::condition::{Facts, Finding, NO_RESULT, Test, established_nodes, established_regions};
@@ -67,7 +67,7 @@ impl<'a> Round<'a> {
         })
     }
 
-    /// Runs [`Round::own`] for many tenants, passes each one's place and result to `visit`, and returns the worst.
+    /// Runs [`Round::own`] for many tenants, passes each one's index and result to `visit`, and returns the worst.
     pub fn of_all(&self, item: &Item, all: &[&Tenant], mut visit: impl FnMut(usize, CheckState)) -> Option<Outcome> {
         let mut aggregate = item.is_per_tenant().then(Aggregate::default)?;
         for (place, tenant) in all.iter().enumerate() {
@@ -168,7 +168,7 @@ impl<'a> Round<'a> {
         } else if !found.is_passed && (!is_old || name.starts_with("probe.")) {
             Finding::failed(found.detail.as_str())
         } else if is_old {
-            Finding::missing(format!("the result of {} is too old", date(found.at_ms)))
+            Finding::missing(format!("the result of {} is too old", day(found.at_ms)))
         } else {
             Finding::passed(found.detail.as_str())
         };

@@ -7,7 +7,7 @@ use super::history::{Row, Scope};
 use super::plan::PLAN;
 use super::{Assessor, heartbeat};
 use crate::types::MeasureState;
-use api::ApiResult;
+use api::{ApiResult, Problem};
 use async_trait::async_trait;
 use machine::command::{Command, Condition, RecordOperation};
 use machine::control::erasure::Subject;
@@ -26,12 +26,13 @@ use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The actor of breaks; no login has a colon. Without one, their alerts would join all others by node and region.
+/// The actor of `control.break` entries; no login has a colon. Without one, their alerts would join all others by node
+/// and region.
 const ACTOR: &str = "holdfast:controls";
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The number of rows in a transaction. They stay within its size even if each is as large as a value can be.
 const TRANSACTION_ROWS_MAX: usize = 15;
-/// The number of transactions in a report.
+/// The most transactions in one checkpoint of the lease.
 const REPORT_TRANSACTIONS_MAX: usize = 16;
 const STATES: [MeasureState; 6] = [
     MeasureState::Satisfied,
@@ -47,6 +48,15 @@ pub fn tasks(topic: &Arc<Assessor>) -> Vec<Arc<dyn LeasedTask>> {
 }
 
 struct Assessing(Arc<Assessor>);
+
+/// The reason why an assessment was not stored.
+#[derive(Debug, thiserror::Error)]
+enum AssessError {
+    #[error("lease lost")]
+    LeaseLost,
+    #[error(transparent)]
+    Failed(#[from] Problem),
+}
 
 /// Removes the gauge when this node stops assessing, so that no old counts stay.
 struct Gauge<'a>(&'a Node);
@@ -82,8 +92,8 @@ impl LeasedTask for Assessing {
                 continue;
             }
             match assess(&mut lease, known.take()).await {
-                Ok(Ok(snapshot)) => gauge.show(known.insert(snapshot)),
-                Ok(Err(lost)) => return lost,
+                Ok(snapshot) => gauge.show(known.insert(snapshot)),
+                Err(AssessError::LeaseLost) => return LeaseLost,
                 Err(error) => tracing::warn!(%error, "the measures were not assessed; retrying"),
             }
         }
@@ -108,8 +118,9 @@ impl Gauge<'_> {
     }
 }
 
-/// Assesses, and stores the changes since the `known` marks, or else since the stored ones. Returns the new marks.
-async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> ApiResult<Result<Snapshot, LeaseLost>> {
+/// Assesses, and stores the changes since the previous snapshot, or else since the stored one. Returns the new
+/// snapshot.
+async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> Result<Snapshot, AssessError> {
     let node = Arc::clone(&lease.node);
     let reader = Arc::clone(&lease.node);
     let read = move || -> ApiResult<(Snapshot, Snapshot)> {
@@ -129,9 +140,7 @@ async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> ApiResult<R
     let assessed = entry(&node, audit::Action::ControlAssess, "assessments".into());
     for some in operations.chunks(TRANSACTION_ROWS_MAX * REPORT_TRANSACTIONS_MAX) {
         let writes = some.chunks(TRANSACTION_ROWS_MAX).map(|rows| transact(rows.to_vec(), assessed.clone())).collect();
-        if let Err(lost) = lease.report(Vec::new(), writes).await {
-            return Ok(Err(lost));
-        }
+        lease.report(Vec::new(), writes).await.map_err(|LeaseLost| AssessError::LeaseLost)?;
     }
     // A deleted tenant keeps its history while it can be restored.
     for (scope, marks) in before.marks {
@@ -141,10 +150,10 @@ async fn assess(lease: &mut LeaseHandle, known: Option<Snapshot>) -> ApiResult<R
             snapshot.marks.entry(scope).or_insert(marks);
         }
     }
-    Ok(Ok(snapshot))
+    Ok(snapshot)
 }
 
-/// Returns the writes of an assessment: a silence that has ended, the changes, and last the heartbeat.
+/// Returns the writes of an assessment: a time without assessments that has ended, the changes, and last the heartbeat.
 fn operations(node: &Node, before: &mut Snapshot, snapshot: &Snapshot) -> ApiResult<Vec<RecordOperation>> {
     let last_ms = heartbeat::last_ms(node)?;
     // A clock that went back must not change the order of the rows.

@@ -1,6 +1,6 @@
 //! Conditions on the topology: copies, running changes, removed nodes and certificates.
 
-use super::outcome::date;
+use super::outcome::day;
 use crate::condition::{Condition, Facts, Finding, Test};
 use model::duration::DAY_MS;
 use model::register::safeguard;
@@ -88,7 +88,7 @@ fn settled(topology: &Topology, now_ms: u64) -> Finding {
     }
     // The title of a change may name a tenant.
     match topology.running.as_ref().filter(|running| now_ms.saturating_sub(running.began_ms) > CHANGE_MS_MAX) {
-        Some(running) => Finding::failed(format!("change {} has run since {}", running.id, date(running.began_ms))),
+        Some(running) => Finding::failed(format!("change {} has run since {}", running.id, day(running.began_ms))),
         None => Finding::passed("no change is overdue, and no region is fenced"),
     }
 }
@@ -99,7 +99,7 @@ fn removed_nodes(topology: &Topology, now_ms: u64) -> Finding {
     let Some(oldest) = readable.min_by_key(|node| node.removed_ms) else {
         return Finding::passed(format!("removed nodes: {}, none without a record of destruction", all.len()));
     };
-    let detail = format!("{} was removed on {}, and its disk may be readable", oldest.name, date(oldest.removed_ms));
+    let detail = format!("{} was removed on {}, and its disk may be readable", oldest.name, day(oldest.removed_ms));
     let is_overdue = now_ms.saturating_sub(oldest.removed_ms) > DISPOSAL_MS_MAX;
     if is_overdue { Finding::failed(detail) } else { Finding::missing(detail) }
 }
@@ -109,9 +109,9 @@ fn keys_rotated(facts: &Facts<'_>) -> Finding {
     let pending = facts.control.topology.members.keys().flat_map(|node| facts.control.rotations_due(*node));
     match pending.map(|(_, rotation)| rotation.at_ms).fold(due_ms, u64::min) {
         since_ms if since_ms + 7 * DAY_MS < facts.now_ms => {
-            Finding::failed(format!("a rotation is due since {}", date(since_ms)))
+            Finding::failed(format!("a rotation is due since {}", day(since_ms)))
         }
-        _ => Finding::passed(format!("the next rotation is on {}", date(due_ms))),
+        _ => Finding::passed(format!("the next rotation is on {}", day(due_ms))),
     }
 }
 

@@ -1,5 +1,8 @@
-//! The steps that change the records of a request: `find`, `add` and `remove`. Once a request has been searched for, each
-//! searches again, because a record leads to others.
+//! The steps that change the records of a request: `find`, `add` and `remove`. Once a request has been searched for,
+//! each step searches again, because a record leads to others.
+//!
+//! Invariant: a step returns matches only when its search has ended. A paused search stays in this node's memory, and
+//! changes nothing in the register.
 
 use super::Subjects;
 use super::matches::{Match, Matches, Running};
@@ -62,7 +65,7 @@ impl Subjects {
         within_limit(matches).map(Some)
     }
 
-    /// Searches again before an export or an erasure, and refuses it if that finds what nobody has seen.
+    /// Searches again before an export or an erasure, and refuses it if that finds matches that nobody has reviewed.
     pub(super) async fn confirm(
         &self,
         who: &Who,
@@ -130,8 +133,8 @@ impl Subjects {
         self.node.capability(&who.session).allows(Action::RecordRead, table).is_ok()
     }
 
-    /// Returns a test for the matches whose keys the session may not see, as they would tell whose value was found: all
-    /// in a table that it may not read whole, and all that may have been found through those.
+    /// Returns a predicate for the matches whose keys the session may not see, because they would reveal whose value
+    /// was found: all in a table that it may not read in full, and all that may have been found through those.
     pub(super) fn withheld(&self, who: &Who, tenant: &Tenant, all: &Matches) -> impl Fn(&Match) -> bool + use<> {
         let control = self.node.control();
         let tenant = tenant.id;
@@ -177,7 +180,7 @@ impl Subjects {
                     Wanted { names: names.unwrap_or_default(), subjects: act.subjects.clone(), ..Wanted::default() };
                 let found =
                     self.retention.find_recordings(who, (&tenant.name, &bucket.name), &wanted, MATCHES_MAX + 1).await?;
-                // The command line of 45b0837b sends subjects, and with them names that records merely refer to.
+                // Older clients send subjects, and with them names that records merely refer to.
                 if (act.step == SubjectStep::Remove || act.subjects.is_empty())
                     && let Some(name) = wanted.names.iter().find(|name| found.iter().all(|one| one.name != **name))
                 {

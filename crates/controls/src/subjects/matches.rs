@@ -1,4 +1,6 @@
 //! The latest search of a request and the decisions about its matches, as the register stores them.
+//!
+//! Invariant: a search replaces only its own result; it never changes which records people have added or removed.
 
 use crate::types::{MatchState, SubjectAct};
 use api::ApiResult;
@@ -65,7 +67,7 @@ impl Matches {
         content.fields.insert("records".into(), serde_json::json!(self.included()).to_string());
         content.fields.remove(FIELD);
         if self.person.has_values || !self.removed.is_empty() {
-            content.fields.insert(FIELD.into(), serde_json::to_string(self).expect("all keys are numbers"));
+            content.fields.insert(FIELD.into(), serde_json::to_string(self).expect("map keys are table ids"));
         }
         content
     }
@@ -110,7 +112,7 @@ impl Matches {
         all
     }
 
-    /// Notes an erasure. A record that gets one of its keys later is another one, about which nobody has decided.
+    /// Records an erasure. A record that gets one of its keys later is another one, about which nobody has decided.
     pub fn note_erased(&mut self) {
         for (table, keys) in self.included() {
             self.erased.entry(table).or_default().extend(keys);

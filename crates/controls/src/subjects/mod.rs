@@ -1,7 +1,8 @@
 //! Requests of data subjects. Each is an entry `request` of its tenant's register, whose expiry is the deadline.
 //!
-//! It has the keys of the person's records and only keyed hashes of values: those are read with the rights of whoever exports.
-//! A recording is kept as the id of its version under its bucket, because its name may identify the person.
+//! The entry has the keys of the person's records and only keyed hashes of values: an export reads the values with the
+//! rights of its caller. A recording is stored as the id of its version under its bucket, because its name may identify
+//! the person.
 
 pub(crate) mod conditions;
 mod confirmation;

@@ -1,4 +1,4 @@
-//! Answers who has read the records and recordings of a request, from the audit logs of all regions.
+//! Lists the accounts that have read the records and recordings of a request, from the audit logs of all regions.
 //!
 //! Entries stay in the log that got them, so each group that has ever had the tenant is searched, a page at a time.
 

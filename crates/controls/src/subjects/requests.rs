@@ -1,4 +1,7 @@
-//! The handlers: opening a request, and the steps that answer it.
+//! The handlers that open a data subject's request, and execute its steps.
+//!
+//! Invariant: an export or an erasure is refused while the latest search has left a location out, so that a partial
+//! result never looks complete.
 
 use super::Subjects;
 use super::confirmation::lagging_regions;
@@ -105,7 +108,7 @@ impl Subjects {
         result
     }
 
-    /// Notes the first refused erasure of a request's matches, so that a script which goes on does not close it.
+    /// Records the first refused erasure of a request's matches, so that a script which goes on does not close it.
     async fn note_refusal(&self, who: &Who, request: &Entry) -> ApiResult<()> {
         let has_matches = !keys(request).is_empty() || Matches::of(request).undecided() > 0;
         if has_matches && request.latest(REFUSAL).is_none() && !is_erased(request) {
@@ -236,7 +239,7 @@ impl Subjects {
         Ok(SubjectRequest { search, ..view })
     }
 
-    /// Begins the erasure of a request's records, and returns the step in words.
+    /// Starts the erasure of a request's records, and returns the step in words.
     async fn erase(&self, who: &Who, tenant: &Arc<Tenant>, id: &str, matches: Matches) -> ApiResult<String> {
         let control = self.node.control();
         let count = each(&matches.included()).count();
@@ -304,7 +307,7 @@ impl Subjects {
         if self.place(tenant)? == before { Ok(exported) } else { Err(failed(ProposeFailed::Moved)) }
     }
 
-    /// Returns the version of a tenant's place on this node. After the error, the request is relayed to another one.
+    /// Returns the version of a tenant's location on this node. After the error, the request is relayed to another one.
     fn place(&self, tenant: &Tenant) -> ApiResult<(u16, u64, u64)> {
         match self.node.place(tenant.id) {
             Place::Here { version, .. } => Ok(version),
@@ -381,7 +384,7 @@ impl Subjects {
 /// Returns the entry by which an export names a version. The person gets its bytes from the bucket.
 fn recording_view(Located { id, name, size, created_ms, .. }: Located) -> RecordView {
     let fields = [("name".to_owned(), name.into()), ("bytes".to_owned(), size.into())].into();
-    let etag = Etag::new(id.as_str()).expect("hexadecimal digits make a tag");
+    let etag = Etag::new(id.as_str()).expect("a hexadecimal id is a valid ETag");
     RecordView { key: id, etag, updated_ms: created_ms, fields, unconverted: Vec::new() }
 }
 

@@ -1,4 +1,4 @@
-//! Imports of CSV, SARIF and OSV. A file gives either all its changes, or its faults and no change.
+//! Imports of CSV, SARIF and OSV. A file gives either all its changes, or its errors and no change.
 
 mod csv;
 mod osv;
@@ -40,7 +40,7 @@ struct Plan {
     lines: BTreeMap<String, u64>,
 }
 
-/// Returns the changes that a file makes, or its faults by line.
+/// Returns the changes that a file makes, or its errors by line.
 pub fn plan(
     ctx: &Context<'_>,
     kind: &Kind,
@@ -91,7 +91,7 @@ fn read(
     options: &Options,
 ) -> Result<(Vec<Line<Row>>, Option<RegisterChange>), Violation> {
     let too_long = || wrong("file", format!("it has more than {ROWS_MAX} rows or findings: split it"));
-    // An import could answer them.
+    // An import can carry evidence, so a tenant could answer its own enquiries with one.
     if kind.name == ENQUIRY {
         return Err(wrong("kind", "enquiries are not imported: use `holdfast registers put`"));
     }

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 pub struct Finding {
     /// The id of the advisory, or of the scanner's rule.
     pub advisory: String,
-    /// The package or file, without a version: an upgrade that mends nothing must not start a new deadline.
+    /// The package or file, without a version: an upgrade that fixes nothing must not start a new deadline.
     pub component: String,
     pub title: String,
     pub severity: Severity,
@@ -39,15 +39,16 @@ impl<'a> Report<'a> {
         self.findings.len() > ROWS_MAX
     }
 
-    /// Adds a finding or a fault, with the line on which its part of the text begins.
+    /// Adds a finding or an error, with the line on which its JSON value starts.
     pub fn add(&mut self, part: &RawValue, finding: Result<Finding, String>) {
+        // A `RawValue` borrows from the text, so the difference of their addresses is its offset.
         let offset = part.get().as_ptr().addr().saturating_sub(self.text.as_ptr().addr());
         if !self.is_full() {
             self.findings.push((1 + self.line_ends.partition_point(|end| *end < offset) as u64, finding));
         }
     }
 
-    /// Parses a part of the text. If it is not a `wanted`, that is added as a fault.
+    /// Parses a JSON value of the text. If that fails, adds an error that names what was expected.
     pub fn parse<T: Deserialize<'a>>(&mut self, part: &'a RawValue, wanted: &str) -> Option<T> {
         let error = match serde_json::from_str(part.get()) {
             Ok(parsed) => return Some(parsed),

@@ -79,7 +79,7 @@ fn finding(tool: &Tool<'_>, result: &Value) -> Result<Finding, String> {
     let file = &location["physicalLocation"]["artifactLocation"]["uri"];
     let title = first_text([&rule["shortDescription"]["text"], &result["message"]["text"]]);
     let place = first_text([file, &logical["fullyQualifiedName"], &logical["name"]]);
-    // SARIF has no member for a package. Trivy's place is a whole image or lock file, and its message names the package.
+    // SARIF has no member for a package. Trivy's location is an image or lock file; its message names the package.
     let package = result["message"]["text"].as_str().and_then(|text| text.lines().next()?.strip_prefix("Package: "));
     Ok(Finding {
         advisory: advisory.to_owned(),

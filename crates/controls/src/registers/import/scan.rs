@@ -93,7 +93,7 @@ fn id(finding: &Finding) -> String {
 }
 
 fn row(id: String, finding: &Finding) -> Row {
-    // Nobody can mend a scanner's text, so it is cut and not refused.
+    // Users cannot correct a scanner's text, so it is truncated instead of refused.
     let cut = |text: &str, characters_max: usize| -> String {
         text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).take(characters_max).collect()
     };

@@ -34,7 +34,7 @@ struct Named {
     is_reused: bool,
 }
 
-/// An entry that may be a read of the sought records.
+/// An entry that may be a read of the target records.
 pub(super) struct Read<'a> {
     event: &'a AuditEvent,
     table: &'a str,
@@ -73,7 +73,8 @@ impl Sought {
         Ok(sought)
     }
 
-    /// Returns the read in an entry, unless it is of other records. `start` is the part of a resource before its table.
+    /// Returns the read in an entry, unless it is of other records. `resource_prefix` is the part before the table's
+    /// name.
     pub(super) fn read_in<'a>(&'a self, event: &'a AuditEvent, start: &str) -> Option<Read<'a>> {
         let (table, rest) = event.resource.as_ref()?.strip_prefix(start)?.split_once('/')?;
         let key = rest.strip_prefix("records/");
