@@ -25,7 +25,7 @@ pub const HOST_FIELD: &str = "device.hostname";
 /// the source that delivered them.
 pub const TENANT_FIELD: &str = "metadata.tenant_uid";
 
-/// The field that names the parser which knew an event's message.
+/// The field that names the parser that recognised an event's message.
 pub const PARSER_FIELD: &str = "unmapped.parser";
 /// The member of a [`SourceKind::Parsed`] event that holds the event as it was received.
 pub const ORIGINAL_MEMBER: &str = "holdfast:original";
@@ -93,7 +93,7 @@ impl RawEvent {
             Some(position) => hash.part(position.stream.as_bytes()).part(&position.sequence.to_le_bytes()),
             None => hash.part(&[self.source as u8]).part(&self.bytes),
         };
-        EventId::of(hash)
+        EventId::from_hasher(hash)
     }
 }
 
@@ -164,7 +164,7 @@ pub enum RejectReason {
     #[error("field {field} is missing or has the wrong type")]
     BadField { field: String },
     /// The event exceeds [`FIELDS_MAX`], the nesting limit or [`NAME_BYTES_MAX`].
-    #[error("too many fields, too deeply nested, or with too long names")]
+    #[error("too many fields, nesting too deep, or field names too long")]
     TooManyFields,
     /// The syslog priority is missing or out of range.
     #[error("the syslog priority is malformed")]

@@ -4,7 +4,7 @@
 
 /// A string that is not the lower-case hexadecimal form of an identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not an identifier in hexadecimal")]
+#[error("invalid id: expected lower-case hexadecimal of the id's length")]
 pub struct NotAnId;
 
 /// Defines an identifier that is a [`Digest`] cut to a number of bytes, written in lower-case hexadecimal.
@@ -22,9 +22,9 @@ macro_rules! hashed_id {
             pub const fn as_bytes(&self) -> &[u8; $size] {
                 &self.0
             }
-            /// Returns a finished hash, cut to the size of the identifier.
-            pub fn of(hash: $crate::id::Digest) -> Self {
-                Self(hash.first())
+            /// Finishes a hash, and truncates it to the size of the identifier.
+            pub fn from_hasher(hasher: $crate::id::Digest) -> Self {
+                Self(hasher.first())
             }
         }
         impl std::fmt::Display for $name {
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn an_id_survives_its_text() {
-        let id = EventId::of(Digest::new("test"));
+        let id = EventId::from_hasher(Digest::new("test"));
         assert_eq!(id.to_string().parse(), Ok(id));
         assert_eq!("zz".parse::<EventId>(), Err(NotAnId));
     }

@@ -3,7 +3,7 @@
 //! `api.operation` always holds the action and `actor.user.name` the actor. Authentication events also have
 //! `user.name`.
 
-use super::draft::Draft;
+use super::draft::{Draft, OTHER};
 use super::ocsf::{OCSF_VERSION, UNKNOWN, category_of, class};
 use crate::event::{LogSource, RejectReason};
 use crate::source::audit::{self, AuditEvent, Text};
@@ -15,8 +15,6 @@ use std::collections::BTreeSet;
 pub const SERVICE: &str = "audit";
 /// OCSF's number for non-relational databases.
 pub const DATABASE_TYPE: u32 = 6;
-/// OCSF's number for activities that it does not define.
-const OTHER: u32 = 99;
 
 const FIELD_COUNT: usize = 38;
 

@@ -64,17 +64,19 @@ impl Draft {
         self.is_local_time = true;
     }
 
-    /// Uses the time of the carrier if the message has none. A shipper stamps a line when it reads it, which may be days
-    /// later, so of a message with a local time it can only tell the zone.
+    /// Uses the carrier's time if the message has none. A shipper stamps a line when it reads it, which may be days
+    /// later, so for a message with a local time the carrier's time only serves to infer the zone.
     pub(super) fn carrier_time(&mut self, time_ms: Option<u64>) {
         let Some(time_ms) = time_ms else { return };
         if self.unread.time {
             return self.time(time_ms);
         }
         let behind_s = (time_ms.cast_signed() - self.time_ms.cast_signed()) / 1_000 + 5;
+        // Splits the difference into a zone offset, which is a multiple of 15 minutes, and the delay of shipping.
         let offset_s = behind_s.div_euclid(900) * 900;
         let delay_s = behind_s.rem_euclid(900);
-        // A line cannot be from the future. West of Greenwich, only one that was read at once shows its zone.
+        // A line cannot be from the future, so a negative offset is a zone east of Greenwich. A positive one could also
+        // be a delay, and counts only if the line was shipped within seconds.
         let is_zone = (-14 * 3_600..0).contains(&offset_s)
             || delay_s <= 35 && offset_s <= 11 * 3_600 && (offset_s % 3_600 == 0 || matches!(offset_s, 9_000 | 12_600));
         if self.is_local_time && is_zone {
@@ -126,7 +128,7 @@ impl Draft {
         }
     }
 
-    /// Sets where the event came from: an address, with or without a port, or a host's name.
+    /// Sets the source endpoint from an address, with or without a port, or from a host name.
     pub(super) fn origin(&mut self, origin: Option<&str>) {
         let Some(origin) = origin.filter(|origin| !matches!(*origin, "" | "-" | "?")) else { return };
         let bare = || origin.trim_start_matches('[').trim_end_matches(']').split('%').next()?.parse::<IpAddr>().ok();
@@ -140,7 +142,7 @@ impl Draft {
         }
     }
 
-    /// Adds a field that the event can do without, unless it is already set or the event is nearly full.
+    /// Adds an optional field, unless it is already set or the event is nearly full.
     pub(super) fn optional(&mut self, field: &str, value: impl Into<Value>) {
         if self.fields.len() >= OPTIONAL_FIELDS_MAX {
             self.unread.field = true;
@@ -154,7 +156,8 @@ impl Draft {
         self.class_uid > 0 || self.fields.contains_key(PARSER_FIELD)
     }
 
-    /// Returns a JSON message together with its carrier. Only a message that is understood replaces the carrier's values.
+    /// Merges a JSON message with its carrier. The message's values win only if it is understood, or is an event of
+    /// Windows.
     pub(super) fn carried_by(self, carrier: Self) -> Self {
         if self.is_understood() || self.is_windows { self.over(carrier) } else { carrier.over(self) }
     }

@@ -29,8 +29,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Map<String, Value>, RejectReason> {
     }
 }
 
-/// Returns an event with the fields of an object. `has_dots` says that dots in its names stand for nested objects.
-/// `unread` records that values were left out or invalid, or that the time of receipt replaces a missing time.
+/// Returns a draft with the fields of an object. If `has_dotted_names`, dots in its names stand for nested objects. The
+/// draft records whether values were dropped or invalid, and whether the time of receipt replaces a missing time.
 pub(super) fn of_object(object: &Map<String, Value>, received_ms: u64, has_dots: bool) -> Result<Draft, RejectReason> {
     let mut draft = Draft::at(received_ms);
     draft.unread.field = !flat::flatten(object, &mut draft.fields);

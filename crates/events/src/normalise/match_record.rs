@@ -1,4 +1,7 @@
 //! Match records from this and other regions, converted to events with the fields that they contain.
+//!
+//! Invariant: The event's id, time and sequence number come from the match record and not from its delivery, so all
+//! regions identify and order it alike.
 
 use super::draft::Draft;
 use super::json;
@@ -11,7 +14,7 @@ pub const SERVICE: &str = "tuple";
 /// The maximum number of a class or an activity.
 const UID_MAX: u32 = 1_000_000;
 
-/// Converts a match record to an event. Its id and sequence come from the record, so all regions order it alike.
+/// Converts a match record to an event.
 pub(super) fn event(raw: &RawEvent) -> Result<Event, RejectReason> {
     let bad = |field: &str| RejectReason::BadField { field: field.to_owned() };
     let record: MatchRecord = serde_json::from_value(json::parse(&raw.bytes)?.into()).map_err(|_| bad("tuple"))?;

@@ -1,8 +1,8 @@
 //! Normalisation of raw events to OCSF 1.x, with all fields flattened to dotted names.
 //!
-//! Start at [`normalise`]: the module of the event's format fills a `Draft`, which becomes the [`Event`]. `syslog` and
-//! `shipper` take a message out of what carried it, and `products` has the parsers of messages. It is pure and total:
-//! every raw event becomes an event, or a dead letter with its reason.
+//! Start at [`normalise`]: the module of the event's format fills an `EventDraft`, which becomes the [`Event`].
+//! `syslog` and `shipper` extract a message from its carrier, and `products` has the parsers of messages. Normalisation
+//! is pure and total: every raw event becomes an event, or a dead letter with its reason.
 
 pub mod audit;
 mod badge;
@@ -41,7 +41,7 @@ pub fn normalise(raw: &RawEvent) -> Result<Event, Reject> {
 
 /// Like [`normalise`], but also returns which parts of the event could not be read.
 pub fn normalise_with_report(raw: &RawEvent) -> Result<(Event, Unread), Reject> {
-    // A parsed event has its original beside its fields, and escapes in both.
+    // A parsed event contains both its fields and the original, each with JSON escapes.
     let limit_bytes = if raw.source == SourceKind::Parsed { 4 * RAW_SIZE_BYTES_MAX } else { RAW_SIZE_BYTES_MAX };
     if raw.bytes.len() > limit_bytes {
         return Err(Reject::of(raw, RejectReason::TooLarge { limit_bytes: limit_bytes as u64 }));

@@ -3,14 +3,14 @@
 use crate::event::Fields;
 use serde_json::Value;
 
-/// Adds the path of a registry value as Sysmon and Sigma's rules write it. OCSF has the key and the name apart.
+/// Adds the path of a registry value as Sysmon and Sigma's rules write it. OCSF has separate fields for key and name.
 pub(super) fn add_registry_target(class_uid: u32, fields: &mut Fields) {
     if class_uid != class::REGISTRY_VALUE {
         return;
     }
     let text = |name| fields.get(name).and_then(Value::as_str);
     if let (Some(key), Some(name)) = (text("reg_value.path"), text("reg_value.name")) {
-        // Windows calls the value without a name so.
+        // Windows calls the unnamed value `(Default)`.
         let target = format!("{}\\{}", key.trim_end_matches('\\'), if name.is_empty() { "(Default)" } else { name });
         fields.insert("unmapped.registry_target".into(), target.into());
     }

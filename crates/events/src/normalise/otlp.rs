@@ -30,14 +30,14 @@ const RESOURCE_NAMES: [(&str, &str); 2] =
 
 pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReason> {
     let mut record = json::parse(bytes)?;
-    let mut object = |field: &str| match record.remove(field) {
+    let mut take_object = |field: &str| match record.remove(field) {
         Some(Value::Object(object)) => Ok(object),
         None => Ok(Map::new()),
         Some(_) => Err(RejectReason::BadField { field: field.to_owned() }),
     };
-    let attributes = object("attributes")?;
-    let resource = object("resource")?;
-    let scope = object("scope")?;
+    let attributes = take_object("attributes")?;
+    let resource = take_object("resource")?;
+    let scope = take_object("scope")?;
     let mut fields = match record.remove("body") {
         Some(Value::Object(body)) => body,
         None | Some(Value::Null) => Map::new(),
@@ -61,7 +61,7 @@ pub(super) fn draft(bytes: &[u8], received_ms: u64) -> Result<Draft, RejectReaso
     }
     let mut draft = json::of_object(&fields, received_ms, true)?;
     // Dots stand for nesting (`true`), also in the names added below, so the list of nested objects is dropped and
-    // rules derive it from the names. From here on, `text`, `device` and `region` never overwrite a field; `set` does.
+    // rules derive it from the names. From here on, the `add_*` methods never overwrite a field; `set` does.
     draft.containers = None;
     if let Some(time_ms) = time_ms {
         draft.time_ms = time_ms;

@@ -140,7 +140,7 @@ fn line(fields: &Fields) -> Option<Syslog> {
     })
 }
 
-/// Makes a text of a journal's message that is stored as a list of its bytes, because it is not valid text.
+/// Decodes a message that journald has stored as a list of bytes, because it is not valid text.
 fn decode_bytes(message: &mut Value) {
     let byte = |byte: &Value| byte.as_u64().and_then(|byte| u8::try_from(byte).ok());
     if let Some(bytes) = message.as_array().and_then(|bytes| bytes.iter().map(byte).collect::<Option<Vec<u8>>>()) {

@@ -1,7 +1,8 @@
-//! Lines as OCSF, from syslog, files and shippers. A line has a header, and a message that [`super::products`] may
-//! know; any other line is a base event.
+//! Converts lines from syslog, files and shippers to OCSF. A line has a header, and a message that [`super::products`]
+//! may recognise; any other line is a base event.
 //!
-//! The message may be a whole line or a JSON object in turn, as when rsyslog forwards a file. One such level is read.
+//! The message may itself be a whole line or a JSON object, as when rsyslog forwards a file. One such level is
+//! unwrapped.
 
 use super::draft::Draft;
 use super::ocsf::OCSF_VERSION;
@@ -62,7 +63,7 @@ fn alone(line: &Syslog, received_ms: u64) -> Draft {
     })
 }
 
-/// Returns the event that a message is, if it is a JSON object, with or without rsyslog's cookie.
+/// Parses a message that is a JSON object, with or without rsyslog's `@cee:` cookie.
 pub(super) fn in_text(message: &str, received_ms: u64) -> Option<Draft> {
     let text = Some(message.trim_start_matches("@cee:").trim_start()).filter(|text| text.starts_with('{'))?;
     let mut draft = json::of_object(&serde_json::from_str(text).ok()?, received_ms, false).ok()?;
@@ -79,20 +80,20 @@ pub(super) fn in_text(message: &str, received_ms: u64) -> Option<Draft> {
     Some(draft)
 }
 
-/// Returns the line that a message is, if it has a header of its own: a time, and a host or a priority, and a program.
+/// Parses a message that has a syslog header of its own: a time, a host or a priority, and a program.
 pub(super) fn forwarded(message: &str, received_ms: u64) -> Option<Syslog> {
     let line = syslog::parse(message.as_bytes(), received_ms).ok()?;
     let has_origin = line.host.is_some() || line.facility.is_some();
     (line.time_ms.is_some() && has_origin && line.program.is_some()).then_some(line)
 }
 
-/// Returns the event of a line if a parser knows its message.
+/// Returns the event of a line if a parser recognises its message.
 pub(super) fn recognised(line: &Syslog, received_ms: u64) -> Option<Draft> {
     let mut draft = Draft::at(received_ms);
     products::of_line(line, &mut draft).then(|| with_header(draft, line))
 }
 
-/// Adds what the header says, where the message has not said otherwise.
+/// Adds the header's values for the fields that the message has not set.
 fn with_header(mut draft: Draft, line: &Syslog) -> Draft {
     draft.carrier_time(line.time_ms);
     // Syslog counts from 0 (emergency) to 7 (debug), OCSF from 6 (fatal) down to 1 (informational).

@@ -284,7 +284,7 @@ impl Aliases {
         });
         let values = list.unwrap_or_default();
         let service = known.services.first().copied().unwrap_or_default();
-        // Sysmon's values are neither flat fields nor found by `data`, so only the message has their names.
+        // Sysmon's values are neither flat fields nor below a data prefix, so only the message has their names.
         if service == "sysmon" && !fields.contains_key(field::SYSMON_TIME) && self.0.is_empty() {
             let message = MESSAGES.iter().find_map(|name| fields.get(*name)?.as_str()).unwrap_or_default();
             for (name, value) in values::of_message(message, &values) {

@@ -58,8 +58,8 @@ impl Framer {
         trimmed(rest)
     }
 
-    /// Cuts the next frame off the buffer, or returns `None` if more bytes are needed. An oversized one is truncated,
-    /// and `rest` says how to skip its remainder.
+    /// Cuts the next frame off the buffer, or returns `None` if more bytes are needed. An oversized frame is truncated,
+    /// and later calls skip its remainder.
     fn next_frame(&mut self) -> Option<Bytes> {
         if !self.skip() || self.buffer.is_empty() {
             return None;

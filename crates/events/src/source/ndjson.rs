@@ -89,7 +89,7 @@ impl Reader<'_> {
             b'\n' => (self.at, self.line) = (self.at + 1, self.line + 1),
             // These separate the events of a list; 0x1e is the separator of RFC 7464.
             b',' | b']' | 0x1e => self.at += 1,
-            // All that `reject_line` trims, or it would find an empty line and not advance.
+            // Must skip all the white space that `reject_line` trims, or that would find an empty line and not advance.
             byte if byte.is_ascii_whitespace() => self.at += 1,
             b'[' if is_list(&rest[1..]) => self.at += 1,
             _ => self.reject_line(),
@@ -224,10 +224,10 @@ mod tests {
 
     /// Returns the events, and the labels and lines of the errors.
     fn told(body: &str) -> (Vec<String>, Vec<(&'static str, u64)>) {
-        let found = read(&Bytes::from(body.to_owned()), LINES_MAX);
+        let items = read(&Bytes::from(body.to_owned()), LINES_MAX);
         let text = |found: &Found| String::from_utf8(found.bytes.to_vec()).unwrap();
-        let events = found.iter().filter(|found| found.reason.is_none()).map(text).collect();
-        let bad = found.iter().filter_map(|found| Some((found.reason.as_ref()?.label(), found.line)));
+        let events = items.iter().filter(|found| found.reason.is_none()).map(text).collect();
+        let bad = items.iter().filter_map(|found| Some((found.reason.as_ref()?.label(), found.line)));
         (events, bad.collect())
     }
 

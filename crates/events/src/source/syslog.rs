@@ -74,8 +74,8 @@ pub fn parse(line: &[u8], received_ms: u64) -> Result<Syslog, RejectReason> {
     Ok(parsed)
 }
 
-/// Returns the number of events that a line stands for, at most `most`, and whether they repeat the previous line,
-/// `last`. rsyslog writes `message repeated 5 times: [ … ]`, others write `last message repeated 5 times`.
+/// Returns the number of events that a line stands for, at most `count_max`, and whether they repeat the `previous`
+/// line. rsyslog writes `message repeated 5 times: [ … ]`, others write `last message repeated 5 times`.
 pub fn count(line: &[u8], last: &[u8], most: usize) -> (usize, bool) {
     if memchr::memmem::find(line, b"message repeated ").is_none() {
         return (1, false);

@@ -38,7 +38,8 @@ impl Action {
         }
     }
 
-    /// Reports a login. It counts as an attempt if it has an outcome and `is_attempt` says that no other event does.
+    /// Writes a login. It counts as an attempt only if it has an outcome and `is_attempt` is set, which callers clear
+    /// if another event reports the same attempt or no secret was tried.
     pub(super) fn login(&self, draft: &mut Draft, service: &str, is_attempt: bool) {
         let is_counted = is_attempt && self.has_succeeded.is_some();
         draft.classify(class::AUTHENTICATION, if is_counted { LOGON } else { OTHER });
@@ -47,7 +48,7 @@ impl Action {
         draft.text("service.name", Some(service));
     }
 
-    /// Reports a call of an API, with the user as its actor.
+    /// Writes an API call, with the user as its actor.
     pub(super) fn call(&self, draft: &mut Draft) {
         let operation = self.operation.as_deref().unwrap_or(UNKNOWN);
         let verb = operation.rsplit(['.', '/']).next().unwrap_or_default().to_ascii_lowercase();
@@ -78,7 +79,7 @@ pub(super) struct End {
 }
 
 impl End {
-    /// Reads an end from the fields for its address and its port.
+    /// Reads an endpoint from the fields with these names.
     pub(super) fn of(draft: &Draft, address: &str, port: &str) -> Option<Self> {
         let port = super::fields::first(draft, &[port]).and_then(|port| port.parse().ok());
         Some(Self { address: draft.get(address)?.parse().ok()?, port })
@@ -92,7 +93,7 @@ impl End {
     }
 }
 
-/// Reports a connection, with the word that a firewall or a sensor has for its fate.
+/// Writes a connection. `action` is the verdict of the firewall or sensor, such as `allow` or `drop`.
 pub(super) fn connection(draft: &mut Draft, source: End, destination: Option<End>, action: &str) {
     let (activity_id, is_allowed) = match action.to_ascii_lowercase().as_str() {
         "accept" | "allow" | "allowed" | "permit" | "permitted" | "pass" | "passthrough" => (1, Some(true)),

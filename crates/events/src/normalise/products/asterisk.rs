@@ -1,6 +1,7 @@
-//! Asterisk's security log, its notices about refused requests, and the same events as JSON.
+//! Asterisk's security log, its `NOTICE` lines about refused requests, and the same events as JSON.
 //!
-//! Asterisk does not escape what a caller wrote, so each address is read from the side that the caller cannot reach.
+//! Asterisk does not escape a caller's text, so each address is searched from the end of the line that the caller
+//! cannot influence.
 
 mod records;
 
@@ -159,7 +160,7 @@ fn notice(message: &str, draft: &mut Draft) -> Option<()> {
     Some(())
 }
 
-/// The header that names the user, if the line has one, and the rest of a notice.
+/// A parsed `NOTICE` line: the From header (empty if the line has none), the request and its verdict.
 type Notice<'a> = (&'a str, Request<'a>, Verdict);
 
 /// Parses `Request 'REGISTER' from 'FROM' failed for 'ADDRESS' (callid: ID) - REASON`. Old versions name no method.

@@ -1,7 +1,7 @@
 //! Records of Linux's audit system, as auditd, its syslog plugin, the kernel and journald write them.
 //!
 //! Each record is an event, and its fields keep their names and stay texts, as public rules expect. The records of one
-//! action share `metadata.correlation_uid`, by which [`Actions`] merges them.
+//! action share `metadata.correlation_uid`, by which [`AuditdMerger`] merges them.
 
 mod actions;
 mod names;

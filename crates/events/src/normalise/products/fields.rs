@@ -1,4 +1,4 @@
-//! Reading of a product's own fields, and copies of them under the names that public rules use.
+//! Lookup of a product's own fields, and their aliases: copies under the names that public rules use.
 
 use crate::normalise::draft::Draft;
 use serde_json::Value;
@@ -26,14 +26,14 @@ pub(super) fn has(draft: &Draft, fields: &[&str]) -> bool {
     fields.iter().any(|field| draft.fields.contains_key(*field))
 }
 
-/// Returns the values of all fields whose names have this beginning and this end.
+/// Returns the values of all fields whose names have this prefix and suffix.
 pub(super) fn gathered(draft: &Draft, prefix: &str, suffix: &str) -> Vec<Value> {
     let below = draft.fields.range(prefix.to_owned()..).take_while(|(name, _)| name.starts_with(prefix));
     below.filter(|(name, _)| name.ends_with(suffix)).flat_map(|(_, value)| items(value)).cloned().collect()
 }
 
-/// Returns the value beside `name` in a list of objects with names and values. If some have no value, the positions in
-/// the two flattened lists differ, and all values are returned.
+/// Returns the value for `name` in a list of name-value objects, which was flattened to `names` and `values`. If some
+/// objects have no value, the positions in the two lists differ, and all values are returned.
 pub(super) fn beside(names: &[Value], values: &[Value], name: &str) -> Vec<Value> {
     match names.iter().position(|found| found.as_str() == Some(name)) {
         Some(position) if names.len() == values.len() => vec![values[position].clone()],
@@ -51,7 +51,7 @@ pub(super) fn add(draft: &mut Draft, field: &str, mut values: Vec<Value>) {
     }
 }
 
-/// Copies each field to the name before it, unless that exists.
+/// For each pair `(alias, source)`, copies the source field to the alias, unless that exists.
 pub(super) fn alias(draft: &mut Draft, pairs: &[(&str, &str)]) {
     for (name, origin) in pairs {
         let found = values(draft, origin).to_vec();
@@ -59,7 +59,8 @@ pub(super) fn alias(draft: &mut Draft, pairs: &[(&str, &str)]) {
     }
 }
 
-/// Returns the outcome for which a product has this word. Words for something unfinished have none.
+/// Returns whether a product's status word means success. Returns `None` for other words, such as those for unfinished
+/// work.
 pub(super) fn outcome_of(word: &str) -> Option<bool> {
     match word.to_ascii_lowercase().as_str() {
         "success" | "succeeded" | "successful" | "partiallysucceeded" | "true" | "allow" => Some(true),

@@ -16,7 +16,7 @@ pub(super) const MARKERS: &[&str] = &["Event-Name", "variables.uuid"];
 const PRODUCT: &str = "freeswitch";
 /// The length of a session's id.
 const UUID_BYTES: usize = 36;
-/// The lines that are no attempts of their own. Most are followed by `SIP auth failure` with the address.
+/// The lines that do not count as attempts. Most are followed by `SIP auth failure`, which has the address.
 const NOTES: [(&str, Verdict); 7] = [
     // The address may be from a header.
     ("IP %s Rejected by user acl", Verdict::Duplicate(FORBIDDEN)),

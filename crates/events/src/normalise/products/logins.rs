@@ -77,7 +77,7 @@ fn pam<'a>(program: &'a str, message: &'a str) -> Option<(&'a str, Login<'a>)> {
     Some((service, login))
 }
 
-/// Parses the text of a module. `names_accounts` says that it writes only the names of existing users.
+/// Parses the message of a PAM module. `logs_only_real_users` says that the module logs only names of existing users.
 fn pam_message(message: &str, names_accounts: bool) -> Option<Login<'_>> {
     let success = |activity_id, user| Login { activity_id, succeeded: Some(true), user, ..Login::NOTE };
     if let Some(rest) = message.strip_prefix("session opened for user ") {

@@ -4,14 +4,13 @@ use super::auditd::Actions;
 use super::telephony::{FAILED, UNKNOWN_USER};
 use crate::event::{Event, HOST_FIELD, PARSER_FIELD, TENANT_FIELD};
 use crate::normalise::class;
+use crate::normalise::draft::OTHER;
 use std::collections::VecDeque;
 
 /// The number of attempts whose second line is awaited.
 const AWAITED_MAX: usize = 256;
 /// The longest time between the two lines of an attempt.
 const APART_MS_MAX: u64 = 2_000;
-/// OCSF's activity for a step that is no attempt to log in.
-const OTHER: u32 = 99;
 
 /// The recent lines that later ones may need.
 #[derive(Debug, Default)]
@@ -29,7 +28,7 @@ struct Attempt {
 }
 
 impl Merger {
-    /// Remembers an event, or completes it from earlier ones.
+    /// Caches an event, or completes it from earlier ones.
     pub fn merge(&mut self, event: &mut Event) {
         match event.text(PARSER_FIELD) {
             Some("auditd") => self.actions.merge(event),
@@ -38,7 +37,8 @@ impl Merger {
         }
     }
 
-    /// FreeSWITCH logs that it cannot find a user, and then the failure, which names the user only in a registration.
+    /// Counts a failed login once. FreeSWITCH first logs that it cannot find a user, and then the failure, which names
+    /// the user only in a registration.
     fn merge_failure(&mut self, event: &mut Event) {
         let text = |field| event.text(field).unwrap_or_default().to_owned();
         let origin = [TENANT_FIELD, HOST_FIELD, "src_endpoint.ip"].map(text);

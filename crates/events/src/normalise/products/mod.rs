@@ -1,7 +1,8 @@
-//! The parsers of products' messages. They do not know what carried a message, so it is the same event everywhere.
+//! The parsers of products' messages. They are independent of the carrier, so a message gives the same event whether it
+//! arrives by syslog, in a file or from a shipper.
 //!
-//! A parser returns whether it knows the message, and leaves the draft untouched if it does not. Every event passes
-//! them in turn, so each rules out other products' messages by their first bytes or by one field.
+//! A parser returns whether it recognises the message, and leaves the draft untouched if it does not. Every event is
+//! tried against all parsers, so each rules out other products' messages cheaply, by their first bytes or by one field.
 
 mod action;
 mod asterisk;
@@ -42,14 +43,14 @@ const OF_LINES: [(&str, fn(&Syslog, &mut Draft) -> bool); 8] = [
     ("servers", servers::read),
 ];
 
-/// Fills an empty draft from a line's message. Returns whether a parser knew it.
+/// Fills an empty draft from a line's message. Returns whether a parser recognised it.
 pub(super) fn of_line(line: &Syslog, draft: &mut Draft) -> bool {
     let found = OF_LINES.iter().find(|(_, read)| read(line, draft));
     found.inspect(|(name, _)| draft.set(PARSER_FIELD, *name)).is_some()
 }
 
 /// Adds OCSF's names, and those that public rules use, to a draft that has the fields of a JSON object. Returns whether
-/// a parser knew it.
+/// a parser recognised it.
 pub(super) fn of_object(draft: &mut Draft) -> bool {
     let Some(name) = objects::read(draft) else { return false };
     draft.set(PARSER_FIELD, name);

@@ -1,6 +1,7 @@
 //! Logins at Keycloak, PostgreSQL and MySQL or MariaDB.
 //!
-//! A message counts only if it begins as the server writes it, so that a text which another program quotes is none.
+//! A message is recognised only if it starts as the server writes it, so that text quoted by another program is
+//! ignored.
 
 use super::action::{Action, label};
 use super::devices::pairs;

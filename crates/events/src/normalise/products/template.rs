@@ -1,8 +1,8 @@
-//! Reads a message by its format in a product's source.
+//! Matches a message against a template like the format string in the product's source code.
 
 /// Returns the user (`%u`) and the address (`%a`) of a message that begins like the format. `%s` is any other text.
 ///
-/// An address ends as early as it can and all else as late, so that a client's text cannot imitate an address after it.
+/// `%a` matches as little as possible and the others as much, so that a client's text cannot imitate a later address.
 pub(super) fn read<'a>(format: &str, message: &'a str) -> Option<(&'a str, &'a str)> {
     let mut parts = format.split('%');
     let mut rest = message.strip_prefix(parts.next()?)?;

@@ -33,7 +33,7 @@ fn access(text: &str, draft: &mut Draft) -> Option<()> {
         (address, rest) if !first.ends_with(':') => (Some(first), address, rest.strip_prefix("- ")?),
         _ => return None,
     };
-    // Servers escape the quotation marks in a user's name, so the name cannot imitate this place.
+    // Servers escape the quotation marks in a user's name, so the name cannot imitate this separator.
     let (head, rest) = rest.split_once("] \"")?;
     let (user, at) = head.rsplit_once(" [")?;
     let time_ms = time::of_text(at, draft.received_ms.into())?;

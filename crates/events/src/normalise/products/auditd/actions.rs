@@ -1,14 +1,16 @@
-//! Merges the records of one action, so that a rule can ask for a command line together with its program and parent.
+//! Merges the auditd records of one action, so that a rule can match a command line together with its executable and
+//! parent.
 //!
-//! The kernel writes `SYSCALL` first. No record waits for another: each later one gets what is known by then.
+//! The kernel writes `SYSCALL` first. No record waits for another: each later one is filled from a cache of earlier
+//! ones.
 
 use crate::event::{Event, FIELDS_MAX, HOST_FIELD, PARSER_FIELD, TENANT_FIELD};
 use crate::id::{Digest, EventId};
 use std::collections::BTreeMap;
 
-/// The number of actions, and of processes, that are remembered at least.
+/// The number of actions, and of processes, that are cached at least.
 const REMEMBERED: usize = 8_192;
-/// The longest value that is remembered, in bytes.
+/// The length in bytes at which a cached value is truncated.
 const VALUE_BYTES_MAX: usize = 512;
 /// The names in rules for the fields of `SYSCALL`. The first that exists counts.
 const NAMES: [(&str, &str); 8] = [
@@ -24,7 +26,8 @@ const NAMES: [(&str, &str); 8] = [
 
 type Values = Vec<(&'static str, String)>;
 
-/// The latest actions and processes of all hosts.
+/// A cache of the latest actions and processes of all hosts. It has two generations: a full one replaces the previous
+/// one.
 #[derive(Debug, Default)]
 pub struct Actions {
     new: BTreeMap<EventId, Values>,
@@ -32,7 +35,7 @@ pub struct Actions {
 }
 
 impl Actions {
-    /// Remembers an audit record, or completes it from earlier ones. Leaves other events alone.
+    /// Caches the fields of an audit record, or fills it from earlier ones. Other events stay unchanged.
     pub fn merge(&mut self, event: &mut Event) {
         if event.text(PARSER_FIELD) != Some("auditd") {
             return;
@@ -92,7 +95,7 @@ fn key(event: &Event, kind: &str, fields: &[&str]) -> Option<EventId> {
     for part in [event.text(TENANT_FIELD), event.text(HOST_FIELD), Some(id)] {
         hash.part(part.unwrap_or_default().as_bytes());
     }
-    Some(EventId::of(hash))
+    Some(EventId::from_hasher(hash))
 }
 
 fn copied(event: &Event, names: &[(&'static str, &str)]) -> Values {

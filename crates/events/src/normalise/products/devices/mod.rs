@@ -1,6 +1,6 @@
 //! The lines of routers and firewalls, and CEF.
 //!
-//! Each format is known by the beginning of its message, so that no text inside another program's message can pass for
+//! Each format is recognised by the start of its message, so that text inside another program's message cannot pass for
 //! it.
 
 mod cef;
@@ -16,7 +16,7 @@ use crate::normalise::draft::Draft;
 use crate::source::syslog::{self, Syslog};
 use std::borrow::Cow;
 
-/// Texts of which each format has one. Only a message with one of them is searched for a header.
+/// Substrings, one of which occurs in each format. Only a message that contains one is searched for an inner header.
 const SIGNS: [&str; 7] = [" %", "CEF:", "logid=", "1,20", "origin:\"", " src=", "_vpn_"];
 
 pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
@@ -41,7 +41,7 @@ pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
 }
 
 fn read_message(line: &Syslog, draft: &mut Draft) -> bool {
-    // Relays take the first word of a message without a program for one.
+    // If a message names no program, relays mistake its first word for one. Put that word back.
     let message: Cow<'_, str> = match line.program.as_deref() {
         Some("CEF") => format!("CEF:{}", line.message).into(),
         Some(word) if word.starts_with('%') => format!("{word}: {}", line.message).into(),

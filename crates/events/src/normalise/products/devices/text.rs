@@ -1,4 +1,4 @@
-//! The parts that devices' messages share: addresses in sentences, pairs of names and values, and connections.
+//! Parsing that the formats of devices share: addresses in sentences, `name=value` pairs, and connections.
 
 use crate::event::{FIELDS_MAX, Fields};
 use crate::normalise::draft::Draft;
@@ -86,7 +86,7 @@ pub(super) fn keep(draft: &mut Draft, fields: Fields, has_zone: bool) {
     }
 }
 
-/// Reports a connection through a firewall, with the names that rules for any firewall use.
+/// Writes a connection through a firewall, with the field names that generic firewall rules use.
 pub(super) fn filtered(draft: &mut Draft, source: End, destination: Option<End>, action: &str) {
     connection(draft, source, destination, action);
     draft.label(None, Some("firewall"), &[]);

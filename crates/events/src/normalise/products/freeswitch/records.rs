@@ -20,7 +20,7 @@ const VARIABLES: &str = "uuid hangup_cause duration billsec accountcode call_dir
     profile_start_epoch profile_start_stamp bridge_epoch";
 /// The numbers that a call was transferred to, the latest first.
 const DESTINATIONS: &str = "callflow.caller_profile.destination_number";
-/// The members of a caller's profile that it needs.
+/// The members of a caller's profile that the same function needs.
 const PROFILE: [&str; 4] = ["caller_id_number", "destination_number", "context", "network_addr"];
 
 /// Reads a line of CSV. Values are not escaped, so a caller's name can add columns at the beginning: columns are
@@ -134,7 +134,7 @@ pub(super) fn read_object(draft: &mut Draft) -> bool {
     let is_originated = value(&["direction", "Call-Direction"]) == "outbound";
     let is_leg = !originator.is_empty();
     let is_looped = arguments.contains("loopback/") || channel.starts_with("loopback/") && parent.is_empty();
-    // With phones beside it, a gateway may not be the one that answered: its own leg tells.
+    // If phones were dialled too, the gateway may not have answered. Its own leg then has the details.
     let dialled = arguments
         .split_once("sofia/gateway/")
         .filter(|_| !arguments.contains("user/"))

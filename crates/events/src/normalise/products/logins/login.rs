@@ -17,7 +17,7 @@ pub(super) struct Login<'a> {
 }
 
 impl Login<'_> {
-    /// A line that belongs to a login and reports nothing about it.
+    /// A login without any facts: the base for struct updates, and the result for lines that report nothing.
     pub(super) const NOTE: Self = Self {
         activity_id: OTHER,
         succeeded: None,
@@ -48,7 +48,7 @@ impl Login<'_> {
     }
 }
 
-/// Parses a refusal that has one of the formats, and is no attempt of its own.
+/// Parses a refusal that matches one of the templates. It does not count as an attempt.
 pub(super) fn listed<'a>(formats: &[&str], message: &'a str) -> Option<Login<'a>> {
     let (user, host) = formats.iter().find_map(|format| template::read(format, message))?;
     let origin = host.contains(['.', ':']).then_some(host);

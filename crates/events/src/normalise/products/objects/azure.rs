@@ -134,7 +134,7 @@ pub(super) fn sign_in_outcome(code: &str) -> Option<bool> {
     (!INTERRUPTS.contains(&code)).then_some(code == 0)
 }
 
-/// Reports a sign-in, with its result if the log has one.
+/// Writes a sign-in, with its result code if the log has one.
 pub(super) fn report_sign_in(draft: &mut Draft, action: &Action, service: &str, code: Option<&str>) {
     let is_guess = code.is_none_or(|code| WRONG_SECRETS.contains(&code) || code.parse::<u32>().is_err());
     action.login(draft, service, is_guess || action.has_succeeded == Some(true));

@@ -13,11 +13,11 @@ pub use windows::WINDOWS_LOGONS;
 
 use crate::normalise::draft::Draft;
 
-/// A product that writes JSON.
+/// The parser of a product that writes JSON.
 struct Product {
     name: &'static str,
-    /// Fields with a value, of which each of its events has one. Detection reads an object without any of them on its
-    /// fast path, so they must be rare in other products' events.
+    /// Every event of the product has a value in one of these fields. Detection reads an object without any of them on
+    /// its fast path, so they must be rare in other products' events.
     markers: &'static [&'static str],
     read: fn(&mut Draft) -> bool,
 }
@@ -54,12 +54,12 @@ pub const WRAPPERS: [(&str, &str); 9] = [
     ("properties.log", "properties.log"),
 ];
 
-/// Returns the fields without which no parser knows an object, apart from Windows' logons.
+/// Returns all marker fields. No parser recognises an object that has none of them, except for Windows' logons.
 pub fn markers() -> impl Iterator<Item = &'static str> {
     PRODUCTS.iter().flat_map(|product| product.markers.iter().copied()).chain(WRAPPERS.map(|(_, marker)| marker))
 }
 
-/// Returns the name of the parser that knew the object.
+/// Returns the name of the parser that recognised the object.
 pub(super) fn read(draft: &mut Draft) -> Option<&'static str> {
     if draft.is_windows {
         return windows::read(draft).then_some("windows");

@@ -1,4 +1,4 @@
-//! The times of a call, which all follow from its end.
+//! The start and duration of a call. An event has the time of the call's end, from which they are derived.
 
 use super::text::SenderTime;
 use crate::event::Fields;
@@ -17,7 +17,8 @@ pub fn id_seconds(fields: &Fields) -> Option<u32> {
     fields.get("call.id")?.as_str()?.rsplit_once('.')?.0.rsplit('-').next()?.parse().ok()
 }
 
-/// Returns the meaning of a time that is nearest to `near_ms`. When the clocks go back, `time_ms` is the first of two.
+/// Resolves a local time that occurs twice when the clocks go back. `time_ms` is its first occurrence. Returns the
+/// occurrence that is nearest to `near_ms`.
 pub fn nearest(written: &str, time_ms: u64, near_ms: u64, zone: &TimeZone) -> u64 {
     let shown = |ms: u64| Timestamp::from_millisecond(ms.cast_signed()).ok().map(|at| zone.to_datetime(at));
     let later_ms = time_ms.saturating_add(3_600_000);

@@ -1,4 +1,5 @@
-//! The events that all telephone exchanges give: SIP requests and calls. An empty text stands for an absent value.
+//! The events that all telephone exchanges (PBXs) share: SIP requests and call records. An empty text means an absent
+//! value.
 
 mod call;
 pub mod clock;

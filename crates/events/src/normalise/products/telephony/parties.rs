@@ -1,4 +1,4 @@
-//! Decides from the fields of one record where its call went, and who caused that.
+//! Derives the direction of a call, its other party and the responsible user from the fields of one call record.
 
 use super::number::{country, international, is_extension, is_public, is_same};
 use crate::event::Fields;
@@ -27,7 +27,8 @@ pub fn is_relayed(fields: &Fields) -> bool {
     text(fields, "call.channel").starts_with(LOCAL) || fields.contains_key("call.parent_channel")
 }
 
-/// Returns the number that left the exchange. A trunk may want it without prefix, so the dialled form is preferred then.
+/// Returns the number that the exchange dialled. If a trunk has required it without its prefix, returns the form that
+/// the caller dialled instead.
 pub fn left(fields: &Fields) -> &str {
     let to = text(fields, "call.to");
     let sent = text(fields, "call.sent");
@@ -35,7 +36,7 @@ pub fn left(fields: &Fields) -> &str {
     if sent.is_empty() || to.ends_with(sent) && !has_prefix { to } else { sent }
 }
 
-/// Sets direction, user and other party. Without `trunks`, names are taken for those of trunks by their words.
+/// Sets direction, user and other party. If `trunks` is empty, trunks are recognised by words in their names.
 pub fn decide(fields: &mut Fields, trunks: &[String]) {
     let record = Record { fields, trunks };
     let direction = record.direction();

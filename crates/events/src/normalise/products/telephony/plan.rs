@@ -52,7 +52,8 @@ impl DialPlan {
             && optional.all(|prefix| prefix.is_empty() || is_digits(prefix))
     }
 
-    /// Reads the other party of an outbound or inbound call anew. Other events stay as they are.
+    /// Parses the other party's number of an outbound or inbound call again, with this plan. Other events stay
+    /// unchanged.
     pub fn apply(&self, fields: &mut Fields) {
         let text = |name: &str| fields.get(name).and_then(Value::as_str);
         let (field, written, outside_line) = match text("call.direction") {

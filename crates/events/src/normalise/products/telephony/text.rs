@@ -61,7 +61,8 @@ pub fn set_address(draft: &mut Draft, text: &str) {
     draft.origin(address(text).map(|address| address.to_string()).as_deref());
 }
 
-/// Returns an address from the end of a message, unless that may have been cut within the caller's text.
+/// Returns an address from the end of a message, or an empty text if the message may have been truncated. It could then
+/// end in the caller's text, with a forged address.
 pub fn unless_cut<'a>(address: &'a str, message: &str) -> &'a str {
     if message.len() < CUT_BYTES { address } else { "" }
 }

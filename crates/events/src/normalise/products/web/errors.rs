@@ -94,7 +94,7 @@ fn nginx(text: &str) -> Option<Entry<'_>> {
     let (level, rest) = rest.strip_prefix('[')?.split_once("] ")?;
     let (ids, message) = rest.split_once(": ")?;
     ids.split_once('#').filter(|(process, thread)| process.parse::<u32>().is_ok() && thread.parse::<u64>().is_ok())?;
-    // The client chooses texts on both sides of its address, so of several none is believed.
+    // The client controls the text on both sides of its address, so if there are several addresses, none is trusted.
     let client = message.split_once(", client: ").filter(|(_, rest)| !rest.contains(", client: "));
     let text = message.split_once(' ').map_or("", |(_, text)| text);
     let user = text.strip_prefix("user \"");
