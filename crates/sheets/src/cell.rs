@@ -1,4 +1,5 @@
-//! Writes the cells of every CSV file, and reads them back. A spreadsheet must never run a text as a formula.
+//! Escapes the cells of every CSV file that Holdfast writes, and unescapes them on import. A spreadsheet must never run
+//! a text as a formula.
 //!
 //! The console writes its files in the browser, so `csv.ts` has the same rules. `guarded.json` tests both.
 
@@ -6,10 +7,10 @@ use regex::Regex;
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
-/// The places at which a cell begins, also for a program that expects another delimiter than the comma.
+/// The positions at which a cell starts, also for a program that expects another delimiter than the comma.
 const START: &str = r#"((?:^|[;\t\r\n])[\s"]*)"#;
-/// The beginning of a formula, also in the full-width forms that some locales accept. Apostrophes before it get one
-/// more, so that the guard can be removed.
+/// The start of a formula, also in the full-width forms that some locales accept. Apostrophes before it get one more,
+/// so that escaping is reversible.
 const FORMULA: &str = "('*[-=+@＝＋－＠])";
 static UNGUARDED: LazyLock<Regex> = LazyLock::new(|| pattern(""));
 static GUARDED: LazyLock<Regex> = LazyLock::new(|| pattern("'"));

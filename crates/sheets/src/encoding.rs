@@ -1,4 +1,5 @@
-//! Finds the encoding of a text file, and decodes it. No byte is ever replaced: a file is read or refused.
+//! Detects the encoding of a text file, and decodes it. No byte is ever replaced: a file with invalid bytes is
+//! rejected.
 
 use super::western;
 use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
@@ -7,7 +8,7 @@ use std::io::{self, BufRead as _, BufReader, Read};
 
 /// The number of bytes that are decoded at once. A longer line is judged in pieces.
 const CHUNK_BYTES: u64 = 64 * 1024;
-/// One word in so many may look foreign, such as a name or a typing error.
+/// One word in this many may be implausible in Western languages, such as a name or a typing error.
 const WORDS_PER_ODD: u64 = 20;
 const EXAMPLES: &str = "windows-1252 (Western Europe), windows-1250 (Central Europe), windows-1251 (Cyrillic), \
     macintosh or shift_jis";
@@ -47,7 +48,7 @@ impl Encoding {
         Evidence::of(io::Cursor::new(line).chain(from))?.verdict()
     }
 
-    /// Reads a whole file for which this encoding was named.
+    /// Reads a whole file to check the encoding that the user has specified.
     ///
     /// # Errors
     /// Fails if the file is UTF-8, whose accents this encoding would garble.
@@ -204,7 +205,7 @@ impl<R: Read> Decoded<R> {
         }
         let line = self.line;
         let name = self.decoder.encoding().name();
-        Err(io::Error::other(format!("line {line} is not {name}: mend it, or name another encoding with --encoding")))
+        Err(io::Error::other(format!("line {line} is not {name}: fix it, or name another encoding with --encoding")))
     }
 }
 

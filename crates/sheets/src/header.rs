@@ -11,11 +11,11 @@ use std::cell::RefCell;
 /// The maximum number of rows before the header, such as titles, dates or `sep=;`. Comments do not count.
 const PREAMBLE_ROWS_MAX: usize = 20;
 
-/// Finds the header row, trying `delimiter` and then the common ones. `read` receives the bytes of a row, the delimiter
-/// and the line number, from 1, and returns the parsed header. Returns it with the offset of the next row.
+/// Finds the header row, trying `delimiter` and then the common ones. `parse_header` receives the bytes of a row, the
+/// delimiter and the line number, from 1, and returns the parsed header. Returns it with the offset of the next row.
 ///
 /// # Errors
-/// The error of `read` for the first row, if no row is a header.
+/// The error of `parse_header` for the first row, if no row is a header.
 pub fn find<T, E>(
     text: &[u8],
     delimiter: u8,

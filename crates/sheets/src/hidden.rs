@@ -1,4 +1,4 @@
-//! Finds the rows and columns of a sheet that a filter or its author has hidden. `calamine` does not tell them.
+//! Finds the rows and columns of a sheet that a filter or its author has hidden. `calamine` does not report them.
 
 use quick_xml::events::{BytesStart, Event};
 use std::collections::BTreeSet;

@@ -25,10 +25,10 @@ pub use events::source::text::document;
 /// An iterator over the rows of a CSV file.
 pub struct Sheet {
     names: Vec<String>,
-    /// For each name, whether it has quotes although that of the keys has none.
+    /// For each column, whether its name has quotes although that of the key column has none.
     quoted: Vec<bool>,
-    /// The position of the column that [`File::open`] looked for, unless its name has quotes: a program that quotes
-    /// everything means nothing by it.
+    /// The index of the key column, which [`File::open`] looked for. `None` if its name has quotes: in a file that
+    /// quotes everything, quotes carry no information.
     key: Option<usize>,
     delimiter: u8,
     /// Whether a space follows each delimiter, as people type it.
@@ -78,8 +78,8 @@ pub fn gunzip(from: impl Read + Send + 'static) -> Box<dyn Read + Send> {
     Box::new(flate2::read::MultiGzDecoder::new(from))
 }
 
-/// Whether a text is read as it is written. Otherwise its combining accents are joined with their letters, except in a
-/// row whose key has quotes.
+/// Whether decoding leaves a text unchanged. Otherwise its combining accents are joined with their letters (NFC),
+/// except in a row whose key has quotes.
 pub fn is_normal(text: &str) -> bool {
     line(text.as_bytes()) == text
 }
@@ -146,7 +146,7 @@ impl File {
 
 impl Sheet {
     fn read(mut text: Text, column: &str) -> Result<Self, OpenError> {
-        // Tries the first rows with each common delimiter until one is accepted. `at` is the offset after that row.
+        // Tries the first rows with each common delimiter until one is accepted as the header.
         let found = header::find(text.buffered(), b',', |row, delimiter, _| {
             let cells = header::cells(row, delimiter);
             let is_spaced = cells.len() > 1 && cells.iter().skip(1).all(|name| name.starts_with(' '));
@@ -182,7 +182,7 @@ impl Sheet {
         &self.names
     }
 
-    /// Whether the name of a column has quotes although that of the keys has none.
+    /// Whether the name of a column has quotes although that of the key column has none.
     pub fn is_quoted(&self, column: usize) -> bool {
         self.quoted.get(column) == Some(&true)
     }
@@ -274,12 +274,12 @@ mod tests {
     fn sheet(document: impl Into<Vec<u8>>) -> Result<Vec<Row>, OpenError> {
         match File::open(Cursor::new(document.into()), "id")? {
             File::Sheet(sheet) => Ok(sheet.collect::<Result<_, _>>()?),
-            File::Objects(_) => panic!("it is a sheet"),
+            File::Objects(_) => panic!("expected CSV, found JSON"),
         }
     }
 
     fn read(document: impl Into<Vec<u8>>) -> Vec<(u64, Vec<String>)> {
-        let rows = sheet(document).expect("it has a header");
+        let rows = sheet(document).expect("the file has a header");
         rows.into_iter().map(|row| (row.line, row.cells)).collect()
     }
 
@@ -311,7 +311,7 @@ mod tests {
     fn objects_are_found_on_lines_over_several_and_in_lists() {
         let read = |text: &'static str| match File::open(text.as_bytes(), "id").unwrap() {
             File::Objects(objects) => objects.collect::<Result<Vec<_>, _>>().unwrap(),
-            File::Sheet(_) => panic!("it has objects"),
+            File::Sheet(_) => panic!("expected JSON, found CSV"),
         };
         let both = |first, second| vec![(first, "{\"a\":1}".to_owned()), (second, "{\"b\":[2]}".to_owned())];
         assert_eq!(read("{\"a\":1}\n\n{\"b\":[2]}"), both(1, 3));

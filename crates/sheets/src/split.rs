@@ -1,5 +1,5 @@
-//! Splits a CSV row into cells (RFC 4180). Unlike a CSV library, it tells which cells have quotes, and where a quote is
-//! out of place.
+//! Splits a CSV row into cells (RFC 4180). Unlike a CSV library, it reports which cells have quotes, and whether a
+//! quote is misplaced.
 
 #[derive(Default)]
 pub(super) struct Cell {

@@ -1,4 +1,4 @@
-//! Tells Western European text in Windows-1252 from other encodings that were read as that.
+//! Distinguishes Western European text in Windows-1252 from text in other encodings that was decoded as Windows-1252.
 //!
 //! Every byte is some character there, so only spelling can tell: `Dvořák` in Windows-1250 becomes `Dvoøák`.
 

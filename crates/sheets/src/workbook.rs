@@ -24,7 +24,7 @@ const UNCOMPUTED_MAX: usize = 100_000;
 const MERGED_MAX: usize = 1_000_000;
 /// The number of rows among which the header must be.
 const HEADER_ROWS_MAX: usize = 20;
-/// The number of 9999-12-31, plus one.
+/// The serial day number of 9999-12-31, plus one.
 const DAYS_MAX: f64 = 2_958_466.0;
 const UNCOMPUTED: &str =
     "a formula has no saved value: open the file in a spreadsheet program, recalculate, and save it";
@@ -170,7 +170,7 @@ fn too_large() -> io::Error {
 }
 
 fn damaged(error: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("it is no readable .xlsx workbook: unpack it, or save it as .xlsx or CSV ({error})"))
+    io::Error::other(format!("not a readable .xlsx workbook: unpack it, or save it as .xlsx or CSV ({error})"))
 }
 
 /// Returns the name of everything that begins like a part of a zip file, and the bytes from its content on.
@@ -183,7 +183,8 @@ fn parts(zip: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     })
 }
 
-/// Unpacks all parts. The sizes that a zip file declares may be false.
+/// Returns whether all parts unpack within a size. It unpacks them, because the sizes that a zip file declares may be
+/// false.
 fn unpacks_within(zip: &[u8], mut left: u64) -> bool {
     for (count, (_, packed)) in parts(zip).enumerate() {
         let mut part = flate2::bufread::DeflateDecoder::new(packed);
@@ -239,7 +240,8 @@ fn awaits_calculation(zip: &[u8]) -> bool {
         })
 }
 
-/// Returns the positions of formulas without a value. Libraries write none, or 0 in a workbook that `is_pending`.
+/// Returns the positions of formulas without a value. Libraries write no value, or 0 in a workbook that needs
+/// recalculation (`is_stale`).
 fn uncomputed(book: &mut Book<'_>, sheet: &str, is_pending: bool) -> io::Result<BTreeSet<(u32, u32)>> {
     let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
     let mut found = BTreeSet::new();
@@ -306,7 +308,7 @@ fn read_cell(value: &DataRef<'_>, format: &str) -> Option<Cell> {
         DataRef::Bool(value) => text(&value.to_string()),
         DataRef::Int(value) => number(*value as f64),
         DataRef::Float(value) if value.is_finite() => number(*value),
-        DataRef::Float(value) => Some(Cell::Error(format!("{value} is no number"))),
+        DataRef::Float(value) => Some(Cell::Error(format!("{value} is not a finite number"))),
         DataRef::DateTime(moment) => Some(read_moment(moment)),
         DataRef::Error(error) => Some(Cell::Error(format!("the cell shows the error {error}"))),
     }
@@ -315,7 +317,7 @@ fn read_cell(value: &DataRef<'_>, format: &str) -> Option<Cell> {
 fn read_moment(moment: &ExcelDateTime) -> Cell {
     let days = moment.as_f64();
     if !(0.0..DAYS_MAX).contains(&days) {
-        return Cell::Error(format!("{days} is formatted as a date, but is none"));
+        return Cell::Error(format!("{days} is formatted as a date, but is out of range"));
     }
     let clock = |seconds: u64, milliseconds: u64| {
         let fraction = if milliseconds == 0 { String::new() } else { format!(".{milliseconds:03}") };
