@@ -112,7 +112,7 @@ pub(crate) fn table_list(control: &Control, tenant: TenantId, grant: &Grant) -> 
     Some(names(control, tenant, grant)?.into_iter().map(entry).collect())
 }
 
-/// Returns the present names of a grant's tables and fields, without those that are gone.
+/// Returns the current names of a grant's tables and fields, without those that are gone.
 fn names(control: &Control, tenant: TenantId, grant: &Grant) -> Option<BTreeMap<String, Option<Vec<String>>>> {
     let tables = control.tenants.get(&tenant).map_or(&[][..], |tenant| &tenant.tables);
     let named = grant.tables.as_ref()?.iter().filter_map(|(id, fields)| {

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// The time after which a request stops reading and reports its progress. Must be shorter than the limit of requests.
 const READ_TIME_MAX: Duration = Duration::from_secs(15);
-/// The time after which all entries of a moment are in the log.
+/// The delay after which all entries with a given timestamp are in the log.
 const SETTLED_MS: u64 = 2_000;
 
 const fn kind_of(kind: KindView) -> LogKind {
@@ -98,7 +98,7 @@ impl Workflow {
     }
 
     /// Continues the scan of a period until its end, or for [`READ_TIME_MAX`]. Each step runs at a low priority, and
-    /// takes its turn with the pages of the audit log.
+    /// needs one of the permits that limit the pages of the audit log.
     async fn read_period(
         &self,
         selection: Selection,
@@ -111,7 +111,7 @@ impl Workflow {
         let mut readers = Some(self.auditor.audit_readers(None).await?);
         loop {
             let permit = Arc::clone(&self.auditor.pages).acquire_owned().await;
-            let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
+            let permit = permit.map_err(|error| internal("semaphore closed", &error))?;
             let scan = Arc::clone(&scan);
             let readers = readers.take();
             let step = async move {

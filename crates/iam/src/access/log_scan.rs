@@ -7,7 +7,7 @@
 //! there, and counts the entries behind the mark however old they are.
 
 use super::log_summary::{Selection, Summary};
-use crate::audit::reader::LogReader;
+use crate::audit::reader::{LogReader, StoredRoot};
 use crate::types::LogItem;
 use machine::control::access::{ReviewMark, ReviewMarks};
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ const OUT_OF_ORDER_MS: u64 = 10 * 60 * 1000;
 const SAMPLES: [u64; 7] = [0, 4, 32, 256, 2_048, 16_384, 131_072];
 /// The highest number of scans that a node keeps. Beyond it the least recently used one is dropped.
 const SCANS_MAX: usize = 32;
-/// The same for one tenant, so that it cannot displace the scans of all others.
+/// The same for one tenant, so that it cannot evict the scans of all others.
 const TENANT_SCANS_MAX: usize = 4;
 
 /// The recent scans of a node, the most recently used last.
@@ -48,7 +48,7 @@ struct Cursor {
     unread: Range<u64>,
     /// The first entry that the last review has not read, if that is known.
     first_new: Option<u64>,
-    /// The first entry that was read and is left to a later review.
+    /// The first entry that was read and is deferred to a later review.
     first_left: Option<u64>,
     /// Whether the scan began before its period, for lack of a mark.
     overlaps: bool,
@@ -90,7 +90,7 @@ impl Scan {
         Self { summary: Summary::new(selection), last: None, logs: Vec::new(), read: 0 }
     }
 
-    /// Sets the marks of the last review and the present time. Call it before [`Self::seek`].
+    /// Sets the marks of the last review and the current time. Call it before [`Self::seek`].
     pub fn follow(&mut self, last: Option<Arc<ReviewMarks>>, now_ms: u64) {
         self.last = last;
         self.summary.future_ms = now_ms.saturating_add(OUT_OF_ORDER_MS);
@@ -107,8 +107,8 @@ impl Scan {
         Ok(marks)
     }
 
-    /// Begins at the last review's mark. Without one that fits the log, late entries cannot be told from reviewed ones,
-    /// so the end of the last period counts again.
+    /// Returns a cursor at the last review's mark. Without a mark that matches the log, late entries cannot be
+    /// distinguished from reviewed ones, so the end of the last period counts again.
     async fn begin(&self, reader: &LogReader) -> io::Result<Cursor> {
         let at = |start, first_new| Cursor { unread: start..start, first_new, first_left: None, overlaps: false };
         let by_time = start_of(reader, self.summary.period().start);
@@ -189,7 +189,10 @@ impl Scan {
 
 /// Returns the root hash of a log's first entries. Damaged hashes yield zeros, and are left to the log's verification.
 async fn root_of(reader: &LogReader, size: u64) -> io::Result<[u8; 32]> {
-    Ok(reader.stored_root(size).await?.map_or([0; 32], |root| *root.as_bytes()))
+    Ok(match reader.stored_root(size).await? {
+        StoredRoot::Computed(root) => *root.as_bytes(),
+        StoredRoot::Damaged(_) => [0; 32],
+    })
 }
 
 /// Returns the index at which a scan of the entries from a time on begins, by binary search.

@@ -30,7 +30,7 @@ pub(super) struct Summary {
     /// Entries after this time are from a wrong clock. They count at once, since their period may never come.
     pub future_ms: u64,
     selection: Selection,
-    /// Whether a single millisecond was asked for. Its review has all items, since no shorter one could.
+    /// Whether the period is a single millisecond. Its review has all items, because it cannot be shortened.
     is_instant: bool,
     /// Texts that every selected leaf contains. Other leaves are not parsed.
     needles: Vec<Finder<'static>>,
@@ -85,7 +85,7 @@ impl Summary {
     /// Counts a leaf if it is selected. Damaged leaves are left to the verification of the log.
     ///
     /// A leaf that `is_new`, because the last review has not read it, also counts if it is from before the period.
-    /// Returns whether the leaf is left to a later review.
+    /// Returns whether the leaf is deferred to a later review.
     pub fn count(&mut self, leaf: &[u8], is_new: bool) -> bool {
         if !self.needles.iter().all(|needle| needle.find(leaf).is_some()) {
             return false;
@@ -138,7 +138,8 @@ impl Summary {
         }
     }
 
-    /// Returns the time from which an item is part of the period. No shorter period leaves out those from outside it.
+    /// Returns the time from which an item is part of the period. Items from outside the period count from its start,
+    /// so that every shorter period has them too.
     fn begins_ms(&self, item: &LogItem) -> u64 {
         let period = &self.selection.period;
         if period.contains(&item.first_ms) { item.first_ms } else { period.start }

@@ -1,7 +1,7 @@
 //! The access workflow: policies, requests, approvals, grants and reviews. Its rules are in `identity::access`.
 //!
-//! Start with `requests`, which has the handlers; `strict` and `proposals` have those of strict mode.
-//! `notifications` and `uses` are background tasks.
+//! Start with `requests`, which has the handlers; `strict` and `proposals` have those of strict mode. `notifications`
+//! and `last_use` are background tasks.
 
 mod log_review;
 mod log_scan;

@@ -1,4 +1,5 @@
-//! Notifications to the people who must act on an access: sign, approve, grant or review it.
+//! Notifications to the people who must sign, approve or grant an access request, review a grant, or approve a
+//! proposal.
 //!
 //! Notifications and their keys are derived from the control plane's state, so none is lost with a node. A stored one
 //! names people by their logins only, so that no e-mail address outlives its account.
@@ -18,7 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest and the shortest pause between two scans of all accesses.
+/// The longest and the shortest interval between two scans of all requests and grants.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Each region waits this much longer than the one before it, so that usually only the first stores a notification.
@@ -123,7 +124,7 @@ fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notifi
 }
 
 /// Returns the people who can take the next step. The candidates are holders of an office (CIO, CTO), deputies, the
-/// superior and the group's owner. Of these, a waiting request needs its next approver, any other access its reviewer.
+/// superior and the group's owner. Of these, a waiting request needs its next approver, and a grant its reviewer.
 pub fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<UserId> {
     let policy = control.access.concept(access.tenant);
     let requester = control.requester(access.user);

@@ -30,7 +30,7 @@ impl Faults {
 }
 
 impl Workflow {
-    /// Returns a tenant's access policy. Tables and fields have their present names, so that applying it again after a
+    /// Returns a tenant's access policy. Tables and fields have their current names, so that applying it again after a
     /// rename grants the same as before.
     pub(super) fn policy_view(&self, tenant: TenantId) -> ConceptView {
         let control = self.node.control();
@@ -48,7 +48,7 @@ impl Workflow {
         ConceptView { version: policy.version, ..view }
     }
 
-    /// Checks an access policy and resolves its names. The error lists all faults.
+    /// Checks an access policy and resolves its names. The error lists all violations.
     pub(super) fn parse_policy(&self, tenant: TenantId, view: &ConceptView) -> ApiResult<AccessPolicy> {
         let mut faults = Faults(Vec::new());
         let counts = [("groups", view.groups.len()), ("roles", view.roles.len()), ("apart", view.apart.len())];

@@ -1,4 +1,5 @@
-//! Handlers for proposals. The state machine opens one when strict mode puts a request off.
+//! Handlers for proposals. The state machine opens one when strict mode defers a request until a second person
+//! approves.
 
 use super::Workflow;
 use crate::types::{ProposalDecision, ProposalList, ProposalView};

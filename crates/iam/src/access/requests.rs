@@ -1,8 +1,7 @@
 //! Handlers for the access policy, for access requests and their decisions, and for attestations about people.
 //!
-//! Every change of a request is an [`AccessOrder`] that goes through `execute`. In the API's types, `Concept` is the
-//! access policy and `AccessWish` the content of a request. An attestation is a confirmed fact about a person, which
-//! the policy may require. Only service accounts have an owner (`owner_of`), and `viewed` audits a read.
+//! Every change of a request is an [`AccessCommand`] that goes through `execute`. A request and the grant that it
+//! becomes are one `AccessGrant`. An attestation is a confirmed fact about a person, which the policy may require.
 
 use super::Workflow;
 use super::notifications::deciders;
@@ -104,7 +103,7 @@ impl Workflow {
         Ok(AccessList { accesses })
     }
 
-    /// Returns an access that the session's user has, decides about, or may audit.
+    /// Returns a request or grant that the session's user holds, decides on, or may audit.
     pub async fn access(&self, who: &Who, id: u64) -> ApiResult<AccessView> {
         self.require_person(&who.session)?;
         let control = self.node.control();
@@ -234,12 +233,12 @@ impl Workflow {
         AccessOrder { tenant, id: None, request: None, act, by, is_manager, seen: None, why: None }
     }
 
-    /// Checks an order against the local state, so that a refusal has a precise error, and then proposes it.
+    /// Checks a command against the local state, so that a refusal has a precise error, and then proposes it.
     async fn execute(&self, who: &Who, action: audit::Action, order: AccessOrder) -> ApiResult<AccessView> {
         self.require_person(&who.session)?;
         let control = self.node.control();
         let known = order.id.map(|id| control.access.accesses.get(&id));
-        // A new request has no id. Any other order must name an access that exists and that the session may see.
+        // A new request has no id. Any other command must name a grant that exists and that the session may see.
         if known.is_some_and(|known| known.is_none_or(|access| !self.may_see(&control, access, &who.session))) {
             return Err(Problem::not_found("access"));
         }
@@ -261,19 +260,19 @@ impl Workflow {
         }
     }
 
-    /// Returns whether a session may see all accesses of its tenant.
+    /// Returns whether a session may see all requests and grants of its tenant.
     pub(super) fn may_see_all(&self, session: &Session) -> bool {
         self.is_manager(session) || self.node.capability(session).permits(Action::AuditRead, session.tenant()).is_ok()
     }
 
-    /// Returns whether an access is the user's own, or is no draft and the user decides on it or may see all.
+    /// Returns whether a grant is the user's own, or is no draft and the user decides on it or may see all.
     fn may_see(&self, control: &Control, access: &Access, session: &Session) -> bool {
         let is_concerned = || self.is_approver(control, access, session) || self.may_see_all(session);
         access.tenant == session.tenant()
             && (control.requester(access.user) == session.user() || access.stage != Stage::Draft && is_concerned())
     }
 
-    /// Returns whether the user may decide on an access at some stage; `waits_for` asks about the current stage only.
+    /// Returns whether the user may decide on a grant at some stage; `is_waiting_for` checks only the current stage.
     fn is_approver(&self, control: &Control, access: &Access, session: &Session) -> bool {
         let by = (session.user(), self.is_manager(session));
         let now_ms = self.node.world.clock.wall_ms();
@@ -291,7 +290,7 @@ impl Workflow {
         control.with_decision_context(access, by, now_ms, |context| access.waits_for(&context)).unwrap_or(false)
     }
 
-    /// Returns the number of accesses that wait for a person.
+    /// Returns the number of requests that wait for a person.
     pub(crate) fn waiting_for(&self, session: &Session) -> u64 {
         let control = self.node.control();
         let own = control.access.accesses.values().filter(|access| access.tenant == session.tenant());

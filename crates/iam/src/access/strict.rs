@@ -139,7 +139,8 @@ fn refusals_of(control: &Control, account: &Account, now_ms: u64) -> Vec<String>
     let mut reasons: Vec<String> =
         withheld.map(|(name, reason)| format!("the role {name} is withheld: {reason}")).collect();
     if let Some(program) = &profile.program {
-        // A role has one reason. Both of these are listed, so that mending the list once is enough.
+        // A role has only one reason for being withheld. Both are listed here, so that the user can fix all in one
+        // pass.
         let unbound = (!program.is_bound()).then_some(Withheld::Unbound);
         let orphaned = control.holder(account, now_ms).owner.is_none().then_some(Withheld::Orphaned);
         reasons.extend(unbound.into_iter().chain(orphaned).map(|reason| format!("its roles are withheld: {reason}")));

@@ -1,7 +1,7 @@
-//! The last use of each access, from which reviews propose to end unused ones.
+//! Tracks the last use of each grant, so that reviews can propose to end unused ones.
 //!
-//! Requests only add the permission that they used to a set in memory. A task finds the accesses that grant it, and
-//! stores at most one time a day for each, which replicates to all regions.
+//! Requests only add the permission that they used to a set in memory. A task finds the grants that give it, and stores
+//! at most one timestamp a day for each, which replicates to all regions.
 
 use api::ApiResult;
 use identity::access::Access;
@@ -20,7 +20,7 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
 /// The age from which a stored use is replaced.
 const PRECISION_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Returns the time of the last use of an access in any region, to the day, in Unix milliseconds.
+/// Returns the time of the last use of a grant in any region, to the day, in Unix milliseconds.
 pub(crate) fn used_ms(node: &Node, access: &Access) -> Option<u64> {
     node.json_record(platform::USES, &access.id.to_string()).ok()?.map(|(_, at_ms)| at_ms)
 }
@@ -57,7 +57,7 @@ async fn store(node: &Node, used: Use) -> ApiResult<()> {
     Ok(())
 }
 
-/// Returns whether the roles of this access alone permit a use, assuming a session with a second factor.
+/// Returns whether the roles of this grant alone permit a use, assuming a session with a second factor.
 fn permits(control: &Control, access: &Access, (user, action, resource): Use, now_ms: u64) -> bool {
     control.account(user).is_some_and(|account| {
         let roles = control.roles(account, now_ms).into_iter();

@@ -2,8 +2,8 @@
 //!
 //! Responses must not reveal which logins exist: an unknown login takes as much time as an existing one and is locked
 //! after as many failures. So a successful login clears failures only if they all came from its own address. Each
-//! region counts failures in its own rows of a replicated platform table, which `Node::keep` writes together with an
-//! audit log entry. A lockout considers the rows of all regions.
+//! region counts failures in its own rows of a replicated platform table, each written together with an audit log
+//! entry. A lockout considers the rows of all regions.
 
 use super::Accounts;
 use super::hashing::Slot;
@@ -69,6 +69,20 @@ impl<'a> NewPassword<'a> {
     /// Describes a password that an administrator gives to somebody, who must change it.
     pub const fn given(given: String, login: &'a str) -> Self {
         Self { given, login, at: "password", current: None, earlier: Vec::new() }
+    }
+}
+
+/// The failure of a login with a passkey or at an identity provider.
+pub(super) enum LoginProofError {
+    /// The proof is invalid. The caller audits the reason.
+    Refused(&'static str),
+    /// The proof could not be checked.
+    Failed(Problem),
+}
+
+impl From<Problem> for LoginProofError {
+    fn from(problem: Problem) -> Self {
+        Self::Failed(problem)
     }
 }
 
@@ -204,8 +218,8 @@ impl Accounts {
         self.node.record(TenantId::PLATFORM, draft).await
     }
 
-    /// Clears the account's failures in each region, or only in those where all came `from` an address. Clearing names
-    /// the number of known failures, so that concurrent ones remain.
+    /// Clears the account's failures in each region, or only in those where all came from the address `only_from`.
+    /// Clearing names the number of known failures, so that concurrent ones remain.
     pub(super) async fn clear_failures(
         &self,
         account: &Account,
@@ -274,7 +288,7 @@ impl Accounts {
         }
     }
 
-    /// Returns whether a session began a moment ago.
+    /// Returns whether a session started within [`RECENT_MS`].
     pub(super) fn is_recent(&self, session: &Session) -> bool {
         self.node.world.clock.wall_ms() < session.issued_ms().saturating_add(RECENT_MS)
     }

@@ -44,7 +44,7 @@ impl Hashing {
         let full = |_| Problem::TooMany { retry_after: RETRY_AFTER };
         let admission = Arc::clone(&self.admissions).try_acquire_owned().map_err(full)?;
         let slot = Arc::clone(&self.slots).acquire_owned().await;
-        let slot = slot.map_err(|error| internal("nothing closes it", &error))?;
+        let slot = slot.map_err(|error| internal("semaphore closed", &error))?;
         Ok(Slot { cost: self.cost, held: [admission, slot] })
     }
 }
@@ -106,7 +106,7 @@ mod tests {
             assert_eq!(done.unwrap(), Ok(()));
         }
         assert_eq!(most.load(Ordering::SeqCst), slots);
-        assert!(hashing.slot().await.is_ok(), "places are given back");
+        assert!(hashing.slot().await.is_ok(), "slots are released");
     }
 
     #[tokio::test]
@@ -122,7 +122,7 @@ mod tests {
         begun.await.unwrap();
         work.abort();
         let _ = work.await;
-        assert_eq!(hashing.slots.available_permits(), 0, "it hashes on");
+        assert_eq!(hashing.slots.available_permits(), 0, "the slot stays occupied while the work runs");
         drop(release);
         assert!(hashing.slot().await.is_ok());
     }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// The checked section `[sessions]`, with the state that belongs to it.
+/// The relying party for passkeys and the identity providers, built from the section `[sessions]`.
 pub struct Logins {
     pub(super) party: RelyingParty,
     pub(super) providers: BTreeMap<String, Provider>,

@@ -1,6 +1,7 @@
 //! Logins at an identity provider. A provider can log in only those accounts of its own tenant that are linked to it.
 
 use super::Accounts;
+use super::credentials::LoginProofError;
 use super::provider::{MatchBy, Provider};
 use crate::types::{LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
 use api::ApiResult;
@@ -33,22 +34,27 @@ impl Accounts {
         Ok(OidcOptions { url, state: flow.state, ticket })
     }
 
-    /// Asks the provider who has logged in, and begins a session. Failures are audited.
+    /// Asks the provider who has logged in, and starts a session. Failures are audited.
     pub async fn oidc_login(&self, caller: &Caller, request: OidcLogin) -> ApiResult<LoggedIn> {
         let ticket =
             self.node.session_keys().ok_or_else(starting)?.verify_challenge(&request.ticket, self.occasion(caller));
         let (name, redirect_uri) = match ticket.map(|ticket| ticket.purpose) {
             Ok(Purpose::Oidc { provider, redirect_uri }) => (provider, redirect_uri),
             other => {
-                return Err(self.refuse_proof(caller, None, "oidc", other.err().unwrap_or("it is no ticket")).await);
+                let why = other.err().unwrap_or("the ticket was issued for another purpose");
+                return Err(self.refuse_proof(caller, None, "oidc", why).await);
             }
         };
         let provider = self.provider(&name)?;
         let method = format!("oidc:{name}");
-        let person = self.identify(provider, &redirect_uri, &request).await?;
-        let (account, person) = match person.and_then(|person| Ok((self.linked_account(provider, &person)?, person))) {
-            Ok(both) => both,
-            Err(why) => return Err(self.refuse_proof(caller, None, &method, why).await),
+        let linked = self.identify(provider, &redirect_uri, &request).await.and_then(|person| {
+            let account = self.linked_account(provider, &person).map_err(LoginProofError::Refused)?;
+            Ok((account, person))
+        });
+        let (account, person) = match linked {
+            Ok(linked) => linked,
+            Err(LoginProofError::Refused(why)) => return Err(self.refuse_proof(caller, None, &method, why).await),
+            Err(LoginProofError::Failed(problem)) => return Err(problem),
         };
         if account.disabled {
             return Err(self.refuse_proof(caller, Some(&account), &method, "the account is disabled").await);
@@ -74,22 +80,23 @@ impl Accounts {
         Ok(Flow::of(&self.node.control().keys.first().ok_or_else(starting)?.secret, ticket))
     }
 
-    /// Asks the provider who has logged in. The inner error is the reason for a refusal.
+    /// Exchanges the code at the provider, and returns the person who has logged in.
     async fn identify(
         &self,
         provider: &Provider,
         redirect_uri: &str,
         request: &OidcLogin,
-    ) -> ApiResult<Result<Identified, &'static str>> {
+    ) -> Result<Identified, LoginProofError> {
         let config = &provider.config;
         let flow = self.flow(&request.ticket)?;
         // One provider must never get the code of another.
         if request.code.is_empty() || request.iss.as_ref().is_some_and(|issuer| *issuer != config.issuer) {
-            return Ok(Err("the code is not one of this provider's"));
+            return Err(LoginProofError::Refused("the code is not one of this provider's"));
         }
         let redeemed = provider.redeem(&flow, redirect_uri, &request.code).await;
         let Some(redeemed) = redeemed.map_err(|error| provider_failed(provider, &error))? else {
-            return Ok(Err("the provider refuses the code: it was used, has expired, or is of another login"));
+            let why = "the provider refuses the code: it was used, has expired, or belongs to another login";
+            return Err(LoginProofError::Refused(why));
         };
         let expected = Expected {
             issuer: &config.issuer,
@@ -98,16 +105,13 @@ impl Accounts {
             claim: &config.claim,
             now_ms: self.node.world.clock.wall_ms(),
         };
-        let token = match oidc::verify(&redeemed.id_token, &redeemed.keys, expected) {
-            Ok(token) => token,
-            Err(why) => return Ok(Err(why)),
-        };
+        let token = oidc::verify(&redeemed.id_token, &redeemed.keys, expected).map_err(LoginProofError::Refused)?;
         let user_info = if token.needs_user_info() {
             provider.user_info(&redeemed).await.map_err(|error| provider_failed(provider, &error))?
         } else {
             None
         };
-        Ok(token.identify(user_info.as_ref()))
+        token.identify(user_info.as_ref()).map_err(LoginProofError::Refused)
     }
 
     /// Returns the account of a person in the provider's tenant.

@@ -31,7 +31,7 @@ const PAGE_SESSIONS_MAX: u32 = TRANSACTION_OPERATIONS_MAX as u32;
 struct OpenSession {
     id: SessionId,
     user: UserId,
-    /// The epoch in the token, which includes the losses of accesses.
+    /// The epoch in the token, which also counts the grants that the user has lost.
     epoch: u32,
     /// The epoch of the account as it was stored.
     stored_epoch: u32,
@@ -77,10 +77,10 @@ pub(super) async fn begin(node: &Node, account: &Account, issued: &Issued, draft
     node.keep_json(platform::SESSIONS, key, Condition::Nothing, &open, draft).await
 }
 
-/// Records the ends of this region's sessions until the node stops, and the first region those of regions that are
+/// Audits the ends of this region's sessions until the node stops. The first region also does so for regions that are
 /// gone. Acts only while this node leads the home group.
 pub async fn run(node: Arc<Node>) {
-    // The regions that the present pass has yet to finish, and the position in the last of them.
+    // The regions that the current pass has yet to finish, and the position in the last of them.
     let mut regions: Vec<RegionId> = Vec::new();
     let mut after: Option<String> = None;
     loop {

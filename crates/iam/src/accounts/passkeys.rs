@@ -1,10 +1,9 @@
 //! Passkeys: logins with them, their enrolment and their removal.
 //!
-//! Challenges are signed and not stored. Each names its purpose and its `Occasion`: region, client address and time.
-//! `party` verifies WebAuthn responses, and `effective_account` returns an account with the roles of its groups.
+//! Challenges are signed and not stored. Each names its purpose, and the region, client address and time of its issue.
 
 use super::Accounts;
-use super::credentials::number;
+use super::credentials::{LoginProofError, number};
 use super::service_accounts::next_profile;
 use crate::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, PasskeyView};
 use api::ApiResult;
@@ -24,7 +23,7 @@ const NAME_CHARACTERS_MAX: usize = 64;
 /// The fields of the table of used passkeys.
 const CHALLENGE_MS: FieldId = FieldId::new(1);
 const COUNTER: FieldId = FieldId::new(2);
-const USED: &str = "the challenge was used, or a later one: begin again";
+const USED: &str = "the challenge was used, or a later one was: start again";
 const OTHER_PURPOSE: &str = "the challenge was issued for something else";
 
 impl Accounts {
@@ -33,7 +32,7 @@ impl Accounts {
         Ok(PasskeyOptions { public_key: self.logins()?.party.request_options(&challenge) })
     }
 
-    /// Begins a session with a second factor. Failures are audited.
+    /// Starts a session that counts as having a second factor. Failures are audited.
     pub async fn passkey_login(&self, caller: &Caller, request: PasskeyLogin) -> ApiResult<LoggedIn> {
         let control = self.node.control();
         let now = self.occasion(caller);
@@ -49,16 +48,17 @@ impl Accounts {
         let method = format!("passkey:{}", verified.passkey.id());
         let draft = self.login_draft(caller, Some(&account), &method);
         let used = match keys.verify_challenge(&verified.challenge, now) {
-            Ok(_) if account.disabled => Err("the account is disabled"),
+            Ok(_) if account.disabled => Err(LoginProofError::Refused("the account is disabled")),
             Ok(challenge) if challenge.purpose == Purpose::Login => {
-                self.use_passkey(account.id, &verified, challenge.issued.at_ms, &draft).await?
+                self.use_passkey(account.id, &verified, challenge.issued.at_ms, &draft).await
             }
-            Ok(_) => Err(OTHER_PURPOSE),
-            Err(why) => Err(why),
+            Ok(_) => Err(LoginProofError::Refused(OTHER_PURPOSE)),
+            Err(why) => Err(LoginProofError::Refused(why)),
         };
         match used {
             Ok(()) => self.begin_session(caller, &account, true, draft).await,
-            Err(why) => Err(self.refuse_proof(caller, Some(&account), &method, why).await),
+            Err(LoginProofError::Refused(why)) => Err(self.refuse_proof(caller, Some(&account), &method, why).await),
+            Err(LoginProofError::Failed(problem)) => Err(problem),
         }
     }
 
@@ -141,7 +141,7 @@ impl Accounts {
         ))
     }
 
-    /// Checks that a session is a person's, and began a moment ago with all factors of the account.
+    /// Checks that a session is a person's, and started recently with all factors of the account.
     pub(super) async fn may_change_factors(&self, who: &Who) -> ApiResult<()> {
         let control = self.node.control();
         let account: &Account = who.session.account();
@@ -159,15 +159,14 @@ impl Accounts {
         Err(self.node.deny(who, format!("users/{}", account.login), why, Problem::forbidden(why)).await)
     }
 
-    /// Marks a challenge as used, together with all earlier ones, so that one record for each passkey is enough. The
-    /// inner error is the reason for a refusal.
+    /// Marks a challenge as used, together with all earlier ones, so that one record for each passkey is enough.
     async fn use_passkey(
         &self,
         user: UserId,
         verified: &Verified,
         challenge_ms: u64,
         draft: &AuditDraft,
-    ) -> ApiResult<Result<(), &'static str>> {
+    ) -> Result<(), LoginProofError> {
         let key = format!("{}/{}", user.get(), verified.passkey.id());
         let known = self.node.platform_records(platform::PASSKEYS, &Select::Key(key.clone()))?;
         let record = known.records.first().map(|(_, record)| record);
@@ -175,19 +174,20 @@ impl Accounts {
         let challenge_ms = challenge_ms.cast_signed();
         let counter = i64::from(verified.counter);
         if challenge_ms <= last(CHALLENGE_MS) {
-            return Ok(Err(USED));
+            return Err(LoginProofError::Refused(USED));
         }
         // An authenticator without a signature counter always sends 0.
         if last(COUNTER) > 0 && counter <= last(COUNTER) {
-            return Ok(Err("the passkey's counter went back: the authenticator may have been copied"));
+            let why = "the passkey's counter went back: the authenticator may have been copied";
+            return Err(LoginProofError::Refused(why));
         }
         let condition = record.map_or(Condition::BeAbsent, |record| Condition::BeAt(vec![record.version()]));
         let set =
             vec![(CHALLENGE_MS, Merge::Max, Value::Int(challenge_ms)), (COUNTER, Merge::Max, Value::Int(counter))];
         let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
         match self.node.keep(platform::PASSKEYS, key, condition, set, Vec::new(), draft).await {
-            Err(Problem::Conflict { .. }) => Ok(Err(USED)),
-            done => done.map(Ok),
+            Err(Problem::Conflict { .. }) => Err(LoginProofError::Refused(USED)),
+            done => done.map_err(LoginProofError::Failed),
         }
     }
 

@@ -83,7 +83,7 @@ pub(crate) struct Provider {
     discovered: parking_lot::Mutex<Option<(Instant, Endpoints)>>,
 }
 
-/// The provider's answer to a code.
+/// The tokens for which the provider has exchanged a code.
 pub(crate) struct Redeemed {
     pub id_token: String,
     pub access_token: Option<String>,
@@ -107,8 +107,8 @@ impl ProviderConfig {
         }
     }
 
-    /// Returns a page as the provider knows it, if browsers may come back to it. The command line listens on any port
-    /// (RFC 8252).
+    /// Returns a redirect URI in the spelling that the provider knows, or `None` if it is not allowed. The command line
+    /// listens on any port (RFC 8252).
     pub fn redirect_uri(&self, asked: &str) -> Option<String> {
         if self.redirect_uris.iter().any(|one| one == asked) {
             return Some(asked.to_owned());

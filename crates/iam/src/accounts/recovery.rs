@@ -1,4 +1,4 @@
-//! The way back for the only administrator of a tenant, or of the platform, who can no longer log in.
+//! Account recovery for the only administrator of a tenant, or of the platform, who can no longer log in.
 //!
 //! The caller has proved access to a node's machine, and has no session. No route may lead here.
 

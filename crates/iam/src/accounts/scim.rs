@@ -2,7 +2,7 @@
 //! tenant that have an `sso_name`, and gives no roles.
 //!
 //! Strict mode distrusts a directory whose owner has left, since that person may know its secret. Leavers must lose
-//! access all the same, so it keeps [`Reach::Leavers`].
+//! access all the same, so it keeps [`DirectoryRights::DisableOnly`].
 
 use super::Accounts;
 use super::service_accounts::next_profile;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// Earlier releases note no administrator's block, but raise the epoch with it. [`User::parse`] drops the member.
 const DISABLED_EPOCH: &str = "disabledEpoch";
 
-/// The power of a directory.
+/// The operations that a directory may perform.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reach {
     All,
@@ -139,7 +139,8 @@ impl Accounts {
         Ok(changed)
     }
 
-    /// Ends an account permanently. With [`Reach::Leavers`] it disables it, and fails, so that the directory tries again.
+    /// Closes an account permanently. With [`DirectoryRights::DisableOnly`] it disables the account and fails, so that
+    /// the directory retries.
     pub async fn scim_delete(&self, who: &Who, login: &str) -> ApiResult<()> {
         let (control, reach) = self.require_provisioner(who).await?;
         let known = self.find_or_deny(who, &control, login).await?;
@@ -254,6 +255,6 @@ fn view(account: &Account, profile: &Profile) -> ApiResult<ScimUser> {
         .unwrap_or_else(|| json!({"displayName": account.person, "emails": [{"value": profile.email}]}));
     attributes["userName"] = json!(profile.sso_name);
     attributes["active"] = json!(!account.disabled);
-    let user = User::parse(&attributes).map_err(|error| internal("an account is no user of SCIM", &error))?;
+    let user = User::parse(&attributes).map_err(|error| internal("stored SCIM attributes are invalid", &error))?;
     Ok(ScimUser { login: account.login.as_str().to_owned(), user })
 }

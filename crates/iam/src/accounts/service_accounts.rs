@@ -1,7 +1,8 @@
 //! Requests on service accounts, which have secrets instead of a password. The API and stored data call them programs.
 //!
-//! A service account is an account whose profile has a `program`; only these have an owner (`owner_of`). A missing
-//! tenant is checked as `ABSENT`, and a missing account as the platform's, so that a refusal does not reveal them.
+//! A service account is an account whose profile has a `ServiceAccount`; only these have an owner. A missing tenant is
+//! authorised as `NONEXISTENT_TENANT`, and a missing account as the platform's, so that a refusal does not reveal
+//! whether they exist.
 
 use super::Accounts;
 use super::open_sessions::is_logged_out;
@@ -154,8 +155,8 @@ impl Accounts {
         if is_logged_out(&self.node, secret)? { Err(ended()) } else { Ok(()) }
     }
 
-    /// Gives a service account its next secret. Service accounts may do so for themselves, and owners for theirs.
-    /// With `revokes`, the previous one ends at once.
+    /// Gives a service account its next secret. Service accounts may do so for themselves, and owners for theirs. With
+    /// `revoke_previous`, the previous secret ends at once.
     pub async fn rotate_secret(&self, who: &Who, name: &str, revokes: bool) -> ApiResult<NewSecret> {
         let control = self.node.control();
         let found = control.user(name).filter(|account| owner_of(&control, account).is_some());

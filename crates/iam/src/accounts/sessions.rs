@@ -1,6 +1,7 @@
 //! Login and logout, and requests on the current user: description, password and second factor.
 //!
-//! An `attempt` counts failures towards a lockout. `effective_account` returns an account with the roles of its groups.
+//! A `LoginAttempt` counts failures towards a lockout. The effective account is the stored one with the roles of its
+//! groups.
 
 use super::credentials::NewPassword;
 use super::{Accounts, open_sessions};
@@ -32,7 +33,7 @@ fn changed_meanwhile() -> Problem {
 }
 
 impl Accounts {
-    /// Begins a session that is bound to `caller.address`. Audits failures, and refuses attempts during a lockout.
+    /// Starts a session that is bound to `caller.address`. Audits failures, and refuses attempts during a lockout.
     pub async fn login(&self, caller: &Caller, request: Login) -> ApiResult<LoggedIn> {
         let control = self.node.control();
         let account = control.user(&request.login);
@@ -57,7 +58,7 @@ impl Accounts {
 
     /// Ends the session: on this node immediately, elsewhere after replication.
     pub async fn logout(&self, who: &Who) -> ApiResult<()> {
-        // Another region may be extending a secret at this moment.
+        // Another region may be extending a service account's secret concurrently, so the revocation must outlast that.
         let is_secret = self.node.control().profile(who.session.user()).program.is_some();
         let until_ms =
             who.session.expires_ms() + if is_secret { identity::service_account::LIFETIME_MS_MAX } else { 0 };
@@ -212,7 +213,7 @@ impl Accounts {
         }
     }
 
-    /// Begins a session after a successful authentication.
+    /// Starts a session after a successful authentication.
     pub(super) async fn begin_session(
         &self,
         caller: &Caller,

@@ -1,7 +1,7 @@
 //! Requests by administrators to create, list and change users.
 //!
-//! Service accounts, which have an owner (`owner_of`), are left out. A missing tenant is checked as `ABSENT`, and a
-//! missing user as the platform's, so that a refusal does not reveal them.
+//! Service accounts are left out. A missing tenant is authorised as `NONEXISTENT_TENANT`, and a missing user as the
+//! platform's, so that a refusal does not reveal whether they exist.
 
 use super::Accounts;
 use super::credentials::NewPassword;
@@ -142,10 +142,7 @@ impl Accounts {
         if changes.new_second_factor || lacks_code {
             account.totp = Some(TotpSecret::generate(&*self.node.world.entropy));
         }
-        account.check().map_err(|error| {
-            let at = if error == AccountError::Person { "person" } else { "grants" };
-            Problem::invalid(at, error.to_string())
-        })?;
+        validate_account(&account)?;
         let profile = Profile { email, sso_name, ..before.after(known, &account, self.node.world.clock.wall_ms()) };
         Ok((account, profile))
     }
@@ -186,10 +183,7 @@ impl Accounts {
             disabled: false,
             epoch: 1,
         };
-        account.check().map_err(|error| {
-            let at = if error == AccountError::Person { "person" } else { "grants" };
-            Problem::invalid(at, error.to_string())
-        })?;
+        validate_account(&account)?;
         check_separation(&self.node, &account)?;
         let draft = described(self.node.draft(who, audit::Action::UserCreate), resource, &values);
         self.node.command(&ControlCommand::CreateUser { account: account.clone(), draft }, "user").await?;
@@ -211,6 +205,13 @@ impl Accounts {
         self.node.viewed(who, "users").await?;
         Ok(UserList { users })
     }
+}
+
+fn validate_account(account: &Account) -> ApiResult<()> {
+    account.check().map_err(|error| {
+        let at = if error == AccountError::Person { "person" } else { "grants" };
+        Problem::invalid(at, error.to_string())
+    })
 }
 
 /// Checks everything that does not depend on the account.

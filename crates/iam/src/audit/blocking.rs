@@ -30,7 +30,7 @@ pub(crate) async fn run_on<T: Send + 'static>(
             let polled = work.poll_unpin(&mut Context::from_waker(&waker));
             (polled, work)
         };
-        match runtime.spawn_blocking(poll).await.map_err(|error| internal("a long read ended", &error))? {
+        match runtime.spawn_blocking(poll).await.map_err(|error| internal("audit read task failed", &error))? {
             (Poll::Ready(result), _) => return Ok(result),
             (Poll::Pending, rest) => work = rest,
         }

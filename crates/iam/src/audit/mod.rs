@@ -1,4 +1,4 @@
-//! Reading (`read`) and verifying (`verify`) the audit log. It is written by `machine` and `replica::audit_log`.
+//! Reading (`handlers`) and verifying (`verifier`) the audit log. It is written by `machine` and `replica::audit_log`.
 
 pub(crate) mod blocking;
 pub(crate) mod deactivation;

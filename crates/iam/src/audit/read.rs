@@ -63,7 +63,7 @@ impl Auditor {
         // A page without matches reads thousands of entries. Therefore limit the number of such reads, and run them on
         // blocking threads.
         let permit = Arc::clone(&self.pages).acquire_owned().await;
-        let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
+        let permit = permit.map_err(|error| internal("semaphore closed", &error))?;
         let read = async move {
             let sight = move |event: &AuditEvent| rights.sight(event);
             let list = list(&readers, &filter, &sight).await;
@@ -79,13 +79,15 @@ impl Auditor {
     /// Returns a note if a filter names a tenant, a table or an account that the session knows not to exist.
     fn unknown_name(&self, who: &Who, filter: &AuditFilter, own: Option<&str>) -> Option<String> {
         let control = self.node.control();
-        let tenants = Vec::from_iter(
-            control.tenants.values().filter(|one| own.or(filter.tenant.as_deref()).is_none_or(|name| name == one.name)),
-        );
-        let has_table =
-            |name: &str| tenants.iter().flat_map(|one| control.all_tables(one.id)).any(|one| one.name == name);
-        let has_login =
-            |login: &str| control.user(login).is_some_and(|one| own.is_none() || one.tenant == who.session.tenant());
+        let selected = own.or(filter.tenant.as_deref());
+        let tenants =
+            Vec::from_iter(control.tenants.values().filter(|tenant| selected.is_none_or(|name| name == tenant.name)));
+        let has_table = |name: &str| {
+            tenants.iter().flat_map(|tenant| control.all_tables(tenant.id)).any(|table| table.name == name)
+        };
+        let has_login = |login: &str| {
+            control.user(login).is_some_and(|account| own.is_none() || account.tenant == who.session.tenant())
+        };
         let table = filter.table.as_deref().filter(|_| reads_all_tables(&self.node, &who.session));
         unknown_tenant(filter.tenant.as_deref(), own, |name| control.tenant_ids.contains_key(name))
             .or_else(|| unknown("table or bucket", table, has_table))
@@ -198,7 +200,7 @@ impl Auditor {
         if rights.limits_fields() {
             let control = LogReader::control(&self.node);
             let permit = Arc::clone(&self.pages).acquire_owned().await;
-            let permit = permit.map_err(|error| internal("nothing closes it", &error))?;
+            let permit = permit.map_err(|error| internal("semaphore closed", &error))?;
             let renames = Arc::clone(&self.renames);
             let read = move || {
                 let former = renames.lock().catch_up(&control);
@@ -298,7 +300,7 @@ impl<'a> ReverseCursor<'a> {
             self.leaves = self.reader.leaves_in(first..end).await.map_err(unreadable)?;
         }
         let Some(leaf) = self.leaves.pop() else { return Ok(None) };
-        let event = AuditEvent::decode(&leaf).map_err(|error| internal("a leaf cannot be read", &error))?;
+        let event = AuditEvent::decode(&leaf).map_err(|error| internal("cannot decode an audit log entry", &error))?;
         Ok(Some((event, leaf)))
     }
 }
@@ -364,13 +366,13 @@ fn newest<'a, 'r>(logs: &'a mut [ReverseCursor<'r>]) -> Option<&'a mut ReverseCu
     timed.max_by_key(|(time_ms, _)| *time_ms).map(|(_, log)| log)
 }
 
-/// The values that an entry needs to match a filter.
+/// The condition on an entry's old and new values that remains after the filter has matched its other fields.
 #[derive(Clone, Copy)]
 enum Values<'a> {
     Any,
-    /// Those of a query that has shown the record with this key.
+    /// The values are those of a query that has returned the record with this key.
     Listing(&'a str),
-    /// Those of a recording with this name. Its resource has only the id of the version.
+    /// The values are those of a recording with this name. Its resource has only the id of the version.
     Naming(&'a str),
 }
 
@@ -391,7 +393,8 @@ fn is_version_id(key: &str) -> bool {
     key.len() == 32 && key.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Returns `None` if a filter rejects an entry whatever its values are.
+/// Applies a filter to an entry without reading its values. Returns the condition on those, or `None` if it does not
+/// match.
 fn select<'f>(event: &AuditEvent, filter: &'f AuditFilter) -> Option<Values<'f>> {
     let is = |wanted: &Option<String>, value: Option<&str>| wanted.as_ref().is_none_or(|wanted| value == Some(wanted));
     let resource = event.resource.as_deref().unwrap_or_default();
@@ -434,7 +437,7 @@ async fn entry(
     if !wanted.are(detail.as_ref()) {
         return Ok((None, size_bytes));
     }
-    let json = serde_json::from_slice(leaf).map_err(|error| internal("a leaf is not JSON", &error))?;
+    let json = serde_json::from_slice(leaf).map_err(|error| internal("an audit log entry is not JSON", &error))?;
     let entry = AuditEntry { log: log.reader.name.clone(), index: log.end, event: sight.mask_event(json), detail };
     Ok((Some(entry), size_bytes))
 }

@@ -20,7 +20,7 @@ use storage::StateStore;
 /// The number of entries that a search reads at once.
 const BATCH_ENTRIES: u64 = 512;
 
-/// Read access to one log of this region, as it was at one moment. It checks no permission.
+/// Read access to one log of this region, as it was when it was opened. It checks no permission.
 pub struct LogReader {
     pub(crate) name: String,
     pub(crate) origin: String,
@@ -35,6 +35,13 @@ pub(crate) enum Source {
     /// A state that this node always has.
     Own(Arc<dyn StateStore>),
     Group(GroupLog),
+}
+
+/// The root hash that the stored hashes of a log give.
+pub(crate) enum StoredRoot {
+    Computed(Hash),
+    /// The stored hashes are missing or malformed, for this reason.
+    Damaged(String),
 }
 
 /// The stored hashes that a proof needs. A first run of the proof lists them, and a second one gets them.
@@ -89,7 +96,8 @@ impl LogReader {
         let mut spans = Spans::default();
         let _ = proof::inclusion(index, self.size, |span| spans.want(span));
         spans.read(self).await.map_err(unreadable)?;
-        proof::inclusion(index, self.size, |_| spans.take()).map_err(|error| internal("a proof cannot be made", &error))
+        let path = proof::inclusion(index, self.size, |_| spans.take());
+        path.map_err(|error| internal("cannot build an inclusion proof", &error))
     }
     /// Returns the hashes that prove that the log continues its first `earlier` entries.
     pub async fn consistency(&self, earlier: u64) -> ApiResult<Vec<Hash>> {
@@ -97,18 +105,25 @@ impl LogReader {
         let _ = proof::consistency(earlier, self.size, |span| spans.want(span));
         spans.read(self).await.map_err(unreadable)?;
         let path = proof::consistency(earlier, self.size, |_| spans.take());
-        path.map_err(|error| internal("a proof cannot be made", &error))
+        path.map_err(|error| internal("cannot build a consistency proof", &error))
     }
     /// Returns whether the first `size` entries have this root, according to the stored hashes.
     pub async fn begins_with(&self, size: u64, root: &Hash) -> ApiResult<bool> {
-        Ok(size <= self.size && self.stored_root(size).await.map_err(unreadable)?.is_ok_and(|found| found == *root))
+        if size > self.size {
+            return Ok(false);
+        }
+        let stored_root = self.stored_root(size).await.map_err(unreadable)?;
+        Ok(matches!(stored_root, StoredRoot::Computed(found) if found == *root))
     }
-    /// Returns the root of the first `size` entries according to the stored hashes, or the fault of those.
-    pub(crate) async fn stored_root(&self, size: u64) -> io::Result<Result<Hash, String>> {
+    /// Returns the root of the first `size` entries according to the stored hashes.
+    pub(crate) async fn stored_root(&self, size: u64) -> io::Result<StoredRoot> {
         let mut spans = Spans::default();
         let _ = proof::root(size, |span| spans.want(span));
         spans.read(self).await?;
-        Ok(proof::root(size, |_| spans.take()).map_err(|error| format!("{error:?}")))
+        Ok(match proof::root(size, |_| spans.take()) {
+            Ok(root) => StoredRoot::Computed(root),
+            Err(error) => StoredRoot::Damaged(format!("{error:?}")),
+        })
     }
     /// Passes the entries of a range to `visit` with their indexes, until it returns a value.
     pub async fn find_map<T>(
@@ -145,7 +160,7 @@ impl LogReader {
     }
     pub(super) fn signer(&self, key: &SigningKey) -> ApiResult<NoteSigner> {
         NoteSigner::new(self.origin.as_str(), key.clone())
-            .map_err(|error| internal("the audit log's name cannot be signed for", &error))
+            .map_err(|error| internal("the audit log's origin is not a valid signer name", &error))
     }
     pub(super) fn checkpoint(&self, signer: &NoteSigner) -> ApiResult<String> {
         let checkpoint = Checkpoint::new(&self.origin, self.size, Hash::from_bytes(self.root));
@@ -204,7 +219,7 @@ impl LogReader {
 }
 
 impl Spans {
-    /// Notes a span, and returns stand-ins for its hashes. The spans of a proof depend only on its sizes.
+    /// Records a span, and returns placeholders for its hashes. The spans of a proof depend only on its sizes.
     fn want(&mut self, span: Span) -> io::Result<Vec<Hash>> {
         self.wanted.push(span);
         Ok(vec![Hash::from_bytes([0; 32]); span.count.into()])

@@ -1,4 +1,5 @@
-//! The names that fields have given up, read from the control plane's audit log: its state has only the present ones.
+//! The former names of renamed and retired fields, read from the control plane's audit log: its state has only the
+//! current ones.
 
 use super::reader::{LogReader, at_once};
 use api::ApiResult;

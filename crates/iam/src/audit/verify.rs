@@ -4,7 +4,7 @@
 //! requests, and must be repeated if the run takes longer. A `Frontier` is the right edge of the Merkle tree over the
 //! entries read so far: it gives their number and their root hash.
 
-use super::reader::LogReader;
+use super::reader::{LogReader, StoredRoot};
 use crate::types::LogVerification;
 use audit::event::DetailDigest;
 use audit::merkle::leaf_hash;
@@ -44,7 +44,7 @@ pub(super) struct Progress {
     /// The number of verified entries.
     pub(super) read: u64,
     pub(super) size: u64,
-    /// The result, once the log was read completely or a fault was found.
+    /// The result, once the log was read completely or damage was found.
     pub(super) end: Option<Result<(), String>>,
 }
 
@@ -64,7 +64,7 @@ impl Run {
                 match advance(log, &mut frontier).await {
                     Ok(true) => break Ok(()),
                     Ok(false) => self.progress.send_modify(|logs| logs[index].read = frontier.size()),
-                    // A log that cannot be reached is not at fault, so the run stays incomplete.
+                    // An unreachable log is not damaged, so the run stays incomplete and retries.
                     Err(error) if is_unreached(&error) => tokio::time::sleep(RETRY_PAUSE).await,
                     Err(error) => break Err(error.to_string()),
                 }
@@ -77,7 +77,7 @@ impl Run {
     }
 }
 
-/// Takes one step, and returns whether the whole log is verified. The error is the log's fault, or a failed read.
+/// Takes one step, and returns whether the whole log is verified. An error means damage in the log, or a failed read.
 async fn advance(log: &LogReader, frontier: &mut Frontier) -> io::Result<bool> {
     if frontier.size() >= log.size {
         compare(log, frontier).await?;
@@ -113,15 +113,15 @@ async fn step(log: &LogReader, frontier: &mut Frontier) -> io::Result<()> {
             && Some(*digest) != event.detail_digest
             && !audit::Detail::is_shortened(start, &event.action)
         {
-            return Err(io::Error::other(format!("entry {index}: old and new values do not fit the digest")));
+            return Err(io::Error::other(format!("entry {index}: old and new values do not match the digest")));
         }
         frontier.append(leaf_hash(&leaf), |_, _| {});
     }
     Ok(())
 }
 
-/// Returns the digests and the first bytes of the stored old and new values of entries, by index. Reads the values a few
-/// at a time, because they are large.
+/// Returns the digests and the first bytes of the stored old and new values of entries, by index. Reads the values a
+/// few at a time, because they are large.
 async fn details(log: &LogReader, mut first: u64, end: u64) -> io::Result<BTreeMap<u64, (DetailDigest, Vec<u8>)>> {
     let mut digests = BTreeMap::new();
     while first < end {
@@ -137,20 +137,24 @@ async fn details(log: &LogReader, mut first: u64, end: u64) -> io::Result<BTreeM
 
 /// Compares the stored hashes, and the root that the audit log writer uses, with the recomputed ones.
 async fn compare(log: &LogReader, frontier: &Frontier) -> io::Result<()> {
-    if log.stored_root(log.size).await?.map_err(io::Error::other)? != frontier.root() {
-        return Err(io::Error::other("the stored hashes do not fit the entries"));
+    let stored_root = match log.stored_root(log.size).await? {
+        StoredRoot::Computed(root) => root,
+        StoredRoot::Damaged(reason) => return Err(io::Error::other(reason)),
+    };
+    if stored_root != frontier.root() {
+        return Err(io::Error::other("the stored hashes do not match the entries"));
     }
     if *frontier.root().as_bytes() != log.root {
-        return Err(io::Error::other("the root does not fit the entries"));
+        return Err(io::Error::other("the root hash does not match the entries"));
     }
     Ok(())
 }
 
-/// Returns the fault of a log, or how much is still to be read.
+/// Returns the damage that was found in a log, or how much is still to be read. Returns `None` if the log is intact.
 pub(super) fn problem(log: &Progress) -> Option<String> {
     match &log.end {
         Some(end) => end.clone().err(),
-        None => Some(format!("read up to entry {} of {}: ask again", log.read, log.size)),
+        None => Some(format!("read up to entry {} of {}: repeat the request", log.read, log.size)),
     }
 }
 
