@@ -2,14 +2,14 @@
 
 use serde_json::Value;
 
-/// A node, by the position of its region and its position there.
+/// A node, identified by the index of its region and its index within that region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Node {
     pub region: usize,
     pub index: usize,
 }
 
-/// The header of a query in SQL that is to be sent with PostgreSQL's protocol. Its response has only `rows`.
+/// Marks an SQL request that the [`Cluster`] must send over PostgreSQL's protocol. Its response has only `rows`.
 pub const THROUGH_PORT: &str = "through-port";
 
 #[derive(Clone, Debug)]
@@ -32,12 +32,13 @@ pub struct Response {
     pub bytes: Vec<u8>,
 }
 
+/// The result of sending a request once.
 #[derive(Debug)]
 pub enum Sent {
     Answered(Response),
     /// There was no connection.
     NotSent,
-    /// No response came.
+    /// The request was sent, but no response arrived.
     Lost,
 }
 
@@ -50,7 +51,7 @@ pub struct Administrator {
     pub totp: String,
 }
 
-/// A cluster for development, whose nodes may come and go.
+/// A development cluster, whose nodes may join and leave.
 #[async_trait::async_trait]
 pub trait Cluster: Send + Sync + 'static {
     /// Returns the names of the regions, each with its number of nodes.

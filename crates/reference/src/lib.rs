@@ -24,7 +24,8 @@ pub use swarm::{
 };
 pub use workload::{Report, Settings, Workload};
 
-/// A guarantee. Each violation names one, and each planted bug the one that must catch it.
+/// A guarantee that the workload checks. Each violation names one, and each planted bug names the one that must catch
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Check {
     /// Reads and preconditions see every acknowledged write that they must see, and no value that is gone.
@@ -72,7 +73,7 @@ pub enum Check {
 }
 
 impl Check {
-    /// Returns the word with which a violation begins.
+    /// Returns the lower-case name, which prefixes the message of a violation.
     pub fn name(self) -> String {
         format!("{self:?}").to_lowercase()
     }

@@ -34,12 +34,12 @@ impl Model {
         self.applied.entry(region).or_default().join(seen);
     }
 
-    /// Returns the history of a record for a request that must see these writes, and is answered now.
+    /// Returns the history of a record for a request that must see the `visible` writes, and gets its response `now`.
     pub fn history<'a>(&'a self, table: usize, key: &'a str, seen: &'a Seen, now: Duration) -> History<'a> {
         History::new(self, table, key, seen, now)
     }
 
-    /// Returns whether a legal hold was in force for all of a time.
+    /// Returns whether a legal hold was in force throughout `from..=to`.
     pub fn is_held(&self, from: Duration, to: Duration) -> bool {
         // A hold is the time from which it was certain, and the time at which its end was requested.
         self.holds.iter().any(|(placed, ended)| *placed <= from && ended.is_none_or(|ended| ended >= to))
@@ -47,7 +47,7 @@ impl Model {
 
     /// Records that a region loses all its disks, with the writes that no other region is known to have.
     pub fn lose(&mut self, region: usize) {
-        // Bytes follow their rows, so after an earlier loss or move no other region is known to have them.
+        // Files replicate after their rows, so after an earlier loss or move no other region is known to have them.
         self.recordings.lose(region, self.has_lost_past || self.moves > 1);
         self.losses = self.losses + 1;
         self.has_lost_past = true;
@@ -67,7 +67,7 @@ impl Model {
         self.moves % 2 == 1
     }
 
-    /// Records that the tenant's regions begin to change. A write that is on its way to `home` may reach another one.
+    /// Records that a move of the tenant starts. A write that is in flight to `home` may reach another region.
     pub fn begin_move(&mut self, home: usize) {
         self.moves += 1;
         self.recordings.forget_places();
@@ -77,7 +77,7 @@ impl Model {
         }
     }
 
-    /// Records that the change has ended, and that these regions do not have the tenant.
+    /// Records that the move has ended, and that the tenant has left these regions.
     pub fn end_move(&mut self, gone: &[usize]) {
         self.moves += 1;
         self.recordings.forget_places();

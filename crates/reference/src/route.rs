@@ -159,7 +159,7 @@ impl Call {
         self
     }
 
-    /// Asks for the page after the one that had this token, or for the first one.
+    /// Adds the page token, if there is one.
     pub fn page(self, token: Option<&str>) -> Self {
         token.into_iter().fold(self, |call, token| call.query("page_token", token))
     }

@@ -71,7 +71,7 @@ pub enum Feature {
 /// The seeds in which machines are rolled back to snapshots, cloned, or started with a wrong clock.
 pub const PASTS: Range<u64> = 800_001..PROTECTIONS_FROM;
 
-/// The first seed with [`Feature::Protections`]. They end where those with recordings begin.
+/// The first seed with [`Feature::Protections`]. The range ends at the first seed with recordings.
 pub const PROTECTIONS_FROM: u64 = 900_001;
 /// The features that those seeds may have too: the ones that reach beyond a tenant.
 const BESIDE_PROTECTIONS: [Feature; 3] = [Feature::Erasures, Feature::Snapshots, Feature::Backups];
@@ -82,11 +82,11 @@ pub const RECORDINGS_FROM: u64 = 1_000_001;
 const BESIDE_RECORDINGS: [Feature; 6] =
     [Feature::Durability, Feature::Leavers, Feature::Holds, Feature::Erasures, Feature::Snapshots, Feature::Backups];
 
-/// The first seed that [`moves_out`].
+/// The first seed for which [`moves_out`] is true.
 pub const MOVES_OUT_FROM: u64 = 1_500_001;
 
-/// Returns whether a seed archives its events, and moves files to object storage: the upper halves of the millions of
-/// seeds that have recordings.
+/// Returns whether a seed archives its events and moves files to an object store. That is the upper half of each range
+/// of seeds with recordings.
 pub const fn moves_out(seed: u64) -> bool {
     matches!(seed, MOVES_OUT_FROM..=2_000_000 | 3_500_001..=4_000_000)
 }
@@ -96,7 +96,8 @@ pub const QUERIES_FROM: u64 = 2_000_001;
 /// The features that only those seeds may have.
 const BESIDE_QUERIES: [Feature; 3] = [Feature::Conditions, Feature::DueTimes, Feature::Images];
 
-/// The first seed that draws from all features. Each has recordings and backups, and hazards while the topology changes.
+/// The first seed that draws from all features. Each such seed has recordings, backups, and hazards during topology
+/// changes.
 pub const MIXED_FROM: u64 = 3_000_001;
 /// The percentage of seeds with backups, which take three times as long.
 const BACKUPS_PERCENT: u64 = 20;
@@ -126,7 +127,7 @@ const FEATURES: [(Feature, u64); 22] = [
     (Feature::Snapshots, 40),
 ];
 
-/// A meeting of features and faults that chance brings about too rarely.
+/// A combination of features and faults that random choice produces too rarely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Focus {
     /// Tables change, are dropped and restored, while one region after another is cut off and loses power.
@@ -215,10 +216,10 @@ impl Swarm {
         self
     }
 
-    /// Leaves out the features that the model cannot judge while the topology changes.
+    /// Leaves out the features that the model cannot check while the topology changes.
     #[must_use]
     pub fn for_changes(self) -> Self {
-        // A deleted tenant cannot move, and secrets and protections are judged by the node that a request is sent to.
+        // A deleted tenant cannot move, and secrets and protections are checked by the node that a request is sent to.
         let swarm = self.without(Feature::Leavers).without(Feature::Secrets).without(Feature::Protections);
         // A bucket with remote copies takes no uploads once its tenant has one region.
         if swarm.has(Feature::Recordings) { swarm.without(Feature::Durability) } else { swarm }

@@ -3,7 +3,7 @@
 use crate::swarm::MIXED_FROM;
 use crate::{Node, Random};
 
-/// A change of the topology. One that is impossible in the present cluster first makes the changes that it needs.
+/// A change of the topology. One that is impossible in the current cluster first makes the changes that it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     Adopt,
@@ -29,7 +29,7 @@ pub enum Operation {
     /// A region is destroyed, fenced and forgotten.
     Forget,
     RemoveRegion,
-    /// A change is cancelled soon after it has begun.
+    /// A change is cancelled soon after it has started.
     Cancel,
     /// The regions lose each other while a partition moves, and each has to serve.
     LoseControl,
@@ -58,15 +58,15 @@ pub const OPERATIONS: [(Operation, &str); 19] = [
     (Operation::LoseControl, "lose-control"),
 ];
 
-/// The changes of a run.
+/// The topology changes of a run.
 #[derive(Clone, Debug)]
 pub enum Course {
     Operations(Vec<Operation>),
-    /// The same with hazards, with moves of a tenant at rest, and with disks that are lost just after a change.
+    /// Operations with hazards, moves of the idle tenant, and disks that are lost just after a change.
     Mixed(Vec<Round>),
     /// One node becomes three and then five, two regions join, the tenants move, and the first region is removed.
     Walk,
-    /// With impatient healing: a node is cut off from a minority, dies or is away, others join, and operations follow.
+    /// With a short healing timeout: a node is cut off from a minority, dies or stops; others join; operations follow.
     Healing(Vec<Operation>),
     /// The cluster grows to this many regions with this many nodes each, and is rebalanced.
     Grow {
@@ -75,7 +75,7 @@ pub enum Course {
     },
 }
 
-/// An operation of a mixed seed, and what follows it in the region of the tenant at rest.
+/// An operation of a mixed seed, and the events that follow it in the idle tenant's region.
 #[derive(Clone, Copy, Debug)]
 pub struct Round(pub Operation, pub Option<Sequel>, pub Option<Loss>);
 
@@ -130,7 +130,7 @@ impl Course {
     }
 }
 
-/// The faults that the workload is ready for.
+/// The faults that may be injected at present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Faults {
     /// None: all machines run, and reach each other.
@@ -160,14 +160,14 @@ pub enum Hazard {
     SinkDown,
 }
 
-/// The provider of machines and faults.
+/// Creates and destroys machines, and injects faults. The simulator and the drills implement it.
 #[async_trait::async_trait]
 pub trait Machines: Send + Sync {
     /// Presents a token for a new machine, and starts it once the cluster accepts. May be repeated after an error.
     async fn provide(&self, node: Node, token: &str) -> Result<(), String>;
     /// Destroys machines with their disks.
     async fn destroy(&self, nodes: &[Node]);
-    /// Ends the present faults, and allows these.
+    /// Ends the current faults, and allows these.
     async fn allow(&self, faults: Faults);
     async fn impose(&self, hazard: Hazard) -> Result<(), String>;
     /// Ends all hazards. Fails if acknowledged events do not arrive then.

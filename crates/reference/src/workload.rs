@@ -1,7 +1,7 @@
-//! The workload: clients and administrators of two tenants, who judge each response by the model.
+//! The workload: clients and administrators of two tenants, who check each response against the model.
 //!
-//! Read `client` first; most other files add methods to its `Client`. `write` enters writes in the model, `judge`
-//! checks reads against it, and `verify` checks the cluster at the end. `operator` changes the topology meanwhile.
+//! Read `client` first; most other files add methods to its `Client`. `write` enters writes in the model, `check`
+//! compares reads with it, and `verify` checks the cluster at the end. `operator` changes the topology meanwhile.
 //! `recordings` has the clients of buckets; `queries`, `conditions` and `wallboard` those of the seeds with queries.
 //! `protections` has a tenant of its own, with an agreement, restrictions and strict mode.
 
@@ -157,8 +157,8 @@ impl Workload {
         }
     }
 
-    /// Changes the topology while the clients work, until the course is over or the run has failed. No tenant may go
-    /// unserved for `outage_max`.
+    /// Changes the topology while the clients work, until all changes are done or the run has failed. No tenant may be
+    /// unavailable for `outage_max`.
     pub async fn operate(&self, machines: Arc<dyn Machines>, course: Course, outage_max: Duration) {
         let run = &self.run;
         let mut operator = Operator::new(&self.run, machines);
@@ -189,13 +189,13 @@ impl Workload {
         }
     }
 
-    /// Notes that a node starts with its clock ahead. Beyond the time for which changes are kept, snapshots follow.
+    /// Records that a node starts with its clock ahead. If that exceeds the retention of changes, snapshots follow.
     pub fn start_ahead(&self, ahead_ms: i64) {
         let is_beyond = ahead_ms / 1_000 > setup::KEPT_LONG_S.cast_signed();
         self.run.tenants.iter().for_each(|tenant| tenant.model.lock().has_early_purge |= is_beyond);
     }
 
-    /// Names the region that serves on a snapshot of its disks, without contact to the others.
+    /// Sets the region that serves from a snapshot of its disks, without contact to the others.
     pub fn fork(&self, region: Option<usize>) {
         self.run.tenants.iter().for_each(|tenant| tenant.model.lock().forked = region);
     }

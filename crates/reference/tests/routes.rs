@@ -3,7 +3,8 @@
 use reference::Route;
 use std::collections::BTreeSet;
 
-/// Operations that have no way of their own to a tenant's records. A new route matches none of them, whatever its path.
+/// Operations that give no access to a tenant's records, by reason. There are no wildcards, so a new route needs a
+/// decision.
 const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("says whether a node runs", &["GET /healthz", "GET /readyz", "GET /v1/endpoints", "GET /v1/openapi.json"]),
     ("shows the state of nodes and links", &["GET /v1/cluster/metrics", "GET /v1/cluster/status", "GET /v1/status"]),

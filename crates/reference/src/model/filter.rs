@@ -1,4 +1,4 @@
-//! Filters and orders, evaluated plainly: on a record of a response, and on all states that a record may have.
+//! Evaluates filters and sort orders: on a record in a response, and on all states that a record may have.
 
 use super::record::History;
 use serde_json::Value;
@@ -34,7 +34,7 @@ impl Filter {
         self.bounds(&|field| vec![fields.get(field)]).0
     }
 
-    /// Returns whether a record must exist and match, and whether it may.
+    /// Returns `(must, may)`: whether the record certainly exists and matches, and whether it possibly does.
     pub fn judge(self, history: &History<'_>) -> (bool, bool) {
         let (must, may) =
             self.bounds(&|field| history.values(field).into_iter().map(|one| one.map(|(_, value)| value)).collect());

@@ -6,7 +6,7 @@
 use crate::Node;
 use std::collections::BTreeMap;
 
-/// A protection that is turned on and off. Each begins off.
+/// A protection that the workload toggles. Each is off at the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// The agreement hides the category `contact`.
@@ -16,15 +16,16 @@ pub enum Rule {
     Restriction(&'static str),
 }
 
+/// The state of one protection.
 #[derive(Clone, Debug, Default)]
 pub struct Switch {
-    /// The number of changes that were begun. An odd one turns it on.
+    /// The number of toggles that were requested. The protection is on if it is odd.
     turns: usize,
     /// Whether the last of them is not acknowledged yet.
     pub is_pending: bool,
-    /// Whether a request has an unknown outcome. It may still take effect, so the switch is not turned again.
+    /// Whether a request has an unknown outcome. It may still take effect, so the switch is not toggled again.
     pub is_stuck: bool,
-    /// The number of changes that each node knows at least.
+    /// The number of toggles that each node has certainly seen.
     known: BTreeMap<Node, usize>,
 }
 
@@ -55,7 +56,8 @@ impl Switch {
         self.is_pending = true;
     }
 
-    /// Returns whether a node that had `known` changes when a request was sent may respond by this state.
+    /// Records that a response showed the protection as `is_on`. Returns whether that is possible for a node that had
+    /// seen `known` toggles when the request was sent.
     pub fn observe(&mut self, node: Node, known: usize, is_on: bool) -> bool {
         let least = known + usize::from((known % 2 == 1) != is_on);
         self.learn(node, least.min(self.turns));
@@ -76,12 +78,12 @@ impl Protections {
         self.switches.entry(rule).or_default()
     }
 
-    /// Notes that a node knows all acknowledged changes.
+    /// Records that a node has seen all acknowledged toggles.
     pub fn catch_up(&mut self, node: Node) {
         self.switches.values_mut().for_each(|switch| switch.learn(node, switch.acknowledged()));
     }
 
-    /// Follows a restore. It ends no protection, but may bring back lifted restrictions and used approvals.
+    /// Applies a restore. It ends no protection, but may bring back lifted restrictions and used approvals.
     pub fn rewind(&mut self) {
         self.approvals.values_mut().for_each(|(_, used)| *used = 0);
         for (rule, switch) in &mut self.switches {

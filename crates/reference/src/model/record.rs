@@ -3,8 +3,9 @@
 //! A request *must* see some writes: those acknowledged in its region before it, and those of its session. It *may* see
 //! any other write that was sent and not refused. A write replaces those that it certainly saw; of concurrent ones any
 //! may win. With one writer and no faults that leaves exactly one state.
-//! Each write of the record becomes a `Step`, and `History::live` drops those that are certainly replaced or erased.
-//! `write.saw` has the writes that its region certainly had before it; `model.skew` bounds the error of clocks.
+//!
+//! Each write of the record becomes a [`Step`], and `History::live` drops those that are certainly replaced
+//! or erased. `Write::saw` has the writes that its region certainly had before it.
 
 pub use super::change::{Change, Effect, Effects, Entry};
 
@@ -16,7 +17,7 @@ use serde_json::Value;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// An entry as one request may see it.
+/// One write of a record, as one request may see it.
 struct Step<'a> {
     id: WriteId,
     entry: &'a Entry,
@@ -83,7 +84,7 @@ impl<'a> History<'a> {
         Self { steps: all.iter().rev().map(step).collect() }
     }
 
-    /// Leaves out a write, for judging its own precondition.
+    /// Leaves out a write, for checking its own precondition.
     #[must_use]
     pub fn without(mut self, write: WriteId) -> Self {
         self.steps.retain(|step| step.id != write);
@@ -110,7 +111,7 @@ impl<'a> History<'a> {
         self.live(|step| step.is_delete()).iter().any(|step| !step.is_delete())
     }
 
-    /// Returns false only if a put or patch certainly stands after all live deletions.
+    /// Returns false only if a put or patch certainly supersedes all live deletions.
     pub fn may_be_absent(&self) -> bool {
         let live = self.live(|step| step.is_delete());
         let deletes = || live.iter().copied().filter(|step| step.is_delete());
@@ -174,7 +175,7 @@ impl<'a> History<'a> {
         found >= least && (found.is_none() || live.iter().any(|step| value(step) == found))
     }
 
-    /// Judges the value of a field in a record that exists. Returns the write that it is from, if only one can be.
+    /// Checks the value of a field in a record that exists. Returns the write that it is from, if only one can be.
     pub fn judge(&self, field: &str, found: Option<&Value>) -> Result<Option<WriteId>, (Check, String)> {
         let number = found.and_then(Value::as_i64);
         let wrong = |check, allowed: String| Err((check, format!("'{field}' is {}, not {allowed}", short(found))));
@@ -246,12 +247,12 @@ fn expired_until(model: &Model, all: &[(&Entry, &Write)], lifetime: Duration, no
     expired
 }
 
-/// Returns whether a write replaces the time of expiry that the write `of` has set.
+/// Returns whether a write replaces the expiry time that an earlier write has set.
 fn moves_time((entry, write): (&Entry, &Write), of: WriteId) -> bool {
     write.saw.has(of) && !matches!(&entry.change, Change::Patch(fields) if !fields.contains_key("until"))
 }
 
-/// Returns the writes whose time of expiry may have come without a hold, each with the latest moment of the deletion.
+/// Returns the writes whose `until` may have passed without a hold, each with the latest time of the deletion.
 fn due_until(model: &Model, all: &[(&Entry, &Write)], epoch_ms: u64, now: Duration) -> Vec<(WriteId, Duration)> {
     let due = |(entry, _): &(&Entry, &Write)| {
         let (Change::Put(fields) | Change::Patch(fields)) = &entry.change else { return None };
@@ -265,7 +266,7 @@ fn due_until(model: &Model, all: &[(&Entry, &Write)], epoch_ms: u64, now: Durati
     all.iter().filter_map(due).collect()
 }
 
-/// Returns whether a write was under way when an erasure was asked for, or came after that.
+/// Returns whether a write was in flight when an erasure was requested, or came after that.
 fn is_recent(model: &Model, erasure: &Erasure, write: &Write) -> bool {
     write.acknowledged.is_none_or(|at| at + model.skew > model.writes[erasure.write].sent)
 }

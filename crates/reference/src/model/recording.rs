@@ -27,11 +27,11 @@ pub enum Lock {
     Compliance,
 }
 
-/// An upload. Times count from the beginning of the run.
+/// An uploaded version of a recording. Times are relative to the start of the run.
 #[derive(Clone, Debug, Default)]
 pub struct Version {
     pub bucket: Bucket,
-    /// The number of its name and of its subject, which is that of the first version with both.
+    /// The number from which its name and subject are derived: that of the first version with this name.
     pub name: usize,
     pub size: usize,
     pub region: usize,
@@ -41,8 +41,9 @@ pub struct Version {
     pub stored: Option<Duration>,
     /// Whether another region has confirmed it.
     pub is_remote: bool,
-    /// Whether it, or only its bytes, may have gone with a region or a restore.
+    /// Whether it, or only its bytes, may have been lost with a region or by a restore.
     pub may_be_lost: bool,
+    /// Whether it was uploaded after the point in time of a restore.
     pub is_undone: bool,
     /// The versions of its name that its region certainly had before it.
     pub follows: Vec<usize>,
@@ -62,7 +63,7 @@ pub struct Version {
     pub locks: Vec<(Lock, Option<Duration>)>,
     /// The kinds of locks that a custodian has tried to release or to bypass.
     pub lifted: Vec<Lock>,
-    /// The changes of its tags: the times of request and acknowledgement. The tag has the change's position.
+    /// The changes of its tags, as the times of request and acknowledgement. Each tag ends with its index here.
     pub taggings: Vec<(Duration, Option<Duration>)>,
     /// The time at which the addition of a second subject was acknowledged.
     pub subject_added: Option<Duration>,
@@ -96,7 +97,7 @@ pub struct Recordings {
     pub versions: Vec<Version>,
     /// The number of responses with bytes, by region and id of the version.
     pub listens: BTreeMap<(usize, String), u64>,
-    /// The number of losses, restores, and beginnings and ends of moves. Each voids all knowledge about regions.
+    /// The number of losses, restores, and starts and ends of moves. Each invalidates all knowledge about regions.
     pub epoch: u64,
 }
 
@@ -141,7 +142,7 @@ impl Recordings {
     }
 
     /// Records that a region loses its disks. It may have been the home, with locks and purges that no other one has.
-    /// With `takes_any`, it may also have had the last bytes of other regions' uploads.
+    /// With `takes_any`, it may also have had the last copies of other regions' uploads.
     pub fn lose(&mut self, region: usize, takes_any: bool) {
         self.forget_places();
         self.listens.retain(|(of, _), _| *of != region);

@@ -1,4 +1,7 @@
-//! The state of a tenant after a restore: what it was at the point in time, less what was erased since.
+//! Rolls the model of a tenant back after a restore.
+//!
+//! Invariant: a rewind keeps every write that was acknowledged before the restore window, and undoes every write that
+//! was sent after it. It never undoes an erasure.
 
 use super::state::Model;
 use super::table::{Constraint, Presence};
@@ -29,7 +32,7 @@ pub struct Window {
 /// The description that a table must have after a restore.
 pub struct Expected {
     pub table: usize,
-    /// The oldest one that it may have.
+    /// The oldest description that it may have.
     pub view: Value,
     /// Whether no change of it was under way.
     pub is_exact: bool,
@@ -70,7 +73,7 @@ impl Model {
         for (_, ended) in &mut self.holds {
             *ended = ended.filter(|ended| ended <= to);
         }
-        // A table is judged further only if it was certainly present at both ends of the window, with no drop between.
+        // A table is checked further only if it was certainly present at both ends of the window, with no drop between.
         for (index, table) in self.tables.iter_mut().enumerate() {
             let known = before.0.get(index).zip(after.0.get(index));
             let known =

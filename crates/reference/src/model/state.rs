@@ -6,13 +6,13 @@ use super::table::{Presence, Table};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A write or an erasure. Times count from the beginning of the run.
+/// A write or an erasure. Times are relative to the start of the run.
 #[derive(Clone, Debug, Default)]
 pub struct Write {
     /// The region in which it takes effect, unless its table is just becoming strong.
     pub region: Option<usize>,
     pub sent: Duration,
-    /// The time of the response that said that it happened. Without one it may happen at any time.
+    /// The time of the successful response. Without one, the write may take effect at any time.
     pub acknowledged: Option<Duration>,
     /// Whether a response said that nothing happened.
     pub is_refused: bool,
@@ -32,7 +32,7 @@ pub struct Erasure {
     pub write: WriteId,
     pub table: usize,
     pub keys: Vec<String>,
-    /// The number in the cluster's list.
+    /// Its id in the cluster's list of erasures.
     pub number: Option<u64>,
     /// The regions that had not erased the records by the response.
     pub pending: BTreeSet<usize>,
@@ -40,6 +40,7 @@ pub struct Erasure {
     pub deleted: Option<Duration>,
 }
 
+/// Everything that the responses so far prove about one tenant.
 #[derive(Debug, Default)]
 pub struct Model {
     pub writes: Vec<Write>,
@@ -53,7 +54,7 @@ pub struct Model {
     pub applied: BTreeMap<usize, Seen>,
     /// The writes whose values each region has shown. A snapshot may have brought them without their changes.
     pub shown: BTreeMap<usize, Seen>,
-    /// The times from which a legal hold was certain, and until which, if its end was asked for.
+    /// For each legal hold, the time from which it was certain, and the time at which its release was requested.
     pub holds: Vec<(Duration, Option<Duration>)>,
     /// Whether a request to place or end a hold has an unknown outcome.
     pub may_be_held: bool,
@@ -65,9 +66,9 @@ pub struct Model {
     pub forked: Option<usize>,
     /// Whether a region has lost its disks, and with them its versions and its audit log.
     pub has_lost_past: bool,
-    /// The number of times that a change of the tenant's regions has begun or ended. It is odd during one.
+    /// Incremented when a move of the tenant starts or ends, so it is odd during one.
     pub moves: u64,
-    /// The regions that the tenant has ever left, which erased its past.
+    /// The regions that the tenant has ever left. They have erased its history.
     pub left: BTreeSet<usize>,
     /// The most by which the time of the cluster may differ from the true one.
     pub skew: Duration,

@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The purpose of a table.
+/// The part that a table plays in the workload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
     /// Fields of all types and merge rules, and every operation.
@@ -73,16 +73,16 @@ pub struct Table {
     pub constraint: Constraint,
     /// The time after which unchanged records expire.
     pub lifetime: Option<Duration>,
-    /// The beginning of the run in Unix milliseconds, if records expire at the time in their field `until`.
+    /// The start of the run in Unix milliseconds, if records expire at the time in their field `until`.
     pub epoch_ms: Option<u64>,
     /// The generated keys that responses have shown, by the keys that the model uses for them.
     pub generated: BTreeMap<String, String>,
     pub presence: Presence,
     /// Whether it was created while the clients were writing.
     pub is_late: bool,
-    /// Whether a copy of it was asked for, which an erasure does not reach while it is being made.
+    /// Whether a copy of it was requested. An erasure does not reach a copy that is still being made.
     pub is_copied: bool,
-    /// The fields whose retirement was asked for.
+    /// The fields whose retirement was requested.
     pub retired: Vec<String>,
     pub records: BTreeMap<String, Vec<Entry>>,
 }
@@ -106,17 +106,18 @@ impl Table {
         self.fields().iter().filter_map(|field| field["name"].as_str())
     }
 
-    /// Returns the present name of a field.
+    /// Returns the current name of a field.
     pub fn name_of(&self, of: &str) -> Option<&str> {
         self.names().find(|name| stem(name) == of)
     }
 
-    /// Returns whether nobody has asked to retire a field.
+    /// Returns whether the field's retirement was never requested.
     pub fn is_staying(&self, field: &str) -> bool {
         self.retired.iter().all(|retired| retired != field)
     }
 
-    /// Records the description that a node shows. Returns `before`, the version that it had shown, if that is newer.
+    /// Records the description that a node shows. Returns the version that it had shown before if that is newer, which
+    /// means that the node went backwards.
     pub fn describe(&mut self, node: Node, view: &Value, before: Option<u64>) -> Option<u64> {
         let version = view["version"].as_u64().unwrap_or(0);
         if version > self.version() {
@@ -128,10 +129,10 @@ impl Table {
     }
 }
 
-/// Data that may be hidden: a table that is dropped, or a tenant that is deleted.
+/// Tracks the drops of a table, or the deletions of a tenant. Both are called discards, and can be restored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Presence {
-    /// Whether it is discarded now, or may be. Its records are then not judged.
+    /// Whether it is discarded now, or may be. Its records are then not checked.
     pub is_in_doubt: bool,
     /// The number of times that it was discarded. A node that is behind may hide it at any later time.
     pub discards: u64,

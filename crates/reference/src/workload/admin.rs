@@ -99,7 +99,7 @@ impl Client {
             {
                 continue;
             }
-            // Mark the change as under way before it is sent; `before` restores `changed_from` if it is refused.
+            // Mark the change as in flight before it is sent. The mark is reset if the change is refused.
             let before = {
                 let known = &mut self.model().tables[table];
                 known.constraint = if is_constraint { Constraint::Requested } else { known.constraint };
@@ -283,7 +283,7 @@ impl Client {
         }
     }
 
-    /// Notes the erasures whose records all regions have deleted. Returns whether all have ended.
+    /// Records which erasures all regions have carried out. Returns whether all erasures have ended.
     pub async fn note_erasures(&mut self) -> bool {
         let node = self.node();
         let Outcome::Done(list) = self.run.send(node, &self.as_admin(Route::Erasures.call(&[]))).await else {

@@ -1,4 +1,5 @@
-//! Writes and checks the [`Archive`](super::run::Archive).
+//! Writes and checks the [idle tenant](super::run::Archive) of a mixed seed. No client writes it, so the workload knows
+//! its exact content.
 
 use super::run::{ARCHIVE, Run, items};
 use super::setup;
@@ -13,14 +14,14 @@ fn content(name: &str) -> String {
 }
 
 impl Run {
-    /// Creates the archive in the first region, unless it exists.
+    /// Creates the idle tenant in the first region, unless it exists.
     pub(super) async fn create_archive(&self) -> Result<(), String> {
         if !self.archive.lock().agent.is_empty() {
             return Ok(());
         }
         let node = self.first_node(0);
         let regions = [self.region_name(0)];
-        // In this class, a region with no other tenant makes only the backups that somebody asks for.
+        // In this class, a region with no other tenant makes backups only on request.
         let tenant = json!({"name": ARCHIVE, "allowed_regions": regions, "continuity_class": 3});
         self.must_send(node, &Route::CreateTenant.call(&[]).bearer(&self.admin).json(tenant)).await?;
         let admin = setup::person(self, &self.admin, ARCHIVE, "tenant-admin").await?;
@@ -90,7 +91,7 @@ impl Run {
                 || bytes["content"] != content(name)
                 || is_held != archive.held.contains(name)
             {
-                return Err((Check::Losses, format!("{name} of {ARCHIVE} is not as it was written: {record}, {view}")));
+                return Err((Check::Losses, format!("{ARCHIVE}/{name} differs from its write: {record}, {view}")));
             }
         }
         Ok(())

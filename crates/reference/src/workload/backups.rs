@@ -1,4 +1,7 @@
 //! Backups, and the checks after a restore. The caller of the workload destroys the cluster and restores it.
+//!
+//! Invariant: a restore point is recorded with a window of the clock skew on each side, so that the window contains the
+//! point in time by every node's clock.
 
 pub use super::run::Point;
 
@@ -38,7 +41,7 @@ impl Run {
 }
 
 impl Client {
-    /// Asks for backups until the run is over.
+    /// Requests backups until the run is over.
     pub async fn request_backups(mut self) {
         while self.pause(100, 1_500 * u64::from(self.run.swarm.slowness())).await {
             self.switch_region();
@@ -57,14 +60,14 @@ impl Client {
             let unix_ms = run.cluster.unix_ms();
             tokio::time::sleep(run.settings.skew).await;
             let windows = from.into_iter().zip(run.catalogs()).map(|(from, to)| Window { from, to }).collect();
-            // A point that ends after the run would overlap with the writes of the final checks.
-            // A cluster that is restored to a time with two pasts stops again.
+            // A point that ends after the run would overlap with the writes of the final checks. A cluster that is
+            // restored to a time at which a region was forked stops again.
             let is_usable = !run.is_over() && self.model().forked.is_none();
             run.points.lock().extend(is_usable.then_some(Point { unix_ms, windows }));
         }
     }
 
-    /// Checks that the tables are those of the point in time, and that a legal hold of then is in force.
+    /// Checks that the tables are those of the point in time, and that a legal hold from that time is in force.
     async fn judge_restored(&mut self, expected: Vec<Expected>) -> Verdict {
         let node = self.node();
         let name = self.tenant().name;
@@ -72,7 +75,7 @@ impl Client {
             self.await_table(table).await.map_err(|why| (Check::Backups, why))?;
             let found = self.model().tables[table].view.clone();
             if is_exact && found["version"] != view["version"] {
-                return Err((Check::Backups, format!("{name} has {found}, and at the moment it had {view}")));
+                return Err((Check::Backups, format!("{name} has table {found} after the restore, expected {view}")));
             }
         }
         let holds =
@@ -103,7 +106,7 @@ impl Client {
 }
 
 impl Workload {
-    /// Backs up all regions of a cluster at rest.
+    /// Backs up all regions of an idle cluster.
     pub async fn back_up(&self) {
         // Wait until the time has passed that a fast clock may have given to earlier backups.
         tokio::time::sleep(self.run.settings.skew).await;
@@ -135,7 +138,7 @@ impl Workload {
 
     /// Rewinds each tenant's model to the window around `at_ms`, or to now for the latest backups, and runs all checks.
     async fn rewind(&mut self, at_ms: Option<u64>) -> Verdict {
-        let run = Arc::get_mut(&mut self.run).expect("the clients rest");
+        let run = Arc::get_mut(&mut self.run).expect("all clients have stopped");
         run.restores += 1;
         run.protected.model.get_mut().rewind();
         run.report.get_mut().erased.clear();

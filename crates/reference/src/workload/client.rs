@@ -17,7 +17,7 @@ pub struct Client {
     pub region: usize,
     /// The consistency token, and the writes that it covers.
     pub session: Option<(String, Seen)>,
-    /// The number of losses of regions before the session began.
+    /// The model's count of losses and restores when the session started.
     losses: u64,
 }
 
@@ -29,7 +29,7 @@ pub enum Level {
     Home,
 }
 
-/// The state of the model when a request was sent, against which its response is judged.
+/// The state of the model when a request was sent, against which its response is checked.
 #[derive(Clone, Debug)]
 pub struct Baseline {
     pub node: Node,
@@ -42,15 +42,15 @@ pub struct Baseline {
     pub seen: Seen,
     /// The version of the table, if the node was known to have it and no change was under way.
     settled: Option<u64>,
-    /// The presence of the tenant and of the table.
+    /// The discard states of the tenant and of the table.
     presence: [Presence; 2],
-    /// `None` if a region may respond whose past is another one.
+    /// The model's count of losses and restores, or `None` if a forked region may serve the request.
     losses: Option<u64>,
     moves: u64,
 }
 
 impl Baseline {
-    /// Returns whether the response can be judged: no region was lost meanwhile, and the table was not discarded.
+    /// Returns whether the response can be checked: no region was lost meanwhile, and the table was not discarded.
     pub fn can_judge(&self, model: &Model) -> bool {
         let presence = [model.presence, model.tables[self.table].presence];
         self.is_lossless(model) && presence == self.presence && presence.iter().all(|one| !one.is_in_doubt)
@@ -79,7 +79,7 @@ impl Baseline {
         model.moves == self.moves && !model.is_moving()
     }
 
-    /// Returns whether the node had the table's present description all the time.
+    /// Returns whether the node had the table's current description all the time.
     pub fn is_settled(&self, model: &Model) -> bool {
         self.settled.is_some() && model.tables[self.table].settled(self.node) == self.settled
     }
@@ -131,7 +131,8 @@ impl Client {
         !self.run.is_over()
     }
 
-    /// Returns whether to skip an erasure or a copy. A move of the tenant waits for them, so they are rare during one.
+    /// Returns whether to skip an erasure or a copy. A move of the tenant waits for them, so most are skipped during
+    /// one.
     pub fn yields_to_move(&mut self) -> bool {
         let is_moving = self.model().is_moving();
         is_moving && self.random.percent(85)
@@ -143,7 +144,7 @@ impl Client {
         let is_wanted = |table: &usize| model.tables[*table].role == role;
         let (discarded, present): (Vec<usize>, Vec<usize>) =
             (0..model.tables.len()).filter(is_wanted).partition(|table| model.tables[*table].presence.is_in_doubt);
-        // Nodes that have not heard of a drop go on writing.
+        // Nodes that have not learned of a drop go on writing.
         let tables =
             if present.is_empty() || !discarded.is_empty() && self.random.percent(20) { discarded } else { present };
         self.random.pick(&tables).copied()
@@ -161,7 +162,7 @@ impl Client {
         self.session.iter().fold(call, |call, (token, _)| call.header("holdfast-session", token))
     }
 
-    /// Notes the state before a request that must see what a region has acknowledged, and the session's writes.
+    /// Takes the baseline of a request that must see the session's writes, and those that `region` has acknowledged.
     pub fn baseline(&mut self, node: Node, table: usize, region: Option<usize>) -> Baseline {
         let home = self.tenant().home();
         let model = self.run.tenants[self.tenant].model.lock();
@@ -264,8 +265,8 @@ impl Client {
         if model.presence.discards == 0 && !(is_missing && is_discarded) {
             let node = self.run.name(baseline.node);
             let request = &call.request;
-            self.run
-                .violation(Check::Control, &format!("{node} has forgotten: {} got {}", request.path, response.body));
+            let why = format!("{node} has forgotten a table or tenant: {} got {}", request.path, response.body);
+            self.run.violation(Check::Control, &why);
         }
         true
     }
@@ -295,7 +296,7 @@ impl Client {
         }
     }
 
-    /// Asks where the session's writes are durable.
+    /// Requests the regions in which the session's writes are durable, and records them in the model.
     async fn check_durability(&mut self) {
         let node = self.node();
         let baseline = self.baseline(node, 0, None);

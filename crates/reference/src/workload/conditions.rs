@@ -1,6 +1,7 @@
-//! Writes that need no read before them: with a condition, with `create`, under a generated key, and of an expiry.
+//! Writes that need no prior read: conditional writes, upserts, inserts with a generated key, and changes of the
+//! expiry.
 //!
-//! The model has a record with a generated key under a key of its own, which is also the end of its `tag`.
+//! The model stores a record with a generated key under a key of its own choice, which is also the end of its `tag`.
 
 use super::client::{Baseline, Client, Level};
 use super::draw::tagged;

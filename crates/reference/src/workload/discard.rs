@@ -1,6 +1,7 @@
-//! An administrator who drops tables, deletes a tenant and places legal holds, and undoes it, in time or too late.
+//! An administrator who drops tables, deletes a tenant and places legal holds, and then undoes that, in time or too
+//! late.
 //!
-//! A request with an unknown outcome may take effect at any later time: the table or tenant is then no longer judged.
+//! A request with an unknown outcome may take effect at any later time: the table or tenant is then no longer checked.
 
 use super::client::Client;
 use super::run::Outcome;
@@ -25,7 +26,7 @@ fn presence(model: &mut Model, subject: Subject) -> &mut Presence {
 }
 
 impl Client {
-    /// Discards and restores until the run is over, or the tenant is or may be deleted (`is_in_doubt`).
+    /// Discards and restores until the run is over, or the tenant may be deleted.
     pub async fn discard(mut self) {
         let mut may_hold = self.has(Feature::Holds);
         while self.pause(200, 2_500).await && !self.model().presence.is_in_doubt {
@@ -77,7 +78,7 @@ impl Client {
         Route::Retain.call(&[]).bearer(&self.run.admin).json(body)
     }
 
-    /// Asks once for the end of any hold, because no region may leave a tenant that has one.
+    /// Requests the release of any hold once, because a tenant under a hold may not leave a region.
     async fn lift_hold(&mut self) {
         let node = self.node();
         let now = self.run.now();
@@ -158,13 +159,14 @@ impl Client {
                     let now = self.run.now();
                     let expires = (sent + self.run.swarm.discarded).saturating_sub(model.skew);
                     if now < expires || subject.is_none() && model.is_held(restore_sent, now) {
-                        self.run.violation(Check::Control, &format!("{} failed in time", restore.request.path));
+                        let why = format!("{} was refused within the retention or under a hold", restore.request.path);
+                        self.run.violation(Check::Control, &why);
                     }
                     model.is_destroyed = subject.is_none();
                     return;
                 }
                 Outcome::Unknown => return,
-                // The node has not heard of the deletion.
+                // The node has not learned of the deletion.
                 Outcome::Refused(_) | Outcome::Unavailable => drop(self.pause(20, 200).await),
             }
         }
@@ -177,7 +179,7 @@ impl Client {
         let description = setup::notes(&self.run.swarm, &name, false);
         let call = self.as_admin(Route::CreateTable.call(&[self.tenant().name])).json(description);
         if let Outcome::Done(response) = self.run.send(node, &call).await {
-            // Nodes that have not heard of it do not show it.
+            // Nodes that have not learned of it do not show it.
             let presence = Presence { is_in_doubt: false, discards: 1, restored: None };
             self.model().tables.push(Table { name, view: response.body, presence, is_late: true, ..Table::default() });
         }

@@ -7,7 +7,7 @@ use crate::model::record::{Change, Effect, Effects};
 use crate::model::table::{Constraint, Role, Rule, rule, stem};
 use serde_json::{Value, json};
 
-/// The number of keys in a table of notes. A few of them get most writes, so that the others rest.
+/// The number of keys in a table of notes. A few hot keys get most writes, so that the others are often stable.
 pub const NOTE_KEYS: u64 = 20;
 const HOT_KEYS: u64 = 3;
 /// The number of items in stock.
@@ -18,7 +18,7 @@ pub const GROUPS: [&str; 2] = ["Basel", "Zürich"];
 const NAMES: [&str; 6] = ["Anna", "ÄNNA", "Müller, Änne", "Anne-Anna Mull", "Zoë", ""];
 /// The members of the field `phones`.
 const PHONES: [&str; 5] = ["+41", "+4144", "+4161", "+4930", "110"];
-/// The time after which no run lasts, even by a clock that is hours ahead, in milliseconds.
+/// A duration in milliseconds that no run reaches, even by a clock that is hours ahead.
 pub const NEVER_MS: u64 = 86_400_000;
 /// The placeholder of a `tag`, which `Client::begin` replaces once the write has an id.
 pub const TAG: Value = Value::Null;
@@ -224,7 +224,7 @@ impl Client {
     }
 }
 
-/// The balance with which each account begins.
+/// The balance with which each account starts.
 pub const BALANCE: i64 = 100;
-/// The stock with which each item begins.
+/// The stock with which each item starts.
 pub const UNITS: i64 = 20;

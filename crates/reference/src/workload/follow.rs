@@ -1,7 +1,7 @@
 //! A consumer of a table's change feed, which moves between regions and sometimes pauses for seconds.
 //!
-//! It counts the changes that it gets by key and field, and `catch_up` compares the counts with the model's writes. It
-//! begins anew after a restore or the loss of a region (`losses` counts both), or when its changes are purged (410).
+//! It counts the received changes by key and field, and `catch_up` compares the counts with the model's writes. It
+//! starts again after a restore or the loss of a region, or when its changes are purged (410).
 
 use super::client::{Baseline, Client, Level};
 use super::run::{Outcome, items};
@@ -15,10 +15,10 @@ const TABLE: usize = 0;
 /// The field name under which deletions are counted.
 const DELETED: &str = "";
 
-/// The changes since a follower began.
+/// A consumer's position in the feed, and the changes that it has received since it started.
 struct Followed {
     token: String,
-    /// The first write that was sent after the beginning.
+    /// The first write that was sent after the start.
     first: usize,
     losses: u64,
     ids: BTreeSet<String>,
@@ -57,7 +57,7 @@ impl Follower {
         }
     }
 
-    /// Begins at the position of a list.
+    /// Starts at the consistency token of a list.
     async fn begin(&mut self, node: Node, losses: u64) {
         let call = self.client.call(Route::List, TABLE, "").query("limit", 1);
         let listed = self.client.read(node, TABLE, Some(Level::Linearizable), call).await;
@@ -69,7 +69,7 @@ impl Follower {
         self.followed = Some(Followed { token, first, losses, ids: BTreeSet::new(), counts: BTreeMap::new() });
     }
 
-    /// Asks for changes. Returns their number.
+    /// Requests the next changes. Returns their number.
     async fn poll(&mut self, node: Node, wait_seconds: u64) -> Option<usize> {
         let client = &mut self.client;
         let token = &self.followed.as_ref()?.token;
@@ -99,7 +99,7 @@ impl Follower {
         for change in changes {
             let key = change["key"].as_str().unwrap_or_default();
             if !followed.ids.insert(change["id"].to_string()) {
-                self.client.violation(Check::Feed, baseline, key, &format!("change {} comes twice", change["id"]));
+                self.client.violation(Check::Feed, baseline, key, &format!("change {} arrived twice", change["id"]));
             }
             let names = change["changed"].as_array().into_iter().flatten().filter_map(|name| name.as_str());
             let mut fields: Vec<&str> = names.map(stem).collect();
@@ -149,12 +149,12 @@ impl Follower {
         drop(model);
         let got = |key_field| followed.counts.get(key_field).copied().unwrap_or(0);
         if let Some((key_field, count)) = expected.iter().find(|(key_field, count)| got(*key_field) < **count) {
-            let why = format!("a follower got {} of {count} changes of '{}'", got(key_field), key_field.1);
+            let why = format!("a consumer got {} of {count} changes of '{}'", got(key_field), key_field.1);
             self.client.violation(Check::Feed, &baseline, &key_field.0, &why);
         }
     }
 
-    /// Checks the follower in a cluster at rest.
+    /// Checks the consumer once all clients have stopped.
     pub async fn finish(mut self) {
         let node = self.client.node();
         self.catch_up(node).await;

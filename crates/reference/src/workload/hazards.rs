@@ -1,4 +1,4 @@
-//! Draws the hazard of a change. It lasts until the change ends, or says that it waits for the hazard's end.
+//! Chooses the hazards of a topology change. They last until the change ends, or reports that it waits for them.
 
 use super::run::Run;
 use crate::Node;

@@ -20,7 +20,7 @@ impl Operator {
             2 => self.stop_for_a_while().await?,
             _ => self.fill_a_disk().await?,
         }
-        // The failure may meet the addition of groups, or the rebalance.
+        // The failure may coincide with the addition of groups, or with the rebalance.
         tokio::time::sleep(self.random.millis(0, 8_000)).await;
         let victim = self.any(&self.view.active(0));
         self.destroy(&[victim]).await?;
@@ -30,7 +30,7 @@ impl Operator {
         self.add_node(0, None).await?;
         let is_spread =
             |view: &View| view.groups() > 4 && view.nodes(|one| one.is_active && one.groups.is_empty()).is_empty();
-        self.watch("the new node has no share", is_spread).await?;
+        self.watch("the new node gets no groups", is_spread).await?;
         self.change(json!({"type": "remove_node", "node": self.run.name(victim), "dead": true})).await?;
         for operation in operations {
             Box::pin(self.perform(operation)).await?;
@@ -38,7 +38,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Checks that a node stays which only the leader of the control group does not reach.
+    /// Checks that a node is not drained if only the leader of the control group cannot reach it.
     async fn hide_from_leader(&mut self) -> Verdict {
         let nodes: Vec<Node> = self.view.active(0);
         self.machines.impose(Hazard::Unseen(nodes)).await.map_err(|why| (Check::Service, why))?;
@@ -46,12 +46,12 @@ impl Operator {
         self.machines.lift().await.map_err(|why| (Check::Service, why))?;
         self.watch("a change does not end", |_| true).await?;
         match self.view.healed().into_iter().find(|title| title.starts_with("drain")) {
-            Some(title) => Err((Check::Control, format!("on a minority's view, healing has begun to {title}"))),
+            Some(title) => Err((Check::Control, format!("healing started '{title}' for a reachable node"))),
             None => Ok(()),
         }
     }
 
-    /// Checks that a node which was taken for dead is taken back.
+    /// Checks that a node which was drained as dead is undrained when it returns.
     async fn stop_for_a_while(&mut self) -> Verdict {
         let node = self.any(&self.view.active(0));
         let failed = |why| (Check::Service, why);
@@ -62,7 +62,7 @@ impl Operator {
         self.watch("the node that is back stays drained", |view| view.active(0).contains(&node)).await
     }
 
-    /// Checks that a node whose disk stays full gives up all that it can. The caller lifts the hazard.
+    /// Checks that a node whose disk stays full gives up all its votes. The caller clears the hazard.
     async fn fill_a_disk(&mut self) -> Verdict {
         let node = self.any(&self.view.active(0));
         self.machines.impose(Hazard::FullDisk(node)).await.map_err(|why| (Check::Service, why))?;
@@ -70,7 +70,7 @@ impl Operator {
         self.watch("the full node keeps its votes", is_relieved).await
     }
 
-    /// Waits, with faults during the next change, until none runs and a condition holds.
+    /// Allows faults during the next change, and waits until no change runs and the condition holds.
     async fn watch(&mut self, otherwise: &str, is_met: impl Fn(&View) -> bool + Send) -> Verdict {
         self.machines.allow(Faults::Any).await;
         self.until(otherwise, is_met).await?;

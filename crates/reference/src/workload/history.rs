@@ -1,4 +1,4 @@
-//! Reads of the past: versions, conflicts, and the values in the audit log. A write is recognised by its unique `tag`.
+//! Reads of history: versions, conflicts, and the values in the audit log. A write is recognised by its unique `tag`.
 
 use super::client::{Baseline, Client};
 use super::run::{Outcome, items, next_page};
@@ -16,7 +16,7 @@ fn tags<'a>(records: impl Iterator<Item = &'a Value>) -> BTreeSet<String> {
 }
 
 impl Client {
-    /// Reads something about the past of any record.
+    /// Reads the conflicts, or the versions or audit entries of a random record.
     pub async fn read_history(&mut self) {
         let node = self.node();
         let key = self.key();
@@ -83,15 +83,15 @@ impl Client {
         Some(found)
     }
 
-    /// Checks that a region's past of a record has the tags of that region's writes, and none that nobody wrote.
+    /// Checks that a record's history in a region has the tags of that region's writes, and no tag that nobody wrote.
     // Invariant (clients): Versions and the audit log have what was written.
     fn judge_past(&self, baseline: &Baseline, key: &str, found: &BTreeSet<String>, source: &str) {
         let model = self.model();
         let written: Vec<_> = model.writers(baseline.table, key, "tag").collect();
         let is_erased =
             model.erasures.iter().any(|one| one.table == baseline.table && one.keys.iter().any(|of| of == key));
-        // The past must be complete unless the record was erased, a region lost its disks, or the table was created
-        // while clients wrote (`is_late`): such a table keeps versions only once its regions know that it does.
+        // The history must be complete unless the record was erased, a region lost its disks, or the table was created
+        // during the run: such a table keeps versions only once its regions know that it does.
         let is_kept =
             baseline.can_judge(&model) && !is_erased && !model.has_lost_past && !model.tables[baseline.table].is_late;
         let is_kept = is_kept && !model.left.contains(&baseline.node.region);

@@ -1,8 +1,8 @@
-//! Reads of single records, and the judgement of any record in a response.
+//! Reads single records, and checks any record in a response against the model.
 //!
-//! A `Baseline` is the model's state when the request was sent; `history` gives the states that a record may have for
-//! it. Fields are compared by `stem`, the part of the name that a rename keeps. A record's `tag` identifies its last
-//! write.
+//! A [`Baseline`] is the model's state when the request was sent, and `Model::history` gives the states that a record
+//! may have for it. Fields are compared by their stem, the part of the name that a rename keeps. A record's `tag`
+//! identifies its last write.
 
 use super::client::{Baseline, Client};
 use crate::model::table::{Constraint, Role, stem};
@@ -21,7 +21,7 @@ impl Client {
         self.run.violation(check, &format!("{node} {tenant}/{table}/{key}: {why}; its last writes: {writes}"));
     }
 
-    /// Judges a record with all its fields, or its absence, unless a lost region or a discarded table prevents that.
+    /// Checks a record with all its fields, or its absence, unless a lost region or a discarded table prevents that.
     // Invariant (clients): A read has every write that its level and its session promise, and no value that is gone.
     pub fn judge_record(&self, baseline: &Baseline, key: &str, record: Option<&Value>) {
         let mut model = self.model();
@@ -34,11 +34,11 @@ impl Client {
         let fields = record.and_then(|record| record["fields"].as_object()).into_iter().flatten();
         let mut fields: BTreeMap<&str, Option<&Value>> =
             fields.map(|(name, value)| (stem(name), Some(value))).collect();
-        // A node is settled if it had the table's current schema throughout. It must then show no retired field.
+        // A node that had the table's current schema throughout must show no retired field.
         let is_settled = baseline.is_settled(&model);
         let retired = fields.keys().find(|field| is_settled && table.name_of(field).is_none()).copied();
-        // Judge absent fields too. An unsettled node may lack the `extra` fields, which come and go, and a `score` that
-        // was written under its next merge rule.
+        // Check absent fields too. A node with an older schema may lack the `extra` fields, which come and go, and a
+        // `score` that was written under its next merge rule.
         let is_known = |field: &&str| is_settled || !field.starts_with("extra") && *field != "score";
         for field in table.names().map(stem).filter(is_known) {
             fields.entry(field).or_default();
@@ -50,11 +50,11 @@ impl Client {
         let may_be_negative = table.constraint != Constraint::Holds || is_erased && !self.run.is_over();
         let judged = match (record, retired) {
             (None, _) if history.may_be_absent() => Ok(Vec::new()),
-            (None, _) => Err((Check::Records, "it is missing".to_owned())),
-            (Some(_), _) if !history.may_exist() => Err((Check::Records, "it exists".to_owned())),
-            (Some(_), Some(field)) => Err((Check::Access, format!("the retired field '{field}' shows"))),
+            (None, _) => Err((Check::Records, "record is missing".to_owned())),
+            (Some(_), _) if !history.may_exist() => Err((Check::Records, "record must not exist".to_owned())),
+            (Some(_), Some(field)) => Err((Check::Access, format!("retired field '{field}' is shown"))),
             _ if units.is_some_and(|units| units < 0) && !may_be_negative => {
-                Err((Check::Stock, format!("{units:?} are left")))
+                Err((Check::Stock, format!("stock is negative: {units:?}")))
             }
             _ => fields.iter().map(|(field, found)| history.judge(field, *found)).collect(),
         };

@@ -1,5 +1,7 @@
-//! The course of a mixed seed: between the drawn operations the archive moves, a follower falls behind, and a region
-//! loses its disks just after a change. Everything of the archive must be there after each step.
+//! The topology changes of a mixed seed. Between the random operations the idle tenant moves, a follower falls behind,
+//! and a region loses its disks just after a change.
+//!
+//! Invariant: the idle tenant's records, recordings and legal holds are verified after every round.
 
 use super::operator::Operator;
 use super::run::ARCHIVE;
@@ -10,7 +12,7 @@ use crate::topology::{Hazard, Loss, Round, Sequel};
 use serde_json::json;
 use std::time::Duration;
 
-/// The time after the last change in which points in time for a restore are noted.
+/// The time after the last change during which restore points are collected.
 const RESTORABLE_FOR: Duration = Duration::from_secs(4);
 /// The number of large records that a follower misses.
 const MISSED_RECORDS: usize = 40;
@@ -20,7 +22,7 @@ impl Operator {
         self.run.create_archive().await.map_err(no_service)?;
         for Round(operation, sequel, loss) in rounds {
             self.run.add_to_archive().await?;
-            self.note(&format!("next comes {operation:?}"));
+            self.note(&format!("next operation: {operation:?}"));
             Box::pin(self.perform(operation)).await?;
             if loss.is_some() {
                 self.spread_tenants().await?;
@@ -38,14 +40,15 @@ impl Operator {
             self.await_repair().await?;
             self.run.verify_archive().await?;
         }
-        // The model does not rewind the topology, and a point that is being noted may have begun earlier.
+        // The model does not rewind the topology, and the window of a restore point may have opened before the last
+        // change.
         tokio::time::sleep(2 * self.run.settings.skew).await;
         self.run.points.lock().clear();
         tokio::time::sleep(RESTORABLE_FOR).await;
         self.run.hold_in_archive().await
     }
 
-    /// Moves the archive to another region, if there is one and it is in this one.
+    /// Moves the idle tenant to another region, if it exists and is in this one.
     pub(super) async fn move_archive_from(&mut self, region: usize) -> Verdict {
         if self.run.archive.lock().agent.is_empty() || self.run.archive_node().region != region {
             return Ok(());
@@ -89,8 +92,8 @@ impl Operator {
         self.machines.lift().await.map_err(no_service)
     }
 
-    /// The archive's region loses all its disks. Without its backups, the archive must be refused until it is restored,
-    /// or until its loss is accepted.
+    /// Destroys all disks of the idle tenant's region. If the region comes back empty, it must refuse requests for the
+    /// tenant until that is restored, or its loss is accepted.
     async fn lose_disks(&mut self, restores: bool) -> Verdict {
         let run = std::sync::Arc::clone(&self.run);
         let node = run.archive_node();
@@ -122,17 +125,15 @@ impl Operator {
             return Ok(());
         }
         for call in [run.archive_call(Route::List, "files", ""), run.archive_call(Route::Recordings, "calls", "")] {
-            let is_refused = async || match run.attempt(node, &call).await {
-                Ok(served) => Ok(Err(format!("{ARCHIVE} has lost its only copy, and is served as {}", served.body))),
-                Err(why) => {
-                    if why.contains("data-missing") {
-                        Ok(Ok(()))
-                    } else {
-                        Err(why)
-                    }
-                }
+            // Returns `None` for the expected refusal. Other errors are retried.
+            let try_read = async || match run.attempt(node, &call).await {
+                Ok(served) => Ok(Some(served.body)),
+                Err(why) if why.contains("data-missing") => Ok(None),
+                Err(why) => Err(why),
             };
-            run.retry(&is_refused).await.flatten().map_err(|why| (Check::Losses, why))?;
+            if let Some(body) = run.retry(&try_read).await.map_err(|why| (Check::Losses, why))? {
+                return Err((Check::Losses, format!("{ARCHIVE} has lost its only copy, and is served as {body}")));
+            }
         }
         if let Some(restored) = self.machines.restore_tenant(ARCHIVE, node.region, &admin).await {
             restored.map_err(|why| (Check::Backups, why))?;

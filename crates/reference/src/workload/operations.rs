@@ -1,4 +1,7 @@
 //! Carries out the operations on the topology: chooses their nodes, regions and tenants, and updates the model.
+//!
+//! Invariant: the model marks a tenant as moving before the move is requested, and ends the move with the regions that
+//! the cluster then lists.
 
 use super::client::Client;
 use super::operator::{Operator, Twist};
@@ -16,14 +19,14 @@ const FENCED_FOR: Duration = Duration::from_secs(2);
 
 impl Operator {
     pub async fn take(&mut self, course: Course) -> Verdict {
-        // A plan succeeds once all nodes have agreed on their edition.
+        // A plan succeeds once all nodes have agreed on their feature version.
         self.must(Route::PlanChange.call(&[]).json(json!({"type": "rebalance"}))).await?;
         let view = self.must(Route::Topology.call(&[])).await?;
         self.learn(view);
         match course {
             Course::Operations(operations) => {
                 for operation in operations {
-                    self.note(&format!("next comes {operation:?}"));
+                    self.note(&format!("next operation: {operation:?}"));
                     Box::pin(self.perform(operation)).await?;
                     tokio::time::sleep(self.random.millis(0, 600)).await;
                 }
@@ -108,7 +111,7 @@ impl Operator {
     }
 
     pub(super) fn any<T: Copy>(&mut self, all: &[T]) -> T {
-        *self.random.pick(all).expect("an operation makes first what it chooses from")
+        *self.random.pick(all).expect("each operation first ensures that there are candidates")
     }
 
     pub(super) fn client(&self, tenant: usize) -> Client {
@@ -160,7 +163,7 @@ impl Operator {
         self.change(json!({"type": "rebalance"})).await.map(drop)
     }
 
-    /// Moves a tenant's partition to another group. Only the plans tell in which group it is.
+    /// Moves a tenant's partition to another group. Its current group shows only in the plans: that one has no steps.
     async fn move_partition(&mut self) -> Verdict {
         let groups = self.view.groups();
         let until = self.deadline();

@@ -1,4 +1,4 @@
-//! An operator who takes one change of the topology at a time through the API: plan, begin, follow.
+//! An operator who runs one topology change at a time through the API: plans it, starts it, and waits for its end.
 //!
 //! Faults last for a few seconds of each change. It then has to end, and every node has to learn of that.
 
@@ -15,17 +15,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The pause before the next look at the topology, or the next attempt.
+/// The interval between polls of the topology, and between retries.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The time after which no leader of the control group believes in a lost majority any more.
+/// The time after which a cut-off leader of the control group has noticed that it lost its majority.
 const CONTROL_LOST_AFTER: Duration = Duration::from_secs(6);
 /// The time that a region has for a write while it reaches no other.
 const ALONE_WITHIN: Duration = Duration::from_secs(10);
-/// The least time in which a change must end although it progresses, so that a copy cannot chase new rows for ever.
+/// The lower bound of the timeout for a whole change. It applies despite progress, so that a copy cannot chase new rows
+/// for ever.
 const CHANGE_WITHIN: Duration = Duration::from_secs(300);
 
-/// The longest time of a hazard, and the time for which it goes on once a change waits for its end.
+/// The longest duration of a hazard.
 const HAZARD_MAX: Duration = Duration::from_secs(40);
+/// The time for which a hazard continues once a change reports that it waits for it.
 const HAZARD_NOTICED: Duration = Duration::from_secs(2);
 
 /// An event in the middle of the next change.
@@ -46,7 +48,7 @@ pub struct Operator {
     destroyed: BTreeSet<Node>,
     /// The epoch of the list of nodes that the clients use.
     listed_epoch: u64,
-    /// The time at which the present hazards end at the latest.
+    /// The time at which the current hazards end at the latest.
     hazards_until: Option<Instant>,
     /// Whether files may lack copies because of a hazard.
     needs_repair: bool,
@@ -77,7 +79,7 @@ impl Operator {
         Instant::now() + self.run.settings.patience
     }
 
-    /// Waits before the next attempt, or gives up with the reason why the last one failed.
+    /// Sleeps before the next attempt, or fails with the last attempt's error if the deadline has passed.
     pub async fn pause(&self, until: Instant, why: String) -> Verdict {
         if Instant::now() >= until {
             return Err((Check::Progress, why));
@@ -108,7 +110,7 @@ impl Operator {
         }
     }
 
-    /// Takes a topology, unless a later one is known.
+    /// Stores the topology in a response, unless a later one is known.
     pub fn learn(&mut self, response: Response) {
         let view = View::of(&self.run, response.body);
         if view.epoch >= self.view.epoch {
@@ -121,7 +123,7 @@ impl Operator {
     }
 
     /// Gives the clients the nodes that one lists, and returns its epoch. A region of which none is listed keeps its
-    /// nodes, as it does for clients that have not asked again.
+    /// nodes, as it does for clients that have not refreshed their list.
     async fn list_nodes(&mut self, node: Node) -> Result<u64, String> {
         let list = self.ask(node, Route::Nodes.call(&[])).await?;
         let epoch = list.body["epoch"].as_u64().unwrap_or(0);
@@ -147,7 +149,7 @@ impl Operator {
 
     /// Makes a change. Returns whether it was carried out, and not cancelled.
     pub async fn change(&mut self, change: Value) -> Verdict<bool> {
-        self.note(&format!("asks for {change}"));
+        self.note(&format!("requests {change}"));
         let victim = change["node"].as_str().filter(|_| change["type"] == "remove_node");
         self.impose_hazards(victim.and_then(|name| self.run.node_named(name))).await?;
         let from = self.view.epoch;
@@ -157,7 +159,7 @@ impl Operator {
         let mut is_repeated = false;
         while let Err(why) = self.begin(&change, from, is_repeated).await {
             is_repeated = true;
-            self.pause(until, format!("{change} does not begin: {why}")).await?;
+            self.pause(until, format!("cannot start {change}: {why}")).await?;
         }
         match twist {
             Some(Twist::Cancel) => self.cancel().await,
@@ -175,7 +177,7 @@ impl Operator {
         let other = self.node();
         let victim = victim.filter(|node| !self.destroyed.contains(node));
         for hazard in super::hazards::draw(&self.run, &mut self.random, victim, other) {
-            self.note(&format!("imposes {:.40}", format!("{hazard:?}")));
+            self.note(&format!("injects {:.40}", format!("{hazard:?}")));
             self.needs_repair |= matches!(hazard, Hazard::Unreadable(_) | Hazard::LastCopies(..));
             self.hazards_until = Some(Instant::now() + HAZARD_MAX);
             self.machines.impose(hazard).await.map_err(|why| (Check::Service, why))?;
@@ -185,7 +187,7 @@ impl Operator {
 
     async fn lift_hazards(&mut self) -> Verdict {
         if self.hazards_until.take().is_some() {
-            self.note("lifts the hazards");
+            self.note("clears the hazards");
             self.machines.allow(Faults::None).await;
             self.machines.lift().await.map_err(|why| (Check::Losses, why))?;
             // Repair would look for lost files again only after a minute.
@@ -196,7 +198,7 @@ impl Operator {
         Ok(())
     }
 
-    /// Keeps the next loss from hitting files that a hazard has left with one copy.
+    /// Waits for the repair of files that a hazard has left with one copy, so that the next loss does not hit them.
     pub async fn await_repair(&mut self) -> Verdict {
         if std::mem::take(&mut self.needs_repair) {
             self.run.await_archive_files(self.run.archive_node()).await
@@ -205,10 +207,10 @@ impl Operator {
         }
     }
 
-    /// Plans and begins a change, unless an earlier attempt has begun one after the epoch `from`.
+    /// Plans and starts a change, unless an earlier attempt has started one after the epoch `from`.
     async fn begin(&mut self, change: &Value, from: u64, is_repeated: bool) -> Result<(), String> {
         let node = self.node();
-        // A plan brings its node up to date, so the look comes after it.
+        // A plan brings its node up to date, so the view is refreshed after it.
         let planned = self.ask(node, Route::PlanChange.call(&[]).json(change.clone())).await;
         if is_repeated {
             self.look(node).await?;
@@ -217,7 +219,7 @@ impl Operator {
             }
         }
         let plan = planned?.body;
-        self.note(&format!("begins {} with the steps {}", plan["title"], plan["steps"]));
+        self.note(&format!("starts {} with the steps {}", plan["title"], plan["steps"]));
         let body = json!({"epoch": plan["epoch"], "change": change, "accept_losses": self.expected_losses(&plan)});
         let begun = self.ask(node, Route::BeginChange.call(&[]).json(body)).await?;
         self.learn(begun);
@@ -306,7 +308,7 @@ impl Operator {
             return;
         };
         let losses = self.expected_losses(&plan);
-        // In a later epoch the change may have ended, and the request would begin it again.
+        // In a later epoch the change may have ended, and the request would start it again.
         if !losses.is_empty() && plan["epoch"] == self.view.epoch {
             let body = json!({"epoch": plan["epoch"], "change": change, "accept_losses": losses});
             let accepted = self.ask(node, Route::BeginChange.call(&[]).json(body)).await;
@@ -314,7 +316,7 @@ impl Operator {
         }
     }
 
-    /// Ends all faults, and waits until every node serves and has the present topology.
+    /// Ends all faults, and waits until every node serves and has the current topology.
     pub async fn spread(&mut self) -> Verdict {
         self.machines.allow(Faults::None).await;
         let epoch = self.view.epoch;

@@ -1,6 +1,7 @@
 //! Lists over several pages, counts, and the sum of the bank.
 //!
-//! A `Baseline` is the model's state when a request was sent, and a `History` the states that a record may have for it.
+//! A [`Baseline`] is the model's state when a request was sent, and a [`History`] has the states that a record may have
+//! for it.
 
 use super::client::{Baseline, Client, Level};
 use super::draw::{BALANCE, GROUPS};
@@ -132,7 +133,7 @@ impl Client {
         }
     }
 
-    /// Reads all keys and values of a table in one page, also those of records that nobody asks for.
+    /// Reads a whole table in one page, which also covers records that are rarely read by key.
     pub async fn read_all(&mut self) {
         let Some(table) = self.table(Role::Notes) else { return };
         let node = self.node();
@@ -225,13 +226,13 @@ impl Client {
                     // No cursor or index has a part in a list of all keys.
                     check = if is_one_page && matches!(query, Query::Prefix("")) { Check::Records } else { check };
                 }
-                Some(2..) if stays => wrong = Some((key.clone(), "comes twice")),
+                Some(2..) if stays => wrong = Some((key.clone(), "is listed twice")),
                 _ => {}
             }
         }
         drop(model);
         if let Some((key, what)) = wrong {
-            self.violation(check, baseline, &key, &format!("it {what} in {query:?}"));
+            self.violation(check, baseline, &key, &format!("record {what} in {query:?}"));
         }
     }
 

@@ -1,6 +1,7 @@
 //! A tenant whose agreement, restrictions and strict mode change, while its table and a copy are renamed and swapped.
 //!
-//! `officer` makes the changes, `reader` judges what the nodes show, and `setup` creates the tenant.
+//! `admin` makes the changes, `reader` checks what the nodes show, and `setup` creates the tenant. `settings` changes
+//! the cluster's stored settings in the same seeds.
 
 mod officer;
 mod reader;
@@ -14,7 +15,7 @@ pub(super) use setup::create;
 use super::run::Run;
 use crate::{Check, Feature};
 
-/// Completes the pending changes in a healthy cluster, and waits until every node responds by them.
+/// Completes the pending changes in a healthy cluster, and waits until every node enforces them.
 pub(super) async fn verify(run: &Run) -> Result<(), (Check, String)> {
     if !run.swarm.has(Feature::Protections) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Reads from one snapshot beside lists: lookups, exports, queries in SQL, and dry runs of a change of a table.
+//! Reads other than lists that use one snapshot: lookups, exports, SQL queries, and dry runs of a table change.
 
 use super::client::{Baseline, Client};
 use super::draw::{BALANCE, note_key};
@@ -65,7 +65,7 @@ impl Client {
         for key in &keys {
             let record = found.next_if(|record| key_of(record) == key);
             if record.is_none() && absent.next().is_none_or(|next| next != key) {
-                return self.violation(Check::Pages, &baseline, key, "a lookup does not have it in its place");
+                return self.violation(Check::Pages, &baseline, key, "missing or out of order in a lookup");
             }
             self.judge_record(&baseline, key, record);
         }
@@ -88,7 +88,8 @@ impl Client {
         }
         let later = self.model().writes.len();
         let mut records = items(&page, "records").to_vec();
-        // The session stays out of further pages: theirs is that of the first, whatever the region has by now.
+        // Later pages are sent without the session: they read the first page's snapshot, whatever the region has by
+        // now.
         let call = call.bearer(&self.tenant().agent);
         while let Some(token) = next_page(&page) {
             self.pause(0, 300).await;
@@ -100,7 +101,7 @@ impl Client {
         for record in &records {
             let write = self.model().writer_of(table, key_of(record), &record["fields"]["tag"]);
             if write.is_some_and(|write| write >= later) {
-                self.violation(Check::Atomicity, &baseline, key_of(record), "it was written after the export began");
+                self.violation(Check::Atomicity, &baseline, key_of(record), "written after the export started");
             }
             self.judge_record(&baseline, key_of(record), Some(record));
         }
@@ -144,7 +145,8 @@ impl Client {
         self.random.below(100) as i64
     }
 
-    /// Asks which records are in the way of a highest rank. Returns whether the node has checked them.
+    /// Dry-runs a maximum for `rank`, and checks the records that violate it. Returns whether the node has examined
+    /// them.
     pub async fn dry_run(&mut self, node: Node, table: usize) -> bool {
         // The route takes no session.
         self.session = None;
@@ -158,7 +160,7 @@ impl Client {
         let is_checked = check["complete"] == true && check["unchecked"] == json!([]);
         if is_checked {
             let keys: Vec<&str> = check["obstacles"].as_array().into_iter().flatten().map(key_of).collect();
-            self.judge_keys(Check::Pages, &baseline, Filter::Rank(most + 1), &keys, "the records in the way");
+            self.judge_keys(Check::Pages, &baseline, Filter::Rank(most + 1), &keys, "a dry run's obstacles");
         }
         is_checked
     }
@@ -175,7 +177,7 @@ impl Client {
         });
         drop(model);
         if let Some((key, count)) = wrong {
-            self.violation(check, baseline, &key, &format!("it is {count} times in {source} for {filter}"));
+            self.violation(check, baseline, &key, &format!("occurs {count} times in {source} for {filter}"));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Clients of buckets, through the routes of the Core API.
 //!
-//! `change` uploads, locks and removes, `read` reads and lists, `follow` consumes a feed, `judge` compares their
+//! `change` uploads, locks and removes, `read` reads and lists, `follow` consumes a feed, `check` compares their
 //! responses with the model, and `verify` checks all recordings and listens at the end.
 
 mod change;

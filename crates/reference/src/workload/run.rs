@@ -26,7 +26,7 @@ pub struct Settings {
     pub pause: Duration,
     /// The size of a large value, in bytes.
     pub large_bytes: usize,
-    /// The time that a healthy cluster has for anything that the workload waits for.
+    /// The timeout for anything that the workload waits for in a healthy cluster.
     pub patience: Duration,
 }
 
@@ -47,7 +47,7 @@ pub struct Report {
 /// The outcome of a request, as far as the client can know it.
 pub(super) enum Outcome {
     Done(Response),
-    /// The request was judged and refused.
+    /// The request was evaluated and refused.
     Refused(Response),
     /// Nothing happened, and nothing is learned.
     Unavailable,
@@ -100,7 +100,7 @@ impl Tenant {
     }
 }
 
-/// The tenant at rest of a mixed seed: it is in one region, and only the operator writes it, so nothing of it is in doubt.
+/// The idle tenant of a mixed seed. It is in one region and only the operator writes it, so its content is certain.
 #[derive(Clone, Default)]
 pub(super) struct Archive {
     pub(super) region: usize,
@@ -152,10 +152,11 @@ pub(super) struct Run {
     pub(super) first: Administrator,
     /// The second factors of all people, by login.
     pub(super) devices: Mutex<BTreeMap<String, Totp>>,
-    /// The present `Authorization` of those who have logged in again since their tenant was restored, by the first.
+    /// Maps the original `Authorization` header to the current one, for users who logged in again after their tenant
+    /// was restored.
     pub(super) renewed: Mutex<BTreeMap<String, String>>,
     pub(super) tenants: Vec<Tenant>,
-    /// The points in time at which a restore can be judged, the oldest first.
+    /// The points in time at which a restore can be checked, the oldest first.
     pub(super) points: Mutex<Vec<Point>>,
     pub(super) restores: u64,
     /// The number of nodes that each region had ever had when the last operator ended.
@@ -293,7 +294,7 @@ impl Run {
         }
     }
 
-    /// Sends a request once, and returns why it did not succeed.
+    /// Sends a request once. Any outcome but success is an error.
     pub(super) async fn attempt(&self, node: Node, call: &Call) -> Result<Response, String> {
         let sent = self.send_in_session(node, call).await;
         let why = match &sent {

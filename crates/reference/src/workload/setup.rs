@@ -1,4 +1,4 @@
-//! The beginning of a run, all through the API: accounts, retention times, tables, and their first records.
+//! Sets a run up through the API: accounts, retention times, tables, and their first records.
 
 use super::client::Client;
 use super::draw::{BALANCE, ITEMS, NOTE_KEYS, UNITS};
@@ -286,7 +286,7 @@ async fn fill(client: &mut Client, table: usize) -> Result<(), String> {
             (0..count).map(|account| (format!("a{account:03}"), counter("balance", BALANCE))).collect()
         }
     };
-    // Each item of the stock begins in a region of its own.
+    // Each item of the stock starts in a region of its own.
     for records in records.chunks(if role == Role::Stock { 1 } else { 128 }) {
         let put = |(key, change): &(String, Change)| Operation::new(table, key, change.clone(), Condition::Absent);
         client.switch_region();

@@ -1,4 +1,5 @@
-//! A client that repeats each request at the nodes that the cluster lists. None of its requests may fail for good.
+//! Checks availability with a client that retries each request at the nodes that the cluster lists. Every request must
+//! succeed within a timeout.
 
 use super::run::Run;
 use crate::{Check, Random, Route};

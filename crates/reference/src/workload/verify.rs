@@ -1,4 +1,4 @@
-//! The end of a run: in a healthy cluster at rest, every node must agree with the responses that clients got.
+//! The final checks of a run: in a healthy, idle cluster, every node must agree with the responses that clients got.
 
 use super::client::{Client, Level};
 use super::draw::{GROUPS, NEVER_MS};
@@ -14,14 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::Instant;
 
+/// The error is a violation: the check that failed, and a message.
 pub(super) type Verdict<T = ()> = Result<T, (Check, String)>;
 
 pub(super) fn no_service(why: String) -> (Check, String) {
     (Check::Service, why)
 }
 
-/// Waits for replication, then checks feeds, tables, erasures, recordings and convergence. Tenants and tables that are
-/// or may be discarded (`is_in_doubt`) are skipped. Legal holds end first, because they block expiry and erasure.
+/// Waits for replication, then checks feeds, tables, erasures, recordings and convergence. Tenants and tables that may
+/// be discarded are skipped. Legal holds are released first, because they block expiry and erasure.
 pub async fn all(run: &Arc<Run>, followers: Vec<Follower>) -> Verdict {
     let client = |tenant| Client::new(run, tenant, Random::new(run.swarm.seed, 0xf1a1));
     let (mut present, discarded): (Vec<Client>, Vec<Client>) =
@@ -90,7 +91,7 @@ async fn await_tenant_erasure(client: &Client) -> Verdict {
             .map(drop)
             .ok_or(format!("{name} is not erased: {erasure:?}"))
     };
-    // A hold that was asked for without a response may have come after the deletion, and cannot be ended any more.
+    // A hold that was requested without a response may have come after the deletion, and cannot be ended any more.
     if !client.model().may_be_held {
         run.retry(&has_ended).await.map_err(|why| (Check::Removal, why))?;
         run.report.lock().erased.push(format!("{name}~"));
@@ -121,7 +122,7 @@ impl Client {
         self.run.must_send(node, &self.hold(None)).await.map(drop).map_err(no_service)
     }
 
-    /// Reads a whole list at a node, and judges it.
+    /// Reads a whole list at a node, and checks it.
     async fn list(&mut self, node: Node, table: usize, query: Query) -> Verdict<Vec<Value>> {
         let call = query.of(self.call(Route::List, table, "")).query("limit", 500);
         let until = Instant::now() + self.run.settings.patience;

@@ -62,7 +62,7 @@ impl View {
         self.members.iter().flat_map(|member| &member.groups).max().map_or(1, |last| last + 1)
     }
 
-    /// Returns the titles of the latest changes that the cluster has begun by itself.
+    /// Returns the titles of the latest changes that the cluster has started by itself.
     pub fn healed(&self) -> Vec<&str> {
         let all = list(&self.body["finished"]).iter().chain([&self.body["running"]]);
         all.filter(|change| change["by"] == HEALER).filter_map(|change| change["title"].as_str()).collect()
@@ -77,7 +77,7 @@ impl View {
         self.body["running"]["id"].as_u64().filter(|_| self.body["running"]["by"] != HEALER)
     }
 
-    /// Returns the change that has begun after an epoch, once it has ended.
+    /// Returns the change that has started after an epoch, once it has ended.
     pub fn ended_after(&self, epoch: u64) -> Option<&Value> {
         list(&self.body["finished"]).iter().find(|change| change["id"].as_u64() > Some(epoch) && change["by"] != HEALER)
     }

@@ -1,7 +1,7 @@
 //! A consumer of the change feed with a filter and images, which keeps the set of matching records as a wallboard does.
 //!
 //! It fills the set from a list, applies `matches` of each change, and compares the set with the model whenever it has
-//! read all changes. It begins anew after a restore or the loss of a region, and when its changes are purged.
+//! read all changes. It starts again after a restore or the loss of a region, and when its changes are purged.
 
 use super::client::{Baseline, Client, Level};
 use super::pages::key_of;
@@ -86,7 +86,7 @@ impl Client {
         // The effects of a snapshot show before their changes are delivered.
         if !self.may_be_partial(&self.model()) {
             let keys: Vec<&str> = board.keys.iter().map(String::as_str).collect();
-            self.judge_keys(Check::Feed, &baseline, board.filter, &keys, "a follower's set");
+            self.judge_keys(Check::Feed, &baseline, board.filter, &keys, "a wallboard");
         }
         Some(board)
     }

@@ -1,8 +1,8 @@
-//! Sends writes, enters them in the model, and judges their responses.
+//! Sends writes, enters them in the model, and checks their responses.
 //!
-//! `begin` enters a write before it is sent, `acknowledge` and `judge_refusal` judge the response. A `Baseline` is the
-//! model's state when the request was sent: `applied` and `seen` are the writes that it must see. A table's
-//! `constraint` is its minimum (stock), or that it is strong: all its writes go through the home region, `regions[0]`.
+//! `Client::begin` enters a write before it is sent; `Client::acknowledge` and `Client::judge_refusal` check the
+//! response. A [`Baseline`] is the model's state when the request was sent, with the writes that it must see. A table's
+//! constraint is its minimum (stock), or that it is strong: all its writes go through the home region.
 
 use super::client::{Baseline, Client};
 use super::run::Outcome;
@@ -268,7 +268,7 @@ impl Client {
             model.writes[sending.id].is_remote = true;
             let regions = self.tenant().regions();
             if sending.remote + 1 == regions.len() && baseline.is_in_place(&model) {
-                regions.into_iter().for_each(|one| model.apply(one, &baseline.applied));
+                regions.into_iter().for_each(|region| model.apply(region, &baseline.applied));
             }
         }
         drop(model);
@@ -278,7 +278,7 @@ impl Client {
             let result = response.body["results"].get(index).unwrap_or(&response.body);
             self.judge_generated(&sending.baselines[index], &one.key, result["key"].as_str().unwrap_or_default());
         }
-        // A returned record is judged like a read, and a counter that was just set must show exactly that value.
+        // A returned record is checked like a read, and a counter that was just set must show exactly that value.
         if let (Some(fields), [operation]) = (response.body["record"]["fields"].as_object(), &sending.operations[..]) {
             self.judge_record(&baseline, &operation.key, Some(&response.body["record"]));
             let is_other = |(name, found): &(&String, &Value)| {

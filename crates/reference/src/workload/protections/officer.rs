@@ -38,7 +38,7 @@ pub async fn complete(run: &Run) -> Result<(), String> {
         let attempt = async || {
             turn(run, node, rule).await;
             if run.protected.model.lock().of(rule).is_pending {
-                Err(format!("{rule:?} stays as it is"))
+                Err(format!("cannot toggle protection {rule:?}"))
             } else {
                 Ok(())
             }
@@ -86,7 +86,8 @@ async fn turn(run: &Run, node: Node, rule: Rule) {
     }
 }
 
-/// Sends a change, and again after the approval that it asks for. In strict mode, one that `is_guarded` must use one.
+/// Sends a change, approves its proposal if there is one, and sends it again. In strict mode, a change with
+/// `is_guarded` must not succeed without an approval.
 async fn submit(run: &Run, node: Node, call: Call, is_guarded: bool) -> Outcome {
     let tenant = &run.protected;
     let request = format!("{} {}", call.request.path, json!(call.request.body));

@@ -1,4 +1,4 @@
-//! The clients of the protected tenant. Each response shows some protections as on or off, which the model judges.
+//! The clients of the protected tenant. Each response shows some protections as on or off, which the model checks.
 
 use super::setup::{CARD, KEYS, TABLES, draw};
 use crate::model::protection::Rule;
@@ -7,7 +7,7 @@ use crate::{Check, Node, Random, Response, Route};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// [`Route::Count`] is asked by a person without a second factor, the others by the service account.
+/// A person without a second factor sends [`Route::Count`]; the service account sends the others.
 const ROUTES: [Route; 7] =
     [Route::Get, Route::Patch, Route::Versions, Route::List, Route::Lookup, Route::Transact, Route::Count];
 

@@ -1,4 +1,4 @@
-//! Administrators who change the stored settings at once. No acknowledged file is lost, by a fault or a restore.
+//! Administrators who change the stored settings concurrently. No fault or restore may lose an acknowledged file.
 
 use crate::workload::run::{Outcome, Run};
 use crate::{Check, Node, Random, Route};

@@ -55,7 +55,7 @@ impl Client {
         let (name, number) = {
             let mut model = self.model();
             let all = &mut model.recordings;
-            // Another thread may have closed the name since it was chosen.
+            // Another thread may have retired the name since it was chosen.
             let name = name.filter(|name| !all.versions[*name].is_closed).unwrap_or(all.versions.len());
             (name, all.add(Version { bucket, name, size, region, sent, locks, ..Version::default() }))
         };
@@ -137,7 +137,7 @@ impl Client {
         }
     }
 
-    /// Asks for a retention beyond the bucket's longest lock.
+    /// Requests a retention beyond the bucket's longest lock, which must be refused.
     pub(super) async fn exceed_lock(&mut self, number: usize) {
         let body =
             json!({"retention": {"mode": "compliance", "until_ms": self.run.cluster.unix_ms() + 400 * RETENTION_MS}});

@@ -1,4 +1,4 @@
-//! A consumer of a bucket's feed, which moves between regions. It begins anew after a loss, a restore or a move.
+//! A consumer of a bucket's feed, which moves between regions. It starts again after a loss, a restore or a move.
 
 use super::request::Asked;
 use crate::model::recording::{Bucket, Version};
@@ -52,7 +52,8 @@ impl Client {
         }
     }
 
-    /// `whole` is the request, if the response has all that its region had acknowledged before it.
+    /// Checks a page of the feed, and advances the cursor. `whole` is the request's context, if the page reaches
+    /// all that the region had acknowledged before the request.
     // Invariant (recordings): The feed of a bucket has every upload once, and before its removal.
     fn take_changes(
         &self,

@@ -15,7 +15,7 @@ impl Client {
         self.run.violation(check, &format!("{node}: {tag} {why}"));
     }
 
-    /// Judges the description of a version, and returns its number. Markers and replaced versions say nothing.
+    /// Checks the description of a version, and returns its number. Markers and replaced versions say nothing.
     pub(super) fn judge_view(&self, asked: Asked, view: &Value) -> Option<usize> {
         if view["marker"] == true || view["replaced"] == true {
             return None;
@@ -144,7 +144,7 @@ impl Client {
         known.inspect(|number| self.judge_shown(asked, *number))
     }
 
-    /// Judges a successful request to remove a version. It proves a removal only if the region `by` had the version.
+    /// Checks a successful request to remove a version. It proves a removal only if the region `by` had the version.
     /// Returns whether it does.
     // Invariant (recordings): An acknowledged hold or retention prevents every purge and erasure.
     pub(super) fn judge_removed(&self, asked: Asked, number: usize, by: usize) -> bool {

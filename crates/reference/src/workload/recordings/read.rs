@@ -26,7 +26,7 @@ impl Client {
         let _ = self.read_content(number, is_by_id, range).await;
     }
 
-    /// Reads and judges bytes. Only a read by id has the range. The error says why there was nothing to judge.
+    /// Reads and checks bytes. Only a read by id has the range. The error says why there was nothing to check.
     pub(super) async fn read_content(
         &mut self,
         number: usize,
@@ -103,7 +103,7 @@ impl Client {
         self.list_versions(asked, version.bucket, &self.folder(version.name), limit).await;
     }
 
-    /// Lists and judges the versions whose names have a prefix. Returns `None` unless it got all pages.
+    /// Lists and checks the versions whose names have a prefix. Returns `None` unless it got all pages.
     pub(super) async fn list_versions(&self, asked: Asked, bucket: Bucket, prefix: &str, limit: u64) -> Option<()> {
         let call = Route::Recordings.call(&[self.tenant().name, bucket.name]).bearer(&self.tenant().agent);
         let call = call.query("prefix", prefix).query("versions", true).query("limit", limit);

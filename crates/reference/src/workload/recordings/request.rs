@@ -10,10 +10,10 @@ use std::time::Duration;
 
 /// The number of folders over which the names are spread, so that a list can have a few of them.
 const FOLDERS: usize = 6;
-/// The number of latest uploads that get half of all requests, so that those meet.
+/// The number of latest uploads that get half of all requests, so that requests collide.
 const RECENT: usize = 6;
 
-/// The circumstances in which a request was sent.
+/// The target of a request about recordings, and the model's state when it was sent.
 #[derive(Clone, Copy)]
 pub(super) struct Asked {
     pub(super) node: Node,
@@ -51,7 +51,7 @@ impl Client {
         count.checked_sub(1 + self.random.index(among))
     }
 
-    /// Returns the beginning of the names in a folder. Like all values of a tenant, it begins with `TENANT~`.
+    /// Returns the prefix of the names in a folder. Like all values of a tenant, it starts with `TENANT~`.
     pub(super) fn folder(&self, name: usize) -> String {
         format!("{}~calls/{}/", self.tenant().name, name % FOLDERS)
     }
@@ -80,7 +80,7 @@ impl Client {
         Some(self.by_name(route, version).query("version", id))
     }
 
-    /// Notes the state before a request to any node of the client's region.
+    /// Picks a node of the client's region, and captures the state before a request to it.
     pub(super) fn ask(&mut self) -> Asked {
         let node = self.node();
         let home = self.tenant().home();
@@ -88,7 +88,8 @@ impl Client {
         Asked { node, sent: self.run.now(), home, losses: model.losses, epoch: model.recordings.epoch }
     }
 
-    /// Sends a request that is well formed. Returns its response if that is a success, or a refusal by the state.
+    /// Sends a valid request. Returns the response if it is a success, or a refusal that the cluster's state may
+    /// explain.
     pub(super) async fn exchange(&self, asked: Asked, call: &Call) -> Option<Response> {
         match self.run.send(asked.node, call).await {
             Outcome::Done(response) => Some(response),

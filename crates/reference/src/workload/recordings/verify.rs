@@ -62,7 +62,7 @@ impl Client {
     async fn listens_are_recorded(&self) -> Result<(), String> {
         let regions = self.tenant().regions();
         let mut listens = self.model().recordings.listens.clone();
-        // A region that the tenant has left may have erased its past.
+        // A region that the tenant has left may have erased its history.
         listens.retain(|(region, _), _| regions.contains(region) && !self.model().left.contains(region));
         for region in &regions {
             // An entry is found at a node once that has applied it.
