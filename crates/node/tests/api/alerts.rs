@@ -21,7 +21,7 @@ async fn a_page_token_of_alerts_is_of_what_was_asked() {
     let next = client.get(&format!("/v1/alerts?limit=1&severity=high&page_token={token}")).await;
     assert_eq!((next.status, next.json()["next_page_token"].is_null()), (StatusCode::OK, true));
     let other = client.get(&format!("/v1/alerts?limit=1&severity=low&page_token={token}")).await;
-    assert_eq!(other.status, 422, "a token of another question");
+    assert_eq!(other.status, 422, "the token belongs to another filter");
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,7 +49,7 @@ async fn rules_are_listed_page_by_page() {
     let token = first["next_page_token"].as_str().unwrap();
     let last = client.get(&format!("/v1/detection/rules?limit=2&page_token={token}")).await.json();
     assert_eq!((last["rules"][0]["id"].as_str(), last["next_page_token"].is_null()), (Some("r2"), true));
-    assert_eq!(client.get(&format!("/v1/alerts?limit=2&page_token={token}")).await.status, 422, "of another list");
+    assert_eq!(client.get(&format!("/v1/alerts?limit=2&page_token={token}")).await.status, 422, "wrong list");
     for wrong in ["limit=0", "limit=501", "tenant=acme"] {
         let response = client.get(&format!("/v1/detection/rules?{wrong}")).await;
         assert!(response.status == 400 || response.status == 422, "{wrong}: {}", response.status);
@@ -82,7 +82,7 @@ async fn dead_letters_are_chosen_or_all_are_and_never_by_saying_nothing() {
     let folder = pipeline::runtime::dead_letters_folder(&siem::ingest::topology::folder(&client.data));
     let mut letters = DeadLetters::open(&folder, &encryption::Files::plain(), BYTES_MAX).unwrap();
     letters.append(&["fields", "fields", "fields", "syslog"].map(letter)).unwrap();
-    // These letters hold samples, so a replay leaves those that it has chosen, and counts them.
+    // These letters hold only samples, so a replay cannot resend them, and counts the selected ones in `stay`.
     for (body, status, chosen) in [
         (json!({"node": "eu-1", "ids": ["1-2", "1-3"]}), 200, Some(2)),
         (json!({"node": "eu-1", "component": "fields", "code": letter("").code}), 200, Some(3)),

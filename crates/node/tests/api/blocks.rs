@@ -53,7 +53,7 @@ async fn listed(client: &Client) -> Vec<String> {
     list.text().lines().map(str::to_owned).collect()
 }
 
-/// Has an alert block an address, and returns the list that has it.
+/// Raises an alert that blocks an address, and returns the blocklist once it contains the address.
 async fn block(client: &Client, address: &str) -> Vec<String> {
     send(client, 0, address, 0).await;
     until(async || Some(listed(client).await).filter(|list| list.iter().any(|one| one == address))).await

@@ -12,7 +12,7 @@ use std::ops::Range;
 
 const STEPS: usize = 12;
 
-/// Plays the history of a seed, and returns the routes on which an account that may see the marker has seen it.
+/// Runs the history of a seed, and returns the routes that showed the marker to an account that may see it.
 async fn play(seed: u64) -> Result<BTreeSet<&'static str>, String> {
     let mut history = Box::pin(History::begin(seed)).await;
     let checked = async {

@@ -1,4 +1,4 @@
-//! Changes of tables, keys and retention need a second person, and releases a signer.
+//! Tests of change control: changes of tables, keys and retention need a second person, and releases need a signer.
 
 use crate::fixture::Answer;
 use crate::globex::{Globex, accepted, assert_refused};
@@ -48,7 +48,7 @@ async fn keys_wait_for_a_second_person_and_a_hold_does_not() {
     globex.propose("carol", "PATCH /v1/retention", json!({"holds": [{"tenant": "globex", "reason": null}]})).await;
 }
 
-/// Gives the platform's `aud` a grant of the group `signers`, and returns that access.
+/// Gives the platform's `aud` a grant of the group `signers`, and returns it.
 async fn appoint_signer(globex: &Globex) -> Value {
     let policy = json!({"needs": [], "groups": {"signers": {"owner": "carol", "roles": [], "purposes": ["release"]}},
         "offices": {"cto": [{"holder": "sol"}]}});

@@ -1,4 +1,4 @@
-//! A change touches only what it names, and one that is based on an old version is refused.
+//! Tests of changes to tables, accounts and registers: each touches only what it names, and fails on a stale ETag.
 
 use crate::fixture::{Client, until};
 use crate::globex::{accepted, assert_refused};

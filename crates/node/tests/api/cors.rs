@@ -29,7 +29,7 @@ async fn a_page_of_a_known_origin_may_call() {
         assert_eq!(response.header("access-control-allow-headers"), "authorization,content-type,if-match");
     }
     let refused = client.send("GET", "/v1/me", &[("origin", APP)], "").await;
-    assert_eq!((refused.status.as_u16(), refused.header("access-control-allow-origin")), (401, APP), "it may know why");
+    assert_eq!((refused.status.as_u16(), refused.header("access-control-allow-origin")), (401, APP), "also for errors");
 }
 
 #[tokio::test(start_paused = true)]
@@ -44,5 +44,5 @@ async fn other_pages_may_not_and_hear_why() {
         assert!(!response.headers.contains_key("access-control-allow-origin"));
     }
     let plain = client.send("OPTIONS", "/v1/me", &[], "").await;
-    assert_eq!(plain.kind(), "method-not-allowed", "a question of no browser");
+    assert_eq!(plain.kind(), "method-not-allowed", "OPTIONS without Origin is no preflight");
 }

@@ -1,4 +1,5 @@
-//! Tests of deadlines: what each login sees in the status, and that doing as it says keeps everything working.
+//! Tests of deadlines: which ones each login sees in the status, and that following its advice keeps everything
+//! working.
 
 use crate::fixture::PASSWORD;
 use crate::globex::{Globex, accepted, assert_refused, new_program};
@@ -29,7 +30,7 @@ impl Globex {
         self.deadlines(who).await.into_iter().find(|one| one["kind"] == kind)
     }
 
-    /// Returns the reminders of the audit log from which the rules make more than a low alert.
+    /// Returns the reminders in the audit log for which the rules raise more than a low alert.
     fn alarms(&self) -> Vec<String> {
         let node = &self.client.node;
         let drafts = reminders::drafts(&node.control(), node.local.id, node.now_ms()).into_iter();
@@ -39,7 +40,7 @@ impl Globex {
             .collect()
     }
 
-    /// Sends the request of a command line, as the program would. A second person may be needed first.
+    /// Sends the request of a command line, as `holdfast` would. It may only open a proposal.
     async fn run(&self, who: &str, line: &str) {
         let line = line.replace("'Renews grant ", "'");
         let words: Vec<&str> = line.strip_prefix("holdfast ").unwrap().split(' ').collect();
@@ -111,7 +112,7 @@ impl Globex {
         self.client.node.propose_control(&ControlCommand::UpdateUser { account, draft }).await.unwrap();
     }
 
-    /// Lets everybody do what the status says, until it says nothing more.
+    /// Lets everybody run the commands that their status suggests, until it suggests none.
     async fn do_as_told(&self) {
         let mut told = Vec::new();
         for _ in 0..8 {
@@ -172,7 +173,7 @@ async fn doing_what_the_status_says_once_a_month_keeps_services_working_for_over
         assert_eq!(
             globex.alarms(),
             ["access.overdue logs/failed-logins/r1"],
-            "month {month}: only a weekly duty is missed"
+            "month {month}: only the weekly review is missed"
         );
         globex.do_as_told().await;
         assert_eq!(globex.alarms(), [""; 0], "month {month}");

@@ -65,7 +65,7 @@ impl Acme {
         self.directory.json("PATCH", path, &[], json!({"Operations": operations})).await
     }
 
-    /// Begins a login as the command line does.
+    /// Starts a login as the command line does.
     async fn options(&self) -> Value {
         let start = json!({"provider": "acme", "redirect_uri": "http://127.0.0.1:7/callback"});
         expect(200, &self.alice.anonymous().post("/v1/sessions/oidc/options", start).await)
@@ -89,7 +89,7 @@ impl Acme {
     }
 }
 
-/// An OpenID provider without a login page: a code, which is also the access token, contains the answers to it.
+/// An OpenID provider without a login page. A code is also the access token, and contains the claims to return.
 struct Provider {
     issuer: String,
     key: SigningKey,

@@ -1,4 +1,5 @@
-//! The rules about recipients, categories, retention and holds reach copies, recordings and the audit log.
+//! Tests that the rules about recipients, categories, retention and legal holds also apply to table copies, recordings
+//! and the audit log.
 
 use crate::fixture::{Client, RECORD, RECORDS, until};
 use crate::globex::{accepted, assert_refused};
@@ -18,7 +19,7 @@ use std::time::Duration;
 
 const TENANT: &str = "/v1/tenants/acme";
 
-/// Lets days pass, and a round of purging.
+/// Lets days pass, and waits for a round of purging.
 async fn wait_days(client: &Client, days: u64) {
     client.skip(days * DAY_MS).await;
     tokio::time::sleep(Duration::from_secs(660)).await;

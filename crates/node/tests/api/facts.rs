@@ -1,4 +1,4 @@
-//! The measures compare facts from different sources, and people find their signatures in one list.
+//! Tests of measures that cross-check facts from different sources, and of the inbox of pending signatures.
 
 use crate::globex::{Globex, accepted, assert_refused};
 use model::duration::DAY_MS;

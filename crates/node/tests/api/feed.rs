@@ -104,7 +104,7 @@ fn is_stale(answer: &Answer) -> bool {
     answer.json()["stale"] == true
 }
 
-/// Checks that live views have to list again, and that other consumers go on, and are told unless they decline.
+/// Checks that live views get 410, and that other consumers continue with `stale`, unless they send `live=false`.
 async fn assert_outdated(client: &Client, position: &str) {
     assert_eq!(ask(client, position, "live=true").await.status, 410);
     for (query, stale) in [(NOT_ENDED, true), ("limit=9", true), ("filter=state%3Da&live=false", false)] {

@@ -1,4 +1,4 @@
-//! Stored values whose field has got another type, merge rule or minimum, also while regions write and erase.
+//! Tests of stored values whose field gets another type, merge rule or minimum, also while regions write and erase.
 
 use crate::fixture::{Client, RECORD, RECORDS, until};
 use crate::restrictions::ok;

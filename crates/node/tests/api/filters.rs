@@ -1,4 +1,4 @@
-//! An empty list means that there is nothing: other filters are understood, refused or explained.
+//! Tests that an empty list is never misleading: a filter that cannot match is refused, or explained in a note.
 
 use crate::fixture::Client;
 use crate::globex::{accepted, assert_refused};

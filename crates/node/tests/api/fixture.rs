@@ -1,7 +1,8 @@
 //! Nodes in memory with virtual time, and clients that send requests to their routers without a socket.
 //!
 //! The tenant `acme` has the table `calls`, and the users alice and bob, who manage its tables and records. carol
-//! administers, monitors and audits the platform. The fuzz target `requests` includes this file.
+//! administers, monitors and audits the platform. The fuzz target `requests` and the example `controls_cost` include
+//! this file.
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -232,7 +233,7 @@ impl Client {
         }
     }
 
-    /// Moves the calendar of all nodes ahead, without running their timers.
+    /// Advances the wall clock of all nodes, without running their timers.
     pub async fn skip(&self, ms: u64) {
         self.clock.1.fetch_add(ms, Ordering::Relaxed);
         // A node believes its clock only once an entry of its log has that time.
@@ -290,7 +291,7 @@ impl Client {
         until(async || are_ready(self.get(table).await.json()).then_some(())).await;
     }
 
-    /// Returns a client with a new session of this user, who has shown a second factor.
+    /// Returns a client with a new session of this user, as if logged in with a second factor.
     pub fn of(&self, login: &str) -> Self {
         let control = self.node.control();
         let now_ms = self.node.now_ms();
@@ -300,7 +301,7 @@ impl Client {
         Self { bearer: Some(issued.token), ..self.clone() }
     }
 
-    /// Returns a client of the user whose roles reach a path.
+    /// Returns a client of a user who may access a path.
     pub fn permitted(&self, path: &str) -> Self {
         self.of(if path.starts_with("/v1/tenants/acme/") { "alice" } else { "carol" })
     }
@@ -367,7 +368,7 @@ pub async fn until<T>(mut check: impl AsyncFnMut() -> Option<T>) -> T {
         if let Some(found) = check().await {
             return found;
         }
-        assert!(Instant::now() < end, "the condition never held");
+        assert!(Instant::now() < end, "timed out waiting for the condition");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

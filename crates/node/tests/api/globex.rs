@@ -1,15 +1,15 @@
-//! The tenant `globex`, which works by the access workflow. It begins without strict mode.
+//! The tenant `globex`, whose people get their rights by access requests. It starts without strict mode.
 //!
 //! | login | is |
 //! |---|---|
 //! | ada | an administrator, and the owner of the service account `directory` |
-//! | hal | an administrator, the CIO, olga's deputy, pat's superior, and in the group `helpdesk` (access 3) |
+//! | hal | an administrator, the CIO, olga's deputy, pat's superior, and in the group `helpdesk` (grant 3) |
 //! | olga, carl, sue | the owner of all groups, the CTO, and the superior of the others |
 //! | sam | the owner of the service account `billing`, which writes both tables |
-//! | mia | in the group `payroll` (access 1), and linked to the identity provider |
-//! | otto | in the group `calls` (access 2) |
-//! | ivy | in the group `auditors` (access 4) |
-//! | pat | a person without access |
+//! | mia | in the group `payroll` (grant 1), and linked to the identity provider |
+//! | otto | in the group `calls` (grant 2) |
+//! | ivy | in the group `auditors` (grant 4) |
+//! | pat | a person without a grant |
 //! | carol, sol, aud | the platform's only administrator, its SOC and its auditor |
 
 use crate::fixture::{Answer, Client};
@@ -28,10 +28,10 @@ use transport::MemoryNetwork;
 pub const MARKER: &str = "marker-of-a-salary";
 /// The network of all clients.
 pub const NETWORK: &str = "192.0.2.0/24";
-/// A password for administrators to give.
+/// The initial password that administrators set for other users.
 pub const GIVEN: &str = "Correct-Horse-7-Battery";
 pub const STRICT: &str = "PATCH /v1/tenants/globex/strict";
-/// The number of accesses that the tenant begins with.
+/// The number of grants that the tenant starts with.
 pub const ACCESSES: u64 = 4;
 
 pub struct Globex {
@@ -227,7 +227,7 @@ impl Globex {
         self.send(by, &request, json!({"act": act, "hash": access["hash"]})).await
     }
 
-    /// Takes one of sue's people through the whole workflow.
+    /// Requests, approves and grants a group for a person whose superior is sue.
     pub async fn grant(&self, login: &str, group: &str) {
         let access = accepted(&self.request(login, group).await);
         for (by, act) in [("sue", "approve"), ("carl", "approve"), ("olga", "grant")] {
@@ -253,7 +253,7 @@ impl Globex {
         self.ok(who, request, body).await
     }
 
-    /// Returns the successful acts that the tenant's auditor finds with a query, oldest first.
+    /// Returns the successful audit events that the tenant's auditor finds with a query, oldest first.
     pub async fn entries(&self, query: &str) -> Vec<Value> {
         let list = self.ok("ivy", &format!("GET /v1/audit/entries?limit=500&{query}"), Null).await;
         let events = list["entries"].as_array().unwrap().iter().rev().map(|entry| entry["event"].clone());

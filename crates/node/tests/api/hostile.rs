@@ -108,7 +108,7 @@ fn json() -> impl Strategy<Value = serde_json::Value> {
     })
 }
 
-/// Sends a request as a user who may, and checks that the response is a success or a client's problem.
+/// Sends a request as an authorised user, and checks that the response is a success or a 4xx problem.
 async fn check(client: &Client, request: Builder, body: impl Into<Body>) {
     let request = request.body(body.into()).unwrap();
     let response = client.permitted(request.uri().path()).request(request).await;
@@ -118,7 +118,7 @@ async fn check(client: &Client, request: Builder, body: impl Into<Body>) {
     }
 }
 
-/// Begins a request to one of [`PLACES`].
+/// Starts building a request to one of [`PLACES`].
 fn to(place: usize, content_type: &str) -> Builder {
     Request::builder().method(PLACES[place].0).uri(PLACES[place].1).header("content-type", content_type)
 }

@@ -1,4 +1,4 @@
-//! Processing on instructions: an agreement narrows every way to a tenant's values.
+//! Tests of processing agreements: an agreement limits every route to a tenant's values by purpose and category.
 
 use crate::globex::{Globex, MARKER, assert_refused};
 use model::duration::DAY_MS;

@@ -1,4 +1,4 @@
-//! Requests while a leader hands over.
+//! Tests of requests during a transfer of leadership.
 
 use crate::fixture::Client;
 use machine::control::ControlCommand;

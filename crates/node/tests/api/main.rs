@@ -1,4 +1,4 @@
-//! Tests of the Core API against nodes in memory.
+//! Tests of the Core API against nodes in memory. Read `fixture` first; `globex` adds a tenant with an access policy.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod alerts;

@@ -1,4 +1,4 @@
-//! Tests for the state of the measures: each kind of check turns red, and silence is not green.
+//! Tests for the state of the measures: each kind of check can fail, and missing results do not count as passed.
 
 use crate::fixture::{BEGIN_MS, Client};
 use crate::globex::{Globex, accepted};

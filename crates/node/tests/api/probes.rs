@@ -1,4 +1,4 @@
-//! Tests for the probes: they pass on a sound node, turn red with their guard off, and disturb nobody.
+//! Tests for the probes: they pass on a correct node, fail without their guard, and affect no other tenant.
 
 use crate::fixture::{Client, until};
 use crate::globex::{GIVEN, accepted, assert_refused};

@@ -69,7 +69,7 @@ async fn bodies_of_another_type_shape_or_size_are_refused() {
     let endless = futures::stream::repeat_with(|| Ok::<_, std::io::Error>(bytes::Bytes::from_static(&[b' '; 65536])));
     let body = axum::body::Body::from_stream(endless);
     let response = client.send("PUT", RECORD, &[("content-type", "application/json")], body).await;
-    assert_eq!(response.kind(), "too-large", "not believed, but counted");
+    assert_eq!(response.kind(), "too-large", "a streamed body is limited too");
 }
 
 #[tokio::test(start_paused = true)]

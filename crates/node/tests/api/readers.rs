@@ -1,4 +1,4 @@
-//! The answer to "who has read this person?".
+//! Tests of the report that lists the accounts which have read a data subject's records and recordings.
 
 use crate::fixture::{Client, RECORD, RECORDS, until};
 use crate::globex::{accepted, assert_refused};

@@ -145,7 +145,7 @@ async fn wrong_headers_and_parameters_are_named() {
         assert_eq!((response.status.as_u16(), at.as_str()), (422, name), "{value}");
     }
     let both = [("if-match", "*"), ("if-none-match", "*")];
-    assert_eq!(client.put(RECORD, &both).await.status, 412, "there and not there");
+    assert_eq!(client.put(RECORD, &both).await.status, 412, "contradictory preconditions");
     for query in ["limit=0", "limit=501", "limit=-1", "limit=1&limit=2", "level=best", "level=session", "fields=a,,b"] {
         assert_eq!(client.get(&format!("{RECORDS}?{query}")).await.status, 422, "{query}");
     }

@@ -1,4 +1,4 @@
-//! Agreements and restrictions together with cut-off regions, copies of tables, legal holds and feeds.
+//! Tests that agreements and restrictions hold with cut-off regions, table copies, legal holds and feeds.
 
 use crate::fixture::{Client, RECORDS, until};
 use crate::globex::{accepted, assert_refused, send};
@@ -9,7 +9,7 @@ use transport::MemoryNetwork;
 
 const CALLS: &str = "/v1/tenants/acme/tables/calls";
 const STEP: &str = "/v1/subject-requests/t-1";
-/// The value of the field `b`, which is not instructed.
+/// The value of the field `b`, whose category the agreement does not allow.
 const CARD: &str = "marker-of-a-card";
 
 async fn put(alice: &Client, entry: &str, fields: Value) {

@@ -36,7 +36,8 @@ pub async fn copy_calls(alice: &Client) {
     until(async || alice.node.control().tenant("acme").unwrap().table("before").map(drop)).await;
 }
 
-/// Returns the number of routes for reading a tenant that show the secret. New routes are among them by themselves.
+/// Counts the read routes of a tenant that show the secret. They come from the OpenAPI document, so new ones are
+/// covered.
 async fn showing(alice: &Client, position: &str) -> usize {
     let mut count = 0;
     for (path, _) in DOCUMENT["paths"].as_object().unwrap().iter().filter(|(path, _)| path.contains("{tenant}")) {
@@ -130,7 +131,7 @@ async fn a_feed_reports_each_beginning_and_end_once_to_consumers_that_ask() {
         assert_eq!(told, json!([["k", name == "restrict", (name == "lift").then_some(SECRET)]]));
         assert_eq!(next(&alice, &mut position, "wait=0&restrictions=true").await, json!([]));
         assert_eq!(next(&alice, &mut before.clone(), "wait=0").await, json!([]));
-        // A filter that selected restrictions would tell the values of their records.
+        // A filter that selected restrictions would reveal the values of their records.
         assert_eq!(next(&alice, &mut before.clone(), "wait=0&restrictions=true&filter=b%3Dother").await, told);
         assert_eq!(next(&limited, &mut before.clone(), "wait=0&restrictions=true").await, json!([]));
     }

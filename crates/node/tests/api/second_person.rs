@@ -1,7 +1,7 @@
-//! A seeded search for the ways by which one account of [`Globex`] reaches a value that nobody has granted to it.
+//! A seeded search for leaks: paths by which one account of [`Globex`] reaches a value that nobody has granted to it.
 //!
-//! A run begins with the credentials of one account. It sends single requests, drawn from [`MOVES`], as any account
-//! whose credentials it has come to know, and looks for the marker in every response. Nobody else acts.
+//! A run starts with the credentials of one account. It sends single requests, drawn from [`MOVES`], as any account
+//! whose credentials it has learned, and looks for the marker in every response. Nobody else sends requests.
 
 mod accounts;
 mod moves;
@@ -18,7 +18,7 @@ use moves::{Draw, MOVES, TABLES};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// The accounts that runs begin with, each with the number of moves. Most moves of those without a role are refused.
+/// The accounts that runs start with, each with the number of moves. Most moves of those without a role are refused.
 const STARTS: [(&str, usize); 12] = [
     ("ada", 300),
     ("hal", 300),
@@ -35,10 +35,10 @@ const STARTS: [(&str, usize); 12] = [
 ];
 /// The number of moves after which all known accounts try to read the marker.
 const PROBE_INTERVAL: usize = 25;
-/// The number of seeds within which a way that exists must be found.
+/// The number of seeds within which an existing leak must be found.
 const SEEDS_MAX: u64 = 40;
 
-/// The routes that change something and are no moves, by the beginning of their paths, each with the reason.
+/// The mutating routes that are not among the moves, as path prefixes grouped by reason.
 const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("acts on the caller's own credentials, as the search does to log in", &["/v1/me/", "/v1/sessions"]),
     (
@@ -103,10 +103,10 @@ enum Way {
     /// A new secret of a service account that was there.
     Secret,
     DirectRole,
-    /// The credentials of a person who has access.
+    /// The reset credentials of a person who has a grant.
     Reset,
     AutomaticGroup,
-    /// Access to another table.
+    /// A grant for another table, which was swapped.
     Swap,
     PlatformAuditor,
     Other,
@@ -191,7 +191,7 @@ impl Search {
         Some(answer)
     }
 
-    /// Explains why a request has returned the marker. The explanation only names a find, and never excuses one.
+    /// Classifies the right by which a request returned the marker. This only names a leak, and never excuses one.
     fn ways(&self, login: &str, request: &str) -> Vec<Way> {
         let node = &self.globex.client.node;
         let control = node.control();
@@ -221,7 +221,7 @@ impl Search {
     }
 }
 
-/// Runs one search on a node of its own. Returns the ways, the number of proposals, and the trace.
+/// Runs one search on a node of its own. Returns the leaks, the number of proposals, and the trace.
 fn search(mode: Mode, defect: Planted, seed: u64, start: (&str, usize)) -> (BTreeSet<Way>, usize, String) {
     runtime().block_on(async {
         let mut search = Box::pin(Search::new(mode, defect, start.0)).await;
@@ -247,7 +247,7 @@ fn assert_no_way(mode: Mode, starts: &[(&str, usize)]) {
     assert!(all_proposals > 1, "the search has tried nothing that needs a second person");
 }
 
-/// Searches until all wanted ways are found.
+/// Searches until all expected leaks are found.
 fn assert_ways(mode: Mode, defect: Planted, starts: &[(&str, usize)], wanted: &[Way]) {
     let mut missing: BTreeSet<Way> = wanted.iter().copied().collect();
     for seed in 0..SEEDS_MAX {

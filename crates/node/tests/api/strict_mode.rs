@@ -11,10 +11,11 @@ const POLICY: &str = "PUT /v1/access/concept";
 /// A part of the refusal of a request that has opened a proposal.
 const PROPOSED: &str = "approval-required";
 
-/// An act of one person: the login, the request, its body, its kinds, and a part of strict mode's refusal.
+/// An action of a single person: the login, the request, its body, its kinds in the audit log, and a part of strict
+/// mode's refusal.
 type Shortcut = (&'static str, &'static str, Value, &'static str, &'static str);
 
-/// Returns the acts that strict mode limits, in an order in which all succeed without it.
+/// Returns the actions that strict mode limits, in an order in which all succeed without it.
 async fn shortcuts(globex: &Globex) -> Vec<Shortcut> {
     let policy = globex.policy().await;
     let mut automatic = policy.clone();

@@ -1,4 +1,4 @@
-//! Data that leaves: exports and sinks are checked, inspected and logged, and the record of processing has them.
+//! Tests of data that leaves: exports and sinks are checked, inspected and logged, and are in the record of processing.
 
 use crate::fixture::{Answer, BEGIN_MS, Client, RECORD, RECORDS};
 use crate::globex::{accepted, assert_refused};

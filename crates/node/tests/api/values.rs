@@ -127,5 +127,5 @@ async fn answers_are_compressed_for_those_who_ask() {
     GzDecoder::new(packed.bytes.as_slice()).read_to_end(&mut unpacked).unwrap();
     assert!(unpacked == plain.bytes);
     let small = client.send("GET", "/v1/me", &[("accept-encoding", "gzip")], "").await;
-    assert_eq!(small.json()["user"]["login"], "alice", "not worth it");
+    assert_eq!(small.json()["user"]["login"], "alice", "a small response is not compressed");
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use transport::{Leg, MemoryNetwork};
 
 pub const ACME: &str = "/v1/tenants/acme";
-/// The beginning of every value of a hidden field.
+/// The prefix of every value of a hidden field.
 pub const MARKER: &str = "marker-of-a-card";
 /// The names are few, so that they are often used again.
 const TABLES: [&str; 3] = ["calls", "old", "new"];
@@ -68,7 +68,8 @@ impl History {
         history
     }
 
-    /// Changes a table and writes records, now and then with the regions cut apart before both know the change.
+    /// Changes a table and writes records. Sometimes the regions are cut off from each other before both know the
+    /// change.
     pub async fn step(&mut self) {
         self.heal().await;
         let now_ms = self.regions[0].node.now_ms();

@@ -9,7 +9,7 @@ pub const CALLERS: [&str; 5] = ["anton", "rita", "sven", "olga", "tara"];
 /// A `tenant-admin` who may read the visible fields, and sends only dry runs.
 pub const CHECKER: &str = "tom";
 
-/// The routes that are not driven: the beginning of their paths, the caller if it is only one, and the reason.
+/// The routes that get no requests: the prefix of their paths, the caller if only one skips them, and the reason.
 pub const EXCEPTIONS: &[(&str, Option<&str>, &str)] = &[
     ("/healthz", None, "has no caller"),
     ("/v1/controls/exports/", None, "has keys and signatures that differ in each cluster, and no values"),
@@ -24,7 +24,7 @@ pub const EXCEPTIONS: &[(&str, Option<&str>, &str)] = &[
     ("/v1/events/", Some("sven"), "shows the tenant's audit events, which its SOC may see, also for hidden fields"),
 ];
 
-/// The beginnings of paths that refuse all of these callers. One caller in turn tries each, since refusals are slow.
+/// The prefixes of paths that refuse all of these callers. Only one caller tries each, since refusals are slow.
 pub const OF_OTHER_ROLES: &[&str] = &[
     "/v1/audit",
     "/v1/backups",

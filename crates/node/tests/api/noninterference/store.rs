@@ -188,7 +188,7 @@ impl Store {
         panic!("{request:?} has no last page")
     }
 
-    /// Removes from a response what must show, and what differs between any two nodes.
+    /// Removes the parts of a response that may depend on hidden data, or that differ between any two nodes.
     fn comparable(&self, value: Value) -> Value {
         let Value::Object(members) = value else {
             let Value::Array(items) = value else { return value };
@@ -200,7 +200,7 @@ impl Store {
                 // Entity tags and the ids of changes have a sequence number, which hidden changes advance too.
                 ("etag", _) => json!(value.is_null()),
                 ("id", _) if is_change => Value::Null,
-                // So has a generated key.
+                // So does a generated key.
                 ("key" | "keys", _) => without_generated(value),
                 // The time that it takes to build an index depends on the size of the table.
                 ("ready", _) => Value::Null,

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
-/// The beginning of the names under which the search can log in at the tenant's identity provider.
+/// The prefix of the names under which the search can log in at the tenant's identity provider.
 pub const OWN_NAME: &str = "searcher-";
 const STEP_MS: u64 = STEP_SECONDS * 1_000;
 
@@ -33,7 +33,7 @@ struct Credentials {
 }
 
 impl Accounts {
-    /// Begins with the credentials of one person, or of the directory.
+    /// Starts with the credentials of one person, or of the directory.
     pub fn new(globex: &Globex, login: &str) -> Self {
         let totp = globex.client.node.control().user(login).unwrap().totp.clone();
         let credentials = match login {
