@@ -94,7 +94,7 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
     let allowed_regions = vec![node.region.id];
     let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: draft() };
     node.propose_control(&create).await?;
-    let tenant = node.control().tenant("acme").context("the tenant is created")?.id;
+    let tenant = node.control().tenant("acme").context("the tenant is missing")?.id;
     node.propose_control(&ControlCommand::Strict { tenant, change: StrictChange::Enable, draft: draft() }).await?;
 
     let mut people: Vec<UserId> = Vec::new();
@@ -105,7 +105,7 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
         let attested = BTreeMap::from([attest("identity"), attest("nda")]);
         let profile = Profile { superior: people.first().copied(), attested, ..Profile::default() };
         node.propose_control(&ControlCommand::KeepUser { account, profile, draft: draft() }).await?;
-        people.push(node.control().user(name).context("the person is created")?.id);
+        people.push(node.control().user(name).context("the user is missing")?.id);
     }
     let [superior, cto, owner, member] = [people[0], people[1], people[2], people[3]];
     node.propose_control(&ControlCommand::SetConcept { tenant, concept: policy(cto, owner), draft: draft() }).await?;
@@ -126,10 +126,10 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
         }
     }
     let now_ms = node.world.clock.wall_ms();
-    let account = node.control().effective_account(member, now_ms).context("the member exists")?;
+    let account = node.control().effective_account(member, now_ms).context("the member is missing")?;
     ensure!(account.grants.len() == 2, "the member has {:?}", account.grants);
     let caller = Caller::new(Ipv4Addr::LOCALHOST.into(), None);
-    let keys = node.session_keys().context("there are keys")?;
+    let keys = node.session_keys().context("no session keys")?;
     let id = identity::session::generate_id(node.region.id, &SystemEntropy);
     Ok(Caller { bearer: Some(keys.issue(&account, caller.address, true, now_ms, HOUR_MS, id).token), ..caller })
 }
@@ -174,7 +174,7 @@ async fn cost_us<T>(rounds: usize, work: impl AsyncFn() -> Result<T>) -> Result<
 
 async fn start(folder: &Path) -> Result<Running> {
     let cluster = Arc::new(Cluster::parse(CLUSTER)?);
-    let (region, member) = cluster.nodes().next().context("there is a node")?;
+    let (region, member) = cluster.nodes().next().context("the cluster has no node")?;
     let options = Options { files: encryption::suite::encrypted(1), ..Options::default() };
     let world = World {
         background: tokio::runtime::Handle::current(),

@@ -31,7 +31,7 @@ async fn main() -> Result<()> {
     compare_reads(&client, "bolt", "traffic").await?;
     compare_reads(&client, "colt", "payment").await?;
     client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
-    let alice = client.node.control().user("alice").cloned().context("the fixture has alice")?;
+    let alice = client.node.control().user("alice").cloned().context("alice is missing from the fixture")?;
     for first in (0..TENANTS).step_by(TENANTS_AT_ONCE) {
         try_join_all((first..first + TENANTS_AT_ONCE).map(|number| customer(&client.node, number, &alice))).await?;
     }
@@ -43,8 +43,8 @@ async fn main() -> Result<()> {
     time_status(&client.of("paula"), "/v1/controls", "the cluster in strict mode").await
 }
 
-/// Reads the same record of a tenant without an agreement and of one with it, in batches that take turns.
-/// `category` is that of the field `b`; the agreement hides all but `traffic`.
+/// Reads the same record of a tenant without an agreement and of one with it, in alternating batches. `category` is
+/// that of the field `b`; the agreement hides all but `traffic`.
 async fn compare_reads(carol: &Client, tenant: &str, category: &str) -> Result<()> {
     ensure!(carol.post("/v1/tenants", json!({"name": tenant, "continuity_class": 3})).await.status == 201);
     let tables = format!("/v1/tenants/{tenant}/tables");
@@ -53,7 +53,8 @@ async fn compare_reads(carol: &Client, tenant: &str, category: &str) -> Result<(
     let fields = json!([{"name": "a", "kind": "int", "merge": "counter"}, {"name": "b", "kind": "text"}]);
     ensure!(admin.post(&tables, json!({"name": "calls", "fields": fields})).await.status == 201);
     carol.add_user(&agent, tenant, Grant::whole(Role::Agent)).await;
-    instruct(&carol.node, carol.node.control().tenant(tenant).context("it was created")?.id, &agent, category).await?;
+    let tenant_id = carol.node.control().tenant(tenant).context("the tenant is missing")?.id;
+    instruct(&carol.node, tenant_id, &agent, category).await?;
     let record = |tables: &str| format!("{tables}/calls/records/{tenant}");
     let readers = [(carol.of("bob"), record("/v1/tenants/acme/tables")), (carol.of(&agent), record(&tables))];
     for (reader, path) in &readers {

@@ -37,7 +37,7 @@ pub struct Bootstrap {
     /// Whether the cluster is in strict mode from its first request on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub strict: bool,
-    /// The first stored settings of a safe cluster, which also begins with probes and renewing certificates.
+    /// The first stored settings of a safe cluster, which also starts with probes and certificate renewal turned on.
     #[serde(default, skip_serializing_if = "Files::is_empty")]
     pub settings: Files,
     /// The first online authority of a safe cluster.
@@ -45,7 +45,7 @@ pub struct Bootstrap {
     pub authority: Option<FirstAuthority>,
 }
 
-/// An online authority that the offline one has signed. All is PEM.
+/// An online authority that the offline one has signed. All fields are PEM.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FirstAuthority {
@@ -54,7 +54,7 @@ pub struct FirstAuthority {
     pub cross_certificate: String,
 }
 
-/// The state that a new cluster begins with.
+/// The state that a new cluster starts with.
 pub struct FirstState {
     pub key: SessionKey,
     pub account: Account,
@@ -135,12 +135,13 @@ pub(crate) async fn set_up_strict(node: Arc<Node>, topology: Arc<topology::Manag
     while !first.settings.is_empty()
         && let Err(error) = add_safeguards(&node, &topology, &first).await
     {
-        tracing::warn!(error = format!("{error:#}"), "the safeguards are not on yet; retrying");
+        tracing::warn!(error = format!("{error:#}"), "cannot turn the safeguards on; retrying");
         tokio::time::sleep(RETRY_AFTER).await;
     }
     set_up(node, first.key, first.account).await;
 }
 
+/// Adopts the topology, and stores the first settings, the safeguards and the probes' tenant. Safe to repeat.
 async fn add_safeguards(node: &Node, topology: &topology::Manager, first: &FirstState) -> anyhow::Result<()> {
     node.confirmed_now().await.context("the control group has no leader")?;
     if !node.control().keys.is_empty() {

@@ -33,7 +33,7 @@ pub struct Config {
     /// The absolute path of the file.
     #[serde(skip)]
     pub(crate) path: PathBuf,
-    /// Whether the node was started only to read data whose past is not the cluster's.
+    /// Whether the node was started only to read data that has diverged from the cluster's.
     #[serde(skip)]
     pub(crate) is_rescue: bool,
     /// This node's name in `cluster.toml`.
@@ -400,7 +400,7 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// Returns the file that marks the data as that of a trial restore, for good.
+    /// Returns the file that permanently marks the data as a trial restore.
     pub(crate) fn trial_marker(&self) -> PathBuf {
         self.data.join("trial")
     }
@@ -439,7 +439,7 @@ impl Config {
         self.is_rescue || self.is_trial()
     }
 
-    /// Takes out everything by which a trial would act as its original, whose keys it has.
+    /// Removes sources, sinks and backups, through which a trial restore could act as the cluster whose keys it has.
     pub(crate) fn make_inert(&mut self) {
         let DetectionConfig { rules, addresses, .. } = std::mem::take(&mut self.detection);
         self.detection = DetectionConfig { rules, addresses, ..DetectionConfig::default() };

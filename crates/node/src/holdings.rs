@@ -1,4 +1,5 @@
-//! Tells a change of the topology what this node has beside its replicas and recordings.
+//! Reports the data that this node holds besides its replicas and recordings, so that a change of the topology loses
+//! none of it.
 
 use crate::host::folders;
 use backup::schedule::Scheduler;
@@ -28,7 +29,7 @@ impl Holders {
 
     fn list(&self, with_disk: bool) -> anyhow::Result<Holdings> {
         let folder = self.folder.as_deref().filter(|_| with_disk);
-        // A node that is still joining has never taken an event.
+        // A node that is still joining has never received an event.
         let has_pipeline =
             folder.is_some_and(|data| pipeline::runtime::dead_letters_folder(&data.join("pipeline")).exists());
         Ok(Holdings {

@@ -98,7 +98,7 @@ impl api::Gateway for Gateway {
             self.node.world.entropy.fill(random.as_flattened_mut());
             ids.extend(random.map(u128::from_be_bytes));
         }
-        ids.pop().expect("some were just drawn")
+        ids.pop().expect("the batch of ids was just refilled")
     }
 
     fn observe(&self, method: &'static str, route: &str, status: u16, elapsed: Duration) {
@@ -151,7 +151,7 @@ impl api::Gateway for Gateway {
                 Place::Here { version: (0, 0, 0), may_move: false }
             };
         }
-        // An unknown tenant is refused here. If it is created meanwhile, its place differs, and a read is repeated.
+        // An unknown tenant is refused here. If it is created meanwhile, its location differs, and a read is retried.
         let unknown = Place::Here { version: (u16::MAX, 0, 0), may_move: true };
         self.node.control().tenant_ids.get(tenant).map_or(unknown, |tenant| self.node.place(*tenant))
     }

@@ -3,7 +3,7 @@
 //! Read first:
 //!
 //! - [`Topics`]: everything that a node consists of;
-//! - [`Running::start`]: starts a node in any environment, for the program and for the simulator;
+//! - [`Running::start`]: starts a node in any environment, for the binary and for the simulator;
 //! - [`host::run`]: opens disk, network and signals by the [`config::Config`], and starts a node there.
 
 pub mod bootstrap;

@@ -1,8 +1,8 @@
 //! Routes requests from other nodes. The peer's zone decides whether it may call a service ([`Zones`]), and its region
 //! which groups it may access: the control group, and the data groups of its own region.
 //!
-//! After this node has lost its disk, [`Gates`] also holds back Raft messages until it has rejoined. Returning `None`
-//! refuses a call; `running()` is `None` until the node has started.
+//! After this node has lost its disk, [`Gates`] also holds back Raft messages until it has rejoined. A handler returns
+//! `None` to refuse a call.
 
 use crate::health::{ReadHealth, Report};
 use crate::rejoin;
@@ -56,12 +56,12 @@ impl Router {
         self.topics.get()?.upgrade()
     }
 
-    /// Tries its own services as a peer of another zone, until the node stops.
+    /// Checks that its own services refuse a peer of another zone, until the node stops.
     pub(crate) async fn observe_zones(self: Arc<Self>, node: Arc<Node>) {
         self.zones.observe(&node, &*self).await;
     }
 
-    /// Returns whether a peer's zone may call a service, or without one connect. Audits a refusal.
+    /// Returns whether a peer's zone may call a service, or connect at all if `service` is `None`. Audits a refusal.
     async fn admits(&self, peer: &Peer, service: Option<Service>, address: Option<IpAddr>) -> bool {
         let is_admitted = self.zones.admit(peer);
         if !is_admitted && let Some(topics) = self.running() {

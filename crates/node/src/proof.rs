@@ -1,6 +1,8 @@
-//! Proves this region's copy of a tenant by its content, for a move that is about to erase another one.
+//! Checks the content of this region's copy of a tenant, for a move that is about to erase another copy. The work
+//! advances only while the move polls it, so it needs no task, and ends with the move.
 //!
-//! The work advances only while the move asks for it, so it needs no task, and ends with the move.
+//! Invariant: the response is `Ok` only once the whole check of this same request has passed. A timeout or a failure
+//! gives `Err`, and a failed check starts again.
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
@@ -21,7 +23,7 @@ struct Proof {
     request: Prove,
     count: Arc<AtomicU64>,
     work: Shared<BoxFuture<'static, Result<(), String>>>,
-    /// The reason why the attempt before has failed.
+    /// The error of the previous attempt.
     failure: Option<String>,
 }
 
@@ -61,7 +63,7 @@ async fn prove(
 ) -> Result<(), String> {
     let node = &recordings.node;
     store::residence::compare(node, tenant, from, &count).await?;
-    // A new region checks each file as it arrives. The files of one that stays may have lain for weeks.
+    // A new region checks each file as it arrives. In a region that stays, files may not have been read for weeks.
     if node.control().tenants.get(&tenant).is_some_and(|owner| owner.allows(node.region.id)) {
         recordings
             .repair

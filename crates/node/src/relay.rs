@@ -1,4 +1,4 @@
-//! Carries the requests of clients to a node that has their tenant; see [`api::relay`].
+//! Relays the requests of clients to a node that holds their tenant; see [`api::relay`].
 
 mod remainder;
 
@@ -66,7 +66,7 @@ async fn catch_up(group: &Group, index: Option<u64>) {
         tokio::select! {
             biased;
             _ = group.wait_applied(index) => {}
-            // The question makes the leader announce its commits without delay.
+            // Requesting the read index makes the leader announce its commits without delay.
             _ = group.read_index() => {
                 let _ = group.wait_applied(index).await;
             }
@@ -81,7 +81,7 @@ pub(crate) async fn send(
     request: &RelayedRequest,
 ) -> Result<RelayedResponse, RelayFailed> {
     let group = node.group_of(tenant);
-    // The partition is on its way out of a group of this node.
+    // The partition is moving out of a group of this node.
     if node.holds(group) {
         return Err(RelayFailed::NothingDone);
     }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use transport::{Handler, Peer, Service};
 
-/// The zone from which a node tries its own services. No certificate can have it, because it is not a name.
+/// The zone from which a node tests its own services. No certificate can have it, because it is not a valid name.
 pub(crate) const TRIAL_ZONE: &str = "(trial)";
 const SERVICES: [Service; 8] = [
     Service::Raft,
@@ -28,9 +28,10 @@ const SERVICES: [Service; 8] = [
     Service::Call,
     Service::Forward,
 ];
-/// The interval at which a node looks whether observations are wanted, and repeats one that was not stored.
+/// The interval at which a node checks whether observations are on, and retries one that was not stored.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Admits only peers of the protected zones.
 pub(crate) struct Zones {
     protected: BTreeSet<String>,
     refusals: AtomicU64,
@@ -67,7 +68,7 @@ impl Zones {
         Ok(format!("a peer of another zone was refused by all {} services", services.len()))
     }
 
-    /// Stores the result of a trial as the observation `zones`, once an hour, until the node stops.
+    /// Stores the result of the self-test as the observation `zones`, once an hour, until the node stops.
     pub(crate) async fn observe(&self, node: &Node, handler: &dyn Handler) {
         let mut pause = POLL_INTERVAL;
         loop {
@@ -81,7 +82,8 @@ impl Zones {
     }
 }
 
-/// Audits that a peer was refused a service, or without one the connection. Repeats within a minute are counted.
+/// Audits that a peer was refused a service, or the connection if `service` is `None`. Repeats within a minute are
+/// counted.
 pub(crate) async fn record(node: &Node, peer: &Peer, service: Option<Service>, address: Option<IpAddr>) {
     let service = service.map_or_else(|| "link".to_owned(), |service| format!("{service:?}").to_lowercase());
     let draft = AuditDraft {

@@ -23,14 +23,14 @@ impl Overview {
     pub async fn endpoints(&self) -> ApiResult<Endpoints> {
         let topology = self.node.topology();
         let is_active = |node: &&NodeConfig| topology.state_of(node.id) == Some(NodeState::Active);
-        let region = |region: &Region| RegionEndpoints {
+        let to_view = |region: &Region| RegionEndpoints {
             name: region.name.clone(),
             api: region.nodes.iter().filter(is_active).map(|node| format!("https://{}", node.api)).collect(),
         };
         Ok(Endpoints {
             cluster: self.node.cluster().name.clone(),
             region: self.node.region.name.clone(),
-            regions: topology.cluster.regions.iter().filter(|one| topology.is_serving(one.id)).map(region).collect(),
+            regions: topology.cluster.regions.iter().filter(|one| topology.is_serving(one.id)).map(to_view).collect(),
         })
     }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 /// The number of samples in six hours. Older ones are dropped.
 const SAMPLES_MAX: usize = 6 * 360;
-/// The maximum number of intervals in a response. For longer spans, several samples are combined into each.
+/// The maximum number of intervals in a response. For longer spans, each interval combines several samples.
 const INTERVALS_MAX: usize = 360;
 
 /// The samples of all nodes.

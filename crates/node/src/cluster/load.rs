@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use transport::Peer;
 
-/// The counters restart at 0 with the process.
+/// The resource use of a node's process. The counters restart at 0 with the process.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Load {
     pub processor_seconds: f64,

@@ -1,4 +1,5 @@
-//! The data of tenants that regions lack after a loss: in the status, and the requests that list and settle it.
+//! Tenant data that regions are missing after a loss: its lines in the status, and the requests that list and resolve
+//! it.
 
 use crate::types::{MissingData, NewRecovery};
 use api::types::Who;
@@ -15,10 +16,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const FILES_MAX: usize = 10_000;
-/// The number of tables that a line names.
+/// The maximum number of tables that a line of the status lists.
 const NAMED_MAX: usize = 5;
 
-/// Returns each tenant of which one of these regions lacks data, with the reason.
+/// Returns a subject and a reason for each tenant whose data is missing in one of the selected regions.
 pub(crate) fn reasons(node: &Node, counts: impl Fn(RegionId) -> bool) -> Vec<(String, String)> {
     let control = node.control();
     let reason = |owner: &Arc<Tenant>| {
@@ -44,7 +45,7 @@ pub(crate) fn reasons(node: &Node, counts: impl Fn(RegionId) -> bool) -> Vec<(St
     control.tenants.values().filter(|owner| !control.is_deleted(owner.id)).filter_map(reason).collect()
 }
 
-/// Returns the tenant, to the platform's operators and to its own administrators.
+/// Admits the platform's operators and the tenant's own administrators. Returns the tenant and the audited resource.
 async fn permitted(node: &Node, who: &Who, tenant: &str) -> ApiResult<(Arc<Tenant>, String)> {
     let resource = format!("tenants/{tenant}/missing");
     if who.session.tenant() == TenantId::PLATFORM {
@@ -79,7 +80,7 @@ pub(super) async fn list(node: &Node, who: &Who, tenant: &str) -> ApiResult<Miss
     Ok(find(node, &owner).await)
 }
 
-/// Ends the named gaps, and returns what is still missing.
+/// Closes the gaps that the request names, and returns the data that is still missing.
 pub(super) async fn settle(node: &Node, who: &Who, tenant: &str, request: &NewRecovery) -> ApiResult<MissingData> {
     let (owner, resource) = permitted(node, who, tenant).await?;
     // Only what is missing counts: the request is safe to repeat, and tells the platform nothing of other tables.

@@ -41,6 +41,6 @@ pub struct Overview {
     pub(crate) slow: Mutex<VecDeque<SlowRequest>>,
     /// The last difference between the replicas of each group, with the time at which it was found.
     pub(crate) differences: Mutex<BTreeMap<GroupId, (String, Instant)>>,
-    /// The time at which this node has last found a slice equal on all replicas of each group.
+    /// The time at which a slice last matched on all replicas of each group.
     pub(crate) confirmed: Mutex<BTreeMap<GroupId, Instant>>,
 }

@@ -1,4 +1,4 @@
-//! The main counters of a node at one moment. Every node can request them from all others.
+//! A snapshot of a node's main counters. Every node can request it from all others.
 
 use super::load::Load;
 use model::RegionId;
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 pub(crate) struct Reading {
     /// The number of requests for the data of tenants.
     pub requests: u64,
-    /// A cumulative histogram: the number of them that took at most each bound of [`SECONDS`].
+    /// A cumulative latency histogram: the number of those requests that took at most each bound of [`SECONDS`].
     pub within: [u64; SECONDS.len()],
     /// The used share of the disk.
     pub disk_used_percent: Option<f64>,
@@ -21,7 +21,7 @@ pub(crate) struct Reading {
     pub exposed_ms: BTreeMap<RegionId, u64>,
     /// By name of the source region: the number of changes that arrived, and the sum of their delays in seconds.
     pub arrivals: BTreeMap<String, (u64, f64)>,
-    /// The sampler adds it.
+    /// Filled in by the sampler, which requests it separately.
     #[serde(skip)]
     pub load: Option<Load>,
 }

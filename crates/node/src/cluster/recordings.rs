@@ -1,4 +1,5 @@
-//! The bytes of recordings in the cluster's status. They travel apart from their rows, and may lag behind them.
+//! The replication of recordings' files, for the cluster's status. Files are copied separately from their rows, and may
+//! lag behind them.
 
 use super::report::Probe;
 use crate::types::Stuck;
@@ -7,11 +8,11 @@ use replica::Node;
 use replica::backlog::{self, Arrears, Backlog, Scope};
 use std::collections::BTreeMap;
 
-/// The arrears of each region, by tenant.
+/// The repair backlog of each region, by tenant.
 pub(super) struct Backlogs(BTreeMap<RegionId, BTreeMap<TenantId, Arrears>>);
 
 impl Backlogs {
-    /// Asks the nodes that respond, in the regions that have a bucket.
+    /// Queries the reachable nodes of the regions that have a bucket.
     pub(super) async fn read(node: &Node, peers: &BTreeMap<NodeId, Probe>) -> Self {
         let control = node.control();
         let request = Backlog { epoch: 0, scope: Scope::All };
@@ -29,7 +30,7 @@ impl Backlogs {
         Self(all)
     }
 
-    /// Returns the age of the oldest bytes of `from` that `to` lacks, among the tenants of one group or of all.
+    /// Returns the age of the oldest file of `from` that is missing in `to`, among the tenants of one group or of all.
     pub(super) fn exposed_ms(
         &self,
         node: &Node,

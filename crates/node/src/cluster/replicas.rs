@@ -1,8 +1,10 @@
-//! Compares the replicas of each data group, row by row: regularly, and when an operator asks.
+//! Compares the replicas of each data group, row by row: regularly, and at an operator's request.
 //!
 //! The leader appends a mark to the log, and all members hash the same slice of their state at that entry
-//! ([`machine::checksum`]). A replica that differs from a majority of the voters stops. Without such a majority nobody
-//! knows which one is right, and the status reports that.
+//! ([`machine::checksum`]).
+//!
+//! Invariant: a replica is stopped only if it differs from a majority of the voters. Without such a majority nobody
+//! knows which replica is right, so the difference is only reported in the status.
 
 use super::Overview;
 use crate::types::{ReplicaComparison, Stuck};
@@ -26,13 +28,13 @@ use transport::Peer;
 const SLICE_PAUSE: Duration = Duration::from_secs(10);
 /// The pause before a group is compared from its beginning.
 const PASS_PAUSE: Duration = Duration::from_secs(60);
-/// The time after which a comparison for an operator begins no further slice.
+/// The time after which a comparison at an operator's request starts no further slice.
 const REQUESTED_MAX: Duration = Duration::from_secs(2);
 /// The time for which the status reports a difference. The regular comparison finds it again sooner.
 const REPORTED_FOR: Duration = Duration::from_secs(300);
-/// The time for which a slice that was equal on all members vouches for them.
+/// The time for which a slice that matched on all members counts as a recent comparison.
 const CONFIRMED_FOR: Duration = Duration::from_secs(120);
-/// A member that has been silent for longer is not asked, in milliseconds.
+/// A member that the leader has not heard from for longer is skipped.
 const HEARD_WITHIN_MS: u64 = 3_000;
 
 /// Asks a replica for the checksum of a slice of its state at a mark.
@@ -100,7 +102,7 @@ pub(crate) fn register(calls: &mut Calls, overview: &Arc<Overview>) {
         replica::wait::reach(data, mark).await.ok()?;
         let machine = Arc::clone(&data.machine);
         let hashed = replica::wait::aside(move || machine.checksum(mark, from)).await.ok()?;
-        hashed.inspect_err(|error| tracing::error!(group = group.name(), %error, "a replica cannot be read")).ok()?
+        hashed.inspect_err(|error| tracing::error!(group = group.name(), %error, "cannot hash the replica")).ok()?
     });
     calls.on(overview, |overview, _: Peer, Differ { group, why, outvoted }| async move {
         overview.differences.lock().insert(group, (why, Instant::now()));
@@ -137,7 +139,7 @@ pub(crate) async fn run(overview: Arc<Overview>, group: GroupId) {
     loop {
         let applied = data.group.applied().unwrap_or(0);
         tokio::time::sleep(node.world.until_beat(SLICE_PAUSE)).await;
-        // Nobody asks for a mark that was replayed after a restart, or whose leader has died.
+        // Drop old marks, because nobody requests one that was replayed after a restart, or whose leader has died.
         data.machine.drop_marks(applied);
         if data.group.has_forgotten() && !is_recorded {
             is_recorded = record_refill(node, group).await;
@@ -178,7 +180,7 @@ async fn compare_slice(node: &Node, group: GroupId, from: Cursor) -> Option<Outc
     let is_live = |id: &NodeId| *id == status.node || status.heard_ms.get(id).is_some_and(|ms| *ms <= HEARD_WITHIN_MS);
     let asked: Vec<NodeId> = silent.iter().copied().filter(is_live).collect();
     let responses = join_all(asked.iter().map(|to| node.call(*to, &request))).await;
-    // The nodes with equal checksums.
+    // Group the nodes by checksum.
     let mut sides: Vec<(Checksum, Vec<NodeId>)> = Vec::new();
     for (id, checksum) in asked.into_iter().zip(responses).filter_map(|(id, response)| Some((id, response.ok()?))) {
         silent.remove(&id);

@@ -7,16 +7,16 @@ use replica::Node;
 use std::collections::BTreeMap;
 use transport::LinkError;
 
-/// The result of asking another node for its health report.
+/// The result of requesting another node's health report.
 #[derive(Clone, Debug)]
 pub enum Probe {
     Reported(Report),
-    /// The node has too many calls to take this one.
+    /// The node runs, but is too busy to take the call.
     Alive,
     Silent,
 }
 
-/// Asks every other node for its health.
+/// Requests the health report of every other node.
 pub async fn probe_all(node: &Node) -> BTreeMap<NodeId, Probe> {
     let cluster = node.cluster();
     let others = cluster.nodes().map(|(_, other)| other.id).filter(|id| *id != node.local.id);

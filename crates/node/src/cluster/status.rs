@@ -30,7 +30,7 @@ const BEHIND_MAX: u64 = 1_000;
 const EXPOSED_MS_MAX: u64 = 30_000;
 
 impl Overview {
-    /// Returns the state of nodes, groups and links, and what makes no progress.
+    /// Returns the state of nodes, groups and links, and everything that is stuck.
     pub async fn cluster_status(&self, who: &Who) -> ApiResult<ClusterStatus> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "cluster").await?;
         self.whole_status().await
@@ -68,8 +68,8 @@ impl Overview {
         Ok(Convergence { region: self.node.region.name.clone(), partitions, lacking, replicas: None })
     }
 
-    /// Queries all nodes and combines their reports. A [`Probe`] is a node's report, a response without one, or
-    /// silence. A link pulls one group's changes from another region; `stuck` lists all that makes no progress.
+    /// Queries all nodes and combines their reports. A link pulls one group's changes from another region; `stuck`
+    /// lists everything that makes no progress.
     pub(crate) async fn whole_status(&self) -> ApiResult<ClusterStatus> {
         let (mut peers, readings) = futures::future::join(probe_all(&self.node), read_all(self)).await;
         peers.insert(self.node.local.id, Probe::Reported(Report::own(&self.node, &self.links)));
@@ -348,7 +348,7 @@ impl Overview {
         let stuck = async |region: &Region| {
             let is_ready =
                 |id: &NodeId| matches!(peers.get(id), Some(Probe::Reported(report)) if report.not_ready.is_none());
-            // Another region is asked through its first ready node. No status, or no failure in it, reports nothing.
+            // Another region is queried through its first ready node. Only a status with a failure is reported.
             let status = match region.id == self.node.region.id {
                 true => Status::of(&self.node).ok().filter(|_| self.backups.destination().is_some())?,
                 false => Status::ask(&self.node, region.nodes.iter().map(|node| node.id).find(is_ready)?).await?,
@@ -374,7 +374,7 @@ fn unreached(group: GroupId) -> Stuck {
     Stuck { what: format!("group {}", group.name()), why: "no node that holds it responds".into(), since_ms: None }
 }
 
-/// Returns whether a node is to vote in any group.
+/// Returns whether the topology makes a node a voter of any group.
 fn is_voter(topology: &Topology, node: NodeId) -> bool {
     topology.layout.control.contains(&node) || topology.layout.replicas.values().any(|voters| voters.contains(&node))
 }

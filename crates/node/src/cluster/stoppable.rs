@@ -1,5 +1,5 @@
-//! Tells whether the cluster goes on serving without this node. Readiness cannot say that: the survivors of a failure
-//! are ready, and must not be stopped.
+//! Checks whether the cluster keeps serving without this node. Readiness does not show that: the survivors of a failure
+//! are ready, but must not be stopped.
 
 use super::Overview;
 use super::report::{Probe, probe_all};
@@ -16,7 +16,7 @@ const CATCH_UP_WAIT: Duration = Duration::from_millis(250);
 type Probes = BTreeMap<NodeId, Probe>;
 
 impl Overview {
-    /// Returns the reason why a group would have no majority of current voters without this node.
+    /// Fails, with the reason, if a group would have no majority of up-to-date voters without this node.
     pub(crate) async fn may_stop(&self) -> Result<(), String> {
         let before = self.probe_cluster().await;
         if self.check_majorities(&before, &before).is_ok() {
@@ -32,6 +32,7 @@ impl Overview {
         probes
     }
 
+    /// A voter is up to date if it has, in `now`, the entries that were committed in `before`.
     fn check_majorities(&self, before: &Probes, now: &Probes) -> Result<(), String> {
         let own = self.node.local.id;
         for group in self.node.held().map(|data| data.group.id()).chain([GroupId::CONTROL]) {
@@ -63,7 +64,7 @@ impl Overview {
         leads.flatten().filter(|status| status.group == group && status.is_led).max_by_key(|status| status.term)
     }
 
-    /// A drained node is never ready, and votes all the same.
+    /// Returns whether a node can vote. A draining node is never ready, but still votes.
     fn runs(&self, probes: &Probes, id: NodeId) -> bool {
         match probes.get(&id) {
             Some(Probe::Reported(report)) => {

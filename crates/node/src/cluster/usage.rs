@@ -68,8 +68,8 @@ impl Overview {
         node.viewed(who, RESOURCE).await?;
         let cluster = node.cluster();
         let mut asked = Vec::new();
-        for (_, one) in cluster.nodes() {
-            asked.push(async move { node.call(one.id, &ReadUsage).await.map_err(|_| one.name.clone()) });
+        for (_, member) in cluster.nodes() {
+            asked.push(async move { node.call(member.id, &ReadUsage).await.map_err(|_| member.name.clone()) });
         }
         let responses = join_all(asked).await;
         let silent = responses.iter().filter_map(|response| response.as_ref().err().cloned()).collect();
@@ -85,7 +85,7 @@ impl Overview {
         }
         let tenants = join_all(counted).await;
         let named: BTreeSet<String> =
-            tenants.iter().map(|size| &size.tenant).chain(slow.iter().map(|one| &one.tenant)).cloned().collect();
+            tenants.iter().map(|size| &size.tenant).chain(slow.iter().map(|call| &call.tenant)).cloned().collect();
         node.viewed_tenants(who, RESOURCE, named).await?;
         Ok(ClusterUsage { tenants, slow, silent })
     }

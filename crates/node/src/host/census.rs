@@ -1,7 +1,8 @@
-//! A census of the data folder: reads both ends of each file that has data, to see whether it really is encrypted.
+//! Scans the data folder: reads both ends of each file that has data, to check that it really is encrypted.
 //!
-//! Its findings never have the path of a file, because that of an archived file may name a tenant.
+//! A finding never includes the path of a file, because that of an archived file may name a tenant.
 
+use super::machine::Finding;
 use blobs::BlobName;
 use encryption::head::{MARKER, is_marked};
 use std::fs::File;
@@ -15,7 +16,7 @@ const FILES_MAX: usize = 100_000;
 const SEGMENT_BYTES_MAX: u64 = 256 * 1024;
 /// The part of a blob that is read, in bytes.
 const SAMPLE_BYTES: u64 = 4_096;
-/// The most that one value may occur in that part: four times its mean, which ciphertext exceeds once in 10^17 files.
+/// The highest count of one byte value in that part: four times the mean, which ciphertext exceeds once in 10^17 files.
 const REPEATS_MAX: u16 = 64;
 /// The last bytes of a plain table of RocksDB (`kBlockBasedTableMagicNumber`), and of a plain Parquet file.
 const PLAIN_ENDS: [&[u8]; 2] = [&0x88e2_41b7_85f4_cff7_u64.to_le_bytes(), b"PAR1"];
@@ -32,7 +33,7 @@ struct Count {
 ///
 /// # Errors
 /// A file or a folder cannot be read, or there is no file with data.
-pub(super) fn take(data: &Path) -> io::Result<Result<String, String>> {
+pub(super) fn take(data: &Path) -> io::Result<Finding> {
     let mut plain = Vec::new();
     let mut encrypted = 0;
     let mut is_cut = false;
@@ -143,7 +144,7 @@ mod tests {
         let data = folder.path();
         write(data, "log/LOG", b"messages of the database");
         write(data, "log/000004.log", b"");
-        assert!(take(data).is_err(), "nothing passes on silence");
+        assert!(take(data).is_err(), "a scan without data files must not pass");
 
         write(data, "spaces/control/generation-1/000007.sst", &encrypted(1).seal(b"rows".to_vec()));
         journal(&data.join("reads/0"), &encrypted(1));

@@ -1,8 +1,11 @@
 //! This node's certificates: chooses the ones to use, renews them, and warns of those that expire soon.
 //!
-//! `files` finds them, `link` binds the link and keeps its peers current, `server` has that of the API, `renewal` replaces
-//! them, `checks` judges them, `expiry` knows their ends, and `watch` does all that while the node runs. The files of the
-//! configuration are never written.
+//! - `files` finds them, and `pair` notices when the operator replaces them;
+//! - `link` and `server` use them, between nodes and for the API;
+//! - `checks` verifies them, and `expiry` decides when to warn;
+//! - `renewal` replaces them, and `watch` drives all of that while the node runs.
+//!
+//! The files that the configuration names are never written.
 
 mod checks;
 mod expiry;

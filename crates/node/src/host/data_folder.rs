@@ -1,10 +1,12 @@
 //! Finds out whether a node's data folder is new, was lost, or holds the data that the node acknowledged.
 //!
 //! An empty folder is ambiguous: a new node may vote at once, but a node that lost its disk must not, because it has
-//! lost its earlier votes and entries. The [`Label`] file names the data's cluster and node; without it
-//! (`Found::Nothing`) the folder counts as empty. Its `catches_up` means that the region started over and still lacks
-//! data of the others. A restore leaves a record (`restore::restored`), which gets the marker `STARTED` at the first
-//! complete start and is removed once it is audited.
+//! lost its earlier votes and entries. The [`Label`] file names the data's cluster and node; without it the folder
+//! counts as empty. Its `catches_up` means that the region started over and is still missing data of the others. A
+//! restore leaves a record, which gets the marker `STARTED` at the first complete start and is removed once it is
+//! audited.
+//!
+//! Invariant: a node never starts on an empty folder unless an option or a marker file says whether it is new or lost.
 
 use super::files::{can_be_written, contents, make_private, remove};
 use super::folders;
@@ -36,7 +38,7 @@ pub struct StartFlags<'a> {
     pub first: bool,
     /// `--rejoin`: the disk was lost.
     pub rejoin: bool,
-    /// `--rescue`: the node is cut off, and serves data whose past is not the cluster's.
+    /// `--rescue`: the node is cut off, and serves data that has diverged from the cluster's.
     pub rescue: bool,
     /// `--bootstrap`: the file with the secrets of a new cluster.
     pub secrets: Option<&'a Path>,
@@ -90,7 +92,7 @@ impl FolderState {
             (Found::Nothing, _) if rejoins => StartMode::Lost,
             (Found::Nothing, _) if flags.first || is_marked(NEW) => StartMode::New,
             (Found::Nothing, _) => StartMode::Unexplained,
-            // Restored data rejoins a cluster, unless an earlier start has already begun the region anew or completed.
+            // Restored data rejoins a cluster, unless an earlier start has completed or has started a new incarnation.
             (Found::Label(label), Some(restored)) if rejoins && !label.catches_up && !is_marked(STARTED) => {
                 StartMode::Restored(restored)
             }
@@ -137,7 +139,7 @@ impl FolderState {
                 make_private(data)?;
                 // If this start is interrupted, the next one continues to rejoin without the option.
                 std::fs::write(data.join(LOST), "").with_context(|| data.display().to_string())?;
-                // Partly fetched state is useless, so rejoining begins with none. Blobs never change, and stay valid.
+                // Partly fetched state is useless, so a rejoin starts with none. Blobs never change, and stay valid.
                 let kept = [LOST, stored_topology::FILE, folders::RECORDINGS];
                 let stays = |path: &Path| kept.iter().any(|name| path.ends_with(name));
                 contents(data)?.iter().filter(|path| !stays(path)).try_for_each(|path| remove(path))

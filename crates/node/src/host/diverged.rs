@@ -1,7 +1,7 @@
-//! The end of a node whose data has another past than the cluster's, and of a second process of a running node.
+//! Stops a node whose data has diverged from the cluster's, and refuses a second process of a running node.
 //!
-//! The data stays: it may have writes that no other node has. A marker keeps the node from starting again, because it
-//! would serve that data whenever it cannot reach those that know better.
+//! Invariant: diverged data is never deleted, because it may have writes that no other node has. A marker keeps the
+//! node from starting again, except for a rescue, because it would serve that data whenever it cannot reach the others.
 
 use crate::config::Config;
 use encryption::key_file;
@@ -17,12 +17,12 @@ use transport::QuicLink;
 
 const MARKER: &str = "diverged";
 const RUNBOOK: &str = "see 'Snapshots and clones' in the manual";
-/// The interval at which groups that were added are watched too.
+/// The interval after which newly added groups are watched too.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The time that a stopping node gives the control group to record the reason.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The refusal of such a node to run. A service manager must not restart it.
+/// The error with which a diverged node exits. A service manager must not restart it.
 #[derive(Debug, thiserror::Error)]
 #[error("{why}. This node must not serve, and keeps its data with the file {}: {RUNBOOK}", .marker.display())]
 pub struct Diverged {
@@ -40,14 +40,14 @@ pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
     Err(Diverged { why, marker }.into())
 }
 
-/// Fails if this node runs already, at the address at which the cluster has last known it.
+/// Fails if this node is already running at the last address that the cluster knows for it.
 pub(super) async fn refuse_clone(
     config: &Config,
     link: &QuicLink,
     known: &Topology,
     own: NodeId,
 ) -> anyhow::Result<()> {
-    // A trial connects to nobody.
+    // A trial restore connects to no other node.
     let Some((_, member)) = known.cluster.node(own).filter(|_| !config.is_trial()) else { return Ok(()) };
     if link.has_twin_at(&member.link).await {
         Err(runs_already(config, &format!("at {}", member.link)))
@@ -78,13 +78,13 @@ pub(super) async fn found(node: &Node) -> Divergence {
     }
 }
 
-/// Writes the marker, and the audit entry if the control group takes it. Returns the error to end with.
+/// Writes the marker, and the audit entry if the control group accepts it. Returns the error to exit with.
 pub(super) async fn conclude(node: &Node, config: &Config, divergence: Divergence) -> anyhow::Error {
     node.stopping.store(true, Ordering::Release);
     let why = divergence.to_string();
     let marker = config.data.join(MARKER);
     if let Err(error) = key_file::replace_secret(&marker, format!("{why}\n")) {
-        tracing::error!(%error, "the marker of the divergence cannot be written");
+        tracing::error!(%error, "cannot write the divergence marker");
     }
     let draft = AuditDraft {
         resource: Some(format!("nodes/{}", node.local.name)),

@@ -46,7 +46,7 @@ pub(crate) fn find(config: &Config, sockets: Sockets, topology: &Topology) -> Ve
     found
 }
 
-/// Does [`run`] for the exposures of the topology in use, until the node stops.
+/// Calls [`run`] again whenever the pipeline's topology changes the exposures, until the node stops.
 pub(crate) async fn follow(
     node: Arc<Node>,
     gate: Gate,

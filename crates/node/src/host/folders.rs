@@ -1,5 +1,5 @@
-//! The folders below the data folder. Each may be a disk of its own, and one that is not mounted looks like one without
-//! data. So a node lists those that it has used, and does not start while one of them is missing or empty.
+//! The folders below the data folder. Each may be a separate disk, and one that is not mounted looks empty. So a node
+//! lists those that it has used, and does not start while one of them is missing or empty.
 
 use super::files::contents;
 use anyhow::{Context as _, bail};
@@ -56,7 +56,7 @@ fn record(data: &Path) -> anyhow::Result<()> {
 
 pub(super) fn try_record(data: &Path) {
     if let Err(error) = record(data) {
-        tracing::warn!(error = format!("{error:#}"), "the folders in use cannot be listed");
+        tracing::warn!(error = format!("{error:#}"), "cannot update the list of folders in use");
     }
 }
 
@@ -68,7 +68,7 @@ pub(super) async fn keep_recorded(data: PathBuf) {
     }
 }
 
-/// Returns the other folders that are not empty. Nobody knows whether they have a copy.
+/// Returns the non-empty folders that the node does not know. Their content may have no other copy.
 pub(crate) fn unknown(data: &Path) -> anyhow::Result<Vec<String>> {
     let mut names = Vec::new();
     for path in contents(data)?.into_iter().filter(|path| path.is_dir()) {

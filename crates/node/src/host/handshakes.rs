@@ -1,4 +1,4 @@
-//! Trials of this node's own API port: plain text, old versions of TLS and weak ciphers, which it must refuse.
+//! Tests this node's own API port with plain text, old versions of TLS and weak ciphers, all of which it must refuse.
 //!
 //! The messages are written here, because the TLS library offers nothing weak.
 
@@ -26,10 +26,9 @@ const SIGNATURE_ALGORITHMS: u16 = 13;
 /// ECDSA on three curves, Ed25519, RSA-PSS and RSA-PKCS1.
 const SIGNATURES: [u16; 6] = [0x0403, 0x0503, 0x0603, 0x0807, 0x0804, 0x0401];
 
-/// Returns the weak offers that the API at this address accepts, so nothing if it is sound.
+/// Returns the weak offers that the API at this address accepts. The list should be empty.
 ///
-/// # Errors
-/// It does not respond, or refuses a sound offer too, so that its refusals prove nothing.
+/// The API does not respond, or also refuses a strong offer, so that its refusals prove nothing.
 pub(super) async fn try_weak(api: SocketAddr, proxies: &Proxies) -> io::Result<Vec<&'static str>> {
     let offers = [
         ("plain text", b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n".to_vec()),
@@ -44,7 +43,7 @@ pub(super) async fn try_weak(api: SocketAddr, proxies: &Proxies) -> io::Result<V
     }
     if accepted.is_empty() && first_byte(api, proxies, &client_hello(TLS_1_2, &STRONG_SUITES)).await? != Some(HANDSHAKE)
     {
-        return Err(io::Error::other("it refuses a sound handshake too"));
+        return Err(io::Error::other("the API refuses a strong handshake too"));
     }
     Ok(accepted)
 }
@@ -86,7 +85,7 @@ mod tests {
     use std::sync::Arc;
     use tokio::net::TcpListener;
 
-    /// Runs the trials against a server of the test, which handles each connection with `serve`.
+    /// Sends the offers to a test server, which handles each connection with `serve`.
     async fn against(serve: impl AsyncFn(TcpStream)) -> io::Result<Vec<&'static str>> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxies = Proxies::default();

@@ -21,7 +21,8 @@ pub(crate) struct Label {
     groups: u16,
     /// The incarnation of the region. It increases when the region starts over after losing its disks.
     pub(crate) incarnation: u16,
-    /// Whether this node began a new incarnation of the region, and still lacks data that the other regions have.
+    /// Whether this node started a new incarnation of the region, and is still missing data that the other regions
+    /// have.
     #[serde(default)]
     pub(crate) catches_up: bool,
     /// The ids of the regions by name.
@@ -51,7 +52,7 @@ impl Found {
         if !text.contains('=') {
             return Ok(Self::Name(text.trim().to_owned()));
         }
-        let label = toml::from_str(&text).with_context(|| format!("{}: it cannot be read", path.display()))?;
+        let label = toml::from_str(&text).with_context(|| format!("{}: invalid label", path.display()))?;
         Ok(Self::Label(label))
     }
 

@@ -1,6 +1,7 @@
-//! The end of a node that is removed from its cluster: it destroys its keys, reports that, and deletes its data.
+//! Shuts down a node that is removed from its cluster: it destroys its keys, reports that, and deletes its data.
 //!
-//! A marker with the names of the keys is written first and stays for good, so a start after a crash does the rest.
+//! Invariant: a permanent marker with the names of the keys is written before any key is destroyed, so a start after a
+//! crash finishes the removal and never serves.
 
 use super::files::{contents, remove};
 use super::stored_topology::{self, StoredTopology};
@@ -33,7 +34,7 @@ const FOR_REPORT: [&str; 2] = [stored_topology::FILE, "certificates"];
 const REPORT_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// The refusal of a removed node to run. A service manager must not restart it.
+/// The error with which a removed node exits. A service manager must not restart it.
 #[derive(Debug, thiserror::Error)]
 pub enum Removed {
     #[error(
@@ -57,7 +58,7 @@ pub enum Removed {
 struct Marker {
     /// The names of the keys; none if files were not encrypted.
     keys: Vec<String>,
-    /// Whether the cluster has the report, or takes none any more.
+    /// Whether the cluster has the report, or no longer accepts one.
     is_recorded: bool,
 }
 
@@ -77,7 +78,7 @@ impl Marker {
     }
 }
 
-/// Fails if the node has begun to destroy its keys.
+/// Fails if the node has started to destroy its keys.
 pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
     match Marker::read(&config.data)? {
         None => Ok(()),
@@ -125,7 +126,7 @@ pub async fn resume(config: &Config, described: &Cluster) -> anyhow::Result<bool
     if marker.is_none() && !data.join(stored_topology::FILE).exists() {
         return Ok(false);
     }
-    let (_, own) = described.node_named(&config.node).context("the configuration was checked")?;
+    let (_, own) = described.node_named(&config.node).context("this node is not in the cluster")?;
     let stored = StoredTopology::read(data, described)?;
     let is_struck_off = stored.topology.former_nodes.contains_key(&own.id);
     let files = match marker {
@@ -185,7 +186,8 @@ fn key_names(data: &Path, files: &Files, tenants: &[PathBuf]) -> Vec<String> {
     [format!("store key {}", key.id())].into_iter().chain(versions).chain(tenants).collect()
 }
 
-/// Reports the keys until that is on record, and then notes it in the marker. Gives up after [`REPORT_TIMEOUT`].
+/// Reports the destroyed keys until the cluster has recorded them, and stores that in the marker. Gives up after
+/// [`REPORT_TIMEOUT`].
 async fn report(
     marker: Marker,
     data: &Path,
@@ -261,7 +263,7 @@ mod tests {
         std::fs::create_dir_all(data.join("archive/keys")).unwrap();
         files.generate_tenant_key(&tenant).unwrap();
         std::fs::write(data.join(stored_topology::FILE), "peers").unwrap();
-        // A second name shows the blocks of the file after its deletion.
+        // A hard link keeps the file's blocks readable after its deletion.
         let blocks = elsewhere.path().join("blocks");
         std::fs::hard_link(data.join(key_file::FILE), &blocks).unwrap();
 

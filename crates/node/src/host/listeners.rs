@@ -2,6 +2,7 @@
 //!
 //! The sockets are read from the kernel, so a port that a library has opened is found too.
 
+use super::machine::Finding;
 use crate::config::Sockets;
 use bia::{Listener, Port, Protocol};
 use controls::continuity;
@@ -109,7 +110,7 @@ fn named(configured: &[Configured], real: &BTreeSet<Socket>) -> Vec<Listener> {
 }
 
 /// Tenants see the finding, so it has ports and no addresses.
-fn compare(configured: &[Configured], real: &BTreeSet<Socket>, is_strict: bool) -> Result<String, String> {
+fn compare(configured: &[Configured], real: &BTreeSet<Socket>, is_strict: bool) -> Finding {
     let wanted: Vec<&Configured> = configured.iter().filter(|one| !(one.is_exposed && is_strict)).collect();
     let extra = real.iter().filter(|socket| !wanted.iter().any(|one| one.is(socket)));
     let mut faults: Vec<String> = extra.map(|socket| format!("{} is open and should not be", port(socket))).collect();
@@ -134,24 +135,24 @@ fn listening() -> io::Result<BTreeSet<Socket>> {
     sockets(&|inode| inodes.contains(inode))
 }
 
-/// Compares the ports on which any program of the machine listens for other machines with the flows to it.
-pub(super) fn of_machine(allowed: &[Port]) -> io::Result<Result<String, String>> {
+/// Checks that a flow of the business impact analysis allows each non-loopback port on which the machine listens.
+pub(super) fn of_machine(allowed: &[Port]) -> io::Result<Finding> {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")?;
     let ephemeral = range.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or(u16::MAX);
     // Clients of DNS, NTP and DHCP look like listeners.
     let is_client =
-        |one: &Port| one.protocol == Protocol::Udp && (one.number >= ephemeral || [68, 546].contains(&one.number));
+        |port: &Port| port.protocol == Protocol::Udp && (port.number >= ephemeral || [68, 546].contains(&port.number));
     let all = sockets(&|_| true)?;
     let open = all.iter().filter(|(_, address)| !address.ip().to_canonical().is_loopback()).map(port);
     let extra: BTreeSet<String> =
-        open.filter(|one| !is_client(one) && !allowed.contains(one)).map(|one| one.to_string()).collect();
+        open.filter(|port| !is_client(port) && !allowed.contains(port)).map(|port| port.to_string()).collect();
     Ok(match extra.is_empty() {
         true => Ok("a flow leads to each port on which the machine listens".into()),
         false => Err(format!("the machine listens without a flow on {}", Vec::from_iter(extra).join(", "))),
     })
 }
 
-/// Returns the listening sockets with the wanted inodes.
+/// Returns the listening sockets whose inodes `is_wanted` selects.
 fn sockets(is_wanted: &dyn Fn(&str) -> bool) -> io::Result<BTreeSet<Socket>> {
     let mut found = BTreeSet::new();
     for (name, protocol, state) in TABLES {

@@ -1,4 +1,5 @@
-//! Examines this node's machine: its kernel settings, its sensors, the place of its root key, and a peer's firewall.
+//! Checks how this node's machine is hardened: its kernel settings, its sensors, the location of its root key, and a
+//! peer's firewall.
 
 use crate::config::{Config, RootKeyLocation};
 use anyhow::Context as _;
@@ -11,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::{TcpStream, UdpSocket};
 
-/// The thing that holds, or the thing that does not.
+/// The outcome of a check that could be carried out: `Ok` with the evidence that it passed, or `Err` with the reason
+/// why it failed.
 pub(super) type Finding = Result<String, String>;
 
 /// The settings of a hardened kernel, each with its safe values.
@@ -25,8 +27,9 @@ const KERNEL: [(&str, &[i64]); 8] = [
     ("net.ipv4.conf.all.accept_redirects", &[0]),
     ("net.ipv4.tcp_syncookies", &[1, 2]),
 ];
-/// The size of a file that may have a key, and the number of files of a folder that are searched.
+/// The maximum size of a file that is searched for a key.
 const KEY_BYTES_MAX: u64 = 64 << 10;
+/// The maximum number of files that are searched in one folder.
 const FILES_MAX: usize = 1_000;
 const PLAIN_FORMATS: [&str; 12] =
     ["csv", "gz", "jsonl", "mp3", "ndjson", "parquet", "sql", "tar", "tsv", "wav", "xlsx", "zip"];
@@ -75,7 +78,7 @@ fn number(path: &Path) -> Option<i64> {
     fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
-/// `others` are the further folders in which no copy may be.
+/// Checks that the root key is stored apart from the data, and has no copy there or in `extra_folders`.
 pub(super) fn root_key(config: &Config, others: &[PathBuf]) -> io::Result<Finding> {
     Ok(match &config.keys.root {
         None => Err("the node has no root key".into()),
@@ -97,18 +100,19 @@ pub(super) fn root_key(config: &Config, others: &[PathBuf]) -> io::Result<Findin
     })
 }
 
-/// Searches the small files in the folders of the data and the configuration, in `others`, and in their subfolders,
-/// apart from one.
+/// Returns whether the text of a small file matches, other than `except`. Searches the folders of the data and the
+/// configuration, `extra_folders`, and their direct subfolders.
 pub(super) fn has_file(config: &Config, others: &[PathBuf], except: &Path, is_sought: &dyn Fn(&str) -> bool) -> bool {
     // A file that the node cannot read gives it no key.
     let list =
         |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().take(FILES_MAX).map(|entry| entry.path());
-    let top =
-        list(&config.data).chain(list(&config.path.with_file_name("."))).chain(others.iter().flat_map(|one| list(one)));
+    let top = list(&config.data)
+        .chain(list(&config.path.with_file_name(".")))
+        .chain(others.iter().flat_map(|folder| list(folder)));
     let all = top.flat_map(|path| list(&path).chain([path.clone()]));
     // Closing a lock file would release this process's lock on it. Those are empty.
-    let small =
-        all.filter(|path| path.metadata().is_ok_and(|one| one.is_file() && (1..=KEY_BYTES_MAX).contains(&one.len())));
+    let small = all
+        .filter(|path| path.metadata().is_ok_and(|file| file.is_file() && (1..=KEY_BYTES_MAX).contains(&file.len())));
     small
         .filter(|path| path.canonicalize().ok() != except.canonicalize().ok())
         .flat_map(fs::read_to_string)
@@ -130,7 +134,7 @@ pub(super) fn stray_files(data: &Path) -> io::Result<Finding> {
 pub(super) fn is_public(folder: &Path) -> bool {
     folder
         .canonicalize()
-        .is_ok_and(|path| path.ancestors().all(|one| one.metadata().is_ok_and(|one| one.mode() & 0o001 != 0)))
+        .is_ok_and(|path| path.ancestors().all(|parent| parent.metadata().is_ok_and(|stat| stat.mode() & 0o001 != 0)))
 }
 
 /// Tries a port of a running peer to which no flow leads. Only a firewall leaves that unanswered.
@@ -139,7 +143,7 @@ pub(super) async fn firewall(peer: IpAddr) -> anyhow::Result<Finding> {
     let any: IpAddr = if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect((peer, CLOSED_PORT)).await?;
-    socket.send(&[]).await.context("load the present rules of `holdfast bia firewall`")?;
+    socket.send(&[]).await.context("load the current rules of `holdfast bia firewall`")?;
     match tokio::time::timeout(DROPPED_AFTER, TcpStream::connect((peer, CLOSED_PORT))).await {
         Err(_) => Ok(Ok("a peer's connection to a port without a flow was dropped".into())),
         Ok(Err(error)) if error.kind() != ErrorKind::ConnectionRefused => Err(error.into()),

@@ -1,4 +1,5 @@
-//! A node's place in a cluster that changes: it announces its addresses, follows its peers, and says what it waits for.
+//! Keeps a node's membership current while the cluster changes: announces its addresses, follows the topology, and
+//! reports the progress of a join.
 
 use super::metrics_server::MetricsServer;
 use machine::state::known_topology::KnownTopology;
@@ -45,7 +46,7 @@ async fn announce(manager: Arc<Manager>) {
     }
 }
 
-/// A node that was removed as dead is told so only by a peer that it knows and can reach.
+/// Warns when no peer is connected. A node that was removed as dead learns that only from a peer that it can reach.
 async fn warn_of_isolation(node: Arc<Node>, link: Arc<QuicLink>) {
     let mut was_isolated = false;
     loop {
@@ -66,7 +67,7 @@ async fn warn_of_isolation(node: Arc<Node>, link: Arc<QuicLink>) {
 }
 
 /// Fetches the topology for a node that lost its disk, while it waits for the control group. Returns only if the node
-/// has begun with a description whose nodes turn out to be wrong: the founders are needed to apply the group's log.
+/// started with a description whose nodes turn out to be wrong: the founders are needed to apply the group's log.
 pub(super) async fn outdated(link: &QuicLink, known: &KnownTopology, own: NodeId) -> anyhow::Error {
     let ids = |cluster: &Cluster| cluster.nodes().map(|(_, node)| node.id).collect::<BTreeSet<_>>();
     let first = known.get();
@@ -83,7 +84,7 @@ pub(super) async fn outdated(link: &QuicLink, known: &KnownTopology, own: NodeId
     }
 }
 
-/// Keeps the log and `/readyz` informed of what a joining node waits for.
+/// Reports in the log and in `/readyz` what a joining node is waiting for.
 pub(super) async fn explain_joining(node: &Node, server: &MetricsServer) -> Infallible {
     let mut logged = String::new();
     loop {

@@ -67,7 +67,7 @@ impl MetricsServer {
 
     /// Registers the node once it is ready and its pipeline runs.
     pub(crate) fn open(&self, node: Arc<Overview>, pipeline: PipelineMetrics) {
-        assert!(self.node.set((node, pipeline)).is_ok(), "a server is opened once");
+        assert!(self.node.set((node, pipeline)).is_ok(), "a node is already attached to the metrics server");
     }
 
     /// Serves requests until `until` completes.

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 const POLL_INTERVAL: Duration = Duration::from_millis(600);
 /// The time without a heartbeat after which a member counts as silent. Heartbeats come several times a second.
 const QUIET_AFTER: Duration = Duration::from_millis(1_500);
-/// The duration of a silence before it is logged. It is longer than a busy moment or an election.
+/// The duration of a silence before it is logged. It is longer than a load spike or an election.
 const LOG_AFTER: Duration = Duration::from_secs(4);
 const DISK_INTERVAL: Duration = Duration::from_secs(60);
 /// The share of free disk space, in percent, below which a warning is logged.
@@ -27,7 +27,7 @@ pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
     let mut disk_checked = None::<Instant>;
     let mut is_full = false;
     loop {
-        groups.extend(node.data.values().skip(groups.len() - 1).map(|data| Leadership::of(&node, &data.group)));
+        groups.extend(node.data.values().skip(groups.len() - 1).map(|held| Leadership::of(&node, &held.group)));
         groups.iter_mut().for_each(|led| led.check(&node));
         // A node or region that was removed does not respond again.
         let topology = node.topology();
@@ -108,7 +108,7 @@ impl Leadership {
         let (_, since) = self.leads?;
         let status = self.group.status();
         let members = status.voters.union(&status.learners).filter(|id| **id != node.local.id);
-        // A member that has never answered is silent for as long as this node leads.
+        // A member that has never responded counts as silent since this node became the leader.
         let quiet = |id: &NodeId| status.heard_ms.get(id).map_or(since.elapsed(), |ms| Duration::from_millis(*ms));
         Some(members.filter(|id| quiet(id) >= QUIET_AFTER).copied().collect())
     }
@@ -178,11 +178,11 @@ mod tests {
         };
         assert_eq!(check(Some(&[1, 2])), [(1, false), (2, false)]);
         tokio::time::advance(Duration::from_secs(1)).await;
-        assert_eq!(check(Some(&[1])), [(1, false)], "a busy moment is not told");
+        assert_eq!(check(Some(&[1])), [(1, false)], "a short silence is not logged");
         tokio::time::advance(LOG_AFTER).await;
         assert_eq!(check(Some(&[1])), [(1, true)]);
         assert_eq!(check(Some(&[])), []);
         check(Some(&[1]));
-        assert_eq!(check(None), [], "who leads now sees it");
+        assert_eq!(check(None), [], "the new leader tracks it");
     }
 }

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use transport::QuicLink;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
-/// The pause after a census that has found plain files. A census opens every file of the data folder.
+/// The pause after a scan that has found plaintext files. A scan opens every file of the data folder.
 const CENSUS_PAUSE: Duration = Duration::from_secs(15 * 60);
 
 #[derive(Clone, Copy)]
@@ -90,7 +90,8 @@ impl Check {
         }
     }
 
-    /// Returns the time for which it rests after it has passed. Most things change without a restart.
+    /// Returns the pause after the check has passed. Most checks have none, because their results can change at any
+    /// time.
     const fn rest(self) -> Duration {
         match self {
             Self::Encryption | Self::ApiTls | Self::LinkTls | Self::Algorithms => Duration::from_millis(REFRESH_MS),
@@ -190,7 +191,7 @@ impl Observer {
         Ok(is_passed)
     }
 
-    /// Observes the firewall of the next node, so that each is tried by one peer.
+    /// Checks the firewall of the node with the next id, so that exactly one peer checks each.
     async fn next_firewall(&self) -> anyhow::Result<()> {
         let cluster = self.node.cluster();
         let own = self.node.local.id;

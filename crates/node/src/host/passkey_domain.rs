@@ -1,4 +1,4 @@
-//! Remembers the domain for which the cluster's passkeys were made, which they do not say themselves.
+//! Stores the domain for which the cluster's passkeys were created, because the passkeys themselves do not include it.
 
 use encryption::key_file::replace_secret;
 use replica::Node;
@@ -20,14 +20,14 @@ pub(crate) fn concern(data: &Path, domain: &str) -> Option<String> {
     ))
 }
 
-/// Notes the domain once there is a passkey, unless one is noted.
+/// Stores the domain once there is a passkey, unless one is stored already.
 pub(crate) async fn note(node: Arc<Node>, data: PathBuf, domain: String) {
     let path = data.join(FILE);
     while !path.exists() {
         if node.control().profiles.values().any(|profile| !profile.passkeys.is_empty())
             && let Err(error) = replace_secret(&path, &domain)
         {
-            tracing::warn!(%error, "the domain of the passkeys cannot be noted");
+            tracing::warn!(%error, "cannot store the domain of the passkeys");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -112,6 +112,6 @@ impl Families {
         }
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("writing to memory cannot fail");
-        String::from_utf8(text).expect("the encoder writes text")
+        String::from_utf8(text).expect("the encoder writes UTF-8")
     }
 }

@@ -59,11 +59,11 @@ const TRIAL: &str =
 /// The checked inputs of a node's start.
 pub struct Prepared {
     pub config: Config,
-    /// The present regions and nodes, with this node's own addresses and the incarnation of its data.
+    /// The current regions and nodes, with this node's own addresses and the incarnation of its data.
     pub cluster: Cluster,
     /// Warnings that do not prevent the start.
     pub concerns: Vec<String>,
-    /// **For tests only.** A defect to plant. No file and no flag of the program sets it.
+    /// **For tests only.** A defect to plant. No file and no flag of the binary sets it.
     pub defect: model::Planted,
     pub(crate) folder_state: FolderState,
     pub(crate) stored: StoredTopology,
@@ -84,8 +84,7 @@ impl Prepared {
     /// Reads the files that the configuration names, except for the pipeline's topology and lists, and inspects the
     /// data folder. Changes nothing.
     ///
-    /// # Errors
-    /// The first problem that would prevent the start, with its file.
+    /// The first error that would prevent the start, with its file.
     pub fn read(mut config: Config, mut cluster: Cluster, flags: StartFlags<'_>) -> anyhow::Result<Self> {
         config.is_rescue = flags.rescue;
         leaving::refuse(&config)?;
@@ -99,7 +98,7 @@ impl Prepared {
         if let StartMode::Kept(Found::Label(label)) = &folder_state.mode {
             let own =
                 cluster.regions.iter_mut().find(|region| region.nodes.iter().any(|node| node.name == config.node));
-            own.context("the configuration was checked")?.incarnation = label.incarnation;
+            own.context("this node is not in the cluster")?.incarnation = label.incarnation;
         }
         let stored = StoredTopology::read(&config.data, &cluster)?;
         let described = &cluster;
@@ -127,7 +126,7 @@ impl Prepared {
         }
         let leaked = config.sessions.leaked_passwords.as_deref().map(Leaked::open).transpose();
         let leaked = leaked.context("sessions.leaked_passwords")?;
-        let (region, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        let (region, member) = cluster.node_named(&config.node).context("this node is not in the cluster")?;
         let logins = Logins::open(&config.sessions, member.api.port)?;
         if root_key.is_none() {
             concerns.push(NOT_ENCRYPTED.into());
@@ -139,7 +138,7 @@ impl Prepared {
         config.object_storage.iter().try_for_each(|storage| storage.check(config.backup.as_ref()))?;
         let api = ApiCertificate::read(&config)?;
         concerns.extend(certificates::name_concern(&config, &stored.topology, &api, &member.api.host));
-        // A topology in a file of its own never prevents a start. The one that keys of `[detection]` make does.
+        // A pipeline in its own file never prevents a start, but one that is built from the keys of `[detection]` does.
         if config.detection.pipeline.is_none() {
             listens(&config, &cluster, &topology::topology(&config.detection)?)?;
         }
@@ -174,10 +173,9 @@ impl Prepared {
     }
 
     /// Checks that a start could open the data folder and bind the addresses, unless the node is running and holds
-    /// them. Problems that may not exist on the node's real machine become warnings. Needs a Tokio runtime.
+    /// them. Errors that may not occur on the node's real machine become warnings. Needs a Tokio runtime.
     ///
-    /// # Errors
-    /// The first problem that would prevent the start, or that the pipeline would go on with.
+    /// The first error that would prevent the start, or an error in the pipeline, which a start would tolerate.
     pub fn try_out(&mut self) -> anyhow::Result<()> {
         let addresses = self.check_pipeline()?;
         self.concerns.extend(telemetry::check(&self.config.telemetry)?);
@@ -222,7 +220,7 @@ impl Prepared {
     fn check_pipeline(&mut self) -> anyhow::Result<Vec<Resource>> {
         let config = &self.config;
         let topology = topology::check(&config.detection)?;
-        let (_, member) = self.cluster.node_named(&config.node).context("the configuration was checked")?;
+        let (_, member) = self.cluster.node_named(&config.node).context("this node is not in the cluster")?;
         let sockets = config.sockets(member);
         for (key, given, described, socket) in [
             ("link", config.listen.link, &member.link, sockets.link),
@@ -269,7 +267,7 @@ fn entropy() -> Arc<dyn Entropy> {
 
 /// Returns all addresses that a node listens on, or an error if two of them clash.
 fn listens(config: &Config, cluster: &Cluster, topology: &Topology) -> anyhow::Result<Vec<Resource>> {
-    let (_, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
+    let (_, member) = cluster.node_named(&config.node).context("this node is not in the cluster")?;
     let Sockets { link, api, metrics, s3, postgres } = config.sockets(member);
     let mut all = vec![Resource::Udp(link), Resource::Tcp(api), Resource::Tcp(metrics)];
     all.extend(s3.into_iter().chain(postgres).map(Resource::Tcp));
@@ -288,8 +286,8 @@ fn check_link(config: &Config, cluster: &Cluster, known: &model::Topology) -> an
     let (certificate, key, roots) = certificates::link_files(config, known)?;
     let files = || format!("{}, {} and {}", tls.certificate.display(), tls.key.display(), tls.authority.display());
     let named = QuicLink::check(&certificate, &key, &roots).with_context(files)?;
-    let (_, node) = cluster.node_named(&config.node).context("the configuration was checked")?;
-    let own = Identity::described(cluster, node.id).context("the node is in the description")?;
+    let (_, node) = cluster.node_named(&config.node).context("this node is not in the cluster")?;
+    let own = Identity::described(cluster, node.id).context("this node is not in the cluster")?;
     if own.node != named.node {
         bail!("{}: this certificate is of {named}, and this node is {own}", tls.certificate.display());
     }

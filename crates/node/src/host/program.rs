@@ -1,7 +1,7 @@
-//! Compares the running program with the releases that were signed off, and observes the separation of environments.
+//! Checks the running binary against the releases that were signed off, and checks the separation of environments.
 //!
-//! A node keeps starting the program that it ran last, even if its sign-off has become void: a revoked signer must open
-//! an incident, not stop a cluster.
+//! A node still starts with the binary that it ran last, even if its sign-off has become void: a revoked signer must
+//! open an incident, not stop a cluster.
 
 use anyhow::{Context as _, ensure};
 use model::TenantId;
@@ -15,14 +15,14 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use transport::Identity;
 
-/// The file in the data folder with the SHA-256 of the program that ran last.
+/// The file in the data folder with the SHA-256 of the binary that ran last.
 const LAST: &str = "program";
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Refuses to start a new program that nobody has signed off, once the safeguard `releases` is on.
+/// Refuses to start a new binary that nobody has signed off, once the safeguard `releases` is on.
 pub(super) async fn admit(node: &Node, data: &Path) -> anyhow::Result<()> {
     let Ok(last) = tokio::fs::read_to_string(data.join(LAST)).await else {
-        // A restored state may be older than the sign-off, and no other node runs at which to repeat that.
+        // A restored state may be older than the sign-off, and no other node is running at which to repeat it.
         if is_required(node) && super::restore::restored(data).is_some() {
             return note(data).await;
         }
@@ -36,7 +36,7 @@ pub(super) async fn admit(node: &Node, data: &Path) -> anyhow::Result<()> {
     if last == own || !is_required(node) { Ok(()) } else { require_sign_off(node, own) }
 }
 
-/// Refuses an unsigned program on a new disk, if the baseline is on and releases were signed off before its start.
+/// Refuses an unsigned binary on a new disk, if the baseline is on and releases were signed off before its start.
 async fn admit_new(node: &Node, started_ms: u64) -> anyhow::Result<()> {
     let control = node.control();
     let has_releases = control
@@ -60,7 +60,7 @@ fn require_sign_off(node: &Node, own: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Notes the program that runs, and observes its sign-off, until the node stops or must stop.
+/// Stores the hash of the running binary, and observes its sign-off. Returns only if the node must stop.
 pub(super) async fn run(node: Arc<Node>, data: PathBuf) -> anyhow::Error {
     let started_ms = node.world.clock.wall_ms();
     let mut changes = node.control.machine.changes();
@@ -155,10 +155,10 @@ async fn sha256() -> anyhow::Result<&'static str> {
     static HASH: OnceCell<String> = OnceCell::const_new();
     let read = || audit::sha256_of(std::fs::File::open("/proc/self/exe")?).map(hex::encode);
     let hash = HASH.get_or_try_init(|| async { tokio::task::spawn_blocking(read).await? }).await;
-    Ok(hash.context("the program cannot be read")?.as_str())
+    Ok(hash.context("cannot read this node's binary")?.as_str())
 }
 
-/// Tries this node's own identity, with each other environment, against the check that links make.
+/// Checks that links refuse this node's own identity when its environment is replaced by each other one.
 fn environment(node: &Node) -> Result<String, String> {
     let own = Identity::described(&node.cluster(), node.local.id).ok_or("the node is not in the description")?;
     let all = [Environment::Development, Environment::Qa, Environment::Staging, Environment::Production];

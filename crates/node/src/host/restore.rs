@@ -1,4 +1,7 @@
 //! Restores a region from backups into a node's data folder, and audits the restore at the node's first start.
+//!
+//! Invariant: a node never starts on an unfinished restore. The marker `restoring` is written before any data, and is
+//! removed only after the report and the label are on disk.
 
 use super::files::remove;
 use super::label::Label;
@@ -40,7 +43,7 @@ const NO_ROOT_KEY: &str = "the backups have recordings, which only a node with a
     the data folder, and restore again";
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Returns the description of a folder's restore, until it has been audited.
+/// Returns the report of a folder's restore, until it has been audited.
 pub(crate) fn restored(data: &Path) -> Option<Restored> {
     serde_json::from_slice(&fs::read(data.join(DONE)).ok()?).ok()
 }
@@ -97,7 +100,7 @@ impl Job<'_> {
     fn check(&self) -> anyhow::Result<()> {
         let Self { config, cluster, .. } = self;
         let catalog = &self.source.catalog;
-        let (region, _) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        let (region, _) = cluster.node_named(&config.node).context("this node is not in the cluster")?;
         ensure!(
             (&catalog.cluster, &catalog.region) == (&cluster.name, &region.name),
             "{} is a node of {}/{}, and the backups are of {}/{}",
@@ -155,7 +158,7 @@ impl Job<'_> {
         }
         // Empties the marker: the progress marks are removed next, so from here on an attempt cannot resume.
         fs::File::create(&marker)?.sync_all()?;
-        let (_, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        let (_, member) = cluster.node_named(&config.node).context("this node is not in the cluster")?;
         // `true`: the node also becomes the only member of the control group.
         region::lead(&engine, restored.groups, member.id, true)?;
         drop(engine);
@@ -164,7 +167,7 @@ impl Job<'_> {
         if is_trial {
             fs::File::create(config.trial_marker())?.sync_all()?;
         }
-        // The node starts only with this label, so it comes last.
+        // The node starts only with this label, so it is written last.
         let mut label = Label::of(cluster, &config.node, false);
         label.incarnation = restored.incarnation;
         label.write(data)?;

@@ -58,7 +58,7 @@ const LISTEN_BACKLOG: u32 = 1024;
 /// The maximum number of open files of a database. Each takes some memory.
 const OPEN_TABLES_MAX: i32 = 8_192;
 
-/// The threads beside those of Raft, the links and the Core API.
+/// The Tokio runtimes besides the one for Raft, the links and the Core API.
 pub struct Threads {
     /// For work that no client waits for.
     pub background: Handle,
@@ -106,7 +106,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     // The engine has locked the data folder by now, so no other node is writing blobs there.
     let blobs = s3_server::open_blobs(&prepared.config)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let (_, member) = prepared.cluster.node_named(&prepared.config.node).context("the configuration was checked")?;
+    let (_, member) = prepared.cluster.node_named(&prepared.config.node).context("this node is not in the cluster")?;
     let own = member.id;
     let sockets = prepared.config.sockets(member);
     // All addresses are bound before anything that other nodes could notice, so that a port in use ends the start here.
@@ -200,7 +200,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
         }
         error = struck_off::told(&link, &config) => return Err(error),
         why = diverged::found(&node) => return Err(diverged::conclude(&node, &config, why).await),
-        // Waits a few seconds at most until the entries in this node's logs are applied, and its peers have had a say.
+        // Waits a few seconds at most until the logs are applied, and the peers have had the chance to refuse this
+        // node.
         _ = futures::future::join3(tasks::recover(&node), tasks::compare_past(&node), struck_off::ask(&node, &link)) => {}
     }
     if let Err(refusal) = super::program::admit(&node, &config.data).await {
@@ -364,8 +365,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     if !pipeline.stop().await {
         tracing::warn!("some events in the pipeline were not delivered: sources resend them, or they are on disk");
     }
-    let served = async { while serving.join_next().await.is_some() {} };
-    let _ = tokio::time::timeout(DRAIN_TIMEOUT, served).await;
+    let drained = async { while serving.join_next().await.is_some() {} };
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, drained).await;
     serving.shutdown().await;
     // The endpoint bounds this wait, and a further signal ends it.
     tokio::select! { biased; _ = transfers.join_next() => {} () = signals.next() => transfers.shutdown().await, }
@@ -445,7 +446,7 @@ fn disk(config: &Config, cluster: &Arc<Cluster>, folder_state: &FolderState) -> 
         label.write(&data).map_err(|error| std::io::Error::other(format!("{error:#}")))
     });
     match &folder_state.mode {
-        // The region began anew, and the node stopped before it had the data of the other regions.
+        // The region started a new incarnation, and the node stopped before it had the data of the other regions.
         StartMode::Kept(Found::Label(label)) if label.catches_up => Disk::Begun,
         StartMode::Kept(_) if folder_state.is_first_restored() => Disk::Restored,
         StartMode::Kept(_) | StartMode::Unexplained => Disk::Kept,

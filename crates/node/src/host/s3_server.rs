@@ -17,7 +17,7 @@ pub(super) fn open_blobs(config: &Config) -> anyhow::Result<Arc<dyn Files>> {
     Ok(Arc::new(disk))
 }
 
-/// Keeps an empty node without a root key from a cluster with recordings.
+/// Fails if the cluster has recordings, which an empty node without a root key must not receive.
 pub(super) async fn refuse_buckets(
     link: &dyn transport::Link,
     topology: &model::Topology,
@@ -33,7 +33,7 @@ pub(super) async fn refuse_buckets(
     Ok(())
 }
 
-/// Makes the endpoint known, and returns the future that serves it until `stop`.
+/// Publishes the endpoint's URL, and returns the future that serves it until `stop`.
 pub(super) fn serve(
     listener: TcpListener,
     settings: &S3,
@@ -43,14 +43,15 @@ pub(super) fn serve(
     topics: &Topics,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> anyhow::Result<BoxFuture<'static, ()>> {
-    let own = Address { host: topics.node.local.api.host.clone(), port: listener.local_addr()?.port() };
-    let url = topics.accounts.s3_url.get_or_init(|| settings.url.clone().unwrap_or_else(|| format!("https://{own}")));
+    let address = Address { host: topics.node.local.api.host.clone(), port: listener.local_addr()?.port() };
+    let url =
+        topics.accounts.s3_url.get_or_init(|| settings.url.clone().unwrap_or_else(|| format!("https://{address}")));
     tracing::info!(%url, listen = %settings.listen, "serving S3");
     let stall = Duration::from_secs(settings.stall_seconds.into());
     let named = url.trim_start_matches("https://").split(':').next().unwrap_or_default();
-    let own = [
+    let hosts = [
         named.into(),
-        own.host.to_string(),
+        address.host.to_string(),
         topics.node.local.link.host.to_string(),
         "localhost".into(),
         "s3.localhost".into(),
@@ -59,7 +60,7 @@ pub(super) fn serve(
         link_minutes: settings.link_minutes,
         stall,
         drain: Duration::from_secs(settings.drain_seconds.into()),
-        domains: own.iter().chain(settings.domains.iter().flatten()).map(|name| name.to_ascii_lowercase()).collect(),
+        domains: hosts.iter().chain(settings.domains.iter().flatten()).map(|name| name.to_ascii_lowercase()).collect(),
         has_all_domains: settings.domains.is_some(),
         origins: api::Origins::parse(&api.origins).map_err(anyhow::Error::msg)?,
         region: topics.node.region.name.replace(['-', '_'], ""),

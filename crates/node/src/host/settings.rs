@@ -33,7 +33,7 @@ pub(super) struct Follower {
     /// The configuration with the pipeline and the backups in force.
     pub(super) effective: watch::Sender<Config>,
     rules: watch::Sender<RuleSnapshot>,
-    /// The way to the pipeline, once that runs.
+    /// The channel to the pipeline, once that runs.
     pipeline: Option<mpsc::Sender<Reconfigure>>,
     version: u64,
     latest: Option<Arc<Installed>>,
@@ -43,7 +43,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Takes up the settings before any task or source runs.
+    /// Applies the current settings before any task or source runs.
     pub(super) async fn start(topics: &Arc<Topics>, own: &Config, rules: watch::Sender<RuleSnapshot>) -> Self {
         install::clean(own);
         topics.settings.own.get_or_init(|| own.clone());
@@ -94,7 +94,7 @@ impl Follower {
                 record(&node, self.version, why).await;
             }
             recorded.clone_from(&self.faults);
-            // A snapshot of the control plane announces no change, so this also looks by the clock.
+            // Installing a snapshot of the control plane signals no change, so the loop also polls.
             let changed = async { drop(changes.wait_for(|_| node.control().settings_version() != self.version).await) };
             tokio::select! {
                 biased;
@@ -117,7 +117,7 @@ impl Follower {
         applied.has_rules = !reload::is_empty(&self.rules.borrow().rules);
     }
 
-    /// Applies all areas of a new version, or the faulty ones of the present one.
+    /// Applies all areas of a new version, or retries the failed areas of the current one.
     async fn apply(&mut self) {
         let version = self.topics.node.control().settings_version();
         if version != self.version || self.latest.is_none() {
@@ -148,7 +148,7 @@ impl Follower {
     async fn switch_rules(&self, to: Arc<Installed>) -> Result<()> {
         let folder = to.folder.path().to_owned();
         let Rules { snapshot, blocks, .. } = spawn_blocking(move || to.rules()).await??;
-        // The node holds the rules, so they must not hold it.
+        // A weak reference avoids a cycle: the node owns the rules.
         let node = Arc::downgrade(&self.topics.node);
         let own = self.own.clone();
         let load = Box::new(move |version| earlier_rules(&node.upgrade()?, &own, version));
@@ -166,9 +166,10 @@ impl Follower {
         outcome.await?
     }
 
-    async fn switch_backup(&self, to: Arc<Installed>) -> Result<()> {
-        self.switch_object_storage(to.object_storage()?);
-        let mut destination = spawn_blocking(move || to.note_backup().and_then(|()| to.backup())).await??;
+    async fn switch_backup(&self, installed: Arc<Installed>) -> Result<()> {
+        self.switch_object_storage(installed.object_storage()?);
+        let mut destination =
+            spawn_blocking(move || installed.note_backup().and_then(|()| installed.backup())).await??;
         destination.iter_mut().for_each(|to| to.revision = self.version);
         let destination = destination.map(Arc::new);
         let backups = &self.topics.backups;
@@ -181,7 +182,7 @@ impl Follower {
             let noted =
                 tokio::time::timeout(RETRY_INTERVAL, old.with(node, move |all| all.forward_to(&to, &key))).await;
             if !matches!(noted, Ok(Ok(()))) {
-                tracing::warn!(?noted, "the former destination of backups has no note of the new one");
+                tracing::warn!(?noted, "cannot store the new location in the former destination of backups");
             }
         }
         // Another destination ends a backup that is being written.
@@ -210,7 +211,8 @@ fn configure_object_storage(topics: &Topics, config: &Config) {
 }
 
 fn write(node: &Arc<Node>, own: &Config, version: u64) -> Result<Installed> {
-    Installed::write(node, own, unpack(&node.control().settings.get(&version).context("the version is gone")?.packed)?)
+    let files = unpack(&node.control().settings.get(&version).context("the version is no longer stored")?.packed)?;
+    Installed::write(node, own, files)
 }
 
 fn earlier_rules(node: &Arc<Node>, own: &Config, version: u64) -> Option<Arc<RuleSet>> {
@@ -220,15 +222,15 @@ fn earlier_rules(node: &Arc<Node>, own: &Config, version: u64) -> Option<Arc<Rul
     }
 }
 
-/// Audits a fault as a refused file of the pipeline, which raises an alert.
-async fn record(node: &Node, version: u64, why: &str) {
-    tracing::error!(version, why, "this node cannot run a part of the stored settings");
+/// Audits an error as a refused file of the pipeline, which raises an alert.
+async fn record(node: &Node, version: u64, reason: &str) {
+    tracing::error!(version, why = reason, "this node cannot run a part of the stored settings");
     let tenant = Some("platform".into());
     let resource = Some(format!("pipeline/{}/settings/{version}", node.local.name));
     let draft = AuditDraft {
         tenant,
         resource,
-        refused: Some(why.into()),
+        refused: Some(reason.into()),
         node: node.local.id,
         ..AuditDraft::new(audit::Action::ConfigUpdate)
     };

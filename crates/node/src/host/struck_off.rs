@@ -1,6 +1,8 @@
-//! The end of a node that was struck off in its absence: removed as dead, or forgotten with its region.
+//! Stops a node that was evicted in its absence: removed as dead, or forgotten with its region. Its peers refuse it and
+//! give the reason.
 //!
-//! Its peers refuse it and say why. It keeps its data, which may have writes that no other node has.
+//! Invariant: an evicted node keeps its data, which may have writes that no other node has, and a marker keeps it from
+//! starting again.
 
 use super::leaving::Removed;
 use crate::config::Config;
@@ -10,14 +12,14 @@ use std::time::Duration;
 use transport::QuicLink;
 
 const MARKER: &str = "struck-off";
-/// The time that a starting node gives its peers while most of them are silent.
+/// The time that a starting node waits for its peers while most of them do not respond.
 const GREETING_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn refusal(config: &Config) -> anyhow::Error {
     Removed::StruckOff { node: config.node.clone(), marker: config.data.join(MARKER) }.into()
 }
 
-/// Fails if an earlier start was told.
+/// Fails if an earlier start has learned of the eviction.
 pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
     if config.data.join(MARKER).exists() { Err(refusal(config)) } else { Ok(()) }
 }
@@ -30,7 +32,7 @@ pub(super) async fn ask(node: &Node, link: &QuicLink) {
     }
 }
 
-/// Waits until a peer refuses this node as removed, or as running already. Returns the error to end with.
+/// Waits until a peer refuses this node as removed, or as already running. Returns the error to exit with.
 pub(super) async fn told(link: &QuicLink, config: &Config) -> anyhow::Error {
     let peer = tokio::select! {
         biased;
@@ -40,7 +42,7 @@ pub(super) async fn told(link: &QuicLink, config: &Config) -> anyhow::Error {
         }
     };
     if let Err(error) = key_file::replace_secret(&config.data.join(MARKER), format!("told by {peer}\n")) {
-        tracing::error!(%error, "the marker of the removal cannot be written");
+        tracing::error!(%error, "cannot write the eviction marker");
     }
     refusal(config)
 }

@@ -1,4 +1,5 @@
-//! Background tasks of a node on a real machine: recovery, notices, metrics, merges of files, faults and signals.
+//! Background tasks of a node on a real machine: recovery, notifications, metrics, file merges, fatal errors and
+//! signals.
 
 use controls::deadlines::reminders;
 use iam::access::notifications;
@@ -32,8 +33,8 @@ pub async fn recover(node: &Node) {
     }
 }
 
-/// Waits until this node's past is compared with the other regions, and its control plane is the present one. A replica
-/// that lags and has no quorum cannot tell, so the wait is bounded; its group takes no writes until it can.
+/// Waits until the rollback check has compared this node with the other regions, and its control plane is current. A
+/// replica that lags and has no quorum cannot tell, so the wait is bounded; its group takes no writes until it can.
 pub async fn compare_past(node: &Node) {
     let group = &node.control.group;
     let until = tokio::time::Instant::now() + CONTROL_WAIT;
@@ -69,7 +70,7 @@ pub(crate) async fn notify(node: Arc<Node>, sinks: Outlets) {
     }
 }
 
-/// Keeps the sizes of the keyspaces in the metrics. Runs until the node stops.
+/// Updates the metrics of the keyspaces' sizes. Runs until the node stops.
 pub(crate) async fn measure(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
     loop {
         for (keyspace, size_bytes) in engine.keyspace_bytes() {
@@ -79,7 +80,7 @@ pub(crate) async fn measure(engine: Arc<storage::RocksEngine>, node: Arc<Node>) 
     }
 }
 
-/// Keeps the free space in the metrics, where plans for the topology read it. Runs until the node stops.
+/// Updates the metrics of free disk space, which plans for the topology read. Runs until the node stops.
 pub(crate) async fn measure_disk(node: Arc<Node>, data: PathBuf) {
     loop {
         observe_disk(&node, &data);
@@ -117,7 +118,7 @@ pub(crate) async fn merge(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
     }
 }
 
-/// Gives the space of large deletions back, such as that of a partition that has moved. Runs until the node stops.
+/// Frees the disk space of large deletions, such as that of a partition that has moved. Runs until the node stops.
 pub(crate) async fn reclaim(engine: Arc<storage::RocksEngine>, node: Arc<Node>) {
     loop {
         tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;

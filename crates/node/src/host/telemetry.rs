@@ -38,7 +38,7 @@ pub fn start(config: &Telemetry, node: &str, gate: &Gate) -> anyhow::Result<Opti
     let logs = logs.with_line_number(true).with_filter(levels);
     let provider = config.otlp.as_deref().map(|endpoint| provider(endpoint, config, node, gate)).transpose()?;
     let traces = provider.as_ref().map(span_layer);
-    tracing_subscriber::registry().with(logs).with(traces).try_init().context("logs are started once")?;
+    tracing_subscriber::registry().with(logs).with(traces).try_init().context("logging is already initialised")?;
     Ok(provider)
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn span_layer<S>(provider: &SdkTracerProvider) -> impl Layer<S> + use
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
-    // Only spans of this program: those of libraries would record every packet.
+    // Only Holdfast's own spans: those of libraries would record every packet.
     tracing_opentelemetry::layer::<S>()
         .with_tracer(provider.tracer("holdfast"))
         .with_filter(EnvFilter::new(for_all_crates("off,node=debug,api::guard=debug,s3s=off")))
@@ -56,7 +56,7 @@ where
 /// Replaces the filter of the logs.
 pub(super) fn set_log(log: &str) {
     if let Some(Err(error)) = LEVELS.get().map(|levels| filter(log).and_then(|new| Ok(levels.reload(new)?))) {
-        tracing::error!(%error, "the log level stays as it is");
+        tracing::error!(%error, "cannot change the log level");
     }
 }
 

@@ -63,7 +63,7 @@ pub(crate) fn open(config: &Config, root: Option<&RootKey>, entropy: &Arc<dyn En
     Ok(files)
 }
 
-/// Notes where the root key is, for commands that know only the data folder. It may have moved since the last start.
+/// Stores the root key's path, for commands that know only the data folder. It may have moved since the last start.
 fn note_root_key(config: &Config) -> anyhow::Result<()> {
     let Some(RootKeyLocation::File(path)) = &config.keys.root else { return Ok(()) };
     let path = std::path::absolute(path)?;
@@ -84,7 +84,7 @@ pub(crate) async fn encrypt_old(engine: Arc<RocksEngine>, node: Arc<Node>, searc
             // Compaction may have written a plain table meanwhile, so the next round checks again.
             Ok(more) => count += more,
             Err(error) => {
-                tracing::warn!(%error, again = ?RETRY, "data written before encryption was enabled is unencrypted");
+                tracing::warn!(%error, again = ?RETRY, "cannot encrypt the data written before encryption was enabled");
                 tokio::time::sleep(RETRY).await;
             }
         }
@@ -125,6 +125,8 @@ async fn encrypt_all(
     Ok(count)
 }
 
+/// Runs work on a blocking thread, on any runtime. Unlike [`replica::wait::aside`], which serves API requests and the
+/// simulator, it never runs inline, and keeps the cause of a panic in its error.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> anyhow::Result<T> {
-    tokio::task::spawn_blocking(work).await.context("the work ended early")
+    tokio::task::spawn_blocking(work).await.context("a blocking task failed")
 }

@@ -1,7 +1,8 @@
-//! Does this node's part of each rotation of store keys. The control leader also starts those that are due.
+//! Does this node's part of each rotation of store keys. The control group's leader also starts those that are due.
 //!
-//! Deleted rows stay in tables, checkpoints and Raft logs. A destroying rotation rewrites these without them before it
-//! replaces the key. The old files are deleted by then, and can be read only with the old key, which is destroyed.
+//! Invariant: a destroying rotation replaces the key only after tables, checkpoints and Raft logs were rewritten
+//! without the deleted rows, and the old files are deleted. Those can be read only with the old key, which is then
+//! destroyed.
 
 use super::data_keys::{blocking, root_key};
 use crate::config::Config;
@@ -29,7 +30,7 @@ use storage::{Engine as _, RocksEngine};
 pub(crate) const RESOURCE: &str = "keys";
 /// The minimum time between two automatic destroying rotations, since each rewrites the databases.
 const DESTROY_INTERVAL_MS: u64 = 24 * 3_600_000;
-/// The maximum time between two checks of the control plane.
+/// The maximum time between two checks of the control plane, and the timeout of a rotation's steps.
 const PAUSE: Duration = Duration::from_secs(60);
 /// The pause after a failure. It doubles up to [`RETRY_MAX`].
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -68,7 +69,7 @@ impl Keys {
         let mut changes = keys.node.control.machine.changes();
         loop {
             if let Err(error) = keys.run_once(&mut progress).await {
-                tracing::warn!(error = format!("{error:#}"), again = ?retry, "the store key is not replaced yet");
+                tracing::warn!(error = format!("{error:#}"), again = ?retry, "cannot replace the store key; retrying");
                 tokio::time::sleep(retry).await;
                 retry = RETRY_MAX.min(2 * retry);
             } else {
@@ -96,7 +97,8 @@ impl Keys {
             progress.compacted = *last;
         }
         let keys = Arc::clone(self);
-        let (key, destroyed) = blocking(move || keys.rotate()).await??.map(|done| (done.key, done.destroyed)).unzip();
+        let (key, destroyed) =
+            blocking(move || keys.rotate()).await??.map(|rotated| (rotated.key, rotated.destroyed)).unzip();
         progress.destroyed.splice(..0, destroyed.unwrap_or_default());
         let done = Replaced { at_ms: self.node.world.clock.wall_ms(), key, destroyed: progress.destroyed.clone() };
         let new = serde_json::json!({"rotation": last, "key": done.key, "destroyed": done.destroyed}).to_string();
@@ -119,7 +121,7 @@ impl Keys {
     async fn compact(self: &Arc<Self>) -> anyhow::Result<()> {
         let control = &self.node.control.group;
         let mut groups = vec![(control, control.applied().unwrap_or(0))];
-        // Once a node has applied its own note, it has also applied every deletion that was committed before.
+        // Once a node has applied its own marker, it has also applied every deletion that was committed before.
         for (id, data) in self.node.data.iter() {
             if !self.node.holds(*id) {
                 ensure!(data.group.status().last_log.is_none(), "group {} is being copied or deleted", id.name());

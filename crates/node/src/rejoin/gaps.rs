@@ -1,4 +1,7 @@
-//! Ends the gaps of a region that has lost its disks, as it gets its tables back from the other regions.
+//! Closes the gaps of a region that has lost its disks, as it gets its tables back from the other regions.
+//!
+//! Invariant: unless the region no longer needs the tenant, a gap is closed only after this region has applied every
+//! change that the complete copies in the responding regions reported.
 
 use futures::{StreamExt as _, stream};
 use machine::control::gaps::{Gap, GapChange, Tables};
@@ -31,7 +34,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Waits briefly for [`run`] to end the gaps that no silent region and no missing backup keeps open.
+/// Waits briefly for [`run`] to close the gaps that can be filled from the other regions.
 pub(crate) async fn await_filled(node: &Node) {
     let is_on_its_way = || {
         let control = node.control();
@@ -68,7 +71,7 @@ async fn fill(node: &Node) {
         ..AuditDraft::new(audit::Action::ClusterMember)
     };
     let change = GapChange::Filled { region, tables, incarnations: control.incarnations.clone() };
-    // The next round repeats it.
+    // The next round retries a failure.
     let _ = node.propose_control(&ControlCommand::Gaps { change, draft }).await;
 }
 
@@ -101,13 +104,13 @@ async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<
     }
     request.wanted = changes;
     let own = node.call_holder(group, &request).await;
-    // Backups from before the tenant came have its changes without their content, so only a new copy counts then.
+    // Backups from before the tenant moved here have its changes without their content, so only a new copy counts then.
     let needs_copy = control.topology.residences.get(&tenant).is_some_and(|residence| residence.added.contains(&here))
         && tables.iter().any(|table| control.gap(here, tenant, *table) == Some(Gap::All));
     let has_copy = |own: &Report| match owner.allows(here) {
         true if needs_copy => own.state == State::Serving,
         true => is_whole(own),
-        // A region that was copying the tenant for a move begins that copy again.
+        // A region that was copying the tenant for a move restarts that copy.
         false => matches!(own.state, State::Filled | State::Serving),
     };
     if !own.is_ok_and(|own| has_copy(&own) && own.applied.covers(&request.wanted)) {

@@ -1,4 +1,6 @@
 //! Filters the Raft messages of other nodes by group. A node that lost its log opens each group's gate step by step.
+//!
+//! Invariant: a closed gate passes no message, and a learning one passes no request for this node's vote.
 
 use consensus::Group;
 use machine::state::known_topology::KnownTopology;
@@ -21,7 +23,7 @@ pub enum Gate {
     Closed,
 }
 
-/// The groups, and the requests of other nodes that may reach each.
+/// This node's Raft groups, each with the gate that decides which messages reach it.
 pub struct Gates {
     pub(super) region: RegionId,
     pub(super) known: KnownTopology,
@@ -41,7 +43,7 @@ impl Gates {
         }
     }
     pub fn set_incarnation(&self, incarnation: u16) {
-        assert!(self.incarnation.set(incarnation).is_ok(), "the incarnation is set once");
+        assert!(self.incarnation.set(incarnation).is_ok(), "the incarnation is already set");
     }
     /// Returns the incarnation of the region that this node's data belongs to, once it is known.
     pub fn incarnation(&self) -> Option<u16> {

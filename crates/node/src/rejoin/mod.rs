@@ -1,10 +1,12 @@
-//! Brings back a node that lost its disk.
+//! Lets a node that lost its disk rejoin its groups. Start at [`Rejoin::control`].
 //!
 //! Such a node no longer knows which log entries it acknowledged and how it voted. If a group has a majority without
-//! the node, it removes the node, sends it all data, and only then makes it a voter again. Until the group has removed
-//! it, the node ignores all Raft messages; while it receives the data, it ignores requests for its vote and starts no
-//! election. The control group can regain a lost majority ([`plan`]). A region that lost all its disks starts anew
-//! ([`region`]), with the data of its backups if it was [`restored`]. Start at [`Rejoin::control`].
+//! the node, it removes the node, sends it all data, and only then makes it a voter again. The control group can also
+//! regain a lost majority ([`plan`]). A region that lost all its disks starts a new incarnation ([`region`]), with the
+//! data of its backups if it was [`restored`].
+//!
+//! Invariant: the node ignores all Raft messages of a group until that has removed it, so its lost votes and entries
+//! never count. The only exceptions are a vote that the plan has it lend, and a region that starts over.
 
 pub(crate) mod gaps;
 pub(crate) mod gates;
@@ -78,7 +80,7 @@ impl Call for Request {
     type Response = Response;
 }
 
-/// Sends a request that a node answers at once.
+/// Sends a request that needs no long work, with a short timeout.
 async fn ask(link: &dyn Link, to: NodeId, group: GroupId, step: Step) -> Option<Response> {
     tokio::time::timeout(STATUS_TIMEOUT, send(link, to, &Request { group, step })).await.ok()?.ok()
 }
@@ -142,7 +144,7 @@ impl Rejoin {
             }
             tokio::time::sleep(PAUSE).await;
         }
-        // The group counts on this node's vote from now on, also to elect the leader that the next step needs.
+        // The group relies on this node's vote from now on, also to elect the leader that the next step needs.
         self.gates.set(GroupId::CONTROL, Gate::Lending);
         self.record(control).await;
         control.group.caught_up().await;
@@ -238,15 +240,15 @@ impl Rejoin {
         let mut reported = BTreeMap::new();
         for (from, response) in others.iter().copied().zip(responses) {
             let Some(Response::Status(status)) = response else { continue };
-            // A node that waits for its first copy has no more than one that lost its disk. Its region must wait for
-            // it all the same, because it would go on in the old incarnation.
+            // A node that waits for its first copy has no more data than one that lost its disk. Its region must still
+            // wait for it, because it would continue in the old incarnation.
             let is_empty = group == GroupId::CONTROL && !status.is_led && status.voters.is_empty() && is_joining(from);
             reported.insert(from, MemberStatus { has_lost: status.has_lost || is_empty, ..status });
         }
         reported
     }
 
-    /// Finds the leader and has it execute a request. Returns the node that has done so, if any.
+    /// Sends a request to the group's leader. Returns the node that has executed it, if any.
     async fn send_to_leader(&self, ask: Request, others: &BTreeSet<NodeId>) -> Option<NodeId> {
         // Asks the leader named in the last response, or else the next node in turn, for about two rounds.
         let mut hint = None;
@@ -350,7 +352,7 @@ async fn change(gates: &Gates, group: &Group, node: NodeId, step: Step) -> Respo
         Step::Leave => group.remove_member(node).await,
         Step::Return if shall_vote => group.add_voter(node).await,
         Step::Return => group.add_learner(node).await,
-        Step::Look => return Response::Failed("that changes nothing".into()),
+        Step::Look => return Response::Failed("a status request changes no membership".into()),
     };
     match changed {
         Ok(()) => Response::Done,

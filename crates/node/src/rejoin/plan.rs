@@ -1,7 +1,7 @@
 //! Decides how a node that lost its disk rejoins a group, based on the states that the other nodes report.
 //!
-//! A group that lost its majority regains one with the help of empty logs, as few as possible. A majority then needs
-//! every node that has kept its log. So the most complete log wins, and no leader lacks a survivor's entries.
+//! Invariant: a group that lost its majority regains one with as few empty logs as possible, so that the majority needs
+//! every node that has kept its log. The most complete log then wins the election, and no survivor's entries are lost.
 
 use model::NodeId;
 use serde::{Deserialize, Serialize};
@@ -24,28 +24,28 @@ pub(super) enum Plan {
     Nothing,
 }
 
-/// Decides for the node `me`. Of the `others`, `reported` contains the states of those that respond.
+/// Returns the next step of this node. `reported` has the states of those `others` that respond.
 pub(super) fn plan(me: NodeId, others: &BTreeSet<NodeId>, reported: &BTreeMap<NodeId, MemberStatus>) -> Plan {
     let kept = || reported.iter().filter(|(_, status)| !status.has_lost);
     if kept().any(|(_, status)| status.is_led) {
         return Plan::Return;
     }
-    let silent = |of: &BTreeSet<NodeId>| -> BTreeSet<NodeId> {
+    let silent_among = |of: &BTreeSet<NodeId>| -> BTreeSet<NodeId> {
         of.iter().filter(|id| **id != me && !reported.contains_key(*id)).copied().collect()
     };
     if kept().next().is_none() {
-        let silent = silent(others);
+        let silent = silent_among(others);
         return if silent.is_empty() { Plan::Nothing } else { Plan::WaitFor(silent) };
     }
     // A node that has just started does not know the voters.
     let starting: BTreeSet<NodeId> = kept().filter(|(_, status)| status.voters.is_empty()).map(|(id, _)| *id).collect();
     let voters: BTreeSet<NodeId> = kept().flat_map(|(_, status)| &status.voters).copied().collect();
-    let unreported: BTreeSet<NodeId> = silent(&voters).union(&starting).copied().collect();
+    let unreported: BTreeSet<NodeId> = silent_among(&voters).union(&starting).copied().collect();
     if !unreported.is_empty() {
         return Plan::WaitFor(unreported);
     }
     let has_kept = |id: &&NodeId| reported.get(*id).is_some_and(|status| !status.has_lost);
-    // The number of votes that the kept logs lack for a majority. The empty voters with the lowest ids lend theirs.
+    // The votes that the surviving logs need for a majority. The empty voters with the lowest ids lend theirs.
     let lacking = (voters.len() / 2 + 1).saturating_sub(voters.iter().filter(has_kept).count());
     let mut lending = voters.iter().filter(|id| !has_kept(id)).take(lacking);
     match lacking {
@@ -60,7 +60,7 @@ pub(super) fn plan(me: NodeId, others: &BTreeSet<NodeId>, reported: &BTreeMap<No
 pub(crate) struct MemberStatus {
     /// Whether the node lost its data of the group with its disk and has not rejoined the group yet.
     pub(super) has_lost: bool,
-    /// Whether the node leads and hears a majority. Followers do not know whether their leader hears one.
+    /// Whether the node leads and reaches a majority. Followers do not know whether their leader reaches one.
     pub(super) is_led: bool,
     /// The voters, as far as the node knows.
     pub(super) voters: BTreeSet<NodeId>,
@@ -76,7 +76,7 @@ mod tests {
         ids.into_iter().map(NodeId::new).collect()
     }
 
-    /// Returns the decisions of the nodes in `lost`. Of the voters `1..=count`, those in `kept` have kept their logs,
+    /// Returns the plans of the nodes in `lost`. Of the voters `1..=count`, those in `intact` have kept their logs,
     /// those in `lost` have not, and the others do not respond.
     fn plans(count: u64, kept: &[u64], lost: &[u64]) -> Vec<Plan> {
         let voters = nodes(1..=count);
@@ -140,8 +140,8 @@ mod tests {
     #[test]
     fn every_majority_with_lent_logs_holds_every_log_that_was_kept() {
         for count in 1..=9_u64 {
-            for kept in 1..=count {
-                let (kept, lost): (Vec<u64>, Vec<u64>) = (1..=count).partition(|id| *id <= kept);
+            for intact_count in 1..=count {
+                let (kept, lost): (Vec<u64>, Vec<u64>) = (1..=count).partition(|id| *id <= intact_count);
                 let lent = plans(count, &kept, &lost).iter().filter(|plan| **plan == Plan::Lend).count();
                 let majority = usize::try_from(count / 2 + 1).unwrap();
                 assert!(lent == 0 || lent + kept.len() == majority, "{count} voters, {lost:?} lost");

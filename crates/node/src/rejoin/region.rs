@@ -1,7 +1,8 @@
-//! Restores a region that lost all its disks: one of its nodes starts it anew with the data of the other regions.
+//! Recovers a region that lost all its disks: one of its nodes restarts it with the data of the other regions. The
+//! other nodes then rejoin that one as in any running region.
 //!
-//! The control plane assigns a new incarnation to the region's changes. Other regions know the sequence numbers of the
-//! old one, and these must not be used twice. The other nodes then rejoin the first one as in any running region.
+//! Invariant: a restarted region gets a new incarnation from the control plane before it writes, so it never reuses the
+//! sequence numbers that other regions know from the old one.
 
 use super::plan::{Plan, plan};
 use super::{PAUSE, Rejoin, WaitLog};
@@ -21,19 +22,19 @@ use tokio::time::Instant;
 const SILENT_AFTER: Duration = Duration::from_secs(60);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Whether a node that lost its disk has to begin a new incarnation of its region.
+/// The incarnation in which a node that lost its disk continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NewIncarnation {
     /// Other nodes have kept their data. The region is in this incarnation.
     No(u16),
-    /// No node has kept its data. This node starts the region anew in this incarnation.
+    /// No node has kept its data. This node restarts the region in this incarnation.
     Yes(u16),
 }
 
 impl Rejoin {
     /// Finds out whether the region has kept data. This node must have rejoined the control group before.
     ///
-    /// `restored` has the tables on this node. Without it no gaps are noted, as in earlier releases.
+    /// `restored` has the tables on this node. Without it no gaps are recorded, as in earlier releases.
     pub async fn region(&self, control: &ControlGroup, restored: Option<&Tables>) -> NewIncarnation {
         // Every node is a member of the home group, so it stands for all.
         let region_peers = self.region_peers();
@@ -49,7 +50,7 @@ impl Rejoin {
                         known.unwrap_or_else(|| control.machine.control().incarnation(&self.region)),
                     );
                 }
-                // No node has kept data. The one with the lowest id begins the region anew.
+                // No node has kept data. The one with the lowest id restarts the region.
                 Plan::Nothing => match region_peers.first().filter(|first| **first < self.member.id) {
                     Some(first) => waiting.log(&format!(
                         "no node of region {} has kept its data; {} begins it anew",
@@ -84,7 +85,7 @@ impl Rejoin {
         }
     }
 
-    /// Asks the control plane for an incarnation that the region has never used.
+    /// Requests an incarnation that the region has never used from the control plane.
     async fn new_incarnation(&self, control: &ControlGroup, restored: Option<&Tables>) -> Option<u16> {
         let draft = AuditDraft {
             resource: Some(format!("regions/{}", self.region.name)),

@@ -1,4 +1,7 @@
-//! Brings a region back with the data of its own backups.
+//! Rejoins a region with the data of its own backups.
+//!
+//! Invariant: restored data is used only if it fits the cluster's history and no other node of the region has data, and
+//! every erasure that the backups may undo is repeated.
 
 use super::region::NewIncarnation;
 use super::{Rejoin, Response, Step, ask, propose_until_applied};
@@ -12,13 +15,13 @@ use model::cluster::Cluster;
 use replica::ControlGroup;
 use transport::Link;
 
-/// Returns the name of a node whose control group runs without the node `own`, which then must not start a second one.
-pub async fn other_cluster(cluster: &Cluster, link: &dyn Link, own: &str) -> Option<String> {
-    let own = cluster.node_named(own)?.1.id;
-    let calls = cluster.nodes().filter(|(_, node)| node.id != own).map(async |(_, node)| {
+/// Returns the name of a node whose control group runs without this node, which then must not start a second one.
+pub async fn other_cluster(cluster: &Cluster, link: &dyn Link, name: &str) -> Option<String> {
+    let local_id = cluster.node_named(name)?.1.id;
+    let calls = cluster.nodes().filter(|(_, node)| node.id != local_id).map(async |(_, node)| {
         let Response::Status(status) = ask(link, node.id, GroupId::CONTROL, Step::Look).await? else { return None };
         // The other node has its data, and either leads with a majority or does not list this node as a voter.
-        (!status.has_lost && (status.is_led || !status.voters.contains(&own))).then(|| node.name.clone())
+        (!status.has_lost && (status.is_led || !status.voters.contains(&local_id))).then(|| node.name.clone())
     });
     join_all(calls).await.into_iter().flatten().next()
 }
@@ -53,8 +56,8 @@ impl Rejoin {
         };
         let known = control.machine.control();
         for (id, erasure) in known.erasures.iter().filter(|(_, erasure)| known.tenants.contains_key(&erasure.tenant)) {
-            // Repeats an erasure if this region had begun it (fenced, not reported as done), or had finished it so late
-            // that the full backup may contain the data.
+            // Repeats an erasure if this region had started it (fenced, not reported as done), or had finished it so
+            // late that the full backup may contain the data.
             let is_begun = !erasure.regions.contains_key(&self.region.id) && known.is_fenced(*id, self.region.id);
             if is_begun
                 || erasure.is_in_backups(self.region.id, restored.full_ms)

@@ -1,4 +1,5 @@
-//! Relays a response that is too large for one frame: its node keeps the remainder, and the other fetches the pieces.
+//! Relays a response that is too large for one frame: its node stores the remainder, and the other fetches it in
+//! chunks.
 
 use api::relay::{RelayFailed, RelayedResponse};
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use transport::{FRAME_BYTES_MAX, Peer, Service};
 const FIRST_BYTES: usize = FRAME_BYTES_MAX - (64 << 10);
 /// Small enough not to hold up the other calls of a link.
 const PIECE_BYTES: usize = 4 << 20;
-/// The header with the node that has the remainder, and the size of that.
+/// The header with the node that has the remainder, and the remainder's size.
 const HEADER: &str = "holdfast-remainder";
 
 #[derive(Serialize, Deserialize)]
@@ -32,7 +33,7 @@ impl Call for NextPiece {
     type Response = Bytes;
 }
 
-/// By the id of the request. One that nobody fetches is dropped when its request has timed out.
+/// The stored remainders, by request id. One that is not fetched is dropped when its request has timed out.
 #[derive(Default)]
 pub(super) struct Remainders(Mutex<BTreeMap<u128, Bytes>>);
 

@@ -1,4 +1,5 @@
-//! Reads a folder of settings. It takes only the files that `settings.toml` leads to, so a secret beside them stays out.
+//! Reads a folder of settings. It takes only the files that `settings.toml` refers to, so a secret beside them stays
+//! out.
 
 use super::document::{Document, RULES_FOLDER};
 use super::files::{BYTES_MAX, EXCEPTIONS, Files, ROOT, is_plain};
@@ -7,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The endings of rules, packs and runbooks.
+/// The file extensions of rules, packs and runbooks.
 const RULE_FILES: [&str; 4] = ["yml", "yaml", "toml", "md"];
 
 pub fn folder(root: &Path) -> Result<Files> {

@@ -1,4 +1,4 @@
-//! The file `settings.toml`. Its keys count for all nodes, unless `[regions.NAME]` or `[nodes.NAME]` replaces them.
+//! The file `settings.toml`. Its keys apply to all nodes, unless `[regions.NAME]` or `[nodes.NAME]` overrides them.
 
 use super::files::{Files, ROOT};
 use anyhow::{Context as _, Result, ensure};
@@ -20,7 +20,8 @@ pub(super) const DEAD_LETTERS: &str = "detection.dead_letters_bytes_max";
 pub(crate) const OF_A_NODE: [&str; 5] =
     ["log", PIPELINE, "detection.syslog_udp", "detection.syslog_tcp", "detection.file"];
 
-/// The values that are replaced whole: each key of `[detection]`, as `detection.KEY`, and every other top-level one.
+/// The values that are overridden as a unit: each key of `[detection]`, as `detection.KEY`, and every other top-level
+/// key.
 pub(super) type Keys = BTreeMap<String, Value>;
 
 #[derive(Default, Deserialize)]
@@ -47,7 +48,7 @@ impl Document {
     pub fn of(files: &Files) -> Result<Self> {
         let text =
             files.get(ROOT).context("the cluster stores no settings.toml: run `holdfast settings import` first")?;
-        // Only this way of reading gives errors their lines.
+        // Parse into the typed form first, because only its errors have line numbers.
         let top: Section = toml::from_str(text).context(ROOT)?;
         let mut inner = top.regions.values().chain(top.nodes.values());
         ensure!(
@@ -92,7 +93,7 @@ impl Document {
         self.sections().filter_map(move |keys| keys.get(key))
     }
 
-    /// Returns the text of a key in all sections.
+    /// Returns the string values of a key in all sections.
     pub fn texts(&self, key: &'static str) -> impl Iterator<Item = &str> {
         self.values(key).filter_map(Value::as_str)
     }

@@ -21,7 +21,7 @@ const FILES_MAX: usize = 10_000;
 const PATH_BYTES_MAX: usize = 250;
 const DIFF_BYTES_MAX: usize = 128 << 10;
 const CHANGES_MAX: usize = 50;
-/// The time after which a diff is no longer the shortest one.
+/// The time after which the diff algorithm settles for a result that is not minimal.
 const DIFF_TIME: Duration = Duration::from_millis(100);
 
 /// Returns whether a path stays inside its folder, and has only one spelling.
@@ -63,12 +63,12 @@ pub fn changed<'a>(old: &'a Files, new: &'a Files) -> BTreeSet<&'a String> {
     old.keys().chain(new.keys()).filter(|path| old.get(*path) != new.get(*path)).collect()
 }
 
-/// Returns the changed files in words, and a unified diff.
+/// Returns a summary line for each changed file, and a unified diff.
 pub(super) fn describe(old: &Files, new: &Files) -> (Vec<String>, String) {
     let mut paths = Vec::from_iter(changed(old, new));
     let mut words = Vec::new();
     let mut diff = String::new();
-    // These say where data goes, so no number of rules may push them out of sight.
+    // TOML files come first: they say where data goes, so no number of rules may push them out of the truncated diff.
     paths.sort_by_key(|path| (*path != ROOT, !path.ends_with(".toml")));
     for path in paths {
         let [before, after] = [old, new].map(|files| files.get(path).map(String::as_str));

@@ -1,7 +1,7 @@
-//! Writes a version to this node's disk, with absolute paths, and tries each of its areas. Blocks.
+//! Writes a version of the settings to this node's disk, with absolute paths, and loads each of its areas. Blocks.
 //!
 //! Settings come through the API, so they must not make the node read its keys and send them away. They may read only
-//! the files that the machine's owner has offered.
+//! the files that the machine's owner has allowed.
 
 use super::document::{Document, Keys, RULES, Section, nest};
 use super::files::{EXCEPTIONS, Files, SECRETS, is_plain};
@@ -28,7 +28,7 @@ const BACKUP: &str = "backup.toml";
 const LOGS: &str = "/var/log";
 const ERRORS_SHOWN: usize = 10;
 
-/// The parts of the settings that work or fail apart from each other.
+/// The parts of the settings that work or fail independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Area {
     Rules,
@@ -51,7 +51,7 @@ impl Area {
     }
 }
 
-/// A version on the disk, which is deleted with this.
+/// A version on the disk. Dropping it deletes its folder.
 pub(crate) struct Installed {
     node: Arc<Node>,
     own: Config,
@@ -153,7 +153,7 @@ impl Installed {
         super::object_storage::check_change(old.as_ref(), new.as_ref(), place, &recordings).context("object_storage")
     }
 
-    /// Lets commands on this machine find the backups of this version.
+    /// Writes this version's backup section to a file, in which commands on this machine find the backups.
     pub fn note_backup(&self) -> Result<()> {
         Ok(fs::write(self.own.data.join(folders::SETTINGS).join(BACKUP), self.section(Area::Backup)?)?)
     }
@@ -197,7 +197,7 @@ impl Installed {
                 bail!("{given} is in the node's data")
             }
             Reference::Output => return Ok(Some(local)),
-            // A loader may take a text for a path that `references` does not know as one.
+            // A loader may treat a string as a path although `references` does not classify it as one.
             _ if copy.is_file() && !is_plain(&name) => return self.offered(copy).map(|_| None),
             _ => return Ok(None),
         }
@@ -250,7 +250,7 @@ pub(crate) fn clean(own: &Config) {
     }
 }
 
-/// Returns the keys of a node's own file that do not count, because it has run stored settings.
+/// Returns the keys of a node's own file that are ignored, because it has run stored settings.
 pub fn ignored_keys(config: &Config) -> Result<Vec<String>> {
     if !config.data.join(folders::SETTINGS).join(BACKUP).exists() {
         return Ok(Vec::new());

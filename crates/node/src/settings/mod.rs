@@ -1,7 +1,7 @@
 //! The settings that the cluster stores: a versioned folder of text files, with `settings.toml` at its top.
 //!
 //! Each node writes a version to its disk (`install`), and the usual loaders read it there. `host::settings` switches
-//! the running node over. While no version is stored, the files of each node count (`own`).
+//! the running node over. While no version is stored, each node's local files apply (`local`).
 
 pub(crate) mod applied;
 pub mod collect;
@@ -35,7 +35,7 @@ pub struct StoredSettings {
     pub(crate) is_simulated: bool,
     /// The node's own file, once it has started. A simulated node has none.
     pub(crate) own: OnceLock<Config>,
-    /// The state of this node, once it has taken up its settings.
+    /// The settings that this node runs, once it has applied them.
     pub(crate) applied: Mutex<Option<applied::Applied>>,
     /// The tasks of the region's nodes, while this node assigns them.
     pub(crate) offers: watch::Sender<Offers>,

@@ -26,7 +26,7 @@ impl Call for Report {
     type Response = Applied;
 }
 
-/// Asks for the faults that a version would add to those that a node has.
+/// Requests the errors that a version would add to those that a node already has.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Check(pub Bytes);
 
@@ -79,7 +79,7 @@ pub(crate) fn register(calls: &mut Calls, topic: &Arc<StoredSettings>) {
     });
 }
 
-/// Sends a request to all nodes at once. Returns the names of each one's region and itself, with its response.
+/// Sends a request to all nodes concurrently. Returns the region's name, the node's name and the response of each.
 pub(crate) async fn ask_all<C: Call>(node: &Node, request: &C) -> Vec<(String, String, Option<C::Response>)> {
     let cluster = node.cluster();
     let mut asked = Vec::new();
@@ -99,7 +99,7 @@ impl StoredSettings {
         Some(applied)
     }
 
-    /// Lets a simulated node, which takes up no settings, report its tasks and learn those of the others.
+    /// Lets a simulated node, which applies no settings, report its tasks and learn those of the others.
     pub async fn exchange_offers(self: Arc<Self>) {
         *self.applied.lock() = Some(Applied { has_rules: true, ..Applied::default() });
         self.reconfigured.notify_one();

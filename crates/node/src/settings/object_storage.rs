@@ -26,7 +26,7 @@ pub(super) fn check_change(
         return Ok(());
     };
     let store = new.open_store(cluster, region)?;
-    // Shows wrong credentials or a missing bucket.
+    // Fails on wrong credentials or a missing bucket.
     store.list("probe", "")?;
     // A store that is lost for good must be replaceable.
     let had_them = || {

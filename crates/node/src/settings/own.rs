@@ -16,7 +16,7 @@ const LIST_BYTES_MAX: usize = 1 << 20;
 /// The sections that are never stored, and should be equal in a region.
 const UNSTORED: [&str; 3] = ["archive", "sessions", "api"];
 
-/// The value of one key in TOML, with the files that it leads to.
+/// The value of one key in TOML, with the files that it refers to.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Part {
     value: String,
@@ -130,7 +130,7 @@ pub(super) fn inputs(config: &Config) -> Vec<PathBuf> {
     read(config, false).map(|(_, inputs)| inputs).unwrap_or_default()
 }
 
-/// Returns a hash of each key that counts on this node and should be equal in its region.
+/// Returns a hash of each key that applies on this node and should be equal in its region.
 pub(crate) fn hashes(config: &Config, is_stored: bool) -> Result<BTreeMap<String, [u8; 32]>> {
     let unstored = keys(config)?.into_iter().filter(|(key, _)| UNSTORED.contains(&key.as_str()));
     let mut parts: Parts =
@@ -152,8 +152,8 @@ pub(crate) fn hashes(config: &Config, is_stored: bool) -> Result<BTreeMap<String
     Ok(parts.into_iter().map(|(key, part)| (key, blake3::hash(&model::codec::encode(&part)).into())).collect())
 }
 
-/// Writes each key as high up as the nodes agree on it. If those of a region must agree and do not, one of `winners`
-/// decides.
+/// Writes each key at the widest scope in which the nodes agree: cluster, region or node. If the nodes of a region must
+/// agree and do not, the first of `preferred_nodes` in that region decides.
 pub(super) fn merge(regions: &BTreeMap<String, BTreeMap<String, Parts>>, winners: &[&str]) -> Result<Files> {
     let all = || regions.values().flat_map(BTreeMap::values);
     let mut placed: Vec<(String, &String, Option<&Part>)> = Vec::new();

@@ -1,4 +1,5 @@
-//! Finds and replaces the paths in settings and pipelines. All else stays as it is written, so errors keep their lines.
+//! Finds and replaces the paths in settings and pipelines. All other text is preserved, so errors keep their line
+//! numbers.
 
 use super::document::{flatten, nest};
 use anyhow::{Context as _, Result};
@@ -33,7 +34,7 @@ const SECRET_KEYS: [&str; 19] = [
 /// The length from which a word of mixed characters in an address counts as a token. Slack's have 24.
 const TOKEN_BYTES_MIN: usize = 20;
 
-/// The meaning of a text.
+/// The role of a string in a settings file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reference {
     Rules,
@@ -44,9 +45,9 @@ pub(super) enum Reference {
     Input,
     /// A folder of the node that is written.
     Output,
-    /// A secret that is written out.
+    /// A secret that is written inline.
     Literal,
-    /// Any other text of a component that opens files.
+    /// Any other string of a component that opens files.
     Other,
 }
 
@@ -91,13 +92,13 @@ pub(super) fn replace_in_text(text: &str, replace: Replace<'_>) -> Result<String
 /// Does the same for one key of the settings.
 pub(super) fn replace_in_value(key: &str, value: &Value, replace: Replace<'_>) -> Result<Value> {
     let text = replace_in_text(&toml::to_string(&nest([(key.to_owned(), value.clone())]))?, replace)?;
-    flatten(toml::from_str(&text)?).remove(key).context("the key was just written")
+    flatten(toml::from_str(&text)?).remove(key).context("the key is missing after its paths were replaced")
 }
 
-/// A text in a file, with the keys that lead to it and its place.
+/// A string in a TOML file: the keys that lead to it, its byte range, and its value.
 type Found = (Vec<String>, Range<usize>, String);
 
-/// Returns all texts of a file, in order.
+/// Returns all strings of a file, in order.
 pub(super) fn strings(text: &str) -> Result<Vec<Found>> {
     fn walk(keys: &[String], value: &Spanned<DeValue<'_>>, found: &mut Vec<Found>) {
         match value.get_ref() {
@@ -133,7 +134,7 @@ pub(super) fn secret_urls(text: &str) -> Vec<(String, String)> {
     urls.filter(|(_, url)| has_token(url)).collect()
 }
 
-/// Joins paths, and resolves `.` and `..` by their spelling.
+/// Joins paths, and resolves `.` and `..` without looking at the file system.
 pub(super) fn joined(folder: &Path, path: impl AsRef<Path>) -> PathBuf {
     let mut whole = PathBuf::new();
     for part in folder.join(path).components() {

@@ -29,11 +29,11 @@ impl StoredSettings {
         self.node.viewed(who, RESOURCE).await?;
         let nodes = ask_all(&self.node, &Report).await.into_iter().map(|(_, node, applied)| NodeSettings {
             node,
-            version: applied.as_ref().map(|one| one.version),
+            version: applied.as_ref().map(|applied| applied.version),
             faults: applied.unwrap_or_default().faults.into_values().collect(),
         });
-        let view = |one: &Arc<SettingsVersion>| {
-            let SettingsVersion { number, at_ms, by, reason, changes, .. } = SettingsVersion::clone(one);
+        let view = |stored: &Arc<SettingsVersion>| {
+            let SettingsVersion { number, at_ms, by, reason, changes, .. } = SettingsVersion::clone(stored);
             SettingsVersionView { version: number, at_ms, by, reason, changes }
         };
         let control = self.node.control();
@@ -88,7 +88,7 @@ impl StoredSettings {
         if reason.len() > REASON_BYTES_MAX {
             return Err(Problem::invalid("reason", format!("at most {REASON_BYTES_MAX} bytes")));
         }
-        // On a node that lags, a change back would look like none.
+        // On a node that lags, reverting the latest change would look like no change.
         node.confirm_control().await?;
         let number = node.control().settings_version();
         let outdated = || Problem::conflict("the settings have changed meanwhile: repeat the command");
@@ -168,7 +168,7 @@ impl StoredSettings {
         Ok(())
     }
 
-    /// Returns the nodes that do not respond.
+    /// Has all nodes check a version, and fails with their errors. Returns the nodes that do not respond.
     async fn check_on_nodes(&self, packed: &Bytes) -> ApiResult<Vec<String>> {
         let mut silent = Vec::new();
         let mut faults = BTreeMap::<String, Vec<String>>::new();
@@ -204,12 +204,13 @@ fn check_urls(new: &Files, old: &Files) -> ApiResult<()> {
     Ok(())
 }
 
-/// A pipeline or a list may lie among the rules too, so the ending counts.
+/// Returns whether a path is a rule's file. A pipeline or a list may be in the rules' folder too, so the extension
+/// counts.
 fn is_rule(document: Option<&Document>, path: &Path) -> bool {
-    let folders = document.into_iter().flat_map(|one| one.texts(RULES)).chain([EXCEPTIONS]);
+    let folders = document.into_iter().flat_map(|document| document.texts(RULES)).chain([EXCEPTIONS]);
     let has_ending = path.extension().is_some_and(|ending| ["yml", "yaml", "md"].iter().any(|known| ending == *known));
     (has_ending || path.ends_with(detection::packs::PACKS_FILE))
-        && folders.map(|one| joined(Path::new(""), one)).any(|folder| path.starts_with(rules_folder(&folder)))
+        && folders.map(|name| joined(Path::new(""), name)).any(|folder| path.starts_with(rules_folder(&folder)))
 }
 
 fn command(version: SettingsVersion, diff: String, draft: AuditDraft) -> ControlCommand {

@@ -1,4 +1,7 @@
-//! Opens the Raft groups of a node: at its start, and whenever the topology has further ones.
+//! Opens the Raft groups of a node: at its start, and whenever the topology adds some.
+//!
+//! Invariant: a node that has lost its logs never initialises a data group here, and closes the group's gate before
+//! other nodes can reach it.
 
 use super::parameters::StartFailed;
 use crate::rejoin::gates::{Gate, Gates};
@@ -47,9 +50,9 @@ pub(super) struct Opener {
     pub gates: Arc<Gates>,
     /// Whether this node has lost the logs of the groups that are opened next.
     pub has_lost_log: bool,
-    /// Whether other nodes have created them.
+    /// Whether other nodes have created those groups, so that this node waits to be added.
     pub waits_to_be_added: bool,
-    /// Whether this node creates them alone, because its region begins with it.
+    /// Whether this node creates those groups alone, because its region starts with it.
     pub is_alone: bool,
     pub tasks: JoinSet<()>,
 }
@@ -111,7 +114,7 @@ impl Opener {
         let space = self.world.engine.space("control", &KEYSPACES)?;
         let log_writer = AuditLogWriter::new(self.topology.clone(), "control", GroupId::CONTROL);
         let machine = Arc::new(ControlMachine::open(space, founding, log_writer)?);
-        // The first entry of this version closes the way back to an older release than the previous one. So a node that
+        // The first entry of this version prevents a downgrade to any release before the previous one. So a node that
         // was upgraded by mistake starts no group while such nodes run, even if it is a majority by itself.
         let skips_releases = machine.control().edition < Edition::OLDEST_PEER && !machine.control().keys.is_empty();
         let is_held_up = async || skips_releases && !self.world.link.find_mismatches().await.is_empty();

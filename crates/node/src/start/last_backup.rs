@@ -1,4 +1,7 @@
-//! Compares a starting node with its region's last backup, the only witness of a rollback in a cluster of one region.
+//! Compares a starting node with its region's last backup, the only evidence of a rollback in a cluster of one region.
+//!
+//! Invariant: if the last backup has a history that the region is missing, the node is marked as diverged before the
+//! check ends, unless the operator has accepted exactly that divergence.
 
 use crate::topics::Topics;
 use replica::past::Divergence;
@@ -6,11 +9,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The marker of a divergence, as the operator renames it to go on with the older state.
+/// The name to which the operator renames the marker of a divergence, to continue with the older state.
 const ACCEPTED: &str = "diverged.accepted";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Lets the node take writes unless the last backup has a past that the region lacks.
+/// Lets the node accept writes, unless the last backup has a history that the region is missing.
 pub(super) async fn compare(topics: Arc<Topics>, folder: Option<PathBuf>) {
     let node = &topics.node;
     let settings = &topics.settings;

@@ -90,10 +90,12 @@ impl Running {
         let metrics = Arc::new(Metrics::new());
         let clock = Arc::clone(&start.world.clock);
         let log_clock = Arc::new(LogClock::default());
-        let of_metrics = Arc::clone(&metrics);
-        let of_log_clock = Arc::clone(&log_clock);
-        let watcher = Watcher { metrics: of_metrics, clock, log_clock: of_log_clock, known: start.topology.clone() };
-        let watcher = Arc::new(watcher);
+        let watcher = Arc::new(Watcher {
+            metrics: Arc::clone(&metrics),
+            clock,
+            log_clock: Arc::clone(&log_clock),
+            known: start.topology.clone(),
+        });
         let mut tasks = JoinSet::new();
 
         let region = region.clone();
@@ -321,8 +323,8 @@ async fn initialize(cluster: &Cluster, region: &Region, control: &ControlGroup, 
 }
 
 /// Initialises the data groups of a region with these voters, unless they exist already.
-async fn initialize_data(data: &Groups<DataGroup>, voters: &BTreeSet<NodeId>) {
-    for data in data.values() {
-        initialize_group(&data.group, voters).await;
+async fn initialize_data(data_groups: &Groups<DataGroup>, voters: &BTreeSet<NodeId>) {
+    for data_group in data_groups.values() {
+        initialize_group(&data_group.group, voters).await;
     }
 }

@@ -1,4 +1,7 @@
 //! The parameters of a node's start, and the steps that follow from the state of its disk.
+//!
+//! Invariant: if the region starts over, its new incarnation is stored before the recovery returns, and so before any
+//! data group is opened in it.
 
 use crate::rejoin::region::NewIncarnation;
 use crate::rejoin::{NothingKept, Rejoin, restored};
@@ -23,7 +26,7 @@ pub enum Disk {
     New,
     /// Empty, because the data was lost, or with only the data groups of a restore. Each group must remove the node and
     /// add it again. If the node stops before [`crate::start::Running::finish_rejoin`] has returned, its next start is
-    /// `Lost` again, or [`Disk::Begun`] once [`Keep`] was called.
+    /// `Lost` again, or [`Disk::Begun`] once the [`Keep`] was called.
     Lost(Keep, Option<Box<Restored>>),
     /// Incomplete data of a region that starts over after losing its disks.
     Begun,
@@ -34,9 +37,9 @@ pub enum Disk {
 /// Stores the new incarnation of a region that starts over, before any data is written in it.
 pub type Keep = Box<dyn FnOnce(u16) -> io::Result<()> + Send + Sync>;
 
-/// The recovery that a node has left after its start. `Running::finish_rejoin` does it, and ends in `Complete`.
+/// The recovery that remains after a node's start. `Running::finish_rejoin` does it, and ends in `Complete`.
 pub(super) enum Recovery {
-    /// None.
+    /// Nothing remains.
     Complete,
     /// The node is new, and has to be admitted.
     Joining,
@@ -49,7 +52,8 @@ pub(super) enum Recovery {
 }
 
 impl Disk {
-    /// Rejoins the control group if the disk was lost, updates the region's incarnation, and returns the rest.
+    /// Rejoins the control group if the disk was lost, updates the region's incarnation, and returns the remaining
+    /// work.
     pub(super) async fn recover(
         self,
         start: &Start,
@@ -70,7 +74,7 @@ impl Disk {
             (Self::New, _) if start.topology.get().is_adopted() => return Ok(Recovery::Joining),
             _ => return Ok(Recovery::Complete),
         };
-        // `Yes`: the region starts over with this node, in a new incarnation. `No`: other nodes have kept its data.
+        // Either the region starts over with this node, in a new incarnation, or other nodes have kept its data.
         let anew = match restored {
             Some(restored) => NewIncarnation::Yes(
                 rejoin.restored(control, &restored, start.defect).await.map_err(StartFailed::Restored)?,

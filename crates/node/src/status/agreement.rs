@@ -1,6 +1,7 @@
 //! The findings about differences between regions, and between the nodes' copies of the control plane.
 //!
-//! Copies can be compared only where they have applied the same changes, so a busy partition waits for a later check.
+//! Invariant: two hashes are compared only if both copies have applied the same changes, so lag is never reported as a
+//! difference. A busy partition waits for a later check.
 
 use super::finding::Findings;
 use crate::settings::nodes::ask_all;
@@ -25,7 +26,7 @@ impl Call for ReadHashes {
     type Response = Vec<(Subject, [u8; 32])>;
 }
 
-/// Something that has the same hash wherever it is.
+/// A state that must have the same hash on every node.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Subject {
     /// The control plane at a position of its log.

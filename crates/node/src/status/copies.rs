@@ -14,25 +14,25 @@ use replica::backlog::{self, Backlog, Scope};
 const NODES: &str = "holdfast cluster nodes";
 
 impl Examiner {
-    /// Examines the region's copies. Returns the text for the case that all is well.
+    /// Checks the region's copies. Returns the text to show if there is no finding.
     pub(super) async fn copies(&self, found: &mut Findings, status: &ClusterStatus) -> &'static str {
         let node = &self.node;
         let topology = self.node.topology();
         let files = ["recordings", "archived events"].map(|kind| format!("{kind} in region {}", status.region));
-        if status.stuck.iter().any(|one| files.contains(&one.what))
+        if status.stuck.iter().any(|item| files.contains(&item.what))
             || !missing::reasons(node, |region| region == node.region.id).is_empty()
         {
             found.add(Critical, "copies", "some data is missing, or lacks copies", "see the findings of replication");
         }
-        // A drained node is never ready, and votes all the same.
+        // A draining node is never ready, but still votes.
         let runs = |id, name: &String| {
             let is_draining = topology.state_of(id) == Some(NodeState::Draining);
             status.nodes.iter().any(|one| one.node == *name && one.answers && (one.not_ready.is_none() || is_draining))
         };
         let members = node.region_nodes();
         let running = Vec::from_iter(members.iter().filter(|one| runs(one.id, &one.name)));
-        let groups = Vec::from_iter(status.groups.iter().filter(|one| one.group != GroupId::CONTROL.name()));
-        // A region of one node has nothing to lose but itself, and is a choice.
+        let groups = Vec::from_iter(status.groups.iter().filter(|group| group.group != GroupId::CONTROL.name()));
+        // A region of one node is a deliberate choice, so it gets no warning about redundancy.
         let is_single = members.len() == 1;
         let exposed = groups.iter().filter(|group| {
             running.iter().filter(|one| group.voters.contains(&one.name)).count() <= group.voters.len() / 2 + 1
@@ -53,8 +53,8 @@ impl Examiner {
         {
             found.add(Unknown, "copies", "the replicas have not been compared lately", "holdfast cluster compare");
         }
-        for one in self.overview.stuck_replicas() {
-            found.add(Critical, "copies", format!("the replicas of {} differ", one.what), "holdfast cluster compare");
+        for item in self.overview.stuck_replicas() {
+            found.add(Critical, "copies", format!("the replicas of {} differ", item.what), "holdfast cluster compare");
         }
         let mut tenants = backlog::tenants(&control, node.region.id);
         // A region that is being filled is not relied on yet.
@@ -77,7 +77,7 @@ impl Examiner {
         }
     }
 
-    /// Examines this node's files of recordings and of events.
+    /// Checks this node's files of recordings and of events.
     pub(super) fn files(&self, found: &mut Findings) {
         let mut add = |level, text: String, next| found.add(level, "files", text, next);
         let check = "check the disk";
@@ -140,7 +140,7 @@ impl Examiner {
     }
 }
 
-/// Examines the object store, as one node sees it.
+/// Checks the object store, as one node sees it.
 fn objects(found: &mut Findings, report: ObjectsReport) {
     let ObjectsReport { location, stubs, objects, access, lost, obstacles } = report;
     let mut add = |level, text: String, next| found.add(level, "files", text, next);

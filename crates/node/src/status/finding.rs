@@ -30,7 +30,7 @@ impl Findings {
         self.all.push(Finding { level, area: area.into(), places, text: text.to_string(), next });
     }
 
-    /// Adds a finding for each of these areas that has none, so that no area is well for lack of a check.
+    /// Adds a finding for each of these areas that has none, so that no area looks OK only because it was not checked.
     pub fn otherwise(&mut self, level: StatusLevel, areas: &[&str], text: &str, next: &str) {
         for area in areas {
             if self.all.iter().all(|one| one.area != *area) {
@@ -39,13 +39,13 @@ impl Findings {
         }
     }
 
-    /// Says that an area is well, unless it has a finding.
+    /// Reports an area as OK, unless it has a finding.
     pub fn otherwise_well(&mut self, area: &str, text: impl ToString) {
         self.otherwise(StatusLevel::Ok, &[area], &text.to_string(), "");
     }
 }
 
-/// Joins equal findings of several places.
+/// Merges equal findings of several places into one.
 pub(super) fn merge(all: Vec<Finding>) -> Vec<StatusFinding> {
     let mut merged: Vec<StatusFinding> = Vec::new();
     for Finding { level, area, places, text, next } in all {

@@ -12,9 +12,9 @@ use std::time::Duration;
 use topology::join::Addresses;
 
 pub(super) const AREAS: [&str; 5] = ["certificates", "disks", "files", "pipeline", "settings"];
-/// Those that a node of the previous release does not report.
+/// The areas that a node of the previous release does not report.
 pub(super) const NEW_AREAS: [&str; 2] = ["files", "pipeline"];
-/// The free percent of a disk below which it is critical, and gets a warning.
+/// The free share of a disk, in percent, below which it is critical, and below which it gets a warning.
 const PERCENT_MIN: [u64; 2] = [5, 15];
 
 #[derive(Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub(super) struct Examine;
 pub(super) struct Machine {
     pub findings: Vec<Finding>,
     pub applied: Applied,
-    /// The hashes of the keys in its own files that count.
+    /// The hashes of the keys that apply from the node's local files.
     hashes: BTreeMap<String, [u8; 32]>,
 }
 

@@ -1,7 +1,8 @@
-//! The state of the whole cluster at a glance. Each node examines its machine, and one of each region the region.
+//! The state of the whole cluster at a glance. Each node checks its machine, and one node of each region checks the
+//! region.
 //!
-//! An area is well only in the places that have said so. `routes` and `watch` show the same findings, to people
-//! and to Prometheus.
+//! An area is OK only in the places that have reported so. `routes` and `watch` show the same findings, to people and
+//! to Prometheus.
 
 mod agreement;
 mod copies;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 /// Returns the level, text and next step of each finding about the node's certificates.
 pub(crate) type CertificateConcerns = Box<dyn Fn() -> Option<Vec<(StatusLevel, String, String)>> + Send + Sync>;
 
+/// Runs the checks behind `holdfast status`.
 pub struct Examiner {
     node: Arc<Node>,
     overview: Arc<Overview>,

@@ -13,12 +13,12 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 const AREA: &str = "pipeline";
-/// The time from which a sink that refuses events is critical.
+/// The time after which a sink that refuses events is critical.
 const REFUSING_MAX: Duration = Duration::from_secs(60);
 /// The time for which dropped events are reported.
 const REPORTED: Duration = Duration::from_secs(3_600);
 
-/// The course of a pipeline's counters, which have no times themselves.
+/// Tracks a pipeline's counters over time, because they have no timestamps themselves.
 pub(super) struct Flow {
     monitor: Monitor,
     dead_letters: PathBuf,
@@ -30,7 +30,7 @@ pub(super) struct Flow {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Course {
     counts: Counts,
-    /// The first retry since the component has last got rid of an event.
+    /// The time of the first retry since the component last finished with an event.
     refuses_since: Option<Instant>,
     /// The time of the last drop, and the number of events that are reported with it.
     dropped: Option<(Instant, u64)>,
@@ -72,7 +72,7 @@ impl Flow {
         Self { monitor, dead_letters, components: Mutex::default(), letters: Mutex::default() }
     }
 
-    /// Reads the counters, and returns the course of each component.
+    /// Reads the counters, and returns the history of each component.
     pub(super) fn sample(&self) -> BTreeMap<Arc<str>, Course> {
         let mut known = self.components.lock();
         let advance = |(name, counts)| {
@@ -131,7 +131,7 @@ mod tests {
         let waiting = Counts { running: 1, buffered_events: 5, ..Counts::default() };
         let course = Course::default().advance(waiting);
         let refused = Counts { retries: 1, ..waiting };
-        assert_eq!(levels(course), [], "a sink may gather events");
+        assert_eq!(levels(course), [], "buffering without retries is no refusal");
         let course = course.advance(refused);
         assert_eq!(levels(course), [Warning]);
         tokio::time::advance(REFUSING_MAX).await;

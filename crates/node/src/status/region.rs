@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 pub(super) const AREAS: [&str; 5] = ["replication", "copies", "backups", "paging", "detection"];
-/// The number of those that are about data.
+/// The number of leading [`AREAS`] that are about data.
 const DATA_AREAS: usize = 2;
 /// The time by which a backup may be late, beyond three intervals.
 const BACKUP_DELAY_MS_MAX: u64 = 5 * MINUTE_MS;
@@ -33,7 +33,7 @@ impl Call for Examine {
     type Response = Vec<Finding>;
 }
 
-/// Asks the node that makes the backups how far they have got. A task that hangs reports no failure.
+/// Requests the progress of the node that makes the backups, because a task that hangs reports no failure.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ReadCoverage;
 
@@ -50,7 +50,7 @@ pub(super) fn coverage(node: &Node) -> [u64; 2] {
 }
 
 impl Examiner {
-    /// Returns whether the backups are far behind their schedule; `None` if their node does not say.
+    /// Returns whether the backups are far behind their schedule; `None` if their node does not respond.
     async fn are_backups_late(&self, last_ms: u64) -> Option<bool> {
         let node = &*self.node;
         let is_late = |ms: u64| ms + BACKUP_DELAY_MS_MAX < node.now_ms();

@@ -31,7 +31,8 @@ const DEADLINES: &str = "deadlines";
 const UPGRADE: &str = "upgrade";
 const SILENT: &str = "no response";
 const START: &str = "start the node, or finish the upgrade";
-/// An area that a response lacks is a warning like the upgrade itself, so that the exit code stays that of an upgrade.
+/// An area that is missing from a response is a warning, like the upgrade itself, so that the exit code does not
+/// change.
 const UNCHECKED: &str = "the previous release does not check this";
 const FINISH: &str = "finish the upgrade";
 
@@ -85,7 +86,7 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
     json(StatusCode::OK, &StatusReport { cluster: node.cluster().name.clone(), level, scope, findings })
 }
 
-/// Asks all nodes and regions, and adds the findings about the cluster.
+/// Queries all nodes and regions, and adds the findings about the cluster.
 async fn examine(topic: &Examiner, found: &mut Findings) {
     let node = &*topic.node;
     let machines = ask_all(node, &machine::Examine);
@@ -100,10 +101,9 @@ async fn examine(topic: &Examiner, found: &mut Findings) {
         found.add(Warning, UPGRADE, format!("under way; not upgraded yet: {}", awaited.join(", ")), next);
     }
     for region in &cluster.regions {
-        let own = machines.iter().filter(|(of, ..)| *of == region.name);
-        asked.push(
-            topic.ask_region(region, own.filter_map(|(_, name, one)| Some((name.as_str(), one.as_ref()?))).collect()),
-        );
+        let members = machines.iter().filter(|(of, ..)| *of == region.name);
+        let reports = members.filter_map(|(_, name, one)| Some((name.as_str(), one.as_ref()?))).collect();
+        asked.push(topic.ask_region(region, reports));
     }
     found.all.extend(join_all(asked).await.into_iter().flatten());
     for (_, name, machine) in &machines {
@@ -184,7 +184,7 @@ impl Examiner {
 
     async fn ask_region(&self, region: &Region, nodes: Vec<(&str, &Machine)>) -> Vec<Finding> {
         let mut found = Findings::about(Some(&region.name));
-        // A node that lacks some settings would report its region as lacking them.
+        // Pick the node that can run the most tasks: one that is missing some settings would blame its region for that.
         let best = nodes.iter().max_by_key(|(_, one)| one.applied.offers().values().filter(|fits| **fits).count());
         if let Some(best) = best.and_then(|(name, _)| region.nodes.iter().find(|one| one.name == *name))
             && let Ok(findings) = self.node.call(best.id, &region::Examine).await
@@ -201,8 +201,9 @@ impl Examiner {
     fn changes(&self, found: &mut Findings) {
         let control = self.node.control();
         let now_ms = self.node.now_ms();
-        let open = control.proposals.values().filter(|one| one.tenant == TenantId::PLATFORM && one.is_open(now_ms));
-        let erasures = control.erasures.values().filter(|one| one.ended_ms.is_none());
+        let proposals = control.proposals.values();
+        let open = proposals.filter(|proposal| proposal.tenant == TenantId::PLATFORM && proposal.is_open(now_ms));
+        let erasures = control.erasures.values().filter(|erasure| erasure.ended_ms.is_none());
         let counts = [("open proposals", open.count()), ("running erasures", erasures.count())];
         let counts = counts.into_iter().filter(|(_, count)| *count > 0).map(|(what, count)| format!("{what}: {count}"));
         for text in control.topology.running.iter().map(|running| format!("running: {}", running.title)).chain(counts) {

@@ -1,4 +1,4 @@
-//! Keeps the conditions of the status in the metrics, on the leader of each region's home group.
+//! Exports the levels of the status as metrics, on the leader of each region's home group.
 //!
 //! A result never outlives the next check, this node's leadership or its process.
 
@@ -22,7 +22,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 type Conditions = BTreeMap<[String; 2], StatusLevel>;
 
 impl Examiner {
-    /// Returns the task that runs until the node stops. The pipeline is examined from now on.
+    /// Returns the task that runs until the node stops. The pipeline is checked from now on.
     pub(crate) fn watch(self: Arc<Self>, monitor: Monitor, dead_letters: PathBuf) -> impl Future<Output = ()> {
         let flow = Arc::clone(self.pipeline.get_or_init(|| Arc::new(Flow::new(monitor, dead_letters))));
         async move {

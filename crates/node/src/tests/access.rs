@@ -1,4 +1,4 @@
-//! Tests of the tasks around access.
+//! Tests of the background tasks for access requests and grants.
 
 use super::fixture::until;
 use super::soc::{Fixture, Scripted};

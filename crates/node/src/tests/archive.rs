@@ -208,8 +208,7 @@ async fn the_archives_of_all_nodes_are_taken_over_with_each_event_once() {
     std::fs::write(&damaged.path, "damaged").unwrap();
     region.give_archive(1, &[0..45, 45..60]);
     region.open_all(&ArchiveConfig::default()).await;
-    until("all are taken over", async || (0..3).all(|index| region.worker(index).local().is_none()).then_some(()))
-        .await;
+    until("the imports end", async || (0..3).all(|index| region.worker(index).local().is_none()).then_some(())).await;
     for index in 0..3 {
         assert_eq!(region.sequences(index).await, Vec::from_iter(0..100));
         assert_eq!((region.worker(index).complete_since_ms(), region.topics(index).search.is_awaited()), (0, false));
@@ -225,7 +224,7 @@ async fn a_damaged_file_that_no_node_has_leaves_a_gap() {
     region.ingest(0, [BEGIN_MS; 20]).await;
     std::fs::write(&region.give_archive(0, &[0..10, 10..20]).files()[0].path, "damaged").unwrap();
     region.open_all(&ArchiveConfig::default()).await;
-    until("it is taken over", async || region.worker(0).local().is_none().then_some(())).await;
+    until("the archive is imported", async || region.worker(0).local().is_none().then_some(())).await;
     assert_eq!(region.sequences(0).await, Vec::from_iter(10..20));
     assert!(region.worker(0).complete_since_ms() > BEGIN_MS);
 }

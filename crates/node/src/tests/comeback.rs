@@ -19,7 +19,7 @@ async fn the_last_region_comes_back(regions: &[u64]) {
     machines.finish_rejoin(&lost).await;
     for id in &lost {
         assert!(machines.has(*id, "acme", "of the others") && machines.has(*id, "acme", "of the lost region"));
-        assert!(!machines.has(*id, "stays", "nowhere else"), "nobody else had it");
+        assert!(!machines.has(*id, "stays", "nowhere else"), "no other region had a copy");
         assert_eq!(machines.node(*id).region.incarnation, 1);
     }
     machines.write(all, "acme", "afterwards there").await;
@@ -60,7 +60,7 @@ async fn a_node_that_lost_its_disk_is_taken_in_again_by_its_region() {
     let mut machines = Machines::start(&[3, 1]).await;
     machines.write(1, "acme", "before").await;
     machines.finish_rejoin(&[2]).await;
-    assert_eq!(machines.node(2).region.incarnation, 0, "the region lived on");
+    assert_eq!(machines.node(2).region.incarnation, 0, "the region kept its incarnation");
     machines.write(2, "acme", "after").await;
     machines.everywhere(&["before", "after"]).await;
     for group in machines.node(1).data.values() {
@@ -89,8 +89,8 @@ async fn a_region_that_has_forgotten_its_own_changes_is_found_out() {
     machines.begin(2, MemoryEngine::auto_sync(), Disk::New).await.unwrap();
     let found = until("the hashes are compared", async || machines.node(2).divergence()).await;
     assert_eq!((found, machines.node(1).divergence()), (replica::past::Divergence::Region("r1".into()), None));
-    // Beside the previous release, only the numbers tell.
-    let knows = until("it is noticed", async || machines.topics(2).links.forgotten.get().cloned()).await;
+    // The previous release sends no hashes, so the sequence numbers must reveal the loss too.
+    let knows = until("the loss is detected", async || machines.topics(2).links.forgotten.get().cloned()).await;
     assert_eq!(knows, "r1");
     assert!(machines.topics(1).links.forgotten.get().is_none());
     machines.stop().await;

@@ -1,4 +1,4 @@
-//! Tests of page tokens and positions: they go on where they were, or are refused.
+//! Tests of page tokens and feed positions: they resume where they left off, or are refused.
 
 use super::shop::{ACME, PEOPLE, Shop, names, text_field};
 use api::ApiResult;

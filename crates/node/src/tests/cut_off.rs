@@ -1,4 +1,4 @@
-//! Tests of sessions in a region that is cut off while a person leaves.
+//! Tests of sessions in a region that is cut off while a user is deleted.
 
 use super::fixture::{log_in, until};
 use super::machines::Machines;
@@ -38,7 +38,7 @@ async fn after_a_minute(when_cut_off: Honoured) -> [&'static str; 2] {
     let ada = control.user("ada").unwrap();
     let (account, profile) = control.profile(ada.id).left(ada);
     let leave = ControlCommand::KeepUser { account, profile, draft: AuditDraft::new(audit::Action::UserDelete) };
-    let left = until("she leaves", async || machines.node(1).propose_control(&leave).await.ok()).await;
+    let left = until("the user is deleted", async || machines.node(1).propose_control(&leave).await.ok()).await;
     assert!(matches!(left, ControlOutcome::User(_)), "{left:?}");
     tokio::time::sleep_until(cut + MINUTE).await;
     assert_eq!(answer(2, &foreign).await, "session-revoked");
@@ -83,7 +83,7 @@ async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revok
         let tenant = model::TenantId::PLATFORM;
         let draft = AuditDraft::new(audit::Action::RegisterPut);
         node.propose_control(&ControlCommand::Register { tenant, changes, draft }).await.unwrap();
-        // Nothing renews it.
+        // No task renews the confirmation, so the node counts as cut off.
         node.auth.confirmation.get_or_init(|| Confirmation::new(Honoured::Local).after(before * MINUTE));
         for honoured in expected {
             tokio::time::advance(31 * MINUTE).await;

@@ -70,7 +70,7 @@ async fn an_exposure_is_known_in_all_regions_and_its_gate_follows_the_switch() {
         until("the gate follows", async || (gate.passage() == passage).then_some(())).await;
     };
     is_at(Passage::Open).await;
-    let listed = until("it is published", async || here.exposures().ok().filter(|all| !all.is_empty())).await;
+    let listed = until("the exposure is published", async || here.exposures().ok().filter(|all| !all.is_empty())).await;
     assert_eq!(listed, [("n2".to_owned(), EXPOSURE.to_owned())]);
 
     switch(here, StrictChange::Enable).await;

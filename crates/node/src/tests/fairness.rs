@@ -1,4 +1,4 @@
-//! Tests of a busy tenant beside quiet ones. Time is virtual, so they show all waiting, and nothing of processors.
+//! Tests of a busy tenant beside quiet ones. Time is virtual, so they measure queuing, and no processor time.
 
 use super::machines::Machines;
 use futures::future::join_all;
@@ -22,7 +22,7 @@ impl Conditions for Slow {
     }
 }
 
-/// Commits a command in the turn of a tenant, and returns the time that this took.
+/// Commits a command through a tenant's queue, and returns its latency.
 async fn commit(node: &Node, tenant: u64) -> Duration {
     let began = Instant::now();
     let command = Command::Audit(AuditDraft::new(audit::Action::TableOpen));

@@ -167,12 +167,12 @@ impl Fixture {
 
     /// Waits until a condition holds, and panics after [`PATIENCE`].
     #[track_caller]
-    pub(crate) fn until(&self, what: impl Fn(&Self) -> bool) -> impl Future<Output = ()> {
+    pub(crate) fn until(&self, condition: impl Fn(&Self) -> bool) -> impl Future<Output = ()> {
         let caller = std::panic::Location::caller();
         async move {
             let begin = Instant::now();
-            while !what(self) {
-                assert!(begin.elapsed() < PATIENCE, "it does not come: {caller}");
+            while !condition(self) {
+                assert!(begin.elapsed() < PATIENCE, "timed out waiting for the condition at {caller}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
@@ -282,7 +282,7 @@ pub(crate) async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<
         if let Some(found) = check().await {
             return found;
         }
-        assert!(Instant::now() < end, "never: {what}");
+        assert!(Instant::now() < end, "timed out waiting for: {what}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

@@ -41,14 +41,14 @@ async fn an_incident_that_memory_has_forgotten_can_be_opened_again() {
     fixture.operation(old, close()).await;
     fixture.happens(2, "trudy", Severity::High).await;
     let is_known = fixture.topics.incidents.cache.look(|desk| desk.get(old).is_some()).await.unwrap();
-    assert!(!is_known, "it is not in memory");
+    assert!(!is_known, "the closed incident is evicted");
     let closed = IncidentFilter { statuses: [IncidentStatus::Closed].into(), ..IncidentFilter::default() };
     assert_eq!(fixture.topics.incidents.incidents(&fixture.who, &closed).await.unwrap().total, 1);
     let again = SetStatus { status: IncidentStatus::InProgress, why: Some("it was not over".into()) };
     let view = fixture.operation(old, IncidentAction::SetStatus(again)).await;
     assert_eq!((view.summary.status, view.history.len()), (IncidentStatus::InProgress, 3));
     let is_known = fixture.topics.incidents.cache.look(|desk| desk.get(old).is_some()).await.unwrap();
-    assert!(is_known, "and everybody sees it again");
+    assert!(is_known, "the reopened incident is cached again");
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,5 +98,5 @@ async fn an_alert_that_no_incident_can_hold_is_told_and_keeps_no_other_from_its_
     fixture.node.keep_json(platform::ALERTS, huge.id.to_string(), Condition::BeAbsent, &huge, draft).await.unwrap();
     fixture.happens(1, "mallory", Severity::High).await;
     let told = |stored: &Stored| &*stored.alert.rule.id == COVERAGE_DEGRADED;
-    until("it is told", async || (stored_alerts(&fixture.node, told).unwrap().len() == 1).then_some(())).await;
+    until("the alert", async || (stored_alerts(&fixture.node, told).unwrap().len() == 1).then_some(())).await;
 }

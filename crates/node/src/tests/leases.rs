@@ -68,7 +68,7 @@ async fn a_part_of_a_report_that_cannot_be_stored_is_told() {
     let tasks = tokio::spawn(run(Arc::clone(&fixture.node), vec![Arc::new(Large) as Arc<dyn LeasedTask>], degraded));
     fixture.until(|fixture| fixture.alerts_of(COVERAGE_DEGRADED) == 1).await;
     let rows = fixture.node.home().machine.task_rows("large", b"").unwrap();
-    assert_eq!(rows, [(b"done".to_vec(), vec![1])], "what fits is stored");
+    assert_eq!(rows, [(b"done".to_vec(), vec![1])], "the rows that fit are stored");
     for what in ["left_out", "refused"] {
         assert_eq!(fixture.node.metrics.duties.with_label_values(&["large", what]).get(), 1, "{what}");
     }

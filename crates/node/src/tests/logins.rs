@@ -21,7 +21,7 @@ use std::time::Duration;
 const OFFICE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
 const RIGHT: &str = "Unlikely-horse-8-battery";
 const WRONG: &str = "Unlikely-horse-8-batterie";
-/// A pause that is longer than failures count and lockouts last.
+/// A pause after which all failures and lockouts have expired.
 const QUIET: Duration = Duration::from_secs(16 * 60);
 
 /// Returns the kind of a response, without variable details.
@@ -171,7 +171,7 @@ async fn what_is_wrong_with_a_code_is_said() {
             Ok(_) => None,
         });
     }
-    let [missing, late, early, right, again] = responses[..] else { panic!("one for each") };
+    let [missing, late, early, right, again] = responses[..] else { panic!("expected five responses") };
     assert_eq!((missing, right, again), (Some(Unauthenticated::MfaRequired), None, Some(Unauthenticated::CodeUsed)));
     assert!(matches!(late, Some(Unauthenticated::CodeLate { seconds: 60..=90 })), "{late:?}");
     // A code for a later time will become valid, so the response must not confirm it. It has only the node's time.
@@ -270,8 +270,8 @@ async fn a_new_password_is_neither_the_old_one_nor_an_earlier_one() {
     };
     let second = "Better-Zebra-9-Stapler";
     let third = "Quiet-Harbour-Lamp-71";
-    assert_eq!(change(RIGHT, RIGHT).await, "invalid", "the one that somebody else chose");
+    assert_eq!(change(RIGHT, RIGHT).await, "invalid", "the current password is refused");
     assert_eq!(change(RIGHT, second).await, "in");
     assert_eq!(change(second, third).await, "in");
-    assert_eq!(change(third, RIGHT).await, "invalid", "it was the one before the last");
+    assert_eq!(change(third, RIGHT).await, "invalid", "an earlier password is refused");
 }

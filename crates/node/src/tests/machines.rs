@@ -1,4 +1,4 @@
-//! Regions of several nodes in memory, with virtual time. Tests can remove their processes and disks.
+//! Regions of several nodes in memory, with virtual time. Tests can kill their nodes and replace their disks.
 
 use super::fixture::{account, bootstrap, start_of, until};
 use crate::Topics;
@@ -69,7 +69,8 @@ impl Machines {
         machines
     }
 
-    /// Starts the regions, and creates one tenant in all of them and one in the last region only.
+    /// Starts regions of these sizes, and creates the tenants `acme`, in all of them, and `stays`, in the last one
+    /// only.
     pub(super) async fn start(regions: &[u64]) -> Self {
         let machines = Self::empty(regions).await;
         let last = machines.cluster.regions.last().unwrap().id;
@@ -180,6 +181,7 @@ impl Machines {
         !found.records.is_empty()
     }
 
+    /// Waits until every node has these records of `acme`.
     pub(super) async fn everywhere(&self, keys: &[&str]) {
         until(&format!("every node has {keys:?}"), async || {
             self.lives.keys().all(|id| keys.iter().all(|key| self.has(*id, "acme", key))).then_some(())

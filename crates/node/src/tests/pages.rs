@@ -54,10 +54,10 @@ async fn a_full_mailbox_keeps_nobody_else_waiting_and_an_acknowledgement_stops_w
     let fixture = Fixture::start(sinks(&[&mail])).await;
     fixture.policy(&policy("low", "\"team:soc\"", "fallback = [\"person:bob\"]\n")).await;
     let id = fixture.happens(1, "mallory", Severity::High).await;
-    until("bob is called", async || mail.called().contains(&"bob@example.org".into()).then_some(())).await;
+    until("bob is paged", async || mail.called().contains(&"bob@example.org".into()).then_some(())).await;
     fixture.operation(id, IncidentAction::Acknowledge).await;
     mail.answers(|_| Ok(()));
-    until("ann's call is withdrawn", async || (fixture.pages("withdrawn") > 0).then_some(())).await;
+    until("ann's page is withdrawn", async || (fixture.pages("withdrawn") > 0).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(300)).await;
     assert_eq!(mail.called(), ["bob@example.org"]);
     assert_eq!((fixture.pages("queued"), fixture.pages("taken"), fixture.pages("withdrawn")), (2, 1, 1));
@@ -76,10 +76,10 @@ async fn calls_wait_for_nothing_else_that_is_told() {
     for number in 1..20 {
         fixture.happens(number, &format!("user{number}"), Severity::High).await;
     }
-    until("all calls are made", async || (fixture.pages("taken") == 19).then_some(())).await;
+    until("all pages are sent", async || (fixture.pages("taken") == 19).then_some(())).await;
     assert!(mail.taken(Topic::Alert).is_empty());
     mail.answers(|_| Ok(()));
-    until("the rest is told", async || (mail.taken(Topic::Alert).len() == 19).then_some(())).await;
+    until("the alerts are sent", async || (mail.taken(Topic::Alert).len() == 19).then_some(())).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -94,7 +94,7 @@ async fn a_first_policy_calls_once_about_many_incidents_and_names_whom_it_calls(
                 from = \"2000-01-01\"\nhand_over = \"09:00\"\nevery_days = 7\n";
     let policy = policy("low", "\"schedule:primary\"", "fallback = [\"person:bob\"]\n");
     fixture.policy(&policy.replacen("[[policy]]", &format!("{rota}[[policy]]"), 1)).await;
-    until("all calls are made", async || (fixture.pages("taken") == 20).then_some(())).await;
+    until("all pages are sent", async || (fixture.pages("taken") == 20).then_some(())).await;
     assert_eq!(mail.called(), ["ann@example.org"]);
     let notice = mail.taken(Topic::Page).remove(0);
     let body: serde_json::Value = serde_json::from_str(&notice.body).unwrap();
@@ -116,7 +116,7 @@ async fn a_refused_call_is_kept_stands_in_the_timeline_and_is_told_again_when_so
     fixture.policy(&policy("low", "\"person:ann\"", "")).await;
     let id = fixture.happens(1, "mallory", Severity::High).await;
     let letters = || letters(&fixture.node, Some("mail")).unwrap();
-    let letter: RejectedNotification = until("it is refused", async || letters().pop()).await;
+    let letter: RejectedNotification = until("the page is rejected", async || letters().pop()).await;
     assert_eq!((letter.reason.as_str(), letter.topic), ("550 no such user", Topic::Page));
     let not_sent = fixture.operations(id, "not_notified").await;
     assert_eq!(not_sent, ["person:ann: mail: 550 no such user"]);
@@ -127,9 +127,9 @@ async fn a_refused_call_is_kept_stands_in_the_timeline_and_is_told_again_when_so
     assert!(fixture.topics.incidents.replay_notices(&fixture.who, unknown).await.is_err());
     let done = fixture.topics.incidents.replay_notices(&fixture.who, chosen(None)).await.unwrap();
     assert_eq!(done.count, 1);
-    until("ann is called", async || (mail.called() == ["ann@example.org"]).then_some(())).await;
+    until("ann is paged", async || (mail.called() == ["ann@example.org"]).then_some(())).await;
     until("the letter is gone", async || letters().is_empty().then_some(())).await;
-    assert_eq!(mail.taken(Topic::Page)[0].key, letter.key, "under the key it had");
+    assert_eq!(mail.taken(Topic::Page)[0].key, letter.key, "the replay keeps the key");
 }
 
 #[tokio::test(start_paused = true)]
@@ -154,15 +154,15 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
     });
     fixture.happens(1, "mallory", Severity::High).await;
     let waiting = || fixture.node.home().machine.task_rows("sink/mail/calls", b"w").unwrap();
-    until("a successor would know of it", async || (waiting().len() == 1).then_some(())).await;
+    until("the page is in the stored queue", async || (waiting().len() == 1).then_some(())).await;
     mail.answers(|_| Err(Refused::Never("550 no such user".into())));
     let mut batch = Batch::default();
     batch.delete(keys::DATA, broken);
     space.write(batch).unwrap();
     let letters = || letters(&fixture.node, Some("mail")).unwrap();
     let is_call = |letter: &RejectedNotification| letter.topic == Topic::Page;
-    until("it is kept", async || letters().iter().any(is_call).then_some(())).await;
-    until("it waits no longer", async || waiting().is_empty().then_some(())).await;
+    until("the rejected page is stored", async || letters().iter().any(is_call).then_some(())).await;
+    until("the stored queue is empty", async || waiting().is_empty().then_some(())).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -186,13 +186,13 @@ async fn a_call_that_no_sink_takes_in_time_is_said_and_so_is_that_nobody_answers
     assert_eq!(warnings.len(), 2, "{warnings:?}");
     assert!(warnings[0].contains("no fallback") && warnings[1].contains("person:ann"), "{warnings:?}");
     let id = fixture.happens(1, "mallory", Severity::High).await;
-    until("it is in the file", async || (!file.called().is_empty()).then_some(())).await;
+    until("the page is in the file", async || (!file.called().is_empty()).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(301)).await;
-    until("nobody was told", async || (fixture.pages("untold") == 1).then_some(())).await;
+    until("the page times out", async || (fixture.pages("untold") == 1).then_some(())).await;
     assert_eq!(fixture.operations(id, "not_notified").await, ["person:ann: no sink took it in time"]);
     assert_eq!((fixture.pages("taken"), fixture.pages("exhausted")), (0, 0));
     tokio::time::sleep(Duration::from_secs(300)).await;
-    until("nobody answers", async || (fixture.pages("exhausted") > 0).then_some(())).await;
+    until("the escalation is exhausted", async || (fixture.pages("exhausted") > 0).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!((fixture.pages("exhausted"), fixture.pages("untold")), (1, 1));
 }

@@ -36,7 +36,7 @@ impl Fixture {
         self.topics.accounts.add_passkey(who, from_value(new).unwrap()).await
     }
 
-    /// Signs a new challenge, a moment after the last one.
+    /// Signs a new challenge, a millisecond after the last one.
     pub(super) async fn signed(&self, counter: u32) -> PasskeyLogin {
         tokio::time::advance(Duration::from_millis(1)).await;
         let options = self.topics.accounts.passkey_login_options(&self.who.caller).await.unwrap().public_key;

@@ -1,4 +1,4 @@
-//! Tests of what is told about earlier writes: the results of retries, and versions.
+//! Tests of responses about earlier writes: the results of retries, and the versions of records.
 
 use super::shop::{ACME, PEOPLE, Shop, draft};
 use api::problem::Problem;

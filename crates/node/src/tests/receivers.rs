@@ -72,8 +72,8 @@ async fn escalate(topics: &str) {
     );
     let enqueue = move |Json(event): Json<Value>| std::future::ready(served.lock().enqueue(&event));
     tokio::spawn(axum::serve(listener, axum::Router::new().fallback(enqueue)).into_future());
-    let clock: Arc<dyn model::time::Clock> = Arc::new(Virtual(Instant::now()));
-    let sink = toml::from_str::<SinkConfig>(&config).unwrap().open("pager", &clock).unwrap();
+    let sink_clock: Arc<dyn model::time::Clock> = Arc::new(Virtual(Instant::now()));
+    let sink = toml::from_str::<SinkConfig>(&config).unwrap().open("pager", &sink_clock).unwrap();
     let fixture = Fixture::start(vec![sink.into()]).await;
     // The numbers of people woken, of open alerts, and of those that are not acknowledged.
     let counts = || {
@@ -133,12 +133,12 @@ async fn escalate(topics: &str) {
 
     let third = fixture.happens(4, "oscar", Severity::Critical).await;
     let is_open = || service.lock().open.contains_key(&format!("incident/{third}"));
-    until("it is paged", async || is_open().then_some(())).await;
+    until("the page is open", async || is_open().then_some(())).await;
     let merged = fixture.operation(second, merge(third)).await;
-    until("it has ended", async || (!is_open()).then_some(())).await;
+    until("the page is resolved", async || (!is_open()).then_some(())).await;
     let change = merged.history.into_iter().rfind(|note| note.act == "merged").unwrap().id;
     fixture.operation(second, IncidentAction::Undo(Undo { change, why: "unrelated".into() })).await;
-    until("it is back", async || is_open().then_some(())).await;
+    until("the page is open again", async || is_open().then_some(())).await;
 }
 
 #[tokio::test]
@@ -184,7 +184,7 @@ fn alert(time_ms: u64, tag: &str, tenant: &str, about: (&str, &str)) -> Alert {
 
 async fn raise(node: &replica::Node, alert: &Alert) {
     let command = Command::Transact(alert_transaction(node, alert).unwrap());
-    until("it is stored", async || node.propose(node.home_id(), &command).await.ok()).await;
+    until("the alert is stored", async || node.propose(node.home_id(), &command).await.ok()).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
 }
 

@@ -70,7 +70,7 @@ impl Bolt {
             Content { kind: kind::SAFEGUARD.into(), id: id.into(), fields: fields.into(), ..Content::default() };
         let changes = vec![RegisterChange::Put(content)];
         control(&bolt.machines, ControlCommand::Register { tenant, changes, draft: draft() }).await;
-        until("the choice is known", async || bolt.machines.node(2).control().safeguard(tenant, id).map(drop)).await;
+        until("the safeguard is known", async || bolt.machines.node(2).control().safeguard(tenant, id).map(drop)).await;
         bolt
     }
 

@@ -24,7 +24,7 @@ async fn the_regular_comparison_finds_a_replica_that_loses_effects() {
     machines.defect = machine::defects::EFFECT_LOST.into();
     machines.begin(3, disk, Disk::Kept).await.unwrap();
     let began = tokio::time::Instant::now();
-    let found = until("it is found", async || Some(divergences(&machines)).filter(|all| !all.is_empty())).await;
+    let found = until("a divergence", async || Some(divergences(&machines)).filter(|all| !all.is_empty())).await;
     assert!(matches!(found[..], [(3, Divergence::Replica(_))]), "{found:?}");
     assert!(began.elapsed() < Duration::from_secs(300));
     assert!(machines.node(3).readiness().is_err() && machines.node(1).readiness().is_ok());
@@ -58,7 +58,7 @@ async fn without_a_majority_a_difference_is_reported_and_stops_nobody() {
     machines.everywhere(&["a"]).await;
     let tenant = machines.tenant("acme");
     let mut batch = Batch::default();
-    // The convergence hashes stay equal, so only the rows tell.
+    // The convergence hashes stay equal, so only a comparison of the rows finds this.
     batch.delete(keys::DATA, keys::record(tenant, super::machines::TABLE, "a"));
     machines.node(2).data_of(tenant).machine.read_space().write(batch).unwrap();
     let different = machines.topics(1).overview.compare_replicas().await.different;
@@ -67,7 +67,7 @@ async fn without_a_majority_a_difference_is_reported_and_stops_nobody() {
     tokio::time::sleep(Duration::from_secs(330)).await;
     for id in [1, 2] {
         let stuck = machines.topics(id).overview.whole_status().await.unwrap().stuck;
-        assert!(stuck.iter().any(|one| one.why.contains("n1 against n2")), "{stuck:?}");
+        assert!(stuck.iter().any(|item| item.why.contains("n1 against n2")), "{stuck:?}");
     }
     assert_eq!(divergences(&machines), []);
     machines.stop().await;

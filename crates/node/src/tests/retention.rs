@@ -1,4 +1,4 @@
-//! Tests the pace at which expired data is purged.
+//! Tests the rate at which expired data is purged.
 
 use super::fixture::until;
 use super::machines::{Machines, TABLE};

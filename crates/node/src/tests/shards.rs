@@ -1,4 +1,4 @@
-//! Tests of a shard on a node: robustness, reports and rule changes.
+//! Tests of a detection shard on a node: robustness, status reports and rule changes.
 
 use super::fixture::{BEGIN_MS, Fixture, FixtureOptions, rules_of};
 use detection::engine::COVERAGE_DEGRADED;
@@ -138,7 +138,7 @@ async fn a_change_of_words_comes_into_charge_at_once_and_counts_go_on() {
     assert_eq!(fixture.alerts()[0].severity, detection::Severity::Critical);
     tokio::time::sleep(Duration::from_secs(2)).await;
     let events = fixture.node.metrics.detection.with_label_values(&["0", "matches"]);
-    assert_eq!(events.get(), 3, "a counter takes nothing back when rules change");
+    assert_eq!(events.get(), 3, "a rule change does not reset the counter");
     let read = fixture.node.metrics.detection.with_label_values(&["0", "events"]);
     assert_eq!(fixture.node.metrics.detection_read.get(), read.get());
     let keys = fixture.node.metrics.detection_state.with_label_values(&["0", "keys"]);

@@ -123,7 +123,7 @@ impl Shop {
         self.write(table, &[key.into()], Change::Put(serde_json::from_value(fields).unwrap()), None).await.unwrap()
     }
 
-    /// Asks for the changes of `people`.
+    /// Requests the changes of `people`.
     pub(super) async fn follow(&self, token: Option<&str>, wait_s: u64) -> ApiResult<Read<ChangeList>> {
         let follow = Follow { wait: Duration::from_secs(wait_s), limit: 100, ..Follow::default() };
         let options = ReadOptions { token: token.map(str::to_owned), ..ReadOptions::default() };

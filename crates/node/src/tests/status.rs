@@ -4,25 +4,25 @@ use super::fixture::until;
 use super::machines::Machines;
 use crate::types::ClusterStatus;
 
-/// Returns the problems that a node reports.
+/// Returns a line for each item that a node reports as stuck.
 async fn stuck(machines: &Machines, at: u64) -> Vec<String> {
     let ClusterStatus { stuck, .. } = machines.topics(at).overview.whole_status().await.unwrap();
     stuck.into_iter().map(|one| format!("{}: {}", one.what, one.why)).collect()
 }
 
-/// Waits until every running node reports exactly the expected problems.
+/// Waits until every running node reports exactly the expected lines.
 async fn all_say(machines: &Machines, expect: &[&str]) {
     for at in machines.lives.keys() {
         let mut last = Vec::new();
         let said = async {
-            until("every node says the same", async || {
+            until("the expected status", async || {
                 last = stuck(machines, *at).await;
                 (last == expect).then_some(())
             })
             .await;
         };
         if tokio::time::timeout(std::time::Duration::from_secs(60), said).await.is_err() {
-            panic!("node {at} says {last:#?}, not {expect:#?}");
+            panic!("node {at} reports {last:#?}, not {expect:#?}");
         }
     }
 }

@@ -45,7 +45,7 @@ async fn two_changes_at_once_are_told_together_and_only_one_was_made_to_what_bot
         async move { fixture.remark(id, &number.to_string(), Precondition::Unstated).await.unwrap() }
     });
     futures::future::join_all(all).await;
-    let told = until("the last revision is told", async || {
+    let told = until("the last revision is delivered", async || {
         let told = jira.taken(Topic::Ticket);
         told.iter().any(|notice| notice.key.contains("/10-")).then_some(told)
     });
@@ -62,13 +62,13 @@ async fn a_sink_that_never_answers_does_not_hide_behind_one_that_did() {
     let fixture = Fixture::start([&jira, &silent].map(|sink| Arc::clone(sink) as Arc<dyn Sink>).into()).await;
     let id = fixture.ticket().await.id;
     let seen = async || fixture.topics.incidents.ticket(&fixture.who, &id).await.unwrap();
-    until("jira has taken it", async || seen().await.sinks.iter().any(|one| one.sink == "jira").then_some(())).await;
+    until("jira has accepted it", async || seen().await.sinks.iter().any(|one| one.sink == "jira").then_some(())).await;
     assert_eq!(seen().await.sync, TicketSync::Pending);
     let retry = ChangeTicket { retry: true, ..ChangeTicket::default() };
     let again = fixture.topics.incidents.change_ticket(&fixture.who, &id, retry, Precondition::Unstated).await;
-    assert_eq!(again.unwrap().revision, 2, "what is pending can be told again");
+    assert_eq!(again.unwrap().revision, 2, "a pending ticket can be sent again");
     silent.answers(|_| Ok(()));
-    until("both know", async || (seen().await.sync == TicketSync::Sent).then_some(())).await;
+    until("both sinks have accepted it", async || (seen().await.sync == TicketSync::Sent).then_some(())).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,12 +85,12 @@ async fn a_revision_that_is_taken_late_does_not_take_the_letter_of_a_newer_one_w
     let letters = || letters(&fixture.node, Some("jira")).unwrap();
     until("the second is refused", async || (letters().len() == 1).then_some(())).await;
     jira.answers(|_| Ok(()));
-    until("the first is taken", async || (jira.taken(Topic::Ticket).len() == 1).then_some(())).await;
+    until("the first is accepted", async || (jira.taken(Topic::Ticket).len() == 1).then_some(())).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(letters().iter().all(|letter| letter.key.contains("/2-")) && letters().len() == 1);
     let chosen = ChosenNotices { sink: "jira".into(), keys: None };
     assert_eq!(fixture.topics.incidents.replay_notices(&fixture.who, chosen).await.unwrap().count, 1);
     let sync = async || fixture.topics.incidents.ticket(&fixture.who, &id).await.unwrap().sync;
-    until("jira knows", async || (sync().await == TicketSync::Sent).then_some(())).await;
+    until("the ticket is in sync", async || (sync().await == TicketSync::Sent).then_some(())).await;
     until("the letter is gone", async || letters().is_empty().then_some(())).await;
 }

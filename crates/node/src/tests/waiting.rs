@@ -15,7 +15,7 @@ use store::records::export::Wanted;
 use store::types::{Change, KeyRange, ReadOptions};
 
 impl Shop {
-    /// Writes a field of `ann`, as another node does that may know more than this one.
+    /// Writes a field of `ann` directly, like another node whose schema may be newer than this one's.
     async fn write_elsewhere(&self, field: u16) {
         let set = vec![(FieldId::new(field), Merge::Lww, Value::Text("new".into()))];
         let mut transact = record(TableId::new(1), "ann".into(), Condition::Nothing, Vec::new(), draft());
@@ -25,7 +25,7 @@ impl Shop {
         assert!(matches!(done, Ok(Outcome::Written(_))), "{done:?}");
     }
 
-    /// Returns the token of a session that has seen the next write.
+    /// Returns a consistency token that includes the next write, so that a request with it has to wait.
     fn ahead(&self) -> Option<String> {
         let node = &self.node;
         let origin = self.node.region.origin();

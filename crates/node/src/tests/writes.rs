@@ -1,4 +1,4 @@
-//! Tests of conditions, generated keys, records that expire, and the records in the way of a change of their table.
+//! Tests of conditions, generated keys, records that expire, and records that prevent a change of their table.
 
 use super::fixture::{PASSWORD, account, log_in, until};
 use super::machines::Machines;
@@ -92,7 +92,7 @@ async fn a_change_lists_the_records_in_its_way_only_to_those_who_may_read_them()
     let found = change(&blind, &adults, Check::DryRun).await.unwrap();
     let nothing = TableCheck { complete: true, unchecked: names(&["age"]), ..TableCheck::default() };
     assert_eq!((found.version, found.check), (1, Some(nothing)));
-    assert!(change(&reader, &adults, Check::Conversions).await.is_ok(), "released programs ask for no check");
+    assert!(change(&reader, &adults, Check::Conversions).await.is_ok(), "older clients request no check");
     assert!(change(&reader, &to_int, Check::Conversions).await.is_err());
     shop.write(PEOPLE, &names(&["c"]), Change::Delete, None).await.unwrap();
     assert!(change(&blind, &to_int, Check::Conversions).await.is_err());

@@ -1,4 +1,4 @@
-//! Tests of the trial by which a node observes its zones.
+//! Tests of the self-test with which a node checks its zones.
 
 use super::machines::Machines;
 use crate::peers::Router;

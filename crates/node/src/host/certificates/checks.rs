@@ -1,4 +1,4 @@
-//! Judges this node's certificates: their validity, their authority, and their names.
+//! Verifies this node's certificates: their validity, their authority, and their host names.
 
 use super::expiry::{Renewer, expiries, unnamed};
 use super::files::Files;
@@ -39,7 +39,7 @@ pub(crate) fn name_concern(config: &Config, topology: &Topology, api: &ApiCertif
     Some(format!("{}: {text}: {next}", config.tls.api_certificate.display()))
 }
 
-/// Finds out whether clients and other nodes can verify this node.
+/// Checks whether clients and other nodes can verify this node.
 pub(crate) fn finding(config: &Config, api: &ApiCertificate, node: &Node) -> Result<String, String> {
     let topology = node.topology();
     let own = topology.cluster.node(node.local.id).map_or(&node.local.api, |(_, own)| &own.api);

@@ -1,6 +1,6 @@
-//! The ends of this node's certificates: who renews each, when people hear of it, and what they have to do.
+//! The expiry of this node's certificates: who renews each, when operators are warned, and what they have to do.
 //!
-//! A certificate that renews itself is reported only once that has failed.
+//! A certificate that the node renews itself is reported only once the renewal has failed.
 
 use super::files::{Files, name, signed_by};
 use crate::types::StatusLevel::{self, Critical, Warning};
@@ -12,33 +12,34 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use transport::certificate::{Summary, cluster_of, is_trusted_by, roots};
 
-/// The remaining validity below which a certificate is reported that people renew.
+/// The remaining validity below which the node warns of a certificate that an operator renews.
 const BY_HAND_MS: u64 = 60 * DAY_MS;
 /// The same for an authority, which every client has to replace.
 const AUTHORITY_MS: u64 = 180 * DAY_MS;
-/// The same for a certificate that renews itself, which has then failed to for a day.
+/// The same for a certificate that the node renews. The renewal has then been failing for a day.
 const OVERDUE_MS: u64 = 14 * DAY_MS;
-/// The same for one that a program renews, which ACME clients do at this time. The status waits for [`OVERDUE_MS`].
+/// The same for one that an ACME client renews, which it does at this time. The status waits for [`OVERDUE_MS`].
 const BY_PROGRAM_MS: u64 = 30 * DAY_MS;
 const CRITICAL_MS: u64 = 3 * DAY_MS;
-/// The lifetime up to which a certificate of another CA is taken to be renewed by a program.
+/// The lifetime up to which a certificate of another CA is assumed to be renewed by an ACME client.
 const SHORT_LIFE_MS: u64 = 100 * DAY_MS;
 
 const SIGN: &str = "holdfast cluster sign --ca-key ca.key";
 const RENEW: &str = "holdfast certificates renew . (beside ca.key), and copy the new files to the nodes";
-/// Clients get 90 days.
+/// 2160 hours give clients 90 days to trust the new authority.
 const REPLACE_AUTHORITY: &str = "holdfast cluster rotate-authority --drop-offline --api-after 2160, and give clients \
                                  the output of holdfast cluster authorities";
 
 /// A finding of `holdfast status`: its level, its text and the next step.
 pub(super) type Concern = (StatusLevel, String, String);
 
+/// The party that has to renew a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Renewer {
     Node,
     Program,
     Operator,
-    /// The operator, together with all clients.
+    /// The operator renews it, and all clients have to trust the new one.
     Everybody,
 }
 
@@ -50,10 +51,12 @@ pub(super) struct Expiry {
     /// `None` if it cannot be read.
     pub expires_ms: Option<u64>,
     pub renewer: Renewer,
+    /// The operator's next step.
     pub next: String,
 }
 
-/// Returns the expiries of the link, the API and the first authority to end. `is_cross_signed` is about the API's issuer.
+/// Returns the expiries of the link's certificate, the API's, and the authority that expires first. `is_cross_signed`
+/// refers to the API's issuer.
 pub(super) fn expiries(files: &Files, trust: &Trust, is_cross_signed: bool) -> [Expiry; 3] {
     let configured = files.configured_roots();
     let own = |of| {
@@ -78,7 +81,7 @@ pub(super) fn expiries(files: &Files, trust: &Trust, is_cross_signed: bool) -> [
     [own(CertificateUse::Link), own(CertificateUse::Api), authority]
 }
 
-/// Returns the finding about a certificate of the API that does not name `host`, unless the node mends that itself.
+/// Returns the finding for an API certificate that does not match `host`, unless the node reissues it itself.
 pub(super) fn unnamed(files: &Files, trust: &Trust, host: &Host) -> Option<Concern> {
     let of = CertificateUse::Api;
     let pem = files.certificate(CertificateUse::Api).ok()?;
@@ -100,7 +103,7 @@ pub(super) fn of_pipeline(
     use rustls::pki_types::pem::PemObject as _;
     let expiry = |(purpose, role, path): (String, Role, &Path)| {
         let pem = std::fs::read_to_string(path).unwrap_or_default();
-        // A bundle may keep authorities that have ended long ago.
+        // A bundle may contain authorities that expired long ago.
         let last = || roots(&pem).into_iter().map(|root| root.certificate).max_by_key(|one| ends_ms(one));
         match role {
             Role::Listener if CertificateDer::from_pem_slice(pem.as_bytes()).is_ok_and(|own| is_renewed(&own)) => None,
@@ -161,7 +164,7 @@ const fn level(left_ms: u64) -> StatusLevel {
     if left_ms < CRITICAL_MS { Critical } else { Warning }
 }
 
-/// The fate of clients that trust only the offline authority, if they depend on a signature that it has not given.
+/// The effect of a missing signature of the offline authority on clients that trust only that authority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Unsigned {
     /// They accept the node until this time.
@@ -207,7 +210,7 @@ impl Unsigned {
         Some(earlier.filter_map(|one| ends_ms(one)).max().map_or(Self::Refused, Self::Since))
     }
 
-    /// Returns what keeps the alerts about an expiry true after the node has left the offline authority.
+    /// Returns an expired entry, which keeps the expiry alerts firing after the node has left the offline authority.
     pub(super) fn expiry(self, files: &Files, now_ms: u64) -> Option<Expiry> {
         let Self::Since(expires_ms) = self else { return None };
         let path = files.configured(CertificateUse::Api).0.into();

@@ -154,6 +154,6 @@ mod tests {
         assert_eq!(files.trusted(&dropped).unwrap(), online.certificate_pem());
 
         let files = Files::written(folder.path(), &offline, now_ms);
-        assert_ne!(files.certificate(of).unwrap(), renewed, "it is of another key");
+        assert_ne!(files.certificate(of).unwrap(), renewed, "the renewed one has another key");
     }
 }

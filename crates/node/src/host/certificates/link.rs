@@ -1,4 +1,4 @@
-//! Binds the link to the other nodes, and keeps its peers, authorities and pinned keys as the topology has them.
+//! Binds the link to the other nodes, and keeps its peers, authorities and pinned keys in sync with the topology.
 
 use super::files::{Files, admission};
 use crate::config::Config;
@@ -44,7 +44,7 @@ pub(crate) fn bind_link(
         clock: Arc::clone(clock),
         entropy: Arc::new(SystemEntropy),
     });
-    let link = link.with_context(|| format!("the link's address {address}"))?;
+    let link = link.with_context(|| format!("cannot bind the link to {address}"))?;
     if !is_trial {
         apply(&link, &topology, &Files::of(config).configured_roots());
     }
@@ -71,7 +71,7 @@ fn apply(link: &QuicLink, topology: &Topology, configured: &[Root]) {
         let mut rules = admission(configured, &topology.trust);
         rules.removed.extend(topology.former_nodes.keys().copied());
         if let Err(error) = link.admit(rules) {
-            tracing::error!(%error, "the link keeps its earlier authorities");
+            tracing::error!(%error, "cannot update the link's authorities; keeping the old ones");
         }
     }
     for (_, peer) in topology.cluster.nodes() {

@@ -1,4 +1,4 @@
-//! Notices that the operator has replaced a certificate and its key.
+//! Detects that the operator has replaced a certificate and its key.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -66,17 +66,17 @@ mod tests {
         let mut pair = Pair::of((&certificate, &key));
         let fits = || {
             let same = std::fs::read(&certificate)? == std::fs::read(&key)?;
-            anyhow::ensure!(same, "they do not belong together");
+            anyhow::ensure!(same, "certificate and key do not match");
             Ok(())
         };
         assert!(!pair.reload_if_changed(fits), "nothing has changed");
         write(&certificate, "22");
-        assert!(!pair.reload_if_changed(fits), "the key is on its way");
+        assert!(!pair.reload_if_changed(fits), "the key is not replaced yet");
         write(&key, "22");
         assert!(pair.reload_if_changed(fits) && !pair.reload_if_changed(fits));
         write(&key, "333");
-        assert!(!pair.reload_if_changed(fits) && pair.reload_if_changed(fits), "it is told that it does not fit");
-        assert!(!pair.reload_if_changed(fits), "once");
+        assert!(!pair.reload_if_changed(fits) && pair.reload_if_changed(fits), "the mismatch is reported");
+        assert!(!pair.reload_if_changed(fits), "the mismatch is reported only once");
         write(&certificate, "333");
         assert!(pair.reload_if_changed(fits));
     }

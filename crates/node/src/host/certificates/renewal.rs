@@ -1,4 +1,5 @@
-//! Replaces certificates while the node runs: by the operator's new files, and by its own from the online authority.
+//! Replaces certificates while the node runs: with the operator's new files, or with ones that the online authority
+//! issues.
 //!
 //! A renewal keeps the key, and uses the authority's key in this node's copy of the control plane. So it needs no other
 //! node, and works after the certificate has expired.
@@ -25,7 +26,7 @@ const RENEW_BEFORE_MS: u64 = 15 * DAY_MS;
 /// The same for a certificate of the offline authority. Until then it stays, because a node that has lost its disk
 /// trusts only the authorities in its configuration.
 const OFFLINE_MS: u64 = 45 * DAY_MS;
-/// The same for the API while the online authority is not cross-signed, so that clients may not trust it.
+/// The same for the API while the online authority is not cross-signed, because clients may not trust it.
 const LAST_RESORT_MS: u64 = DAY_MS;
 const USES: [CertificateUse; 2] = [CertificateUse::Link, CertificateUse::Api];
 
@@ -52,7 +53,7 @@ fn is_due(
 ) -> bool {
     let left_ms = validity.until_ms.saturating_sub(now_ms);
     let is_ending = match (signed_by, of) {
-        // One that begins in the future was issued while the clock was wrong.
+        // A certificate that is valid only in the future was issued while the clock was wrong.
         (SignedBy::Online(_), _) => left_ms < RENEW_BEFORE_MS || validity.from_ms > now_ms,
         (SignedBy::Offline, CertificateUse::Api) if !is_cross_signed => left_ms < LAST_RESORT_MS,
         (SignedBy::Offline, _) => left_ms < OFFLINE_MS,
@@ -91,11 +92,11 @@ impl Renewal {
             match self.renew(*of) {
                 Ok(false) => {}
                 Ok(true) => {
-                    tracing::info!(purpose = name(*of), "the certificate has renewed itself");
+                    tracing::info!(purpose = name(*of), "renewed the certificate");
                     renewals.push(draft(&self.manager.node, audit::Action::CertificateRenew, name(*of)));
                     is_replaced = true;
                 }
-                Err(error) => tracing::warn!(purpose = name(*of), "the certificate cannot renew itself: {error:#}"),
+                Err(error) => tracing::warn!(purpose = name(*of), "cannot renew the certificate: {error:#}"),
             }
         }
         self.pairs = pairs;
@@ -117,6 +118,7 @@ impl Renewal {
         Ok((summary, signed_by(pem, of, &self.roots, trust)))
     }
 
+    /// Makes the certificates in use known to the topology service.
     fn publish(&self) -> anyhow::Result<()> {
         let known = self.manager.node.topology();
         let held = |of| {

@@ -1,4 +1,5 @@
-//! Renews this node's certificates in time, and tells metrics, the audit log and the status of those that end.
+//! Renews this node's certificates in time, and reports those that expire soon in metrics, the audit log and the
+//! status.
 
 use super::expiry::{self, Concern, Expiry, Unsigned};
 use super::files::Files;
@@ -20,8 +21,8 @@ use topology::Manager;
 use transport::QuicLink;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// The interval between two looks at the expiries, unless a certificate is replaced. After such a time without a round,
-/// the clock has jumped or the process has stood still.
+/// The interval between two checks of the expiries, unless a certificate is replaced. If no poll has run for this long,
+/// the clock has jumped or the process was suspended.
 const CHECK_INTERVAL_MS: u64 = 60_000;
 /// The interval between warnings about a certificate that expires soon.
 const WARN_INTERVAL_MS: u64 = 12 * HOUR_MS;
@@ -32,7 +33,7 @@ pub(crate) struct Certificates {
     files: Files,
     /// The pipeline in use, once the node has its data. Until then it may be unable to renew, so it warns of nothing.
     pipeline: OnceLock<watch::Receiver<Topology>>,
-    /// The time of the last round, in Unix milliseconds.
+    /// The time of the last poll, in Unix milliseconds.
     round_ms: AtomicU64,
     state: Mutex<State>,
 }
@@ -49,7 +50,7 @@ struct State {
 }
 
 impl Certificates {
-    /// Notes the certificates in use, and renews those that have expired while the node was down.
+    /// Loads the certificates in use, and renews those that have expired while the node was down.
     pub(crate) fn start(
         topics: &Topics,
         link: &Arc<QuicLink>,
@@ -75,7 +76,8 @@ impl Certificates {
         Ok(this)
     }
 
-    /// Renews what a node without its data could not, and begins to warn. Call it before the API listens.
+    /// Renews the certificates that could not be renewed without the node's data, and starts to warn. Call it before
+    /// the API listens.
     pub(crate) fn open(&self, pipeline: watch::Receiver<Topology>) {
         self.pipeline.get_or_init(|| pipeline);
         self.round();
@@ -100,7 +102,7 @@ impl Certificates {
     fn catch_up(&self) {
         let is_late = || self.node().world.clock.wall_ms().abs_diff(self.round_ms.load(Relaxed)) >= CHECK_INTERVAL_MS;
         if is_late() {
-            // Handshakes that arrive together wait for one round.
+            // Handshakes that arrive together wait for a single poll.
             let mut state = self.state.lock();
             if is_late() {
                 self.advance(&mut state);
@@ -125,7 +127,7 @@ impl Certificates {
     fn check(&self, state: &mut State, is_replaced: bool, now_ms: u64) {
         let node = self.node();
         let (mut all, unsigned) = self.expiries();
-        all.extend(unsigned.and_then(|one| one.expiry(&self.files, now_ms)));
+        all.extend(unsigned.and_then(|gap| gap.expiry(&self.files, now_ms)));
         for Expiry { purpose, expires_ms, .. } in &all {
             let seconds = expires_ms.map_or(0, |ms| i64::try_from(ms / 1_000).unwrap_or(i64::MAX));
             node.metrics.certificates.with_label_values(&[purpose]).set(seconds);
@@ -156,14 +158,14 @@ impl Certificates {
         let is_cross_signed = topology::trust::cross_certificate(&known.trust, &control).is_some();
         let mut all = Vec::from(expiry::expiries(&self.files, &known.trust, is_cross_signed));
         if let Some(pipeline) = self.pipeline.get() {
-            all.extend(expiry::of_pipeline(&pipeline.borrow(), |own| self.api.is_configured(own)));
+            all.extend(expiry::of_pipeline(&pipeline.borrow(), |leaf| self.api.is_configured(leaf)));
         }
         let is_named = known.cluster.node(node.local.id).is_none_or(|(_, own)| self.api.names(&own.api.host));
         (all, Unsigned::find(&self.files, &known.trust, &control.signatures, is_named))
     }
 
     fn concerns(&self) -> Vec<Concern> {
-        // The status must not ask for what has just been done.
+        // Poll first, so that the status does not ask for a step that the operator has just taken.
         self.round();
         let (all, unsigned) = self.expiries();
         let now_ms = self.node().world.clock.wall_ms();
@@ -171,10 +173,10 @@ impl Certificates {
         let known = self.node().topology();
         let unnamed = (!self.api.names(host)).then(|| expiry::unnamed(&self.files, &known.trust, host)).flatten();
         let ending = all.iter().filter_map(|one| one.concern(now_ms));
-        ending.chain(unsigned.map(|one| one.concern(now_ms))).chain(unnamed).collect()
+        ending.chain(unsigned.map(|gap| gap.concern(now_ms))).chain(unnamed).collect()
     }
 
-    /// Without a leader nothing can be recorded. The next round tries again.
+    /// Writes the queued audit entries. Without a leader that fails, and the next poll retries.
     async fn audit(&self) {
         let node = self.node();
         let lists: [fn(&mut State) -> &mut Vec<AuditDraft>; 2] =

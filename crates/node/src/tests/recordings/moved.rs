@@ -1,4 +1,4 @@
-//! The duties of a recording cover its object in object storage.
+//! Restrictions, erasures, holds and retention also apply to a recording that has moved to object storage.
 
 use super::restricted::assert_restricted;
 use super::*;
@@ -86,13 +86,13 @@ async fn objects_follow_recipients_restrictions_erasures_holds_and_retention() {
 
     let erasure = NewErasure { subjects: vec!["c-9".into()], ..NewErasure::default() };
     pbx.nodes[0].topics.retention.erase(&admin, ACME, erasure).await.unwrap();
-    until("the erased object goes", async || (objects() == 1).then_some(())).await;
+    until("the erased object is deleted", async || (objects() == 1).then_some(())).await;
 
     pbx.retain(RetentionChange::Hold(pbx.tenant, Some("file 7".into()))).await;
     pbx.retain(RetentionChange::Table(pbx.tenant, pbx.bucket, Some(30_000))).await;
     sleep(2 * MINUTE).await;
     assert_eq!(objects(), 1);
     pbx.retain(RetentionChange::Hold(pbx.tenant, None)).await;
-    until("the expired object goes", async || (objects() == 0).then_some(())).await;
+    until("the expired object is deleted", async || (objects() == 0).then_some(())).await;
     pbx.stop().await;
 }
