@@ -1,4 +1,5 @@
-//! Access as a request, from the command line: a joiner asks, three people decide, and everything ends with the access.
+//! Access requests on the command line: a joiner requests a group, three people decide, and a revocation ends her
+//! sessions.
 
 use crate::bed::{Bed, holdfast, said, until};
 use crate::client::Client;
@@ -85,7 +86,7 @@ async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
     let again = people::login(&anyone, "acme-carol", people::CHOSEN, None).await;
     again.get(&record("acme", "k")).await.problem(404, "not-found");
 
-    // In an emergency she helps herself, and somebody looks at it afterwards.
+    // In an emergency she gets the grant at once, and the group's owner reviews it afterwards.
     let urgent = done(&again, &[&request[..], &["--emergency"]].concat());
     again.get(&record("acme", "k")).await.is(200);
     let urgent = urgent["id"].to_string();
@@ -117,5 +118,5 @@ async fn a_joiner_gets_access_by_three_people_and_is_out_when_it_ends() {
     refused(&auditor, &["logs", "failed-logins", "--sign", &sign], "until_ms");
 
     let bob = people::person(&admin, "bolt-bob", "platform", json!([])).await;
-    assert!(!run(&bob, &["show", &id]).status.success(), "another tenant's access is not there");
+    assert!(!run(&bob, &["show", &id]).status.success(), "another tenant's grant is not visible");
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use std::fs;
 use std::process::Output;
 
-/// Logs somebody in who has a second factor, and replaces the first password.
+/// Logs in a user who has a second factor, and replaces the initial password.
 pub async fn first_login(bed: &Bed, login: &str, password: &str, mut codes: Codes) -> Client {
     let client = people::login(&bed.client("eu-1"), login, password, Some(codes.next().await)).await;
     let change = client.ask(Method::PUT, "/v1/me/password").header("prefer", "return=representation");
@@ -47,7 +47,7 @@ async fn safe_cluster() -> (Bed, Client) {
     (bed, admin)
 }
 
-/// Checks that a file has nothing left to change, nor has the one that `describe` prints.
+/// Checks that neither `file` nor the output of `describe` has changes left to apply.
 fn is_settled(bed: &Bed, admin: &Client, file: &str) {
     let described = run(bed, admin, &["describe"]);
     done(&described);

@@ -50,7 +50,7 @@ async fn everything_that_happened_is_in_the_log_and_verifies() {
         assert!(event["session"].is_string() && event["request_id"].is_string(), "{event}");
     }
     let count = async |query: &str| entries(&admin, query).await.len();
-    assert_eq!(count("tenant=acme&key=none&action=record.view").await, 1, "a view of nothing is a view");
+    assert_eq!(count("tenant=acme&key=none&action=record.view").await, 1, "a read of a missing key is audited");
     assert_eq!(count("actor=acme-ann&action=login").await, 2);
     assert_eq!(count("actor=acme-ann&action=logout").await, 1);
     assert_eq!(count("actor=acme-ann&action=login.failed").await, 1);
@@ -75,7 +75,7 @@ async fn everything_that_happened_is_in_the_log_and_verifies() {
     assert!(!refused.status.success() && said(&refused).contains("401"), "{}", said(&refused));
 }
 
-/// Returns the keys that entries list, sorted.
+/// Returns the sorted keys that entries of combined reads list.
 fn listed(entries: &[Value]) -> Vec<String> {
     let seen = entries.iter().flat_map(|entry| entry["detail"]["new"].as_array().into_iter().flatten());
     let mut keys: Vec<_> = seen.map(|seen| seen.as_str().unwrap().rsplit_once('@').unwrap().0.to_owned()).collect();
@@ -124,7 +124,7 @@ async fn combined_reads_are_each_listed_once_although_their_node_is_killed() {
     let of_key = async |auditor, key| entries(auditor, &format!("action=record.query&key={key}")).await;
     assert_eq!(listed(&of_key(&auditor, "gone").await), ["gone"; 20]);
     assert!(of_key(&auditor, "b").await.is_empty() && of_key(&auditor, "g").await.is_empty());
-    assert!(of_key(&admin, "gone").await.is_empty(), "a filter tells nothing about values that are hidden");
+    assert!(of_key(&admin, "gone").await.is_empty(), "a filter must not reveal hidden values");
     runs.post("/v1/tenants/acme/erasures", json!({"records": {"contacts": ["gone"]}})).await.is(202);
     until("the key is erased", async || of_key(&auditor, "gone").await.is_empty().then_some(())).await;
 

@@ -1,4 +1,5 @@
-//! A region notices what happens to its backups, a trial leaves them alone, and regions are restored independently.
+//! Backup chains: a region detects missing and damaged files, a trial restore writes no backups, and regions are
+//! restored independently.
 
 use crate::backups::{back_up, backed_up, date, done, fails, files, now};
 use crate::bed::{holdfast, said, until};
@@ -21,6 +22,7 @@ async fn reports(site: &Site, text: &str) {
     until(text, async || fs::read_to_string(site.bed.log("eu-1")).unwrap().contains(text).then_some(())).await;
 }
 
+/// Destroys the disk of `eu-1`, restores its latest backup, and checks that these names were restored.
 pub async fn restores(site: &mut Site, names: &[&str]) {
     destroy(&mut site.bed, "eu-1");
     done(&restore(&site.bed, "eu-1", &[]));
@@ -134,7 +136,7 @@ async fn a_region_whose_backups_end_earlier_is_restored_with_the_others() {
     }
 }
 
-/// Returns the text of a manifest with other content.
+/// Returns the manifest `text` with the content `json`, signed with the region's key.
 pub fn sign_again(site: &Site, text: &str, json: &str) -> String {
     let region = json.parse::<serde_json::Value>().unwrap()["region"].as_str().unwrap().to_owned();
     let seed = fs::read_to_string(site.bed.path(&format!("nodes/{region}-1/audit.key"))).unwrap();
@@ -159,7 +161,7 @@ pub fn manifests(site: &Site, region: &str) -> Vec<(serde_json::Value, String, P
     paths.map(read).filter(|(one, ..)| one["region"] == region).collect()
 }
 
-/// Returns those from the last one before `at` on.
+/// Returns the manifests of a region, starting with the last one before `at`.
 fn manifests_from(site: &Site, region: &str, at: &str) -> Vec<(serde_json::Value, String, PathBuf)> {
     let mut all = manifests(site, region);
     let from = all.iter().rposition(|(one, ..)| time(one["moment_ms"].as_u64().unwrap()).as_str() < at).unwrap();
@@ -175,7 +177,7 @@ fn slow_down(site: &Site, region: &str, at: &str) {
         let json = text.lines().next().unwrap();
         let changed = json.replace(&old, &new);
         fs::write(path, sign_again(site, text, &changed)).unwrap();
-        // The next one names this one's digest.
+        // The next manifest contains the digest of this one.
         [old, new] = [json, &changed].map(|json| blake3::hash(json.as_bytes()).to_string());
     }
 }
@@ -188,7 +190,7 @@ async fn a_moment_during_the_slow_full_backup_of_a_move_is_restored() {
     back_up(&site.bed, &site.admin);
     // A scheduled backup can come in between, so it may take several moves.
     let mut round = 0;
-    let at = until("a moment follows the backup of a move", async || {
+    let at = until("the restore time follows the backup of a move", async || {
         round += 1;
         site.write("eu-1", &format!("before-{round}")).await;
         done(&site.run(&format!("cluster move-partition acme --group {} --yes", 2 + round % 2)));

@@ -179,7 +179,7 @@ async fn after_the_signing_key_is_replaced_earlier_backups_verify_and_the_former
     fails(&verify(&["--signer", &former]), "not signed by the key of its region");
     restores(&mut site, &["first", "second"]).await;
 
-    // The thief signs the last backup, as if it were forged.
+    // Forge the last backup by signing it with the old key.
     site.bed.kill("eu-1");
     let (_, text, path) = manifests(&site, "eu").pop().unwrap();
     fs::write(path, sign_again(&site, &text, text.lines().next().unwrap())).unwrap();
@@ -209,7 +209,8 @@ async fn misdated_and_forked_chains_of_earlier_releases_are_found() {
     let last_ms = back_up(&site.bed, &site.admin)["moment_ms"].as_u64().unwrap();
     site.bed.stop("eu-1").await;
 
-    // They repeated the time of a backup from the future. This one is too near for the command's clock to tell.
+    // Earlier releases repeated the time of a backup from the future. This time is too near for the command to detect
+    // it by its own clock.
     rewrite(&site, first + 1, |manifest, json| {
         json.replace(
             &format!(r#""moment_ms":{}"#, manifest["moment_ms"]),
@@ -222,7 +223,7 @@ async fn misdated_and_forked_chains_of_earlier_releases_are_found() {
     fails(&verify(&at), "a clock was wrong");
     done(&verify(&last_moment(&site)));
 
-    // They continued a backup of another past.
+    // Earlier releases continued a chain whose history the region does not have.
     rewrite(&site, first + 1, |manifest, json| {
         let parts = manifest["parts"].as_object().unwrap().iter();
         let parts =

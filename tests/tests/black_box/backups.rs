@@ -1,4 +1,4 @@
-//! Backups, and what comes back from them.
+//! Backups, restores of single tables and test restores. Also has the functions with which other tests run commands.
 
 use crate::bed::{Bed, holdfast, program, said, until};
 use crate::client::Client;
@@ -43,7 +43,7 @@ pub fn back_up(bed: &Bed, admin: &Client) -> Value {
     serde_json::from_slice(&made.stdout).unwrap()
 }
 
-/// Returns a moment after everything so far, and before everything that follows.
+/// Returns a point in time that is strictly between the earlier and the later operations of the test.
 pub async fn now() -> String {
     tokio::time::sleep(Duration::from_millis(5)).await;
     let now = date("now");
@@ -57,7 +57,7 @@ pub fn date(time: &str) -> String {
     String::from_utf8(date.stdout).unwrap().trim().to_owned()
 }
 
-/// Returns what a command has printed that must succeed.
+/// Checks that a command succeeded, and returns its output.
 #[track_caller]
 pub fn done(output: &Output) -> String {
     assert!(output.status.success(), "{}", said(output));
@@ -128,12 +128,12 @@ async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
         (json!("grace"), json!({"name": "grace", "city": "Marked-Bern", "visits": 3})),
     ];
     assert_eq!(read(&format!("{CONTACTS}-restored")).await, expected);
-    assert_eq!(read(CONTACTS).await, expected[..2], "the living table is as it was");
+    assert_eq!(read(CONTACTS).await, expected[..2], "the live table is unchanged");
     let erase = json!({"records": {"contacts": ["grace"]}});
     acme.admin.post("/v1/tenants/acme/erasures", erase).await.is(202);
     let restored = restore(&["contacts", "--at", &before, "--identity", &key, "--suffix", "-later"]);
     assert!(restored.status.success(), "{}", said(&restored));
-    assert_eq!(read(&format!("{CONTACTS}-later")).await, expected[..2], "what was erased does not come back");
+    assert_eq!(read(&format!("{CONTACTS}-later")).await, expected[..2], "erased records are not restored");
 
     let merge = json!({"change_fields": [{"name": "visits", "kind": "int", "merge": "max"}]});
     acme.admin.ask(reqwest::Method::PATCH, CONTACTS).json(&merge).send().await.is(200);
@@ -143,7 +143,7 @@ async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
     assert!(restored.status.success(), "{}", said(&restored));
     assert_eq!(read(&format!("{CONTACTS}-changed")).await, read(CONTACTS).await, "changed fields have their values");
 
-    // Nobody reads a backup without the private key, and other programs read it with it.
+    // Backups are encrypted, and the standard `age` tool decrypts them with the private key.
     for path in files(Path::new(&bed.path("backups"))) {
         let content = fs::read(&path).unwrap();
         assert!(!content.windows(6).any(|part| part == b"Marked"), "{}", path.display());
@@ -153,7 +153,7 @@ async fn a_table_comes_back_beside_the_living_one_as_it_was_before_a_mistake() {
     let opened = Command::new("age").args(["-d", "-i", &key]).arg(whole.unwrap()).stderr(Stdio::null()).output();
     let opened = opened.expect("age is installed, as by ./dev test");
     assert!(opened.status.success() && opened.stdout.starts_with(&[0x28, 0xb5, 0x2f, 0xfd]), "zstd");
-    // A disk that is not mounted is not filled, and is used again once it is back.
+    // Nothing is written while the backup disk is not mounted, and backups continue once it is back.
     fs::rename(bed.path("backups"), bed.path("away")).unwrap();
     let failed = run(&bed, &admin, &["backup", "now"]);
     assert!(!failed.status.success() && said(&failed).contains("mount its disk"), "{}", said(&failed));
@@ -179,6 +179,7 @@ fn first_round_of_a_zone_node(bed: &Bed, signer: &Value) -> String {
     let mut start = Command::new(program());
     let mut node =
         start.args(["start", "--config", &config]).stdout(input.try_clone().unwrap()).stderr(input).spawn().unwrap();
+    // The command holds the pipe's write end, so reading would block if the node exited early.
     drop(start);
     let lines: Vec<String> = BufReader::new(output).lines().take(2).map_while(Result::ok).collect();
     node.kill().and_then(|()| node.wait()).unwrap();
@@ -212,7 +213,7 @@ async fn test_restores_of_the_backup_zone_are_on_record_and_a_damaged_file_is_an
     fs::write(&config, fs::read_to_string(&config).unwrap() + line).unwrap();
     bed.spawn("eu-1", &[]);
     bed.ready("eu-1").await;
-    let entries = until("all reports are on record", async || {
+    let entries = until("all reports are in the audit log", async || {
         let found = admin.get("/v1/audit/entries?action=backup.restore").await.is(200).json();
         (found["entries"].as_array()?.len() == 3).then(|| found.to_string())
     })
@@ -331,7 +332,7 @@ async fn damage_blocks_only_the_moments_that_need_it_and_a_full_backup_heals_the
     back_up(&bed, &admin);
     done(&verify(&[]));
 
-    // A stray file lies ahead, and then the place is emptied.
+    // A stray manifest has a future number, and then the destination is emptied.
     fs::write(format!("{folder}/{}/eu/0000000099.manifest", bed.cluster.name), "").unwrap();
     done(&run(&bed, &admin, &["backup", "now", "--full"]));
     done(&verify(&[]));

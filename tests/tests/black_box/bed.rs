@@ -1,4 +1,4 @@
-//! A cluster of real processes, created for one test and stopped with it.
+//! The test harness: a cluster of real processes, created for one test and stopped with it.
 
 use crate::client::Client;
 use model::cluster::Cluster;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// The time limit for everything that must happen.
+/// The timeout for every condition that a test waits for.
 pub const WITHIN: Duration = Duration::from_secs(30);
 /// The interval of polling.
 const PAUSE: Duration = Duration::from_millis(25);
@@ -22,7 +22,7 @@ pub const ATTEMPTS: usize = 5;
 /// The line of `[recordings]` that every node gets. By default, recordings need a tenth of the disk to be free.
 pub const RESERVE: &str = "reserve_mib = 64";
 
-/// Polls until `look` returns a value.
+/// Calls `poll` until it returns a value. Panics with `condition` after [`WITHIN`].
 pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let looking = async {
         loop {
@@ -32,18 +32,18 @@ pub async fn until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T
             tokio::time::sleep(PAUSE).await;
         }
     };
-    tokio::time::timeout(WITHIN, looking).await.unwrap_or_else(|_| panic!("not within {WITHIN:?}: {what}"))
+    tokio::time::timeout(WITHIN, looking).await.unwrap_or_else(|_| panic!("timed out after {WITHIN:?}: {what}"))
 }
 
-/// Returns the program under test.
+/// Returns the path of the binary under test.
 pub fn program() -> PathBuf {
     let beside = || std::env::current_exe().unwrap().ancestors().nth(2).unwrap().join("holdfast");
     let path = std::env::var_os("HOLDFAST_BINARY").map_or_else(beside, PathBuf::from);
-    assert!(path.is_file(), "there is no program at {}: build it, or name it by HOLDFAST_BINARY", path.display());
+    assert!(path.is_file(), "no binary at {}: build it, or set HOLDFAST_BINARY", path.display());
     path
 }
 
-/// Runs a command of the program to its end.
+/// Runs `holdfast` with these arguments, and waits until it exits.
 pub fn holdfast(arguments: &[&str]) -> Output {
     Command::new(program())
         .args(arguments)
@@ -62,7 +62,7 @@ pub fn rules() -> String {
     std::fs::canonicalize("../cluster/rules").expect("the pack is in the repository").display().to_string()
 }
 
-/// Stands for a folder beside the cluster's among the arguments of `init`. Each attempt at a start needs a new one,
+/// A placeholder in the arguments of `init` for a folder outside the cluster's. Each start attempt needs a new folder,
 /// because `init` overwrites no keys.
 pub const OUTSIDE: &str = "<outside>";
 
@@ -73,7 +73,7 @@ pub struct First {
     pub totp: String,
 }
 
-/// A cluster.
+/// A cluster in a temporary folder. Dropping it kills the nodes, and prints the end of their logs if the test failed.
 pub struct Bed {
     folder: TempDir,
     pub cluster: Cluster,
@@ -104,7 +104,8 @@ impl Bed {
         (0..100).map(|_| Self::init_once(arguments)).find(Self::claim_ports).expect("there are unclaimed ports")
     }
 
-    /// Returns false if another test has had one of the ports. They look free while its node is down.
+    /// Reserves the cluster's ports. Returns false if another test has reserved one: it looks free while that test's
+    /// node is down.
     fn claim_ports(&self) -> bool {
         const PORTS_PER_NODE: usize = 5;
         static CLAIMED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
@@ -119,7 +120,7 @@ impl Bed {
     }
 
     fn init_once(arguments: &[&str]) -> Self {
-        let folder = TempDir::new().expect("there is room for a folder");
+        let folder = TempDir::new().expect("a temporary folder can be created");
         let path = folder.path().join("cluster");
         let init = ["init", path.to_str().expect("the path is text"), "--base-port", "0", "--json"];
         let outside = folder.path().join("outside");
@@ -127,7 +128,7 @@ impl Bed {
         let output = holdfast(&Vec::from_iter(init.into_iter().chain(placed)));
         assert!(output.status.success(), "{}", said(&output));
         let made: serde_json::Value = serde_json::from_slice(&output.stdout).expect("init --json prints JSON");
-        let text = |name: &str| made[name].as_str().unwrap_or_else(|| panic!("init tells no {name}")).to_owned();
+        let text = |name: &str| made[name].as_str().unwrap_or_else(|| panic!("init printed no {name}")).to_owned();
         let cluster = std::fs::read_to_string(path.join("cluster.toml")).expect("init wrote a description");
         let bed = Self {
             folder,
@@ -153,7 +154,7 @@ impl Bed {
         Self::start_changed(arguments, |_| {}).await
     }
 
-    /// Like [`Bed::start_with`], but calls `change` on the new cluster before the nodes start.
+    /// Like [`Bed::start_with`], but calls `configure` on the new cluster before the nodes start.
     pub async fn start_changed(arguments: &[&str], change: impl Fn(&Self)) -> Self {
         for _ in 0..ATTEMPTS {
             let mut bed = Self::init(arguments);
@@ -193,7 +194,7 @@ impl Bed {
         self.folder.path().join("cluster").join(inside).to_str().expect("the path is text").to_owned()
     }
 
-    /// Returns the folder for which [`OUTSIDE`] stood.
+    /// Returns the folder that replaced [`OUTSIDE`].
     pub fn outside(&self) -> PathBuf {
         self.folder.path().join("outside")
     }
@@ -213,7 +214,7 @@ impl Bed {
         self.spawn_as(Command::new(program()), name, arguments);
     }
 
-    /// Like [`Bed::spawn`], with a prepared command of the program.
+    /// Like [`Bed::spawn`], with a prepared command for the binary.
     pub fn spawn_as(&mut self, mut command: Command, name: &str, arguments: &[&str]) {
         let log = File::options().create(true).append(true).open(self.log(name)).expect("a log can be opened");
         command.args(["start", "--config", &self.config(name)]).args(arguments);
@@ -260,7 +261,7 @@ impl Bed {
         child.wait().expect("a killed child ends");
     }
 
-    /// Asks a node to stop.
+    /// Sends SIGTERM to a node.
     pub fn terminate(&self, name: &str) {
         self.signal(name, "TERM");
     }
@@ -271,7 +272,7 @@ impl Bed {
         assert!(sent.is_ok_and(|status| status.success()), "SIG{signal} can be sent");
     }
 
-    /// Asks a node to stop, and waits for its end.
+    /// Sends SIGTERM to a node, and waits until it exits.
     pub async fn stop(&mut self, name: &str) -> std::process::ExitStatus {
         self.terminate(name);
         let status = until(&format!("{name} ends"), async || self.ended(name)).await;
@@ -281,7 +282,7 @@ impl Bed {
 
     /// Returns the exit status of a node, once it has ended.
     pub fn ended(&mut self, name: &str) -> Option<std::process::ExitStatus> {
-        self.nodes.get_mut(name)?.try_wait().expect("a child can be asked")
+        self.nodes.get_mut(name)?.try_wait().expect("the child's status can be read")
     }
 
     /// Sends a plain HTTP request to a node's address for metrics and health.

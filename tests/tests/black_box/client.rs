@@ -1,4 +1,4 @@
-//! A client of the API, as anyone would write it with an HTTP library.
+//! A plain HTTP client of the API, with assertions on responses.
 
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-/// The time limit of a request, longer than any may take.
+/// The client's timeout, which is longer than any request may take.
 const ANSWER_WITHIN: Duration = Duration::from_secs(35);
 
 /// A client of one node.
@@ -17,14 +17,14 @@ pub struct Client {
     pub token: Option<String>,
 }
 
-/// The answer to a request.
+/// A response with its whole body.
 pub struct Answer {
     pub status: StatusCode,
     pub headers: reqwest::header::HeaderMap,
     pub text: String,
 }
 
-/// A request in preparation.
+/// A request that has not been sent yet.
 pub struct Ask {
     request: reqwest::RequestBuilder,
 }
@@ -99,7 +99,7 @@ impl Ask {
         Self { request: self.request.header("content-type", kind).body(body) }
     }
 
-    /// Sends the request. Returns an error if there is no answer.
+    /// Sends the request. Returns an error if there is no response.
     pub async fn try_send(self) -> Result<Answer, reqwest::Error> {
         let answer = self.request.send().await?;
         let status = answer.status();
@@ -107,15 +107,15 @@ impl Ask {
         Ok(Answer { status, headers, text: answer.text().await? })
     }
 
-    /// Sends a request that must succeed, and returns a body that is no text.
+    /// Sends a request that must succeed, and returns the binary body.
     pub async fn bytes(self) -> Vec<u8> {
         let answer = self.request.send().await.and_then(reqwest::Response::error_for_status);
         answer.expect("the request succeeds").bytes().await.expect("the body arrives").into()
     }
 
-    /// Sends the request to a node that must answer.
+    /// Sends the request, and panics if there is no response.
     pub async fn send(self) -> Answer {
-        self.try_send().await.expect("the node answers")
+        self.try_send().await.expect("the node responds")
     }
 }
 
@@ -141,7 +141,7 @@ impl Answer {
         self
     }
 
-    /// Checks that the answer is this problem, with all its members.
+    /// Checks that the response is an RFC 9457 problem of this status and type, with all required members.
     #[track_caller]
     pub fn problem(self, status: u16, kind: &str) -> Self {
         assert_eq!((self.status.as_u16(), self.kind().as_str()), (status, kind), "{}", self.text);

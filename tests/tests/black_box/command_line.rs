@@ -54,7 +54,8 @@ impl Shell {
         assert!(output.contains(message), "{words}: {output}");
     }
 
-    /// Runs a command on a terminal, and types each answer after its prompt. Returns the screen, and the success.
+    /// Runs a command on a terminal, and types each input after its prompt. Returns the screen and whether it
+    /// succeeded.
     async fn on_terminal(&self, words: &str, dialogue: &[(&str, &str)]) -> (String, bool) {
         let mut script = tokio::process::Command::new("script");
         script.args(["-qec", &format!("{} {words}", program().display()), "/dev/null"]);

@@ -18,7 +18,7 @@ fn refused(bed: &Bed, file: &str, change: impl Fn(String) -> String, words: &[&s
     assert!(!output.status.success(), "accepted: {said}");
     assert!(!said.contains("panicked"), "{said}");
     for word in words {
-        assert!(said.contains(word), "{word:?} is not said:\n{said}");
+        assert!(said.contains(word), "{word:?} is missing from the output:\n{said}");
     }
 }
 

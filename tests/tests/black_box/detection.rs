@@ -127,7 +127,7 @@ async fn every_node_says_how_detection_does_and_which_rules_there_are() {
         assert_eq!((list.len() as u64, list[0]["status"].as_str()), (count, Some("in charge")));
     }
     let looks = admin.get("/v1/audit/entries?action=view").await.is(200).json().to_string();
-    assert!(looks.contains("detection/rules"), "who looks is in the audit log");
+    assert!(looks.contains("detection/rules"), "listing the rules is audited");
     bed.assert_no_panic();
 }
 
@@ -137,12 +137,12 @@ async fn a_new_rule_is_in_charge_as_soon_as_somebody_says_so() {
     let rule = "title: The vault burns\nid: 5b0c8a4e-0d0b-4a86-9b38-0f6c1d1f2a01\nname: burns\nlevel: high\n\
                 logsource: {product: laboratory}\ndetection: {selection: {kind: burns}, condition: selection}\n";
     laboratory.write_rules("burns.yml", rule);
-    until("the node has read it", async || {
+    until("the node has loaded the rule", async || {
         let (done, text) = laboratory.command(&["detection", "charge", "burns", "--why", "it burns now"]);
         done.then_some(text)
     })
     .await;
-    let found = until("it raises alerts", async || {
+    let found = until("the rule raises an alert", async || {
         laboratory.happens("burns", "ann").await;
         let found = laboratory.soc.get("/v1/alerts?rule=burns").await.is(200).json();
         found["alerts"].get(0).cloned()

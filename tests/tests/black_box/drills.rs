@@ -26,7 +26,7 @@ fn drill(bed: &Bed, admin: &Client, inject: &[&str]) -> impl Future<Output = Out
     async move { command.output().await.unwrap() }
 }
 
-/// Returns the node whose healing was asked for, once.
+/// Returns the node for which the drill ran its healing command, and removes the marker file.
 fn healed(bed: &Bed) -> Option<&'static str> {
     NODES.into_iter().find(|node| std::fs::remove_file(bed.path(&format!("{node}.heal"))).is_ok())
 }

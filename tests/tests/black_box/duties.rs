@@ -1,4 +1,4 @@
-//! The duties of the inventory in the places that only real processes have.
+//! The rules of the data inventory that need real processes: budgets across nodes, and the erasure of dead letters.
 
 use crate::backups::{done, run};
 use crate::bed::{Bed, until};

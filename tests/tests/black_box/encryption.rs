@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// A text that is in nothing but the data of these tests.
+/// A text that occurs only in the data of these tests.
 const MARK: &str = "zq7731";
 
 const TOPOLOGY: &str = r#"
@@ -174,7 +174,7 @@ async fn a_root_key_is_replaced_while_the_node_runs() {
     assert!(rotated.status.success() && said(&rotated).contains("safe place"), "{}", said(&rotated));
     let after = status(&bed);
     assert!(after["root_key"] != before["root_key"] && after["opens_with"] == json!([after["root_key"]]), "{after}");
-    // A crash after the new key was drawn: the next run takes it.
+    // Simulate a crash after the new key was generated: the next run uses that key.
     write_key(&format!("{root}.new"), 'E');
     assert!(rotate(&[]).status.success());
     assert_eq!(std::fs::read_to_string(&root).unwrap().trim(), format!("{}=", "E".repeat(43)).trim());

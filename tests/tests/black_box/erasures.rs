@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 const SECRET: &str = "0041-44-555-01-02";
 
-/// Returns the first erasure, with the times of its regions.
+/// Returns the erasure with this id, with the times of its regions.
 async fn erasure(admin: &Client, id: u64) -> Value {
     let list = admin.get("/v1/erasures").await.is(200).json();
     let all = list["erasures"].as_array().expect("there is a list");
@@ -49,7 +49,7 @@ async fn persons_and_tenants_leave_every_region_and_the_audit_log_holds() {
     let values = async || auditor.get("/v1/audit/entries?limit=500").await.is(200).text;
     assert!(values().await.contains(SECRET), "old and new values are in the audit log");
 
-    // A person.
+    // Erase a person.
     let path = "/v1/tenants/acme/erasures";
     agent.post(path, json!({"records": {"contacts": ["c-1"]}})).await.problem(403, "forbidden");
     runs.post(path, json!({"records": {"contacts": [""], "nosuch": ["a"]}})).await.problem(422, "invalid");
@@ -65,7 +65,7 @@ async fn persons_and_tenants_leave_every_region_and_the_audit_log_holds() {
     assert!(!versions.contains(SECRET) && !values().await.contains(SECRET), "{versions}");
     assert_eq!(values().await.matches(r#""near""#).count(), 27);
 
-    // A tenant, which is taken back first.
+    // Delete a tenant, restore it, and then delete it for good.
     let tenant = "/v1/tenants/acme";
     runs.ask(Method::DELETE, tenant).send().await.problem(403, "forbidden");
     admin.ask(Method::PATCH, "/v1/retention").json(&json!({"logs": {"deleted-tenants": 600}})).send().await.is(200);

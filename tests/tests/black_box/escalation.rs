@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-/// The received notifications by topic and key, with their number and body.
+/// The received notifications by topic and idempotency key, each with its number of deliveries and its body.
 type Told = Arc<Mutex<BTreeMap<(String, String), (u32, Value)>>>;
 
 const POLICY: &str = "version = 1
@@ -124,7 +124,7 @@ async fn hear(mut stream: TcpStream, told: Told) -> Option<()> {
 
 /// Returns the node that holds the lease of a task.
 async fn holder(laboratory: &Laboratory, alive: &[&str], duty: &str) -> String {
-    until("somebody has the duty", async || {
+    until("a live node holds the lease", async || {
         for name in alive {
             let client = laboratory.client(name);
             let status = client.ask(Method::GET, "/v1/cluster/status").try_send().await.ok()?.json();
@@ -154,22 +154,22 @@ async fn an_escalation_goes_on_when_the_node_that_calls_dies_and_each_step_comes
 
     laboratory.happens("forced", "mallory").await;
     let first = (1, 1, String::from("schedule:primary"));
-    until("ann is called", async || outside.pages().contains(&first).then_some(())).await;
+    until("ann is paged", async || outside.pages().contains(&first).then_some(())).await;
     let all = ["eu-1", "eu-2", "eu-3"];
     let calls = holder(&laboratory, &all, "escalation").await;
     laboratory.bed.kill(&calls);
     let alive: Vec<&str> = all.into_iter().filter(|name| *name != calls).collect();
     laboratory.soc = laboratory.client(alive[0]);
     let second: BTreeSet<_> = ["ann", "bob"].map(|login| (1, 2, format!("team:soc/{login}"))).into();
-    until("the team is called", async || second.is_subset(&outside.pages()).then_some(())).await;
+    until("the team is paged", async || second.is_subset(&outside.pages()).then_some(())).await;
     let mut expected = second.clone();
     expected.insert(first);
     assert_eq!(outside.pages(), expected);
-    assert_eq!(outside.of("page").len(), 3, "each step has one key for each who is told");
+    assert_eq!(outside.of("page").len(), 3, "each step has one key for each recipient");
 
     let id = id_of(&laboratory.incident("mallory", 1).await);
     laboratory.act(&id, "acknowledge", json!({})).await;
-    let stopped = until("nobody is called any more", async || {
+    let stopped = until("the escalation stops", async || {
         let found = laboratory.soc.get("/v1/escalations").await.is(200).json();
         found["escalations"].get(0).filter(|one| one["standing"] == "stopped").cloned()
     });
@@ -177,7 +177,7 @@ async fn an_escalation_goes_on_when_the_node_that_calls_dies_and_each_step_comes
     assert_eq!((stopped["stopped_by"].clone(), stopped["sent"].clone()), (json!("acknowledged"), json!(3)));
     let timeline = laboratory.soc.get(&format!("/v1/incidents/{id}/timeline")).await.json();
     let told = timeline["moments"].as_array().unwrap().iter().filter(|one| one["note"]["act"] == "notified").count();
-    assert_eq!(told, 3, "the incident remembers who was called");
+    assert_eq!(told, 3, "the incident's timeline lists each page");
     laboratory.bed.assert_no_panic();
 }
 
@@ -191,12 +191,12 @@ async fn what_is_muted_calls_nobody_until_it_is_not() {
     laboratory.happens("wiped", "mallory").await;
     laboratory.happens("forced", "trudy").await;
     laboratory.incident("mallory", 1).await;
-    until("somebody is called about the other", async || (!outside.pages().is_empty()).then_some(())).await;
+    until("the unmuted incident pages", async || (!outside.pages().is_empty()).then_some(())).await;
     let about = |user: &str| outside.of("page").iter().any(|page| page.to_string().contains(&format!("user:{user}")));
     assert!(about("trudy") && !about("mallory"));
     let path = format!("/v1/mutes/{}", mute["id"].as_str().unwrap());
     laboratory.soc.ask(Method::DELETE, &path).send().await.is(204);
-    until("people are called about what is muted no more", async || about("mallory").then_some(())).await;
+    until("the incident pages after its mute ends", async || about("mallory").then_some(())).await;
 }
 
 #[tokio::test]
@@ -249,7 +249,7 @@ async fn a_ticket_is_told_outside_once_for_each_revision_and_says_so() {
     ]);
     let stale = laboratory.soc.ask(Method::PATCH, &format!("/v1/tickets/{id}")).header("if-match", "\"2\"");
     stale.json(&json!({"state": "done"})).send().await.problem(412, "precondition-failed");
-    let known = until("the other side knows", async || {
+    let known = until("the ticket is sent", async || {
         let ticket = laboratory.soc.get(&format!("/v1/tickets/{id}")).await.is(200).json();
         (ticket["sync"] == "sent").then_some(ticket)
     });
@@ -257,7 +257,7 @@ async fn a_ticket_is_told_outside_once_for_each_revision_and_says_so() {
     assert_eq!((known["revision"].clone(), known["sinks"][0]["sink"].clone()), (json!(5), json!("webhook")));
     let mut revisions: Vec<u64> = outside.of("ticket").iter().filter_map(|body| body["revision"].as_u64()).collect();
     revisions.sort_unstable();
-    assert_eq!(revisions, [1, 2, 5], "what was changed at once is told at once");
+    assert_eq!(revisions, [1, 2, 5], "the changes of one request are sent together");
     assert!(run(&["list", "--state", "in_progress"]).contains("SOC") || run(&["show", &id[..8]]).contains("looking"));
     laboratory.bed.assert_no_panic();
 }
@@ -279,7 +279,7 @@ async fn a_policy_is_checked_applied_and_asked_from_the_command_line() {
     let run = |arguments: &[&str]| laboratory.command(&[&["escalation"], arguments].concat());
     assert!(run(&["apply", &file]).1.contains("revision 1"));
     assert!(run(&["apply", &file, "--why", "again"]).1.contains("revision 2"));
-    assert!(!run(&["apply", &file, "--replaces", "1"]).0, "somebody applied another since");
+    assert!(!run(&["apply", &file, "--replaces", "1"]).0, "revision 1 was already replaced");
     let shown = run(&["show"]).1;
     assert!(shown.starts_with("# revision 2"), "{shown}");
     assert!(run(&["apply", &file]).1.contains("revision 3"));

@@ -56,8 +56,8 @@ async fn each_tenants_events_are_found_by_its_own_people_only() {
         let told: Vec<&Value> = by_pat.map(|entry| &entry["detail"]["new"]).collect();
         assert!(!told.is_empty() && told.iter().all(|new| new["tenant"] == "*" && new["query"].is_null()), "{told:?}");
     }
-    // In the audit log, the SOC sees only entries of its own tenant that name no record. The answer's notes say what is
-    // left out.
+    // In the audit log, the SOC sees only entries of its own tenant that name no record. The response's notes say what
+    // is left out.
     let eve = person(&admin, "acme-eve", "acme", json!([{"role": "soc"}])).await;
     let leaves = |of: &str| json!({"sql": format!("SELECT count(*) AS n FROM events WHERE source = 'audit' {of}")});
     for who in [&eve, &pat] {
@@ -136,7 +136,7 @@ async fn a_hunt_finds_the_alerts_that_were_raised_and_files_hold() {
         list["alerts"].as_array()?.iter().find(of_burst).cloned()
     })
     .await;
-    let hunted = until("a hunt that finds", async || {
+    let hunted = until("a hunt finds the alert", async || {
         let job = admin.post("/v1/events/hunt", json!({"tenant": "*"})).await.is(200).json();
         assert_eq!(job["state"], "done", "{job:#}");
         assert!(job["rows"][0].is_null() || job["rows_read"].as_u64() >= Some(6), "{job:#}");
@@ -159,7 +159,7 @@ async fn a_hunt_finds_the_alerts_that_were_raised_and_files_hold() {
     let before = rows(&admin, count.clone()).await;
     bed.kill("eu-1");
     bed.restart("eu-1").await;
-    until("the same number", async || (rows(&admin, count.clone()).await == before).then_some(())).await;
+    until("the event count is unchanged", async || (rows(&admin, count.clone()).await == before).then_some(())).await;
     let data = bed.path("nodes/eu-1/data");
     let checked = holdfast(&["events", "check", &data]);
     assert!(checked.status.success(), "{}", said(&checked));

@@ -31,7 +31,7 @@ struct Stage {
 
 #[tokio::test]
 async fn every_client_goes_on_while_connections_nodes_and_regions_fail() {
-    let folder = TempDir::new().expect("there is room for a folder");
+    let folder = TempDir::new().expect("a temporary folder can be created");
     let mut install = Command::new("tests/black_box/failover/install");
     install.arg("../crates/api").arg(folder.path()).kill_on_drop(true);
     let (installed, mut stage) = tokio::join!(install.output(), Stage::start());
@@ -265,7 +265,7 @@ async fn reads(clients: &mut Drivers, visits: usize) {
     }
 }
 
-/// Lets the event loops of the clients turn without a request, as they do in any pause between two.
+/// Lets the clients' event loops run without a request, so that they detect closed connections as in any idle time.
 async fn notice(clients: &mut Drivers) {
     clients.ask(json!(["followed"])).await;
     clients.ask(json!(["followed"])).await;

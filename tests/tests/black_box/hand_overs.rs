@@ -1,4 +1,4 @@
-//! Every moment of a move is served, and can be restored.
+//! Moves of partitions and tenants: requests are served throughout, and every point in time of a move can be restored.
 
 use crate::backups::{back_up, backed_up, date, done, files, now};
 use crate::bed::{Bed, until};
@@ -116,7 +116,8 @@ async fn a_moment_of_a_move_is_restored_with_the_writes_of_a_region_that_stays()
     }
 }
 
-/// Returns the records that eu has taken, each with the time before its write. All those times precede the barrier.
+/// Writes to eu until it hands the tenant over. Returns the acknowledged records, each with the time before its write;
+/// all those times precede the barrier.
 async fn write_until_handed_over(site: &Site) -> Vec<(String, String)> {
     let mut written = Vec::new();
     until("us has the tenant", async || {

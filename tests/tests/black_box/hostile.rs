@@ -11,10 +11,10 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
-/// The number of random requests, sent after the hand-written ones.
+/// The number of random requests, sent after the fixed cases.
 const DRAWN: usize = 150;
 
-/// Checks that a request is refused as a client error. It may stay unanswered if it breaks HTTP itself.
+/// Checks that a request is refused as a client error. It may get no response if it breaks HTTP itself.
 async fn refused(ask: crate::client::Ask, what: &str) {
     if let Ok(answer) = ask.try_send().await {
         assert!(answer.status.is_client_error(), "{what}: {} {}", answer.status, answer.text);
@@ -98,7 +98,7 @@ async fn hostile_requests_get_problems_and_never_a_server_error() {
     let mut runner = TestRunner::deterministic();
     let drawn = ("/v1/[a-z{}%/?&=.0-9]{0,60}", "\\PC{0,200}", 0..5_usize);
     for _ in 0..DRAWN {
-        let (target, body, method) = drawn.new_tree(&mut runner).expect("a request can be drawn").current();
+        let (target, body, method) = drawn.new_tree(&mut runner).expect("a request can be generated").current();
         let method = [Method::GET, Method::PUT, Method::POST, Method::PATCH, Method::DELETE][method].clone();
         if let Ok(answer) = agent.ask(method, &target).body("application/json", body).try_send().await {
             assert!(!answer.status.is_server_error(), "{target}: {}", answer.text);
@@ -120,20 +120,21 @@ async fn garbage_on_every_port_disturbs_nobody() {
             let _ = stream.write_all(junk).await;
             let _ = stream.shutdown().await;
             let mut answer = Vec::new();
-            let _ =
-                tokio::time::timeout(Duration::from_secs(10), stream.read_to_end(&mut answer)).await.expect("it ends");
+            let _ = tokio::time::timeout(Duration::from_secs(10), stream.read_to_end(&mut answer))
+                .await
+                .expect("the node closes the connection");
         }
     }
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     for length in [1, 20, 1200, 4096] {
         socket.send_to(&noise[..length], node.link.to_string()).await.unwrap();
     }
-    // Many silent connections keep no other client out.
+    // Idle connections do not lock other clients out.
     let mut silent = Vec::new();
     for _ in 0..64 {
         silent.push(TcpStream::connect(node.api.to_string()).await.unwrap());
     }
-    until("the node answers", async || (bed.client("eu-1").get("/readyz").await.status == 200).then_some(())).await;
+    until("the node responds", async || (bed.client("eu-1").get("/readyz").await.status == 200).then_some(())).await;
     drop(silent);
     bed.assert_no_panic();
 }

@@ -23,6 +23,7 @@ level: high
 tags: [attack.impact]
 ";
 
+/// A cluster with [`RULES`], and a session that may work on its incidents.
 pub struct Laboratory {
     pub bed: Bed,
     pub soc: Client,
@@ -35,7 +36,7 @@ impl Laboratory {
     }
 
     pub async fn start_changed(nodes: &str, change: impl Fn(&Bed)) -> Self {
-        let rules = tempfile::TempDir::new().expect("there is room for a folder");
+        let rules = tempfile::TempDir::new().expect("a temporary folder can be created");
         std::fs::write(rules.path().join("laboratory.yml"), RULES).expect("a rule can be written");
         let path = rules.path().to_str().expect("the path is text");
         let bed = Bed::start_changed(&["--regions", "eu", "--nodes", nodes, "--rules", path], change).await;
@@ -73,7 +74,7 @@ impl Laboratory {
         self.soc.post(&format!("/v1/incidents/{id}/{act}"), body).await.is(200).json()
     }
 
-    /// Runs a command of the program with this SOC's session.
+    /// Runs a command with this SOC's session. Returns whether it succeeded, and its output.
     pub fn command(&self, arguments: &[&str]) -> (bool, String) {
         let token = self.soc.token.clone().expect("the SOC is logged in");
         let reach = ["--api", self.soc.base(), "--ca", &self.bed.path("ca.pem"), "--token", &token].map(str::to_owned);
@@ -111,7 +112,7 @@ async fn incidents_are_merged_split_and_parted_again() {
     let merged = laboratory.act(&ann, "merge", json!({"incidents": [bob], "why": "one night"})).await;
     assert_eq!((merged["alert_count"].clone(), merged["severity"].clone()), (json!(2), json!("high")));
     assert_eq!(merged["attack"]["renamed"][0], json!({"written": "T1086", "now": "T1059.001", "since": 7}));
-    assert_eq!(laboratory.soc.get("/v1/incidents").await.json()["total"], 1, "one is under the other");
+    assert_eq!(laboratory.soc.get("/v1/incidents").await.json()["total"], 1, "only the merged incident is listed");
     let gone = laboratory.soc.get(&format!("/v1/incidents/{bob}")).await.is(200).json();
     assert_eq!(gone["merged_into"], json!(ann));
 

@@ -41,7 +41,8 @@ fn body(path: &str, method: &str) -> Option<Value> {
     }
 }
 
-/// Tries every operation of the OpenAPI document on a tenant's names.
+/// Calls every operation of the OpenAPI document that names a tenant. Returns each operation with its status and
+/// detail.
 async fn probe(who: &Client, tenant: &str, seen: &str) -> Vec<(String, u16, String)> {
     let document: Value = serde_json::from_str(include_str!("../../../crates/api/openapi.json")).unwrap();
     let mut found = Vec::new();
@@ -99,7 +100,7 @@ async fn another_tenants_names_are_not_there() {
         let nobodys = probe(who, "nosuch", &bolt_seen).await;
         assert!(theirs.len() >= 10, "{theirs:?}");
         for (one, other) in theirs.iter().zip(&nobodys) {
-            assert_eq!(one, other, "{name} can tell another's names from nobody's");
+            assert_eq!(one, other, "{name} can distinguish another tenant's names from unknown ones");
             // Only the platform manages other tenants, so the name is not even looked at.
             let is_management = OF_PLATFORM.iter().chain(&OF_ADMINISTRATORS).any(|operation| one.0 == *operation);
             let status = if is_management { 403 } else { 404 };

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 const ROTATIONS: &str = "/v1/keys/rotations";
-/// Repeats nothing, so that compression leaves it as it is.
+/// Has no repetitions, so that compression leaves it searchable in the files.
 const SECRET: &str = "Zq7-Xw93_Kv51.Jy";
 
 /// Waits until this many nodes have done their part of the last rotation, and returns all nodes.

@@ -1,4 +1,4 @@
-//! An account from its beginning to its end, on the command line and in two regions.
+//! The life cycle of an account, from joining to leaving, on the command line and in two regions.
 
 use crate::bed::{Bed, holdfast, said, until};
 use crate::client::Client;
@@ -71,7 +71,7 @@ async fn a_leaver_is_out_in_every_region_and_the_log_proves_each_step() {
 
     done(&tina, "users end acme-carol");
     refused(&carol, export, "the session was revoked");
-    until("she is out there too", async || (abroad.get("/v1/me").await.status == 401).then_some(())).await;
+    until("us revokes her session", async || (abroad.get("/v1/me").await.status == 401).then_some(())).await;
     refused(&abroad.without(), &login, "401");
     assert_eq!(done(&ann, "access show 1")["stage"], "revoked");
     refused(&tina, "users enable acme-carol", "permanently closed");
@@ -96,5 +96,5 @@ fn no_password_is_sent_in_the_clear() {
     let output =
         holdfast(&["account", "login", "--api", &api, "--ca", &authority, "--login", "a", "--password", CHOSEN]);
     assert!(!output.status.success() && said(&output).contains("https://"), "{}", said(&output));
-    assert!(listener.accept().is_err(), "it has connected");
+    assert!(listener.accept().is_err(), "the command connected without TLS");
 }

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 use tokio::task::JoinSet;
 
-/// Operations that end this test's sessions or begin others, that would remove its table or have its requests refused.
-/// Wrong passwords would also lock the account, and some would change the cluster or its keys. The last ones need a
-/// token, a permissions concept, a program or a password.
+/// Operations that are not tested: they would end or create sessions, remove the test's table, get its requests
+/// refused, lock the account, or change the cluster or its keys. The last ones need a token, an access policy, a
+/// service account or a password.
 const LEFT_OUT: [&str; 29] = [
     "change_strict_mode",
     "propose_release",
@@ -106,13 +106,13 @@ const TEXTS: [&str; 15] = [
 /// The number of concurrent requests.
 const AT_ONCE: usize = 32;
 
-/// The document, with a method that follows references.
+/// The OpenAPI document, from which test values are generated.
 struct Document(Value);
 
 impl Document {
     fn follow<'a>(&'a self, schema: &'a Value) -> &'a Value {
         match schema["$ref"].as_str() {
-            Some(place) => self.0.pointer(&place[1..]).expect("references lead somewhere"),
+            Some(place) => self.0.pointer(&place[1..]).expect("the $ref resolves"),
             None => schema,
         }
     }
@@ -128,7 +128,7 @@ impl Document {
         listed
             && match value {
                 Value::String(text) => {
-                    let fits = |pattern: &str| Regex::new(pattern).expect("a pattern").is_match(text);
+                    let fits = |pattern: &str| Regex::new(pattern).expect("the pattern is valid").is_match(text);
                     within(text.chars().count() as f64, "minLength", "maxLength")
                         && schema["pattern"].as_str().is_none_or(fits)
                 }
@@ -252,7 +252,7 @@ impl Request {
     }
 }
 
-/// Whether an answer refuses the request itself, and not because of existing data.
+/// Whether a response rejects the request itself, and not because of existing data.
 fn is_refused(answer: &Answer) -> bool {
     [400, 413, 422].contains(&answer.status.as_u16()) && !answer.text.contains("idempotency-reuse")
 }
@@ -357,11 +357,11 @@ async fn every_limit_of_the_document_is_the_server_s() {
                 if (is_refused(&answer) || is_unknown) != is_allowed {
                     return None;
                 }
-                let asked = format!("{:?} {}", request.parameters, request.body.unwrap_or_default());
-                let asked: String = asked.chars().take(300).collect();
+                let sent = format!("{:?} {}", request.parameters, request.body.unwrap_or_default());
+                let sent: String = sent.chars().take(300).collect();
                 let Request { method, path, .. } = request;
                 Some(format!(
-                    "{method} {path} {name}, allowed: {is_allowed}: {} {}\n  {asked}",
+                    "{method} {path} {name}, allowed: {is_allowed}: {} {}\n  {sent}",
                     answer.status, answer.text
                 ))
             });

@@ -1,4 +1,4 @@
-//! Restores into a running cluster, and what outlasts the restore of a whole one.
+//! Restores into a running cluster, and the later changes that survive the restore of a whole cluster.
 
 use crate::backups::{back_up, backed_up, done, fails, now, run};
 use crate::bed::{said, until};
@@ -11,6 +11,7 @@ use std::process::Output;
 
 const TENANT: &str = "/v1/tenants/acme";
 
+/// Runs `holdfast restore` as the tenant's owner, with the backups of region eu.
 pub fn from_eu(site: &Site, line: &str) -> Output {
     let line =
         format!("restore {line} --config {} --identity {}", site.bed.config("eu-1"), site.bed.path("backup.key"));
@@ -212,7 +213,7 @@ async fn a_certificate_lists_the_events_that_stay_and_no_restore_brings_the_pers
     let owner = site.owner.clone();
     let recordings = format!("{BUCKET}/recordings");
     site.admin.patch("/v1/retention", json!({"logs": {"changes": 1}})).await.is(200);
-    // Once this is overwritten, nothing but the backup says whose it was.
+    // Once this is overwritten, only the backup links it to the person.
     owner.post(&recordings, json!({"name": "a", "content": "AAAA", "metadata": {"caller": PHONE}})).await.is(201);
     owner.put(&record("acme", "c-9"), json!({"fields": {"name": "044 555 01 02"}})).await.is(201);
     let sender = person(&owner, "pbx", "acme", json!([{"role": "soc"}])).await;

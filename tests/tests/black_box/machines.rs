@@ -64,7 +64,7 @@ impl Network {
         command
     }
 
-    /// Sends an API request from the client's machine, and returns the answer.
+    /// Sends an API request from the client's machine. Returns the response's body if it succeeds.
     fn ask(&self, ca: &str, token: &str, url: &str, body: Option<Value>) -> Option<Value> {
         let mut curl = self.on("client", Path::new("curl"));
         curl.args(["-sS", "--fail-with-body", "--cacert", ca, "-H", "content-type: application/json", url]);

@@ -3,7 +3,7 @@
 //! The program is `HOLDFAST_BINARY`, or `holdfast` beside the folder of this test. Every test creates its own
 //! cluster, in its own folder and on free ports.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, and names the line")]
 
 mod access;
 mod alerts;

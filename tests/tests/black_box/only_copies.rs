@@ -177,7 +177,7 @@ async fn an_erasure_deletes_the_writes_of_a_region_that_is_forgotten_meanwhile()
     site.has("eu-1", "bob").await;
 }
 
-/// Answers all requests with 200, and keeps their bodies.
+/// Responds to all requests with 200, and collects their bodies.
 async fn collect(listener: TcpListener, bodies: Arc<Mutex<String>>) {
     while let Ok((stream, _)) = listener.accept().await {
         let mut stream = BufReader::new(stream);

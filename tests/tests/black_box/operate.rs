@@ -173,7 +173,7 @@ async fn a_renewed_certificate_is_used_and_a_stop_is_announced() {
     .await;
 
     bed.terminate("eu-1");
-    let told = until("the node says that it stops", async || {
+    let told = until("the node reports that it is stopping", async || {
         let (status, text) = bed.plain("eu-1", "/readyz").await?;
         (status == 503).then_some(text)
     });

@@ -1,4 +1,4 @@
-//! Commands that change a part of something leave the rest, and what others have changed, as it is.
+//! A command that changes one setting leaves the others unchanged, also those that somebody else changed meanwhile.
 
 use crate::backups::{done, fails, run};
 use crate::bed::{Bed, holdfast};

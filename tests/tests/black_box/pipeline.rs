@@ -93,7 +93,7 @@ async fn the_audit_stream_goes_on_at_another_node_where_it_was() {
         bed.client(node).post("/v1/sessions", json!({"login": "mallory", "password": "Not-The-Password-1"})).await;
     };
     let told = |bed: &Bed, nodes: &[&'static str]| nodes.iter().copied().find(|node| !keys(bed, node).is_empty());
-    let teller = until("one that tells", async || told(&bed, &nodes)).await;
+    let teller = until("a node sends audit entries", async || told(&bed, &nodes)).await;
     // The read position after the first event is stored once two more events of the same log were sent.
     for _ in 0..2 {
         let before = keys(&bed, teller).len();
@@ -103,12 +103,12 @@ async fn the_audit_stream_goes_on_at_another_node_where_it_was() {
     let first = keys(&bed, teller).remove(0);
     bed.kill(teller);
     let others: Vec<&str> = nodes.into_iter().filter(|node| *node != teller).collect();
-    let after = until("another that tells", async || {
+    let after = until("another node sends audit entries", async || {
         knock(&bed, others[0]).await;
         told(&bed, &others)
     })
     .await;
-    assert!(!keys(&bed, after).contains(&first), "the beginning is not told again");
+    assert!(!keys(&bed, after).contains(&first), "the first entry is not sent again");
     bed.assert_no_panic();
 }
 
@@ -142,7 +142,7 @@ async fn lines_of_a_file_become_alerts_outside_and_what_does_not_parse_a_dead_le
         list["alerts"].as_array()?.iter().find(of_lines).cloned()
     })
     .await;
-    until("the alert outside", async || {
+    until("the sink has the alert", async || {
         written(&bed.path("alarms/alert")).contains(alert["id"].as_str()?).then_some(())
     })
     .await;
@@ -163,7 +163,7 @@ async fn lines_of_a_file_become_alerts_outside_and_what_does_not_parse_a_dead_le
     let replayed = holdfast(&["pipeline", "dead-letters", "replay", "--data", &data, "--component", "fields"]);
     assert!(replayed.status.success(), "{}", said(&replayed));
     // The event is still not a JSON object.
-    until("the letter again", async || {
+    until("the replayed event is a dead letter again", async || {
         let letters: Value = serde_json::from_slice(&list().stdout).ok()?;
         letters[0]["id"].as_str().filter(|id| *id == "1-2").map(|_| ())
     })
@@ -179,12 +179,12 @@ async fn lines_of_a_file_become_alerts_outside_and_what_does_not_parse_a_dead_le
     act("replay", json!({"node": "eu-1", "ids": ["9-9"]})).await.problem(404, "not-found");
     let done = act("replay", json!({"node": "eu-1", "ids": ["1-2"]})).await.is(200).json();
     assert_eq!((&done["count"], &done["stay"]), (&1.into(), &0.into()));
-    until("the letter once more", async || {
+    until("the event is a dead letter for the third time", async || {
         let told = admin.get("/v1/pipeline/dead-letters").await.is(200).json();
         told["letters"][0]["id"].as_str().filter(|id| *id == "1-3").map(|_| ())
     })
     .await;
-    until("who replayed it", async || {
+    until("the replay is audited with its user", async || {
         let list = admin.get("/v1/audit/entries?action=dead_letters.replay").await.is(200).text;
         list.contains(&bed.first.login).then_some(())
     })
@@ -192,7 +192,7 @@ async fn lines_of_a_file_become_alerts_outside_and_what_does_not_parse_a_dead_le
     let dropped = holdfast(&["pipeline", "dead-letters", "drop", "--data", &data, "--all"]);
     assert!(dropped.status.success(), "{}", said(&dropped));
     assert_eq!(serde_json::from_slice::<Value>(&list().stdout).unwrap(), Value::Array(Vec::new()));
-    until("both on record", async || {
+    until("all actions on dead letters are audited", async || {
         for action in ["dead_letters.drop", "dead_letters.replay", "dead_letters.view"] {
             let list = admin.get(&format!("/v1/audit/entries?action={action}&limit=500")).await.is(200).text;
             list.contains(action).then_some(())?;

@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-/// Writes new keys until a request is not answered. Returns the acknowledged keys.
+/// Writes new keys until a request fails. Returns the acknowledged keys.
 async fn write_until_lost(agent: Client, writer: usize) -> Vec<String> {
     let mut acknowledged = Vec::new();
     loop {
@@ -20,9 +20,9 @@ async fn write_until_lost(agent: Client, writer: usize) -> Vec<String> {
     }
 }
 
-/// Reads a record that must exist. While a region has no leader, its nodes answer 503 and the read is repeated.
+/// Reads a record that must exist. While a region has no leader, its nodes return 503 and the read is retried.
 async fn read(client: &Client, key: &str) -> serde_json::Value {
-    until(&format!("{key} is answered"), async || {
+    until(&format!("{key} can be read"), async || {
         let answer = client.ask(Method::GET, &record("acme", key)).try_send().await.ok()?;
         (answer.status != 503).then(|| answer.is(200).json())
     })
@@ -46,7 +46,7 @@ async fn acknowledged_writes_survive_kill_and_restart() {
         bed.restart("eu-1").await;
         assert!(acknowledged.len() >= 6, "{acknowledged:?}");
         for key in &acknowledged {
-            let found = until("an answer", async || {
+            let found = until("a response other than 503", async || {
                 let answer = agent.ask(Method::GET, &record("acme", key)).try_send().await.ok()?;
                 (answer.status != 503).then_some(answer)
             });
@@ -148,7 +148,7 @@ async fn a_certificate_of_another_cluster_is_refused() {
         line.rsplit(' ').next()?.parse::<f64>().ok().filter(|count| *count > 0.0)
     };
     until("the others refuse it", refusals).await;
-    assert!(!bed.is_ready("eu-3").await, "it takes part all the same");
+    assert!(!bed.is_ready("eu-3").await, "the node joined with a foreign certificate");
     bed.ready("eu-1").await;
     bed.ready("eu-2").await;
 }

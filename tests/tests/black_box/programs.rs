@@ -1,4 +1,4 @@
-//! Programs: application services with secrets of their own.
+//! Service accounts: applications that authenticate with secrets of their own.
 
 use crate::bed::{Bed, holdfast, said};
 use crate::people::{self, Tenant, record};
@@ -29,7 +29,7 @@ async fn a_service_works_with_a_secret_of_its_own() {
 
     let service = anyone.with(&first);
     let seen = service.get(&record("acme", "k")).await.is(200).json();
-    assert_eq!(seen["fields"], json!({"name": "Grace"}), "the other fields are not there");
+    assert_eq!(seen["fields"], json!({"name": "Grace"}), "the other fields are hidden");
     service.patch(&record("acme", "k"), json!({"set": {"name": "Hopper"}})).await.is(200);
     service.patch(&record("acme", "k"), json!({"set": {"city": "Basel"}})).await.problem(422, "invalid");
     service.post("/v1/programs", json!({"name": "more", "grants": []})).await.problem(403, "forbidden");
@@ -52,7 +52,7 @@ async fn a_service_works_with_a_secret_of_its_own() {
         .problem(403, "forbidden");
     assert!(refused.text.contains("the role `agent` for all fields of the table"), "{}", refused.text);
 
-    // It gets its next secret itself, and the one before goes on for a while.
+    // The account rotates its own secret, and the previous one stays valid for a while.
     let made = service.ask(Method::POST, "/v1/programs/acme-billing/secret").send().await.is(201).json();
     let second = anyone.with(made["secret"].as_str().unwrap());
     for secret in [&service, &second] {

@@ -52,7 +52,7 @@ fn blocks<const N: usize>(language: &str) -> [String; N] {
     found.try_into().expect("each block of the page is tested")
 }
 
-/// Returns each proxy's program and configuration.
+/// Returns each proxy's binary and configuration.
 fn configurations() -> [(&'static str, String); 5] {
     let module = STREAM_MODULES.into_iter().find(|path| Path::new(path).exists());
     let module = module.expect("libnginx-mod-stream is installed, as by ./dev test");
@@ -75,7 +75,7 @@ fn configurations() -> [(&'static str, String); 5] {
     ]
 }
 
-/// Returns a command that also finds its program in `/usr/sbin`, which only root has in its path.
+/// Returns a command that also finds its binary in `/usr/sbin`, which only root has in its path.
 fn command(program: &str) -> Command {
     let system = Path::new("/usr/sbin").join(program);
     if system.exists() { Command::new(system) } else { Command::new(program) }
@@ -181,7 +181,7 @@ async fn logged(auditor: &Client, action: &str) -> BTreeSet<String> {
     list["entries"].as_array().unwrap().iter().map(address).collect()
 }
 
-/// Returns whether a TLS server answers a hello that follows these bytes.
+/// Returns whether a TLS server responds to a client hello that follows these bytes.
 async fn is_greeted(at: SocketAddr, before: &str) -> bool {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let tls = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();

@@ -1,4 +1,4 @@
-//! The Python client as its examples use it, and the own tests of the Python and TypeScript clients.
+//! The examples of the Python client against a cluster, and the test suites of the Python and TypeScript clients.
 
 use crate::bed::{Bed, WITHIN, said, until};
 use crate::client::Client;
@@ -24,9 +24,9 @@ async fn heard(lines: &mut Lines<BufReader<ChildStdout>>, parts: &[&str]) -> Str
                 return line;
             }
         }
-        panic!("the example ended before it said {parts:?}");
+        panic!("the example ended before it printed {parts:?}");
     };
-    tokio::time::timeout(WITHIN, reading).await.unwrap_or_else(|_| panic!("not within {WITHIN:?}: {parts:?}"))
+    tokio::time::timeout(WITHIN, reading).await.unwrap_or_else(|_| panic!("timed out after {WITHIN:?}: {parts:?}"))
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn the_typescript_client_loses_no_value() {
 #[tokio::test]
 async fn the_installed_packages_work_as_applications_run_them() {
     let bed = Bed::start("eu", "1").await;
-    let folder = tempfile::tempdir().expect("there is room for a folder");
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let installed = Command::new("tests/black_box/failover/install").arg("../crates/api").arg(folder.path()).output();
     let installed = installed.await.expect("there is a shell");
     assert!(installed.status.success(), "{}", said(&installed));

@@ -1,4 +1,4 @@
-//! Random filters, orders and counts give the answers of SQLite. `queries.py` has the comparison.
+//! Random filters, orders and counts give the same results as SQLite. `queries.py` has the comparison.
 
 use crate::bed::{Bed, until};
 use crate::people::{self, Tenant};

@@ -1,4 +1,4 @@
-//! Quotas of tenants: what is beyond them is refused quickly, and nobody else notices.
+//! Quotas of tenants: requests over a quota are refused quickly, and other tenants are not affected.
 
 use crate::bed::{Bed, holdfast, said, until};
 use crate::people::{self, Tenant, record};
@@ -16,13 +16,13 @@ async fn requests_beyond_a_quota_are_refused_until_it_is_raised() {
         let ask = admin.ask(Method::PATCH, "/v1/tenants/acme").json(&json!({ "quota": quota }));
         ask.send().await
     };
-    for (wrong, at) in [
+    for (wrong, location) in [
         (json!({"requests_per_second": 0}), "quota.requests_per_second"),
         (json!({"bytes_per_second": 999}), "quota.bytes_per_second"),
         (json!({"requests": 7}), "quota"),
     ] {
         let refused = change(wrong).await.problem(422, "invalid").json();
-        assert!(refused["violations"][0]["at"].as_str().unwrap().starts_with(at), "{refused}");
+        assert!(refused["violations"][0]["at"].as_str().unwrap().starts_with(location), "{refused}");
     }
     let own = busy.admin.ask(Method::PATCH, "/v1/tenants/acme").json(&json!({"quota": {}})).send().await;
     own.problem(403, "forbidden");

@@ -22,7 +22,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 const NODES: [&str; 3] = ["eu-1", "eu-2", "eu-3"];
-/// A text that is in nothing but the recordings of these tests: their content, names and subjects.
+/// A text that occurs only in the recordings of these tests: in their content, names and subjects.
 const MARK: &str = "zq4471";
 const CALL: &str = "/recordings/zq4471.wav";
 
@@ -67,7 +67,7 @@ fn configure(bed: &Bed, node: &str, change: impl Fn(String) -> String) {
     fs::write(bed.config(node), change(fs::read_to_string(bed.config(node)).unwrap())).unwrap();
 }
 
-/// Ends the nodes, and searches their folders, logs and backups.
+/// Kills the nodes, and checks that their folders, logs and backups do not contain [`MARK`].
 fn assert_no_plaintext(mut bed: Bed, nodes: &[&str]) {
     nodes.iter().for_each(|node| bed.kill(node));
     assert_eq!(places(bed.log("eu-1").parent().unwrap(), MARK), Vec::<String>::new());
@@ -159,7 +159,7 @@ async fn a_node_gets_what_it_missed(bed: &mut Bed, s3: &S3) {
 }
 
 async fn a_read_waits_for_the_successor_of_the_leader_that_followers_name(bed: &mut Bed, s3: &S3, agent: &Client) {
-    let named = until("both followers name the third node", async || {
+    let waiting = until("both followers name the third node", async || {
         let mut named = Vec::new();
         for node in NODES {
             let mut client = bed.client(node);
@@ -170,7 +170,7 @@ async fn a_read_waits_for_the_successor_of_the_leader_that_followers_name(bed: &
         named.remove(leader);
         named.iter().all(|url| url == bed.client(NODES[leader]).base()).then_some(leader)
     });
-    let leader = named.await;
+    let leader = waiting.await;
     let follower = s3.at(bed, NODES[(leader + 1) % 3]).await;
     bed.kill(NODES[leader]);
     follower.get("/recordings/missed").await.is(200);

@@ -108,7 +108,7 @@ async fn a_record_has_the_fields_it_was_given_in_the_form_that_is_asked_for() {
         ask.json(&json!({"fields": fields})).send().await.is(200);
     };
     replace(text).await;
-    assert_eq!(read("").await, numbers, "what was read can be written");
+    assert_eq!(read("").await, numbers, "the text form is accepted as input");
     replace(json!({"number": 1e3, "note": null})).await;
     assert_eq!(read("").await, json!({"number": 1000, "note": null, "count": 0}));
     let listed = tenant.agent.get("/v1/tenants/acme/tables/forms/records?values=text").await.is(200).json();

@@ -6,7 +6,7 @@ use crate::people::{self, Tenant, record};
 use reqwest::Method;
 use serde_json::{Value, json};
 
-/// An agent of a tenant in both regions.
+/// The platform's administrator, and one agent's session in each of the two regions.
 struct Pair {
     admin: Client,
     eu: Client,
@@ -24,7 +24,7 @@ async fn pair(bed: &Bed) -> Pair {
     Pair { admin, eu, us }
 }
 
-/// Waits until both regions have the same record that satisfies `holds`, and returns it.
+/// Waits until both regions have the same record, whose fields satisfy `predicate`, and returns it.
 async fn same(pair: &Pair, key: &str, holds: impl Fn(&Value) -> bool) -> Value {
     until("the regions agree", async || {
         let eu = pair.eu.get(&record("acme", key)).await.is(200).json();
@@ -45,8 +45,8 @@ async fn both_regions_take_writes_and_agree() {
         let path = record("acme", &format!("seen-{round}"));
         let written = pair.eu.put(&path, json!({"fields": {"name": "a"}})).await.is(201);
         let token = written.header("holdfast-session").to_owned();
-        // A region that has not caught up yet answers 425, and never with an older value.
-        until("what was seen there is seen here", async || {
+        // A region that has not caught up yet returns 425, and never an older value.
+        until("us has the write of eu", async || {
             let read = pair.us.ask(Method::GET, &format!("{path}?level=session")).header("holdfast-session", &token);
             let answer = read.send().await;
             (answer.status != 425).then(|| answer.is(200))
@@ -71,7 +71,7 @@ async fn both_regions_take_writes_and_agree() {
         let merged = same(&pair, &key, |fields| fields["visits"] == 11).await;
         assert_eq!(merged["fields"]["city"], "of us");
         let conflicts = pair.eu.get("/v1/tenants/acme/conflicts").await.is(200).json();
-        let of_key = |one: &&Value| one["key"] == key.as_str() && one["field"] == "name";
+        let of_key = |entry: &&Value| entry["key"] == key.as_str() && entry["field"] == "name";
         if let Some(conflict) = conflicts["conflicts"].as_array().unwrap().iter().find(of_key) {
             listed.push((merged["fields"]["name"].clone(), conflict.clone()));
             break;
@@ -109,7 +109,7 @@ async fn durability_elsewhere_is_waited_for_and_told() {
     let written = put("safe").await.is(201);
     assert_eq!(written.json()["durable"], "as_asked");
     assert_eq!(told(written.header("holdfast-session")).await, json!({"durable_in": ["us"], "pending_in": []}));
-    // The record reached the other region before the answer, so a loss of the first region would not lose it.
+    // The record reached the other region before the response, so a loss of the first region would not lose it.
     pair.us.get(&format!("{}?level=local", record("acme", "safe"))).await.is(200);
     let impossible = pair.eu.ask(Method::PUT, &record("acme", "x")).header("holdfast-durability", "remote:2");
     impossible.json(&json!({"fields": {"name": "a"}})).send().await.problem(422, "invalid");
@@ -142,7 +142,7 @@ async fn a_session_is_valid_in_every_region_and_so_is_its_end() {
     pair.us.get("/v1/me").await.is(200);
     pair.eu.ask(Method::DELETE, "/v1/sessions/current").send().await.is(204);
     pair.eu.get("/v1/me").await.problem(401, "session-revoked");
-    until("the end has arrived", async || (pair.us.get("/v1/me").await.kind() == "session-revoked").then_some(()))
+    until("us knows of the logout", async || (pair.us.get("/v1/me").await.kind() == "session-revoked").then_some(()))
         .await;
 }
 

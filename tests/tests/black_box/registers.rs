@@ -17,7 +17,7 @@ const ROUND: Duration = Duration::from_secs(60);
 /// Returns a time after all earlier requests, and before all later ones.
 async fn moment() -> u64 {
     let at_ms = now_ms() + 100;
-    until("the moment has passed", async || (now_ms() > at_ms + 100).then_some(at_ms)).await
+    until("the timestamp is in the past", async || (now_ms() > at_ms + 100).then_some(at_ms)).await
 }
 
 async fn register(admin: &Client, entry: &str, fields: Value) {

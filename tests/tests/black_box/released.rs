@@ -1,4 +1,4 @@
-//! Clusters that earlier releases stored open whole, and their commands and READMEs work.
+//! Compatibility with earlier releases: their stored clusters open with all data, and their commands and READMEs work.
 //!
 //! `tests/releases/clusters.md` describes the data. No result may depend on today's date.
 
@@ -24,7 +24,7 @@ use std::process::Command;
 
 /// The folder of the data, from that of the package.
 const DATA: &str = "releases";
-/// A time at which the passwords, secrets, accesses and certificates of all stored clusters have expired.
+/// A time at which the passwords, secrets, grants and certificates of all stored clusters have expired.
 const LATER: &str = "2030-06-01 12:00:00 UTC";
 /// The variable by which [`at`] recognises the process that it has started.
 const CLOCK_IS_SET: &str = "HOLDFAST_TEST_CLOCK_IS_SET";
@@ -42,7 +42,7 @@ enum Age {
     Expired,
 }
 
-// Invariant (upgrades): A cluster that the first release stored opens whole.
+// Invariant (upgrades): A cluster that the first release stored opens with all its data.
 #[tokio::test]
 async fn the_first_release_s_cluster_opens_whole() {
     at(first::SOON, first::opens_whole(Age::Fresh)).await;
@@ -58,7 +58,7 @@ async fn the_second_release_s_cluster_opens_whole() {
     at(second::SOON, second::opens_whole(Age::Fresh)).await;
 }
 
-// Invariant (upgrades): A cluster that the second release stored opens whole, also years later.
+// Invariant (upgrades): A cluster that the second release stored opens with all its data, also years later.
 #[tokio::test]
 async fn the_second_release_s_cluster_opens_whole_years_later() {
     at(LATER, second::opens_whole(Age::Expired)).await;
@@ -111,8 +111,8 @@ pub fn faketime() -> Command {
     command
 }
 
-/// Runs the calling test at another time. For that it starts again in a process of its own, so that the nodes, the
-/// command line and the test's checks of certificates have the same clock.
+/// Runs the calling test at a faked time. The test starts again in a process of its own, so that the nodes, the command
+/// line and the test's checks of certificates have the same clock.
 async fn at(time: &str, test: impl Future<Output = ()>) {
     if std::env::var_os(CLOCK_IS_SET).is_some() {
         return test.await;
@@ -156,12 +156,12 @@ async fn start(release: &str, age: Age) -> Bed {
     .await
 }
 
-/// Does the same, with another way to start the nodes.
+/// Starts the cluster of a release, and lets `spawn` start the nodes.
 async fn start_with(release: &str, spawn: impl Fn(&mut Bed)) -> Bed {
     start_from(|| unpack(release), spawn).await
 }
 
-/// Starts the nodes of a new folder, and begins again with another one if a node finds its port taken.
+/// Creates a cluster and starts its nodes. Retries with a new one if a node finds its port taken.
 async fn start_from(folder: impl Fn() -> Bed, spawn: impl Fn(&mut Bed)) -> Bed {
     for _ in 0..ATTEMPTS {
         let mut bed = folder();

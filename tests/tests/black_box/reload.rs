@@ -1,4 +1,4 @@
-//! A node reloads its topology and lists, and serves whatever they are like.
+//! A node reloads its pipeline's topology and lists, and keeps running with the last valid ones if they are invalid.
 
 use crate::bed::{Bed, holdfast, rules, said, until};
 use crate::people;

@@ -18,7 +18,7 @@ pub fn restore(bed: &Bed, node: &str, more: &[&str]) -> Output {
     )
 }
 
-/// Leaves a node with a new file system.
+/// Kills a node, and replaces its data folder with an empty file system.
 pub fn destroy(bed: &mut Bed, node: &str) {
     bed.kill(node);
     fs::remove_dir_all(bed.path(&format!("nodes/{node}/data"))).unwrap();
@@ -267,7 +267,7 @@ pub fn archive_files(bed: &Bed, node: &str) -> Vec<std::path::PathBuf> {
     all
 }
 
-/// Flips a bit in each of them.
+/// Flips a bit in each of a node's archive files.
 pub fn damage_archive(bed: &Bed, node: &str) {
     let all = archive_files(bed, node);
     assert!(!all.is_empty());

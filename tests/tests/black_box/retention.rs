@@ -1,4 +1,5 @@
-//! Retention: what is over leaves, whoever lacks it is told or gets a snapshot, and legal holds win.
+//! Retention: expired data is purged unless a legal hold keeps it. A follower that missed expired changes gets an
+//! error, and a region gets a snapshot.
 
 use crate::backups::{back_up, backed_up, done, fails};
 use crate::bed::{Bed, holdfast, said, until};
@@ -14,7 +15,7 @@ pub async fn retain(admin: &Client, changes: Value) -> Value {
     admin.ask(Method::PATCH, "/v1/retention").json(&changes).send().await.is(200).json()
 }
 
-/// Returns the answer to a follower that has seen nothing since `position`.
+/// Requests the changes of `notes` since `position`.
 async fn follow(client: &Client, position: &str) -> crate::client::Answer {
     client.ask(Method::GET, &format!("{TABLES}/notes/changes?wait=0")).header("holdfast-session", position).send().await
 }
@@ -56,7 +57,7 @@ async fn what_is_over_leaves_and_a_legal_hold_keeps_it() {
     assert_eq!(held["holds"], json!([]));
     until("the records of the dropped table are deleted", async || (entries().await == 1).then_some(())).await;
     notes(&runs).await;
-    until("changes have left", async || (follow(&agent, &position).await.kind() == "changes-gone").then_some(())).await;
+    until("changes expire", async || (follow(&agent, &position).await.kind() == "changes-gone").then_some(())).await;
     let now = agent.put(&at("a"), json!({"fields": {"text": "third"}})).await.is(201);
     follow(&agent, now.header("holdfast-session")).await.is(200);
 
@@ -65,7 +66,7 @@ async fn what_is_over_leaves_and_a_legal_hold_keeps_it() {
         admin.get("/v1/retention").await.is(200);
     }
     retain(&admin, json!({"logs": {"audit-log": 1}})).await;
-    until("old entries of the audit log have left", async || {
+    until("old entries of the audit log are purged", async || {
         let logs = admin.get("/v1/audit/logs").await.is(200).json();
         let mut logs = logs["logs"].as_array().expect("there is a list").iter();
         logs.any(|log| log["first"].as_u64() >= Some(256)).then_some(())
@@ -100,13 +101,13 @@ async fn a_region_that_was_away_too_long_gets_a_snapshot() {
         agent.put(&at(&format!("n{number}")), text("meanwhile")).await.is(201);
     }
     agent.ask(Method::DELETE, &at("gone")).header("if-match", "*").send().await.is(204);
-    until("changes have left", async || (follow(&agent, &missed).await.kind() == "changes-gone").then_some(())).await;
+    until("changes expire", async || (follow(&agent, &missed).await.kind() == "changes-gone").then_some(())).await;
     bed.restart("us-1").await;
-    until("the other region has what is gone", async || (there.get(&at("n49")).await.status == 200).then_some(()))
+    until("the other region has the missed writes", async || (there.get(&at("n49")).await.status == 200).then_some(()))
         .await;
     until("the deletion came too", async || (there.get(&at("gone")).await.status == 404).then_some(())).await;
     there.put(&at("new"), text("later")).await.is(201);
-    until("changes flow on", async || (agent.get(&at("new")).await.status == 200).then_some(())).await;
+    until("replication continues", async || (agent.get(&at("new")).await.status == 200).then_some(())).await;
     assert_eq!(there.get(&at("old")).await.is(200).json()["fields"]["text"], "first");
     let hashes =
         async |client: &Client| client.get("/v1/cluster/convergence").await.is(200).json()["partitions"].clone();

@@ -77,7 +77,7 @@ async fn rolled_back_region() -> Site {
     site
 }
 
-// Invariant (durability): A region that was rolled back acknowledges nothing while another one can tell.
+// Invariant (durability): A rolled-back region acknowledges nothing while another region can detect the rollback.
 #[tokio::test]
 async fn a_rolled_back_region_stops_before_it_acknowledges_a_write() {
     let mut site = rolled_back_region().await;
@@ -123,7 +123,7 @@ async fn a_region_that_has_overtaken_its_old_numbers_stops_at_the_first_contact_
     is_equal(&site).await;
 }
 
-// Invariant (durability): The only region stops behind its last backup, and no feed continues on its new past.
+// Invariant (durability): The only region stops behind its last backup, and no feed continues across the rollback.
 #[tokio::test]
 async fn the_only_region_stops_behind_its_last_backup_until_the_operator_accepts_that() {
     let mut site = Site::on(backed_up("eu", "1").await, &["eu"]).await;

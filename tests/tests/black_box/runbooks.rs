@@ -37,6 +37,7 @@ impl Drop for Runbook {
     }
 }
 
+/// A cluster whose region eu has grown to three nodes, with the signing keys of its backups and a time to restore.
 struct Grown {
     site: Site,
     signers: BTreeMap<&'static str, String>,

@@ -1,4 +1,5 @@
-//! The Rust client: its example, and many tasks. `failover` has it while nodes and regions are lost.
+//! The Rust client: its example, concurrent tasks, typed records and feeds. `failover` tests it while nodes and regions
+//! fail.
 
 use crate::bed::{Bed, program, until};
 use crate::people::{self, Tenant};
@@ -50,7 +51,7 @@ async fn the_example_of_the_readme_works() {
     });
     let book = cluster.table("acme", "contacts");
     until("the example has written", async || {
-        let anna = book.get("c-10").await.expect("the node answers")?;
+        let anna = book.get("c-10").await.expect("the node responds")?;
         (anna.fields["city"] == "Bern" && anna.fields["visits"] == 1).then_some(())
     })
     .await;

@@ -55,7 +55,7 @@ impl Site {
         until(text, async || said(&self.run("status")).contains(text).then_some(())).await;
     }
 
-    /// Returns the holders of the tasks whose names begin so.
+    /// Returns the nodes that hold the leased tasks whose names start with `prefix`.
     async fn holders(&self, start: &str) -> Vec<String> {
         let status = self.admin.get("/v1/cluster/status").await.is(200).json();
         let own = items(&status["duties"]).iter().filter(|one| one["duty"].as_str().unwrap().starts_with(start));
@@ -312,7 +312,7 @@ async fn backups_move_without_a_restart_and_a_restore_brings_the_latest_settings
     site.admin = people::login(&site.bed.client("eu-1"), &first.login, &first.password, Some(codes.next().await)).await;
     site.admin.get("/v1/detection/rules/marked").await.is(200);
     back_up(&site.bed, &site.admin);
-    assert_eq!(files(Path::new(&site.bed.path("backups"))), old, "node.toml counts no more");
+    assert_eq!(files(Path::new(&site.bed.path("backups"))), old, "the destination in node.toml is ignored");
 
     fs::rename(&vault, site.bed.path("unmounted")).unwrap();
     fails(&site.run("status"), "CRITICAL backups");

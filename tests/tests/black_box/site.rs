@@ -23,7 +23,7 @@ pub struct Site {
     pub secret: String,
 }
 
-/// Returns whether a file in a node's folder of blobs, or an object, is of the archive of events.
+/// Returns whether a blob file or a stored object belongs to the archive of events.
 pub fn is_archived(path: impl AsRef<Path>) -> bool {
     path.as_ref().to_string_lossy().contains(&format!("-{}", model::bucket::ARCHIVE.get()))
 }
@@ -44,10 +44,12 @@ impl Site {
         Self { bed, admin, owner, secret: created.is(201).json()["secret"].as_str().unwrap().to_owned() }
     }
 
+    /// Returns a client of a node with the service account's secret.
     pub fn app(&self, node: &str) -> Client {
         self.bed.client(node).with(&self.secret)
     }
 
+    /// Runs a command as the platform's administrator.
     pub fn run(&self, line: &str) -> Output {
         run(&self.bed, &self.admin, &line.split(' ').collect::<Vec<_>>())
     }
@@ -62,6 +64,7 @@ impl Site {
             .is(201);
     }
 
+    /// Waits until a node serves the record and the recording of this name.
     pub async fn has(&self, node: &str, name: &str) {
         for path in [record("acme", name), format!("{BUCKET}/recording/content?name={name}")] {
             until(&format!("{node} has {path}"), async || {
@@ -77,7 +80,7 @@ impl Site {
         all
     }
 
-    /// Waits until the running change waits for something.
+    /// Waits until the running change of the topology is blocked, for a reason that contains `text`.
     pub async fn waits_for(&self, text: &str) {
         let mut last = String::new();
         until(text, async || {
@@ -117,6 +120,7 @@ impl Site {
         done(&Command::new("cp").args(["-a", &first, &backups]).output().unwrap());
     }
 
+    /// Sends the administrator's later requests to this node.
     pub fn ask_at(&mut self, node: &str) {
         self.admin = self.bed.client(node).with(self.admin.token.as_ref().unwrap());
     }

@@ -1,4 +1,5 @@
-//! Reports: SQL answers as SQLite does, shows only what the caller may see, and is limited; exports are of one moment.
+//! SQL returns the same results as SQLite, shows only data that the caller may see, and has limits. An export reads one
+//! snapshot.
 
 use crate::bed::{Bed, holdfast, said, until};
 use crate::client::{Answer, Client};
@@ -93,7 +94,7 @@ async fn queries_answer_as_sqlite_does_with_what_the_caller_may_see_and_within_l
     bed.assert_no_panic();
 }
 
-/// Returns the parent and the hundredths of a second of processor time of a process that has not ended.
+/// Returns the parent's id and the CPU time of a running process, in hundredths of a second.
 fn usage(process: &Path) -> Option<(u32, u32)> {
     let stat = std::fs::read_to_string(process.join("stat")).ok()?;
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
@@ -102,7 +103,7 @@ fn usage(process: &Path) -> Option<(u32, u32)> {
 
 async fn a_query_ends_with_its_node(bed: &mut Bed, agent: &Client) {
     let node = bed.process_id("eu-1");
-    let working = until("the program works", async || {
+    let working = until("the search process is busy", async || {
         let mut processes = std::fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
         processes.find(|process| usage(process).is_some_and(|(parent, used)| parent == node && used > 100))
     });
@@ -113,9 +114,9 @@ async fn a_query_ends_with_its_node(bed: &mut Bed, agent: &Client) {
         answer = &mut query => panic!("{}", answer.text),
     };
     bed.kill("eu-1");
-    until("the program ends", async || {
+    until("the search process exits", async || {
         let left = usage(&program);
-        assert!(left.is_none_or(|(_, used)| used < 600), "it works on without its node");
+        assert!(left.is_none_or(|(_, used)| used < 600), "the search process outlives its node");
         left.is_none().then_some(())
     })
     .await;

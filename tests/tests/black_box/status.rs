@@ -1,4 +1,4 @@
-//! Faults that `holdfast status` and its metrics must not call well.
+//! Faults that `holdfast status` and its metrics must report.
 
 use crate::backups::done;
 use crate::bed::{Bed, holdfast, until};
@@ -43,7 +43,7 @@ impl Site {
     }
 }
 
-/// Starts a collector that answers every request with 503.
+/// Starts a collector that responds to every request with 503.
 fn overloaded_collector() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();

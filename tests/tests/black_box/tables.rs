@@ -93,7 +93,7 @@ async fn values_have_types_and_follow_the_rules_of_their_fields() {
     bed.assert_no_panic();
 }
 
-/// Adds what the answer names and the request omits.
+/// Adds the default merge rule, which the response names and the request omits.
 fn with_merge(fields: &Value) -> Value {
     let mut fields = fields.clone();
     fields.as_array_mut().unwrap().iter_mut().for_each(|field| field["merge"] = json!("lww"));
@@ -148,7 +148,7 @@ async fn strong_tables_are_written_in_one_region_and_stock_never_falls_below_zer
     })
     .await;
 
-    // Numbers of a sequence are given away once, whichever region is asked.
+    // Each number of a sequence is issued once, whichever region gets the request.
     let invoice = format!("{TABLES}/next/records/invoice");
     eu.put(&invoice, json!({"fields": {"number": 0}})).await.is(201);
     let take = async |client: &Client| {
@@ -199,7 +199,7 @@ async fn strong_tables_are_written_in_one_region_and_stock_never_falls_below_zer
     us.patch(&shelf, json!({"increment": {"left": 1}})).await.is(200);
     let unsure = buy(&us, 2).await.is(503);
     assert!(unsure.text.contains("region eu, which may have more, cannot be reached"), "{}", unsure.text);
-    // A client that tries again until its time is over still knows that nothing was done.
+    // A client that retries until its timeout still knows that nothing was written.
     let cluster = Cluster::new(us.base(), Some(Path::new(&bed.path("ca.pem")))).expect("an address");
     let cluster = cluster.with_token(us.token.as_deref().unwrap()).within(Duration::from_secs(4));
     let refused = cluster.table("acme", "next").update("invoice", Update::new().add("number", 1)).await;
@@ -262,7 +262,7 @@ async fn a_field_changes_its_type_and_merge_rule_and_keeps_its_values() {
         ready(client, "goods").await;
     }
 
-    // Both regions go on from the values of before.
+    // Both regions continue from the earlier values.
     let buy = json!({"increment": {"left": -1}, "set": {"best": 3}});
     let (one, two) = tokio::join!(eu.patch(&at, buy.clone()), us.patch(&at, buy));
     one.is(200);

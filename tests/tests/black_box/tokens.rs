@@ -12,7 +12,7 @@ use tempfile::{NamedTempFile, TempDir};
 const MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
 const PIN: &str = "246810";
 const WARNING: &str = "can be used without the PIN";
-/// A key as users of release 27d2cf5c drew it: public, and without an id.
+/// A key as users of release 27d2cf5c generated it: public, and without an id.
 const RELEASED_KEY: &str = "--login --keygen --key-type GENERIC:32 --label holdfast --usage-sign";
 /// The way in which that release derived the root key.
 const RELEASED_SCRIPT: &str = "printf 'holdfast root key 1' | pkcs11-tool --module \"$0\" --token-label eu --login \

@@ -28,7 +28,7 @@ fn start_by(mut command: Command, arguments: &[&str]) -> (Child, Value) {
 async fn stop(mut child: Child) {
     let sent = Command::new("sh").args(["-c", &format!("kill -TERM {}", child.id())]).status();
     assert!(sent.unwrap().success());
-    let ended = until("it ends", async || child.try_wait().unwrap()).await;
+    let ended = until("holdfast dev exits", async || child.try_wait().unwrap()).await;
     assert!(ended.success(), "{ended}");
 }
 
@@ -72,7 +72,7 @@ async fn a_trial_is_filled_and_leaves_nothing() {
             assert_eq!(
                 answer.status.is_success(),
                 may.contains(&at),
-                "{path} for one who may {may:?}: {}",
+                "{path} with access to {may:?}: {}",
                 answer.text
             );
         }

@@ -1,5 +1,5 @@
 //! Tests `./dev` on a machine on which nothing was built yet, with substitutes for the compiler and all tools it needs.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, and names the line")]
 
 mod release;
 
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 /// The time limit of a run with substitutes.
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// A substitute for cargo. It answers the queries of `./dev`, and builds programs that print their arguments.
+/// A substitute for cargo. It handles the queries of `./dev`, and builds programs that print their arguments.
 const CARGO: &str = r#"#!/bin/bash
 echo "cargo $*" >>"$HOME/calls"
 case "$1" in
@@ -102,7 +102,7 @@ fn said(output: Output) -> (Option<i32>, String) {
 fn until(what: &str, is_so: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_so() {
-        assert!(began.elapsed() < WITHIN, "not within {WITHIN:?}: {what}");
+        assert!(began.elapsed() < WITHIN, "timed out after {WITHIN:?}: {what}");
         std::thread::park_timeout(Duration::from_millis(10));
     }
 }

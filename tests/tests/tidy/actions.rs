@@ -1,4 +1,4 @@
-//! Checks of audit actions: the programs write all of the catalogue, and the rule pack names no others.
+//! Checks of audit actions: the code writes every action of the catalogue, and the rule pack names no others.
 
 use crate::tree::{Tree, shipped};
 use crate::{clean, finds};
@@ -36,7 +36,7 @@ fn unknown(tree: &Tree) -> Vec<String> {
     let pack = || tree.files("cluster/rules/", ".yml");
     let rules = pack().filter(|(path, _)| !is_case(path));
     let rules = rules.flat_map(|(path, text)| text.split("\n---\n").map(move |rule| (path, rule)));
-    // The rules on clouds name the operations of those.
+    // Rules for other products name those products' operations.
     let rules = rules.filter(|(_, rule)| !rule.contains("{product: ") || rule.contains("{product: holdfast"));
     let (waiting, rules): (Vec<_>, Vec<_>) = rules.partition(|(_, rule)| rule.contains("\nstatus: experimental\n"));
     let written: BTreeSet<&str> = catalogue(tree).into_iter().map(|(_, name)| name).collect();

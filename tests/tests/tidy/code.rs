@@ -95,11 +95,11 @@ fn unfinished(tree: &Tree) -> Vec<String> {
                 found.push(format!("{path}:{number}: {word}"));
             }
             if line.contains(&built_here) {
-                found.push(format!("{path}:{number}: the place where it was built; look from where it runs"));
+                found.push(format!("{path}:{number}: uses the build directory; use a relative path instead"));
             }
             let is_excused = path.starts_with("chaos/") || path.starts_with("benches/") || has_reason(text, number);
             if line.contains(&sleep) && !is_excused {
-                found.push(format!("{path}:{number}: {sleep}: wait for what must happen, within a bound"));
+                found.push(format!("{path}:{number}: {sleep}: wait for a condition, with a timeout"));
             }
         }
     }
@@ -179,7 +179,8 @@ fn comments(tree: &Tree) -> Vec<String> {
     found
 }
 
-/// Finds code that names an edition instead of a behaviour. Only the formats of entries and of the handshake need to.
+/// Finds code that names a feature version instead of a behaviour. Only the formats of entries and of the handshake
+/// need to.
 fn editions(tree: &Tree) -> Vec<String> {
     let is_allowed =
         |path: &str| ["/compat.rs", "machine/src/log/entry.rs", "raft/clocks.rs"].iter().any(|end| path.ends_with(end));
@@ -203,12 +204,12 @@ fn switches(tree: &Tree) -> Vec<String> {
         item.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")).collect::<Vec<_>>()
     };
     let editions = code("pub enum Edition {");
-    let [.., previous, newest] = editions[..] else { return vec![format!("{path}: there is no list of editions")] };
+    let [.., previous, newest] = editions[..] else { return vec![format!("{path}: lists no feature versions")] };
     let has = |line: &str, edition: &str| line.ends_with(&edition.replace(',', ";"));
     let old = code("pub mod since {").into_iter().filter(|line| line.contains("const ") && !has(line, newest));
     let mut found: Vec<_> = old.map(|line| format!("{path}: delete this switch with its fallback: {line}")).collect();
     if !text.lines().any(|line| line.contains("const OLDEST_PEER") && has(line, previous)) {
-        found.push(format!("{path}: OLDEST_PEER is not the edition before the newest"));
+        found.push(format!("{path}: OLDEST_PEER is not the second newest feature version"));
     }
     found
 }
@@ -279,7 +280,7 @@ fn planted_code_is_found() {
     let sleep = ["std::thread::", "sleep(x)"].concat();
     finds(unfinished, &[("crates/model/src/a.rs", &word), ("tests/tests/b.rs", &sleep)], &["a.rs:1", "b.rs:1"]);
     let built = ["Path::new(env!(\"CARGO_", "MANIFEST_DIR\"))"].concat();
-    finds(unfinished, &[("crates/model/tests/a.rs", &built)], &["a.rs:1: the place where it was built"]);
+    finds(unfinished, &[("crates/model/tests/a.rs", &built)], &["a.rs:1: uses the build directory"]);
     let excused = format!("#[expect(clippy::disallowed_methods, reason = \"why\")]\nfn a() {{\n{sleep}\n}}");
     finds(unfinished, &[("crates/sim/src/main.rs", &excused)], &[]);
     finds(purposes, &[("crates/model/src/a.rs", "use x;"), ("crates/model/src/b.rs", "//! B.")], &["a.rs"]);

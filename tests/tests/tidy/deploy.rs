@@ -42,7 +42,7 @@ fn folders(tree: &Tree) -> Vec<String> {
     let mut found = Vec::new();
     let mut used = BTreeSet::new();
     for (path, text) in tree.files("docs/", ".md").chain(tree.files("deploy/pipeline/", ".toml")) {
-        for (_, [named]) in setting.captures_iter(text).map(|found| found.extract()) {
+        for (_, [named]) in setting.captures_iter(text).map(|captures| captures.extract()) {
             let folder = Path::new("/etc/holdfast/nodes/%i").join(named);
             // Without the dash, a node that does not use the folder would not start.
             let covers = |entry: &&&str| entry.strip_prefix('-').is_some_and(|above| folder.starts_with(above));

@@ -14,7 +14,7 @@ fn links(tree: &Tree) -> Vec<String> {
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
         for target in link.captures_iter(&prose(text)).map(|captures| captures[1].to_owned()) {
             if !target.contains("://") && !target.starts_with("mailto:") && !tree.holds(&join(folder, &target)) {
-                found.push(format!("{path}: {target} is not there"));
+                found.push(format!("{path}: {target} does not exist"));
             }
         }
     }
@@ -77,7 +77,7 @@ fn machines(tree: &Tree) -> Vec<String> {
     for (path, text) in all.filter(|(path, _)| !path.starts_with("crates/detection/tests/") && !path.ends_with(".log"))
     {
         for (number, _) in (1..).zip(text.lines()).filter(|(_, line)| own.is_match(line)) {
-            found.push(format!("{path}:{number}: a path of somebody's machine"));
+            found.push(format!("{path}:{number}: a path on a developer's machine"));
         }
     }
     found
@@ -130,7 +130,7 @@ fn documents_have_one_sentence_a_line() {
 
 #[test]
 fn planted_documents_are_found() {
-    finds(links, &[("docs/a.md", "[b](b.md) [c](../c.md#x) [d](https://d)"), ("c.md", "")], &["b.md is not there"]);
+    finds(links, &[("docs/a.md", "[b](b.md) [c](../c.md#x) [d](https://d)"), ("c.md", "")], &["b.md does not exist"]);
     finds(links, &[("docs/a.md", "```\n[b](b.md)\n```")], &[]);
     let pair = "name: base\n---\nname: burst\ncorrelation:\n  rules: [base]\n---\nname: lone";
     let cases = "- name: x\n  expect: [burst]";

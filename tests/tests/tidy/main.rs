@@ -1,6 +1,6 @@
 //! The repository's rules as tests. Each check is a function over a tree of files. It runs on the repository, and on
 //! planted violations to show that it finds them.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test, and names the line")]
 
 mod actions;
 mod code;
@@ -22,12 +22,13 @@ fn clean(violations: &[String]) {
     assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
-/// Runs a check on planted files. It must find one violation for each word, which contains that word.
+/// Runs a check on made-up files. It must find one violation for each of `fragments`, in order, which contains that
+/// text.
 #[track_caller]
 fn finds(check: impl Fn(&Tree) -> Vec<String>, files: &[(&str, &str)], words: &[&str]) {
     let found = check(&Tree::of(files));
     assert_eq!(found.len(), words.len(), "{found:#?}");
     for (violation, word) in found.iter().zip(words) {
-        assert!(violation.contains(word), "{violation:?} does not say {word:?}");
+        assert!(violation.contains(word), "{violation:?} does not contain {word:?}");
     }
 }

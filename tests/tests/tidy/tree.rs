@@ -1,4 +1,4 @@
-//! The files of the repository, read once, or planted files.
+//! The text files that the checks read: those of the repository, or made-up ones with planted violations.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -7,15 +7,15 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// The size from which a request loses its response. The relay cannot read TLS, so the size tells it from handshakes
-/// and from the requests of followers.
+/// The request size from which the response is dropped. The relay cannot read TLS, so only the size distinguishes a
+/// write from handshakes and from the requests of followers.
 pub const LARGE_BYTES: usize = 16 * 1024;
 
 #[derive(Default)]
 struct Faults {
     refuses: AtomicBool,
     loses: AtomicBool,
-    /// The number of connections whose responses are lost.
+    /// The number of connections whose responses were dropped.
     lost: AtomicUsize,
 }
 
@@ -50,7 +50,7 @@ impl Relay {
         self.faults.refuses.store(refuses, SeqCst);
     }
 
-    /// Loses the responses to large requests, until the next [`Relay::close`].
+    /// Drops the responses to large requests, until the next [`Relay::close`].
     pub fn lose(&self) {
         self.faults.lost.store(0, SeqCst);
         self.faults.loses.store(true, SeqCst);

@@ -1,4 +1,4 @@
-//! The checks beside the changes of the cluster. No later change depends on one of them.
+//! The checks that run between the changes of the topology. No later change depends on one of them.
 
 use super::load::{EARLY, TENANT};
 use super::operator::{Operator, items, run};

@@ -9,7 +9,7 @@ use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// One write of each is several times the batch of a move.
+/// One write from each writer adds up to several batches of a move.
 const WRITERS: usize = 32;
 const VALUE_BYTES: usize = 50_000;
 

@@ -7,7 +7,7 @@ use std::process::Command;
 
 const RECORDINGS: usize = 24;
 
-/// A small disk in the place of a folder, with its content.
+/// A small tmpfs that is mounted over a folder, with a copy of its content.
 struct Disk(String);
 
 impl Disk {
@@ -55,7 +55,7 @@ async fn recordings_leave_a_full_disk_and_return() {
         site.has("eu-2", &number.to_string()).await;
     }
 
-    // So few bytes are not worth a rebalance to healing.
+    // Healing does not rebalance so few bytes by itself.
     disk.run(r#"rm "$0/ballast""#);
     let has_room = || done(&site.run("cluster rebalance --plan")).contains("slots of recordings to eu-2");
     until("eu-2 has measured its disk", async || has_room().then_some(())).await;
@@ -70,5 +70,5 @@ async fn the_status_tells_of_copies_that_a_full_node_cannot_store() {
     let site = Site::on(Bed::start_changed(&["--regions", "eu", "--nodes", "3"], is_full).await, &["eu"]).await;
     site.write("eu-1", "call").await;
     let is_told = || said(&site.run("status")).contains("1 files of the tenants that it leads lack a copy");
-    until("the status tells", async || is_told().then_some(())).await;
+    until("the status reports the missing copy", async || is_told().then_some(())).await;
 }

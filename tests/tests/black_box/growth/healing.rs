@@ -1,4 +1,4 @@
-//! Of five nodes one dies and two join, and nobody changes the topology.
+//! Healing: one of five nodes dies and two join, and the cluster rebalances without an operator.
 
 use super::load::{Load, TENANT};
 use super::operator::{Operator, items, run};
@@ -94,7 +94,7 @@ fn incompressible(seed: &str) -> String {
     (0..1_136).map(|number| STANDARD.encode(Sha256::digest(format!("{seed}{number}")))).collect()
 }
 
-/// Waits until so many nodes are active, with three copies of each group and like shares of records and leaders.
+/// Waits until `count` nodes are active, with three copies of each group and similar shares of records and leaders.
 async fn settle(operator: &mut Operator, count: usize) {
     let home = operator.bed.cluster.home().get();
     let mut ticks = tokio::time::interval(Duration::from_secs(1));

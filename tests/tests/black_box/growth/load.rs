@@ -36,7 +36,7 @@ struct Results {
     /// The numbers of the acknowledged writes.
     acknowledged: Vec<usize>,
     failures: Vec<String>,
-    /// The longest write with its read, since that was last asked for.
+    /// The longest duration of a write and its read since the last call of [`Load::progress`].
     slowest: Duration,
 }
 

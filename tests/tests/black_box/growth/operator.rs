@@ -1,4 +1,5 @@
-//! The person who changes a cluster: commands with a time limit, timed steps, and the state after a step has failed.
+//! Drives changes of a cluster like an operator: runs commands with a timeout, times each step, and prints the
+//! cluster's state when one fails.
 
 use super::load::Load;
 use crate::backups::{done, fails};
@@ -45,18 +46,18 @@ pub fn free_addresses() -> Node {
     Bed::init(&["--regions", "eu", "--nodes", "1"]).cluster.regions[0].nodes[0].clone()
 }
 
-/// Runs a command of the program; `None` if it is killed at the time limit.
+/// Runs `holdfast` with these arguments. Returns `None` if it timed out and was killed.
 async fn run_within(limit: Duration, arguments: &[&str]) -> Option<Output> {
     let mut command = Command::new(program());
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
     Some(timeout(limit, command.output()).await.ok()?.expect("the program can be run"))
 }
 
-/// Runs a command of the program to its end.
+/// Runs `holdfast` with these arguments, and panics if it times out.
 pub async fn run(arguments: &[&str]) -> Output {
     run_within(COMMAND_WITHIN, arguments)
         .await
-        .unwrap_or_else(|| panic!("not within {COMMAND_WITHIN:?}: {arguments:?}"))
+        .unwrap_or_else(|| panic!("timed out after {COMMAND_WITHIN:?}: {arguments:?}"))
 }
 
 impl Operator {
@@ -66,13 +67,14 @@ impl Operator {
         Self { bed, load, via: "eu-1", token: token.to_owned(), authorities, failed: Vec::new() }
     }
 
-    /// Takes a step on which later ones depend: its failure ends the test.
+    /// Runs a step on which later ones depend: its failure ends the test.
     pub async fn step(&mut self, name: &'static str, step: impl AsyncFnOnce(&mut Self)) {
         self.check(name, step).await;
         assert!(!self.failed.contains(&name), "failed: {:?}; requests: {:#?}", self.failed, self.load.failures());
     }
 
-    /// Takes a step whose failure counts at the end, so that one run shows all of them. The load must go on after it.
+    /// Runs a step whose failure is only reported at the end, so that one run shows all failures. The load must make
+    /// progress after it.
     pub async fn check(&mut self, name: &'static str, step: impl AsyncFnOnce(&mut Self)) {
         eprintln!("=== {name}");
         let began = Instant::now();
@@ -153,7 +155,9 @@ impl Operator {
     }
 
     async fn output(&self, node: &str, line: &str) -> Output {
-        self.send(node, line, COMMAND_WITHIN).await.unwrap_or_else(|| panic!("not within {COMMAND_WITHIN:?}: {line}"))
+        self.send(node, line, COMMAND_WITHIN)
+            .await
+            .unwrap_or_else(|| panic!("timed out after {COMMAND_WITHIN:?}: {line}"))
     }
 
     /// Runs a command that must succeed at a node, and returns its standard output.
@@ -186,7 +190,7 @@ impl Operator {
     /// Returns the nodes of a region, from `cluster nodes`.
     pub async fn nodes(&self, region: &str) -> Vec<Value> {
         let topology = self.json("cluster nodes").await;
-        let region = items(&topology["regions"]).iter().find(|one| one["name"] == region).expect("it is listed");
+        let region = items(&topology["regions"]).iter().find(|one| one["name"] == region).expect("the region exists");
         items(&region["nodes"]).to_vec()
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 const DEAD_AFTER: Duration = Duration::from_secs(600);
 const RECORDINGS: usize = 12;
 
-/// A shorter time cannot be set, because that would adopt the cluster.
+/// Waits for the default [`DEAD_AFTER`], because setting a shorter time would adopt the cluster.
 #[tokio::test]
 #[ignore = "slow"]
 async fn a_cluster_that_nobody_has_changed_is_adopted_and_healed() {
@@ -31,7 +31,7 @@ async fn a_cluster_that_nobody_has_changed_is_adopted_and_healed() {
     }
     assert!(done(&site.run("audit list --action topology.adopt")).contains("topology.adopt"));
     site.finish();
-    // The groups have three voters again, so they bear another loss.
+    // The groups have three voters again, so they tolerate another loss.
     site.bed.kill("eu-3");
     site.has("eu-1", "0").await;
 }

@@ -1,4 +1,4 @@
-//! A client of S3 that signs requests without a query, and repeats none.
+//! A minimal S3 client: it signs requests that have no query string, and never retries.
 
 use crate::bed::{Bed, until};
 use crate::client::{Answer, Ask, Client};
@@ -79,7 +79,7 @@ impl S3 {
     }
 }
 
-/// Checks that an answer is this error of S3.
+/// Checks that a response is this S3 error.
 #[track_caller]
 pub fn refused(answer: Answer, status: u16, code: &str) {
     let text = answer.is(status).text;

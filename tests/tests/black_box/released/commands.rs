@@ -1,4 +1,5 @@
-//! The program takes the commands and flags of the third and fourth releases. Each call ends with `--help`, and does nothing.
+//! The binary accepts the commands and flags of the third and fourth releases. Each call ends with `--help`, so it has
+//! no effect.
 
 use super::stored;
 use crate::bed::{holdfast, said};

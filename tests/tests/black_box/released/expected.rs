@@ -43,6 +43,7 @@ pub struct Log {
     verifier: String,
 }
 
+/// A request, and the response that the release gave to it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Read {
@@ -119,7 +120,7 @@ impl Read {
         self.headers.iter().fold(ask, |ask, (name, value)| ask.header(name, value))
     }
 
-    /// Whether an answer is the stored one. After its time, an access opens no record.
+    /// Whether a response matches the stored one. Once a grant has expired, its reads of records must fail.
     pub fn holds(&self, answer: &Answer, age: Age) -> bool {
         if age == Age::Expired && self.until_ms.is_some() {
             return if self.path.contains("/records") { answer.status.is_client_error() } else { answer.status == 200 };
@@ -155,12 +156,12 @@ pub fn nodes(bed: &Bed, region: &str) -> Vec<(String, Client)> {
     names.into_iter().map(|name| (name.clone(), client(bed, &name))).collect()
 }
 
-/// Sends a request until the node is available. It is not while a group elects its leader.
+/// Retries a request while it gets 503, as it does while a group elects its leader.
 pub async fn available(ask: impl Fn() -> Ask) -> Answer {
     until("the node is available", async || Some(ask().send().await).filter(|answer| answer.status != 503)).await
 }
 
-/// Repeats the stored reads on all nodes of their regions, and fails with all answers that differ.
+/// Repeats the stored reads on all nodes of their regions, and fails with all responses that differ.
 pub async fn compare(bed: &Bed, reads: &[Read], tokens: &Tokens, age: Age) {
     let mut differences = Vec::new();
     for region in ["eu", "us"] {
@@ -252,7 +253,8 @@ fn root(leaves: &[[u8; 32]]) -> [u8; 32] {
     Sha256::new().chain_update([1_u8]).chain_update(root(left)).chain_update(root(right)).finalize().into()
 }
 
-/// Whether an answer has all of an earlier one. Objects may have more members, but records no more fields.
+/// Whether `actual` contains all of `expected`. Objects may have more members, but records no more fields. Arrays may
+/// have more items only if `may_grow`.
 fn has(now: &Value, before: &Value, may_grow: bool) -> bool {
     match (now, before) {
         (Value::Object(now), Value::Object(before)) => before.iter().all(|(name, before)| {

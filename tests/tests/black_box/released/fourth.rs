@@ -1,4 +1,4 @@
-//! The cluster that the fourth release stored, compared with its answers before and after a restore.
+//! The cluster that the fourth release stored, compared with its recorded responses before and after a restore.
 
 mod changes;
 mod slow;

@@ -51,7 +51,8 @@ fn insert(commands: &str, line: &str, before: &str) -> String {
 }
 
 impl Typed {
-    /// Checks that the requests before the five guesses of a password were answered so, and that texts were shown.
+    /// Checks the methods and statuses of the requests before the five wrong passwords, and that the output contains
+    /// `shown`.
     fn went(&self, requests: &str, shown: &[&str]) {
         let wanted: Vec<&str> = requests.split(", ").chain(["POST 401"; 5]).collect();
         assert_eq!(self.requests, wanted, "{}", self.text);

@@ -1,4 +1,4 @@
-//! The cluster that the second release stored, compared with the answers that it gave.
+//! The cluster that the second release stored, compared with its recorded responses.
 
 mod slow;
 
@@ -83,7 +83,7 @@ async fn archived_events(soc: &Client) -> Value {
     search(soc, json!({"tenant": "acme", "sql": sql, "from_ms": DAY_MS[0], "to_ms": DAY_MS[1]})).await
 }
 
-/// Checks that the nodes give their own archives up, and that the regions have each event once.
+/// Checks that the region takes over the nodes' own archives, and has each event once.
 async fn takes_archives_over(bed: &Bed, regions: &[Client; 2], events: u64) {
     for (node, soc) in ["eu-1", "us-1"].into_iter().zip(regions) {
         let folder = bed.path(&format!("nodes/{node}/data/archive"));
@@ -91,7 +91,7 @@ async fn takes_archives_over(bed: &Bed, regions: &[Client; 2], events: u64) {
         let is_left =
             |path: &std::path::PathBuf| !path.ends_with("taken-over") && !path.parent().unwrap().ends_with("keys");
         let is_empty = || !crate::backups::files(folder.as_ref()).iter().any(is_left);
-        until("the node has given its archive up", async || is_empty().then_some(())).await;
+        until("the node's own archive is empty", async || is_empty().then_some(())).await;
         let job = archived_events(soc).await;
         assert_eq!(job["rows"][0]["n"], events, "{node}: {job}");
         assert!(!job["notes"].to_string().contains("missing"), "{node}: {job}");

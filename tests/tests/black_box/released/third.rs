@@ -1,4 +1,4 @@
-//! The adopted cluster that the third release stored, compared with its answers before and after a restore.
+//! The adopted cluster that the third release stored, compared with its recorded responses before and after a restore.
 
 mod changes;
 

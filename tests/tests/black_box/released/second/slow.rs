@@ -26,7 +26,7 @@ async fn grows() {
     let admin = bed.client("eu-1").with(&tokens["ada"]);
     until("the upgrade is complete", async || {
         let entries = admin.get("/v1/audit/entries?action=cluster.upgrade").await.is(200);
-        // The cluster skips to the newest edition.
+        // The cluster skips to the newest feature version.
         entries.text.replace("editions/2", "").contains("editions/").then_some(())
     })
     .await;

@@ -1,4 +1,5 @@
-//! Ends what the third release has begun, and writes. Each step adds its effects to what a restore must bring back.
+//! Finishes the operations that the third release left open, and writes new data. Each step adds its effects to the
+//! state that a restore must bring back.
 
 use super::Expected;
 use crate::backups::done;
