@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 const ORIGIN: &str = "holdfast/c/eu/0";
 
 static SIGNER: LazyLock<NoteSigner> = LazyLock::new(|| {
-    NoteSigner::new(ORIGIN, SigningKey::from_seed(Secret::from_bytes([1; 32]))).expect("the name is sound")
+    NoteSigner::new(ORIGIN, SigningKey::from_seed(Secret::from_bytes([1; 32]))).expect("the origin is valid")
 });
 
 /// A log in which every file has the same bytes.
@@ -51,16 +51,16 @@ fuzz_target!(|input: (u16, u64, u64, &[u8])| {
         frontier.root();
     }
     if let Ok(entries) = decode_entries(bytes) {
-        assert_eq!(encode_entries(&entries).expect("they were read"), bytes);
+        assert_eq!(encode_entries(&entries).expect("decoded entries can be encoded"), bytes);
     }
     let _ = decode_hashes(bytes, width);
     let proof: Vec<Hash> = bytes.chunks_exact(32).filter_map(Hash::from_slice).collect();
     let _ = verify_inclusion(&leaf_hash(bytes), index, size, &proof, &empty_root());
     let _ = verify_consistency(index, &empty_root(), size, &leaf_hash(bytes), &proof);
     let checkpoint = Checkpoint::new(ORIGIN, u64::from(width % 600), leaf_hash(b"another"));
-    let note = checkpoint.sign(&SIGNER).expect("it is a checkpoint").to_string();
+    let note = checkpoint.sign(&SIGNER).expect("the checkpoint can be signed").to_string();
     let Ok(report) = verify_log(&note, &SIGNER.key(), None, &mut Same(bytes)) else {
-        panic!("the checkpoint is sound, and reading cannot fail")
+        panic!("the checkpoint is valid, and reading cannot fail")
     };
     assert!(!report.is_proven());
 });

@@ -19,14 +19,14 @@ fuzz_target!(|bytes: &[u8]| {
     use SourceKind::{Audit, Badge, Ndjson, Otlp, Parsed, Syslog, SyslogFrom};
     for source in [Audit, Syslog, SyslogFrom, Ndjson, Otlp, Badge, Parsed] {
         let raw = RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: bytes.to_vec().into() };
-        let look = rules.program().run_raw(&mut fast, &raw);
+        let result = rules.program().run_raw(&mut fast, &raw);
         match normalise(&raw) {
             Ok(event) => {
-                assert_eq!(look.expect("it is read").time_ms, event.time_ms);
+                assert_eq!(result.expect("the matcher accepts the event too").time_ms, event.time_ms);
                 rules.program().run(&mut slow, &event);
                 assert!(fast.hits().eq(slow.hits()));
             }
-            Err(reject) => assert_eq!(look.expect_err("it is rejected"), reject),
+            Err(reject) => assert_eq!(result.expect_err("the matcher rejects the event too"), reject),
         }
     }
 });

@@ -18,16 +18,16 @@ struct Filled {
 static FILLED: LazyLock<Filled> = LazyLock::new(|| {
     // Panics in the Parquet reader are caught by the archive and must not end the run. All others must.
     std::panic::set_hook(Box::new(|panic| {
-        let place = panic.location().map_or("", |place| place.file());
-        if !["/parquet-", "/arrow-"].iter().any(|reader| place.contains(reader)) {
+        let file = panic.location().map_or("", |location| location.file());
+        if !["/parquet-", "/arrow-"].iter().any(|reader| file.contains(reader)) {
             eprintln!("{panic}");
             std::process::abort();
         }
     }));
     let archive = support::archive(&[("acme", "door opened")]);
-    archive.roll().expect("the disk is there");
+    archive.roll().expect("the archive file can be written");
     let path = archive.files().remove(0).path.clone();
-    let bytes = std::fs::read(&path).expect("it was written");
+    let bytes = std::fs::read(&path).expect("the archive file can be read");
     Filled { archive, path, bytes }
 });
 
@@ -41,21 +41,21 @@ fuzz_target!(|input: (u16, Vec<(u16, u8)>)| {
     let (cut, damage) = input;
     let mut bytes = FILLED.bytes.clone();
     bytes.truncate(bytes.len().saturating_sub((cut / 64).into()));
-    for (place, with) in damage {
-        // Places count from the end, because the footer there locates everything else.
+    for (offset, mask) in damage {
+        // Offsets count from the end, because the footer there locates everything else.
         let size = bytes.len();
-        if let Some(byte) = size.checked_sub(usize::from(place) + 1).and_then(|place| bytes.get_mut(place)) {
-            *byte ^= with;
+        if let Some(byte) = size.checked_sub(usize::from(offset) + 1).and_then(|index| bytes.get_mut(index)) {
+            *byte ^= mask;
         }
     }
-    std::fs::write(&FILLED.path, bytes).expect("the disk is there");
+    std::fs::write(&FILLED.path, bytes).expect("the damaged file can be written");
     for text in QUESTIONS {
-        let ask = Ask::Sql(text.to_owned(), Default::default());
+        let sql = Ask::Sql(text.to_owned(), Default::default());
         let tenants = Tenants::one("acme");
-        let question = Question { tenants, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 100 };
+        let request = Question { tenants, audit: Tenants::All.into(), span: Span::ALL, ask: sql, rows_max: 100 };
         let _ = search::run(
-            FILLED.archive.snapshot(&question.tenants, question.span),
-            &question,
+            FILLED.archive.snapshot(&request.tenants, request.span),
+            &request,
             Limits::default(),
             &Arc::new(Progress::default()),
         );

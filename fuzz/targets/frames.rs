@@ -9,18 +9,18 @@ const SIZE_BYTES_MAX: usize = 64;
 
 fuzz_target!(|input: (u8, &[u8])| {
     let (piece, bytes) = input;
-    let cut = |piece: usize| {
+    let split = |piece: usize| {
         let mut framer = Framer::syslog(SIZE_BYTES_MAX);
         let mut frames = Vec::new();
         bytes.chunks(piece).for_each(|piece| framer.push(piece, &mut frames));
         frames.extend(framer.finish());
         frames
     };
-    let whole = cut(bytes.len().max(1));
-    assert_eq!(whole, cut(usize::from(piece).max(1)));
+    let whole = split(bytes.len().max(1));
+    assert_eq!(whole, split(usize::from(piece).max(1)));
     assert!(whole.iter().all(|frame| frame.len() <= SIZE_BYTES_MAX));
     for frame in &whole {
         let _ = events::source::syslog::parse(frame, 1_795_467_600_000);
     }
-    assert!(read(&bytes.to_vec().into(), LINES_MAX).iter().all(|found| !found.bytes.is_empty()));
+    assert!(read(&bytes.to_vec().into(), LINES_MAX).iter().all(|line| !line.bytes.is_empty()));
 });

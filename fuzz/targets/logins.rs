@@ -19,7 +19,7 @@ fuzz_target!(|text: &str| {
 
     let _ = verify(line, &document, Expected { issuer: "i", client_id: "c", nonce: "n", claim: "sub", now_ms: 0 });
 
-    let known = User::parse(&json!({"userName": "a", "emails": [{"value": "a@b"}]})).expect("it is a user");
+    let known = User::parse(&json!({"userName": "a", "emails": [{"value": "a@b"}]})).expect("the sample user is valid");
     let patch = json!({"Operations": [{"op": "add", "path": line, "value": document}]});
     for user in [User::parse(&document), known.patched(&document), known.patched(&patch)].into_iter().flatten() {
         assert!(!user.person().is_empty());

@@ -1,4 +1,4 @@
-//! Data from other nodes: frames, identities, requests, answers and changes. Everything decoded can be encoded and
+//! Data from other nodes: frames, identities, requests, responses and changes. Everything decoded can be encoded and
 //! decoded again.
 #![no_main]
 
@@ -12,11 +12,11 @@ use transport::Identity;
 
 /// Checks that a decoded value survives another round of encoding and decoding. It compares the encoded forms, because
 /// NaN does not equal itself.
-macro_rules! again {
+macro_rules! round_trip {
     ($bytes:expr, $decode:expr, $encode:expr) => {
         if let Ok(value) = $decode($bytes) {
             let written = $encode(&value);
-            let read = $decode(&written[..]).expect("what was written can be read");
+            let read = $decode(&written[..]).expect("an encoded value can be decoded");
             assert_eq!(written, $encode(&read));
         }
     };
@@ -35,13 +35,13 @@ fuzz_target!(|input: (u8, &[u8])| {
     if let Ok(change) = Change::decode(bytes) {
         let _ = (change.weight(), change.clone().withheld());
     }
-    again!(bytes, Change::decode, Change::encode);
-    again!(bytes, Ask::decode, Ask::encode);
-    again!(bytes, Answer::decode, Answer::encode);
-    again!(bytes, codec::decode::<Conflict>, codec::encode);
-    again!(bytes, codec::decode::<model::Record>, codec::encode);
-    again!(bytes, codec::decode::<model::Table>, codec::encode);
-    again!(bytes, codec::decode::<model::Tenant>, codec::encode);
+    round_trip!(bytes, Change::decode, Change::encode);
+    round_trip!(bytes, Ask::decode, Ask::encode);
+    round_trip!(bytes, Answer::decode, Answer::encode);
+    round_trip!(bytes, codec::decode::<Conflict>, codec::encode);
+    round_trip!(bytes, codec::decode::<model::Record>, codec::encode);
+    round_trip!(bytes, codec::decode::<model::Table>, codec::encode);
+    round_trip!(bytes, codec::decode::<model::Tenant>, codec::encode);
     if let Ok(change) = incidents::Change::decode(bytes)
         && let Ok(written) = change.encode()
     {

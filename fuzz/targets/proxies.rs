@@ -1,4 +1,5 @@
-//! Reports of proxies: a PROXY protocol header ends where it says, and nothing that a client sends changes its address.
+//! Client addresses from proxies: a PROXY protocol header ends where it says, and no header that a client sends changes
+//! its address.
 #![no_main]
 
 use api::{Header, Preamble, Proxies, parse_preamble};
@@ -27,11 +28,11 @@ fuzz_target!(|bytes: &[u8]| {
         check_preamble(&[signature, bytes].concat());
     }
     let proxies: Proxies =
-        toml::from_str("forwarded = ['1.0.0.0/8']\nx_forwarded_for = ['2.0.0.0/8']").expect("they are valid");
+        toml::from_str("forwarded = ['1.0.0.0/8']\nx_forwarded_for = ['2.0.0.0/8']").expect("the config is valid");
     for (header, appended) in [(Header::Forwarded, ", for=\"192.0.2.1:80\""), (Header::XForwardedFor, ", 192.0.2.1")] {
         let _ = client(&proxies, header, bytes);
-        if let Some(found) = client(&proxies, header, &[bytes, appended.as_bytes()].concat()) {
-            assert_eq!(found, Ok(IpAddr::from([192, 0, 2, 1])));
+        if let Some(address) = client(&proxies, header, &[bytes, appended.as_bytes()].concat()) {
+            assert_eq!(address, Ok(IpAddr::from([192, 0, 2, 1])));
         }
     }
 });

@@ -1,4 +1,4 @@
-//! Questions to the archive as search terms.
+//! Search terms for the archive.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

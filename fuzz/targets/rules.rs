@@ -14,12 +14,12 @@ fuzz_target!(|text: &str| {
     let line = br#"{"time":1795467600000,"product":"p","x":"a","y":["b",1,null],"CommandLine":"cmd /c -enc QQ=="}"#;
     let source = SourceKind::Ndjson;
     let raw = RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: line.to_vec().into() };
-    let event = events::normalise::normalise(&raw).expect("the line is sound");
+    let event = events::normalise::normalise(&raw).expect("the sample line is valid");
     let mut worker = rules.program().worker();
-    rules.program().run_raw(&mut worker, &raw).expect("the line is sound");
+    rules.program().run_raw(&mut worker, &raw).expect("the sample line is valid");
     // The compiled rules and their plain evaluation match the same rules.
-    let told: Vec<String> = explain_all(&rules, None, &event).into_iter().map(|told| told.rule).collect();
+    let explained: Vec<String> = explain_all(&rules, None, &event).into_iter().map(|entry| entry.rule).collect();
     let hits: Vec<String> = worker.hits().map(|hit| rules.rules()[hit].header.reference.id.to_string()).collect();
-    assert_eq!(told, hits);
+    assert_eq!(explained, hits);
     let _ = detection::rules::load_texts_with(vec![("fuzz.yml".to_owned(), text.to_owned())], &Pipeline::ocsf());
 });

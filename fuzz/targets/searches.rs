@@ -1,4 +1,4 @@
-//! Questions in SQL to a small archive. No answer contains events of another tenant.
+//! SQL queries on a small archive. No result contains events of another tenant.
 #![no_main]
 
 mod support;
@@ -14,20 +14,20 @@ const SECRET: &str = "zqxjkvb";
 
 static ARCHIVE: LazyLock<LocalArchive> = LazyLock::new(|| {
     let archive = support::archive(&[("acme", "door opened"), ("globex", SECRET)]);
-    archive.roll().expect("the disk is there");
+    archive.roll().expect("the archive file can be written");
     archive
 });
 
 fuzz_target!(|text: &str| {
-    let ask = Ask::Sql(text.to_owned(), Default::default());
-    let question =
-        Question { tenants: Tenants::one("acme"), audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 50 };
+    let sql = Ask::Sql(text.to_owned(), Default::default());
+    let request =
+        Question { tenants: Tenants::one("acme"), audit: Tenants::All.into(), span: Span::ALL, ask: sql, rows_max: 50 };
     let limits = Limits { memory_bytes: 16 << 20, time: Duration::from_secs(2) };
-    let answer = search::run(
-        ARCHIVE.snapshot(&question.tenants, question.span),
-        &question,
+    let result = search::run(
+        ARCHIVE.snapshot(&request.tenants, request.span),
+        &request,
         limits,
         &Arc::new(Progress::default()),
     );
-    assert!(!format!("{answer:?}").contains(SECRET) || text.contains(SECRET), "another tenant's");
+    assert!(!format!("{result:?}").contains(SECRET) || text.contains(SECRET), "another tenant's event leaked");
 });

@@ -20,8 +20,8 @@ const NAMES: &str =
     "class = 3002\nactivity = 1\ntime = 'rt'\nmap = { 'user.name' = 'user', 'src_endpoint.ip' = 'src' }";
 
 fn open(text: &str) -> Box<dyn Transform> {
-    let config: TransformConfig = toml::from_str(text).expect("the description is sound");
-    config.open(Path::new(".")).expect("it opens no file")
+    let config: TransformConfig = toml::from_str(text).expect("the transform's config is valid");
+    config.open(Path::new(".")).expect("the transform needs no file")
 }
 
 /// A chain for each parser, with the transforms that follow it.

@@ -12,8 +12,8 @@ const EVENTS: u64 = 20;
 /// Creates an archive with events of each tenant that contain the tenant's word. They are not in a file yet.
 pub fn archive(tenants: &[(&str, &str)]) -> LocalArchive {
     // The folder must exist until the process ends, which the fuzzer decides.
-    let folder = tempfile::tempdir().expect("a disk").keep();
-    let archive = LocalArchive::open(&folder).expect("an empty folder");
+    let folder = tempfile::tempdir().expect("a temporary folder can be created").keep();
+    let archive = LocalArchive::open(&folder).expect("an archive opens in an empty folder");
     for ((tenant, word), of_all) in tenants.iter().zip(0_u64..) {
         for sequence in of_all * EVENTS..(of_all + 1) * EVENTS {
             archive.take("events/eu", sequence, Some(event(tenant, word, sequence)), NOW_MS);
@@ -32,5 +32,5 @@ fn event(tenant: &str, word: &str, sequence: u64) -> Entry {
     let position = Some(Position { stream: "events/eu".into(), sequence });
     let bytes = line.to_string().into();
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: time_ms, position, bytes };
-    Entry { tenant: tenant.into(), source: raw.source, event: normalise(&raw).expect("a sound event") }
+    Entry { tenant: tenant.into(), source: raw.source, event: normalise(&raw).expect("the sample event is valid") }
 }
