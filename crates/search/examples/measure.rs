@@ -44,13 +44,13 @@ fn timed<T>(what: &str, work: impl FnOnce() -> T) -> (T, f64) {
 fn main() {
     let count: u64 = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(1_000_000);
     let folder = std::env::temp_dir().join(format!("archive-measure-{}", std::process::id()));
-    let archive = LocalArchive::open(&folder).expect("a folder can be made");
+    let archive = LocalArchive::open(&folder).expect("cannot create the archive folder");
     let (raw_bytes, seconds) = timed(&format!("{count} events: normalise, sort, compress, sync"), || {
         let mut raw_bytes = 0;
         for sequence in 0..count {
             let raw = raw(sequence);
             raw_bytes += raw.bytes.len() as u64;
-            let event = normalise(&raw).expect("made to be parsed");
+            let event = normalise(&raw).expect("cannot parse the generated event");
             archive.take(
                 "audit/eu-0",
                 sequence,
@@ -58,10 +58,10 @@ fn main() {
                 START_MS,
             );
             if archive.is_full() {
-                archive.roll().expect("the disk works");
+                archive.roll().expect("cannot write an archive file");
             }
         }
-        archive.roll().expect("the disk works");
+        archive.roll().expect("cannot write an archive file");
         raw_bytes
     });
     println!("{:<60} {:9.0} events/s", "", count as f64 / seconds);
@@ -72,7 +72,7 @@ fn main() {
         archive.files().len(),
         size(&archive)
     );
-    timed("put together", || archive.compact(u64::MAX / 4, || true).expect("the disk works"));
+    timed("compact", || archive.compact(u64::MAX / 4, || true).expect("cannot compact the archive"));
     println!("in {} files {:.0} bytes an event", archive.files().len(), size(&archive));
     for ask in [
         Ask::Text("address:10.3.7.1".into()),
@@ -95,10 +95,10 @@ fn main() {
         };
         let (answer, _) = timed(&format!("{ask:?}").chars().take(58).collect::<String>(), || {
             search::run(archive.snapshot(&question.tenants, question.span), &question, Limits::default(), &progress)
-                .expect("a good question")
+                .expect("search failed")
         });
         println!("    {} rows, {} read", answer.rows.len(), progress.rows_read.load(Ordering::Relaxed));
     }
     drop(archive);
-    std::fs::remove_dir_all(&folder).expect("our own folder");
+    std::fs::remove_dir_all(&folder).expect("cannot remove the archive folder");
 }

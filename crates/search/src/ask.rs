@@ -5,7 +5,7 @@
 //! any text, `?` any character, and `field:*` any value. A network such as `10.0.0.0/8` matches its addresses. Case
 //! does not matter.
 //!
-//! A query becomes an expression of the engine, never SQL text.
+//! A query becomes a DataFusion expression, never SQL text.
 
 use super::functions;
 use archive::ArchiveError;
@@ -118,7 +118,7 @@ pub(super) fn widened(text: &str) -> Option<String> {
     (wide != tokens).then(|| wide.iter().map(Token::to_string).collect::<Vec<_>>().join(" "))
 }
 
-/// Returns advice on the terms of a query that found nothing, where they are written as in another language.
+/// Returns hints for terms that use the syntax of other search languages. Called for queries that found nothing.
 pub(super) fn likely_slips(text: &str) -> impl Iterator<Item = String> {
     let is_network = |text: &str| text.split_once('/').is_some_and(|(start, _)| start.parse::<IpAddr>().is_ok());
     tokens(text).unwrap_or_default().into_iter().filter_map(move |token| match token {
@@ -167,8 +167,8 @@ pub fn parse(text: &str) -> Result<Option<Expr>, ArchiveError> {
     let expr = parser.parse_or()?;
     match parser.tokens {
         [] => Ok(Some(expr)),
-        [Token::Close, ..] => Err(invalid("a ) too many")),
-        _ => Err(invalid("something is left over")),
+        [Token::Close, ..] => Err(invalid("unmatched ')'")),
+        _ => Err(invalid("unexpected input after the last term")),
     }
 }
 
@@ -214,7 +214,7 @@ fn quoted(rest: &mut &str) -> Result<String, ArchiveError> {
             other => text.push(other),
         }
     }
-    Err(invalid("a \" is missing"))
+    Err(invalid("missing closing quotation mark"))
 }
 
 fn ends_word(character: char) -> bool {
@@ -232,7 +232,7 @@ fn word(rest: &mut &str) -> Result<Token, ArchiveError> {
         let is_quoted = rest.starts_with('"');
         let value = if is_quoted { quoted(rest)? } else { bare(rest) };
         if value.is_empty() && !is_quoted {
-            return Err(invalid(format!("what should {name} be?")));
+            return Err(invalid(format!("missing value for field '{name}'")));
         }
         return Ok(Token::Field { name: name.to_owned(), op: *op, value, quoted: is_quoted });
     }
@@ -283,7 +283,7 @@ impl Parser<'_> {
         let [first, rest @ ..] = self.tokens else { return Err(invalid("a term is missing at the end")) };
         self.tokens = rest;
         match first {
-            Token::Not | Token::Open if self.depth >= DEPTH_MAX => Err(invalid("nested too deep")),
+            Token::Not | Token::Open if self.depth >= DEPTH_MAX => Err(invalid("terms are nested too deeply")),
             Token::Not => {
                 self.depth += 1;
                 let expr = self.parse_term()?;
@@ -295,7 +295,7 @@ impl Parser<'_> {
                 self.depth += 1;
                 let expr = self.parse_or()?;
                 self.depth -= 1;
-                let [Token::Close, rest @ ..] = self.tokens else { return Err(invalid("a ) is missing")) };
+                let [Token::Close, rest @ ..] = self.tokens else { return Err(invalid("missing ')'")) };
                 self.tokens = rest;
                 Ok(expr)
             }
@@ -323,7 +323,7 @@ fn in_raw(text: &str) -> Expr {
     if text.parse::<std::net::Ipv4Addr>().is_err() {
         return anywhere;
     }
-    // The escape of a character before it may end with a digit.
+    // The address may follow an escape sequence that ends with a digit, such as `%20`.
     let whole = format!(
         r"(^|[^0-9]|%[[:xdigit:]]{{2}}|\\u[[:xdigit:]]{{4}}|#0[0-7]{{2}}){}($|[^0-9])",
         text.replace('.', r"\.")
@@ -349,7 +349,7 @@ fn term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveEr
     match field.data_type() {
         DataType::Utf8 => {
             let own = text_term(column, op, value)?;
-            // The column has one user, but an event may name two: who acted, and on whom.
+            // The column has one user, but an event may name two: the actor and the target.
             if name != "user" {
                 return Ok(own);
             }
@@ -415,7 +415,7 @@ fn text_term(column: &str, op: Op, value: &str) -> Result<Expr, ArchiveError> {
     if value.contains(['*', '?']) {
         return Ok(like(col(column), value));
     }
-    // User, address and host (`BLOOM`) are stored in lower case, so that bloom filters can answer.
+    // User, address and host (`BLOOM`) are stored in lower case, so that bloom filters apply.
     if BLOOM.contains(&column) {
         return Ok(col(column).eq(lit(value.to_lowercase())));
     }

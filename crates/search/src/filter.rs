@@ -67,14 +67,14 @@ impl Predicate for Filter {
 fn evaluate(expr: &Arc<dyn PhysicalExpr>, batch: &RecordBatch) -> Result<BooleanArray, ArrowError> {
     let column = expr.evaluate(batch).and_then(|value| value.into_array(batch.num_rows())).map_err(arrow_error)?;
     let column = column.as_any().downcast_ref::<BooleanArray>().cloned();
-    column.ok_or_else(|| ArrowError::InvalidArgumentError("a filter that is no condition".into()))
+    column.ok_or_else(|| ArrowError::InvalidArgumentError("filter expression is not boolean".into()))
 }
 
 fn arrow_error(error: DataFusionError) -> ArrowError {
     ArrowError::ExternalError(Box::new(error))
 }
 
-/// The statistics in the form that the engine expects.
+/// Adapts the statistics of a file's row groups to DataFusion's pruning.
 struct Groups<'a>(&'a Statistics<'a>);
 
 impl PruningStatistics for Groups<'_> {

@@ -86,7 +86,7 @@ impl ScalarUDFImpl for Function {
         };
         let is_scalar = matches!(subject, ColumnarValue::Scalar(_));
         let subject = subject.to_array(if is_scalar { 1 } else { args.number_rows })?;
-        let texts = subject.as_string_opt::<i32>().ok_or_else(|| refusal("not a text"))?;
+        let texts = subject.as_string_opt::<i32>().ok_or_else(|| refusal("the first argument must be text"))?;
         let others = others.iter().map(constant).collect::<Result<Vec<String>>>()?;
         let result: ArrayRef = match (self.kind, others.as_slice()) {
             (Kind::Field, [name]) => {
@@ -105,7 +105,7 @@ impl ScalarUDFImpl for Function {
                 let evaluate = |text: Option<&str>| text?.parse().ok().map(|address| is_in(network, address));
                 Arc::new(texts.iter().map(evaluate).collect::<BooleanArray>())
             }
-            _ => return Err(refusal("the wrong number of arguments")),
+            _ => return Err(refusal("wrong number of arguments")),
         };
         if is_scalar && !result.is_empty() {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
@@ -267,18 +267,21 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_texts_never_panic(name in "\\PC{0,12}", fields in "\\PC{0,80}", pattern in "[a*?]{0,12}", text in "[aA]{0,20}") {
+        fn arbitrary_texts_never_panic(
+            name in "\\PC{0,12}", fields in "\\PC{0,80}", pattern in "[a*?]{0,12}", text in "[aA]{0,20}"
+        ) {
             let _ = Finder::new(&name).value(&fields);
             let _ = Network::with_prefix(&text);
             let regex = regex_of(&pattern);
-            prop_assert_eq!(Pattern::new(&pattern).matches(&text), regex_fits(&regex, &text.to_lowercase()));
+            let expected = regex_fits(&regex, &text.to_lowercase());
+            prop_assert_eq!(Pattern::new(&pattern).matches(&text), expected);
         }
     }
 
     fn regex_of(pattern: &str) -> Vec<char> {
         pattern.chars().collect()
     }
-    /// The pattern's meaning as a plain recursive function.
+    /// A simple recursive implementation of wildcards, to compare with.
     fn regex_fits(pattern: &[char], text: &str) -> bool {
         match (pattern.first(), text.chars().next()) {
             (None, None) => true,

@@ -1,5 +1,5 @@
-//! Hints at likely mistakes in a query: a field that no event has or, if nothing was found, an exact comparison where a
-//! substring would have matched.
+//! Hints about likely mistakes in a query: a field that no event has or, if nothing was found, an exact comparison
+//! where a substring would have matched.
 //!
 //! Only events that the caller may see are examined, so hints reveal nothing about others.
 
@@ -47,7 +47,7 @@ pub(super) async fn find(
     if let Some(wide) = ask::widened(text).filter(|_| rows.is_empty() && notes.is_empty())
         && !sample(ask::parse(&wide)?, 1).await?.is_empty()
     {
-        notes.push(format!("a field must be the whole text, and * stands for any: {wide} finds events"));
+        notes.push(format!("a field must match its whole value, and * matches any text: {wide} finds events"));
     }
     notes.extend(ask::likely_slips(text).filter(|_| rows.is_empty()));
     Ok(notes)

@@ -1,8 +1,8 @@
 //! Searches: DataFusion runs a query over the events of some tenants and a time span, within limits.
 //!
-//! Read [`run`] first. It takes a query ([`archive::question::Question`]), which the program reads from the node. A
-//! [`Snapshot`] has the files and the events not yet in files (`open`). `progress.end()` fails once the search is
-//! cancelled or out of time.
+//! Read [`run`] first. It takes a query ([`archive::question::Question`]), which the search process reads from the
+//! node. A [`Snapshot`] has the files and the events not yet in files (`open`). `progress.check()` fails once the
+//! search is cancelled or has timed out.
 //!
 //! A search sees one table, `events`, which consists only of files of the requested tenants. No query can reach
 //! another tenant's files, because they are not in the catalogue.
@@ -41,7 +41,7 @@ use std::time::Duration;
 
 pub use ask::parse as parse_query;
 
-/// The time for finding hints at likely mistakes in a query.
+/// The timeout for finding hints about likely mistakes in a query.
 const HINTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The hours that a search for the newest events reads in its first step, and the cap up to which each step doubles.
 const STEP_HOURS: (usize, usize) = (1, 48);
@@ -104,7 +104,7 @@ async fn run_sql(
 
 fn environment(table: EventsTable, dialect: Dialect, rows_max: usize) -> Environment<'static> {
     let tables = [("events".to_owned(), Arc::new(table) as _)].into();
-    let zone = "UTC".parse().expect("the zones are built in");
+    let zone = "UTC".parse().expect("UTC is a valid time zone");
     Environment {
         tables,
         parameters: &[],
@@ -185,8 +185,8 @@ async fn newest(
     Ok(answer)
 }
 
-/// Splits the span into adjacent steps, the newest first. Each covers `width` hours that have files, and the last
-/// reaches back to the start of the span.
+/// Splits the span into adjacent steps, the newest first. Each covers `hours_per_step` hours that have files, and the
+/// last reaches back to the start of the span.
 fn steps(snapshot: &Snapshot, span: Span) -> Vec<Span> {
     let regular = snapshot.files.iter().filter(|file| !file.name.stray);
     let mut hours: Vec<u64> = regular.map(|file| file.partition.hour).collect();
@@ -259,7 +259,7 @@ fn json(batch: &RecordBatch) -> Result<Vec<u8>, ArchiveError> {
     Ok(writer.into_inner())
 }
 
-/// Checks a query without data.
+/// Validates a query without reading any data.
 pub fn check(ask: &Ask) -> Result<(), ArchiveError> {
     let limits = Limits::default();
     match ask {

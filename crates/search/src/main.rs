@@ -1,6 +1,6 @@
-//! `holdfast-search` runs one query of a node and exits. The node starts it; see `archive::searcher`.
-//! It reads the query from standard input, answers `Ready` if it is valid, then reads the files to search (`Work`) and
-//! the events not yet in files. It writes progress and one result to standard output, each message as a line.
+//! `holdfast-search` runs one query for a node and exits. The node starts it; see `archive::searcher`. It reads the
+//! query from standard input, replies `Ready` if it is valid, then reads the files to search (`SearchRequest`) and the
+//! events not yet in files. It writes progress and one result to standard output, each message as a line.
 //!
 //! With the argument `tables`, it runs a query over a tenant's tables instead; see `model::sql`.
 
@@ -17,7 +17,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-/// Address space on top of the memory that the engine accounts for: the program itself, files being read, and answers.
+/// Address space on top of the memory that the engine accounts for: the binary, files being read, and results.
 const OVERHEAD_BYTES: u64 = 2 << 30;
 /// The writable memory of a query over tables, on top of twice the memory that the engine accounts for.
 const DATA_OVERHEAD_BYTES: u64 = 256 << 20;
@@ -37,7 +37,7 @@ fn main() -> ExitCode {
 
 fn serve() -> io::Result<()> {
     let mut input = io::stdin().lock();
-    let ended = || io::Error::new(io::ErrorKind::UnexpectedEof, "nothing was asked");
+    let ended = || io::Error::new(io::ErrorKind::UnexpectedEof, "no query on standard input");
     let (ask, limits): (Ask, Limits) = read_line(&mut input)?.ok_or_else(ended)?;
     limit_memory(limits);
     let output = Arc::new(Mutex::new(io::stdout()));
@@ -61,8 +61,8 @@ fn serve() -> io::Result<()> {
     std::process::exit(0);
 }
 
-/// The node limits the time only once the search has begun.
-#[expect(clippy::disallowed_methods, reason = "a program of its own, whose one other thread this is")]
+/// Validates a query, and exits if that takes too long. The node's timeout starts only with the search itself.
+#[expect(clippy::disallowed_methods, reason = "this process is not simulated, and needs a watchdog thread")]
 fn check(ask: &Ask) -> Result<(), ArchiveError> {
     let (_checking, ended) = mpsc::channel::<()>();
     std::thread::spawn(move || {
@@ -121,8 +121,8 @@ impl Node for Pipes {
     }
 }
 
-/// Ends the program in time, also in the middle of a join.
-#[expect(clippy::disallowed_methods, reason = "a program of its own, whose engine cannot be interrupted")]
+/// Exits after the timeout, even in the middle of a join.
+#[expect(clippy::disallowed_methods, reason = "this process is not simulated, and the engine cannot be interrupted")]
 fn exit_after(time: Duration) {
     std::thread::spawn(move || {
         std::thread::sleep(time);
@@ -130,8 +130,9 @@ fn exit_after(time: Duration) {
     });
 }
 
-/// Ends the program once nobody waits for its result. A parent-death signal would follow the thread that started it.
-#[expect(clippy::disallowed_methods, reason = "a program of its own, whose engine cannot be interrupted")]
+/// Exits once the parent process is gone. Linux's parent-death signal does not fit: it fires when the thread that
+/// spawned this process ends.
+#[expect(clippy::disallowed_methods, reason = "this process is not simulated, and the engine cannot be interrupted")]
 fn exit_with_node() {
     let node = getppid();
     std::thread::spawn(move || {
@@ -143,7 +144,7 @@ fn exit_with_node() {
 }
 
 /// Reports the progress regularly from a second thread, also while the engine is busy.
-#[expect(clippy::disallowed_methods, reason = "a program of its own, whose one other thread this is")]
+#[expect(clippy::disallowed_methods, reason = "this process is not simulated, and the engine blocks the main thread")]
 fn report_progress(output: Arc<Mutex<Stdout>>, progress: Arc<Progress>) {
     std::thread::spawn(move || {
         loop {
@@ -157,7 +158,7 @@ fn report_progress(output: Arc<Mutex<Stdout>>, progress: Arc<Progress>) {
     });
 }
 
-/// Limits this program's memory, and has the system kill it before the node. The search goes on if the system refuses.
+/// Limits this process's memory, and makes the OOM killer choose it before the node. Failures to do so are ignored.
 fn limit_memory(limits: Limits) {
     let limit = Some(OVERHEAD_BYTES + 2 * limits.memory_bytes as u64);
     let _ = setrlimit(Resource::As, Rlimit { current: limit, maximum: limit });

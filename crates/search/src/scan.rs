@@ -37,8 +37,8 @@ pub(super) struct EventsTable {
 impl EventsTable {
     pub(super) fn new(mut snapshot: Snapshot, span: Span, audit: &Audit, progress: Arc<Progress>) -> Self {
         let mut restrictions = vec![col("time").gt_eq(timestamp(span.from_ms)), col("time").lt(timestamp(span.to_ms))];
-        // Audit log entries need a permission of their own: their tenant is in `audit.whole`, or it is in `audit.plain`
-        // and they name no record. Other events pass.
+        // Audit log entries need a permission of their own: their tenant is in `audit.full`, or it is in
+        // `audit.without_records` and they name no record. Other events pass.
         if audit.whole != Tenants::All {
             let plain = in_tenants(&audit.plain).and(names_no_record());
             restrictions.push(col("source").not_eq(lit(AUDIT)).or(in_tenants(&audit.whole)).or(plain));
@@ -57,7 +57,7 @@ fn in_tenants(tenants: &Tenants) -> Expr {
     }
 }
 
-/// Matches audit entries that are no operation on records (`DATASTORE`) and name none, as [`Audit`] does.
+/// Matches audit entries that are not operations on records (`DATASTORE`) and name no record, as [`Audit`] does.
 fn names_no_record() -> Expr {
     let named = col("resource").like(lit(format!("%{RECORDS}%")));
     col("class_uid").not_eq(lit(DATASTORE.cast_signed())).and(named.is_not_true())
@@ -201,8 +201,8 @@ impl Iterator for Scan {
 }
 
 impl Scan {
-    /// Returns the next batch, which may be empty, or `None` at the end. Events not yet in files (`open`) come first. A
-    /// file that cannot be read is noted in `progress` and skipped; an error of the filter fails the query.
+    /// Returns the next batch, which may be empty, or `None` at the end. Events not yet in files come first. A file
+    /// that cannot be read is recorded in `progress` and skipped; an error of the filter fails the query.
     fn step(&mut self) -> Result<Option<RecordBatch>> {
         if let Some(batch) = self.open.pop_front() {
             Progress::count(&self.progress.rows_read, batch.num_rows());

@@ -1,4 +1,4 @@
-//! The engine's session: bounded memory, one thread and no spilling to disk.
+//! DataFusion's session: bounded memory, one thread and no spilling to disk.
 
 use super::{ArchiveError, Limits};
 use crate::sql::refusal;
@@ -25,7 +25,7 @@ fn runtime(limits: Limits) -> Result<Arc<RuntimeEnv>, ArchiveError> {
         .map_err(|error| map_error(error, limits))
 }
 
-/// Begins a session without tables, file formats or functions by name.
+/// Returns a builder for a session without tables, file formats or registered functions.
 pub(super) fn builder(limits: Limits) -> Result<SessionStateBuilder, ArchiveError> {
     Ok(SessionStateBuilder::new().with_config(config()).with_runtime_env(runtime(limits)?))
 }

@@ -1,5 +1,5 @@
-//! Tests of searches: what they find, what they must never find, and how they treat broken files and expensive
-//! questions.
+//! Tests of searches: what they find, what they must never find, and how they treat damaged files and expensive
+//! queries.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 #[path = "../../archive/tests/common/mod.rs"]
@@ -12,7 +12,7 @@ use events::{Position, RawEvent, SourceKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Answers a question in this process, as the program does for a node.
+/// Runs a query in this process, as `holdfast-search` does for a node.
 fn run(
     archive: &Archive,
     question: &Question,
@@ -132,7 +132,7 @@ fn sql_counts_groups_and_compares() {
     assert_eq!(sql(&archive, "acme", old).unwrap().rows, [expected]);
     let field = "SELECT field(fields, 'unmapped.n') AS n FROM events WHERE matches(fields, 'user.name', 'U3') ORDER BY time LIMIT 1";
     assert_eq!(sql(&archive, "acme", field).unwrap().rows[0]["n"], "3");
-    // Comparisons ignore case as terms do, whatever the answer's columns are called.
+    // Comparisons ignore case as terms do, regardless of the names of the result's columns.
     for of in [
         "user_name = 'U3'",
         "'U3' = user_name",
@@ -170,7 +170,7 @@ fn no_trick_of_sql_reaches_another_tenant() {
         "SELECT min(tenant) AS tenant FROM events",
         "SELECT max(tenant) AS tenant FROM datafusion.public.events",
     ] {
-        // The question is either answered from the tenant's own events or refused.
+        // The query either sees only the tenant's own events, or is refused.
         if let Ok(answer) = sql(&archive, "acme", query) {
             assert!(answer.rows.iter().all(|row| row["tenant"] == "acme"), "{query}: {:?}", answer.rows);
         }
@@ -358,7 +358,7 @@ fn memory_time_and_rows_are_bounded() {
     assert_eq!((answer.rows.len(), answer.truncated), (10, true));
     let fault = ask("SELECT 1 FROM events WHERE 1 / (sequence - sequence) = 1", Limits::default(), 10);
     assert!(matches!(fault, Err(ArchiveError::Question(_))), "{fault:?}");
-    assert!(archive.broken().is_empty(), "a fault of the question is no fault of the file");
+    assert!(archive.broken().is_empty(), "a query error must not mark the file as broken");
 }
 
 #[test]

@@ -18,10 +18,10 @@ use serde_json::{Map, Value};
 use std::sync::Arc;
 
 const DEFINITIONS: &str = include_str!("catalog.sql");
-/// The number of the first table that is not PostgreSQL's own. Each is followed by those of its key's index and constraint.
+/// The OID of the first user table. Each table's OID is followed by those of its key's index and constraint.
 const FIRST_OID: u32 = 16_384;
 const OIDS_OF_TABLE: u32 = 3;
-/// The tables whose numbers tools ask for.
+/// The system tables whose OIDs tools look up.
 const SYSTEM_TABLES: [(&str, i32); 6] = [
     ("pg_type", 1247),
     ("pg_attribute", 1249),

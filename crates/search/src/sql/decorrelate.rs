@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 };
 use std::collections::BTreeMap;
 
-/// A plan, and its columns that have the values of the domain.
+/// A plan, and its key columns, which hold the values of the domain.
 type Keyed = (LogicalPlan, Vec<Expr>);
 
 /// Returns the columns of enclosing queries that a plan refers to.
@@ -64,6 +64,7 @@ pub(super) fn decorrelate_exists(
     }
 }
 
+/// The columns of the outer plan that a subquery refers to.
 struct Domain<'a> {
     outer: &'a LogicalPlan,
     columns: Vec<(String, DataType)>,
@@ -76,6 +77,7 @@ impl<'a> Domain<'a> {
         Ok(Self { outer, columns, names })
     }
 
+    /// Pushes the join with the domain below an operator, and replaces its outer references by the keys.
     fn push(&self, node: &LogicalPlan) -> Result<Keyed> {
         if !self.is_used_by(node)? {
             let (values, keys) = self.values()?;
@@ -97,7 +99,7 @@ impl<'a> Domain<'a> {
                 plan::unnest(input, &unnest.exec_columns.iter().map(|one| one.name.clone()).collect::<Vec<_>>())
             }
             LogicalPlan::Window(_) => self.window(input, exprs, &keys),
-            _ => internal_err!("the binder builds no other operator"),
+            _ => internal_err!("unexpected operator in a correlated subquery"),
         };
         Ok((plan?, keys))
     }
@@ -151,14 +153,14 @@ impl<'a> Domain<'a> {
         if !aggregate.group_expr.is_empty() {
             return Ok((plan, keys));
         }
-        // Without groups there is a row even for no input. The binder takes its null count for 0.
+        // Without `GROUP BY`, even an empty input gives a row. The binder turns its null count into 0.
         let (values, all_keys) = self.values()?;
         Ok((plan::join(values, JoinType::Left, plan, self.matching(&all_keys, &keys))?, all_keys))
     }
 
     fn window(&self, mut input: LogicalPlan, mut calls: Vec<Expr>, keys: &[Expr]) -> Result<LogicalPlan> {
         let mut order = Vec::new();
-        // Rows that are numbered as they come must keep that order, which a sort by the keys would lose.
+        // `row_number()` without `ORDER BY` must keep the input order, which a sort by the keys would lose.
         if let [only] = calls.as_mut_slice()
             && plan::window_call(only)
                 .is_some_and(|call| call.fun.name() == "row_number" && call.params.order_by.is_empty())
@@ -177,7 +179,7 @@ impl<'a> Domain<'a> {
     fn limit(&self, limit: &Limit) -> Result<Keyed> {
         let (SkipType::Literal(skip), FetchType::Literal(fetch)) = (limit.get_skip_type()?, limit.get_fetch_type()?)
         else {
-            return internal_err!("the binder computes limits");
+            return internal_err!("limit and offset must be literals");
         };
         let (numbered, number) =
             plan::number((*limit.input).clone(), row_number_udwf(), Default::default(), self.names)?;

@@ -1,4 +1,4 @@
-//! `sum(DISTINCT …)` of whole numbers in a frame that rows leave. The engine's own wraps around at 64 bits.
+//! `sum(DISTINCT …)` of integers in a sliding window frame. The engine's own implementation wraps around at 64 bits.
 
 use datafusion::arrow::array::{ArrayRef, AsArray as _};
 use datafusion::arrow::datatypes::{DataType, Decimal128Type};
@@ -7,7 +7,7 @@ use datafusion::logical_expr::{Accumulator, AggregateUDF, Volatility, create_uda
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The type in which whole numbers are summed.
+/// The type in which integers are summed.
 pub(super) const WHOLE: DataType = DataType::Decimal128(38, 0);
 
 pub(super) fn function() -> Arc<AggregateUDF> {
@@ -65,10 +65,10 @@ impl Accumulator for Frame {
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        internal_err!("a frame has no parts")
+        internal_err!("a window accumulator has no partial state")
     }
 
     fn merge_batch(&mut self, _: &[ArrayRef]) -> Result<()> {
-        internal_err!("a frame has no parts")
+        internal_err!("a window accumulator has no partial state")
     }
 }

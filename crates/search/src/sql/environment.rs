@@ -15,12 +15,12 @@ pub(crate) struct Environment<'a> {
     pub(crate) zone: Tz,
     /// The number of rows after which the caller stops reading.
     pub(crate) rows_max: usize,
-    /// The columns that are stored in lower case. `WHERE` ignores the case of constants beside them.
+    /// The columns that are stored in lower case. `WHERE` lowercases the constants that are compared with them.
     pub(crate) lower_case: &'a [&'a str],
     /// Set for a query from PostgreSQL's port, which also has the catalog.
     pub(crate) session: Option<&'a Session>,
     /// The texts that the catalog's functions know by name.
     pub(crate) constants: Vec<(&'static str, String)>,
-    /// The types that their places suggest for parameters without one, by position. The binder fills it.
+    /// The OIDs inferred for untyped parameters, by position. The binder fills it.
     pub(crate) inferred: Mutex<BTreeMap<usize, u32>>,
 }

@@ -1,5 +1,5 @@
-//! The names that the engine's planner gives to expressions without `AS`, such as `calls.secs + Int64(1)`. Programs
-//! read columns by them, and queries refer to them.
+//! The names that the engine's planner gives to expressions without `AS`, such as `calls.secs + Int64(1)`. Clients read
+//! columns by these names, and queries refer to them.
 
 use super::environment::Environment;
 use datafusion::common::TableReference;

@@ -1,5 +1,5 @@
-//! Keeps a condition that can fail from the rows that others rule out, as in `n <> 0 AND x / n > 1`. The engine would
-//! evaluate all of them for a whole batch.
+//! Makes `AND` short-circuit, so that a condition that can fail never sees rows that other conditions rule out, as in
+//! `n <> 0 AND x / n > 1`. The engine would evaluate all conditions for a whole batch.
 
 use super::scalar::Kernel;
 use super::term::{Kind, case};

@@ -1,8 +1,8 @@
-//! SQL over events and over tables. PostgreSQL's answer is the definition, and anything else is refused.
+//! SQL over events and over tables. A query returns the same result as in PostgreSQL, or is refused.
 //!
 //! [`bind`] resolves names and types, and builds a plan of the few operators in [`plan`]; [`scalar`] computes values.
-//! The engine only scans, filters, joins, groups and sorts. Its own SQL planner, its coercions and its rewrites of
-//! expressions and subqueries give other answers, and must stay out.
+//! The engine, DataFusion, only scans, filters, joins, groups and sorts. Its own SQL planner, its coercions and its
+//! rewrites of expressions and subqueries give other results than PostgreSQL, and must not be used.
 
 mod bind;
 pub(crate) mod catalog;
@@ -48,9 +48,9 @@ pub(crate) struct Planned {
     pub(crate) frame: DataFrame,
     /// The names of its columns, which need not be distinct.
     pub(crate) names: Vec<String>,
-    /// PostgreSQL's types for them.
+    /// The OID of each column's PostgreSQL type.
     pub(crate) types: Vec<u32>,
-    /// The types of the parameters, for a query from the port.
+    /// The OIDs of the parameters' types, for a query from the PostgreSQL port.
     pub(crate) parameter_types: Vec<u32>,
     pub(crate) records_per_row: usize,
 }

@@ -1,4 +1,4 @@
-//! The rewrites that the engine may apply. Each other one needs the comparison with PostgreSQL before it is added.
+//! The optimiser rules that the engine may apply. Before adding one, run the comparison with PostgreSQL (`tests`).
 
 use super::guard::conjunction;
 use super::plan;
@@ -57,8 +57,8 @@ pub(super) fn rewrite(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(guarded?.data)
 }
 
-/// The engine would move a constant condition below an aggregate without groups, whose row then stays. It moves none
-/// below a limit.
+/// Puts a limit above an aggregate without groups. The engine would push a constant condition below the aggregate,
+/// whose row would then pass; it pushes none below a limit.
 fn fence(node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     match &node {
         LogicalPlan::Aggregate(total) if total.group_expr.is_empty() => {
@@ -95,7 +95,7 @@ fn counted_once(total: &Expr) -> Option<&Expr> {
     plan::aggregate_call(total).filter(|call| call.params.distinct && call.func.name() == "count")?.params.args.first()
 }
 
-/// Returns the aggregate that combines the totals of the parts of a group.
+/// Returns the function that merges the partial results of an aggregate.
 fn merger(total: &Expr) -> Option<fn(Expr) -> Expr> {
     match plan::aggregate_call(total).filter(|call| !call.params.distinct)?.func.name() {
         "count" | "sum" => Some(sum),
@@ -105,10 +105,10 @@ fn merger(total: &Expr) -> Option<fn(Expr) -> Expr> {
     }
 }
 
-/// Hides which columns the engine takes for constant, equal or sorted. It errs after outer joins and windows, and
-/// then skips a sort.
+/// Hides from the engine which columns are constant, equal or sorted. It infers that wrongly after outer joins and
+/// windows, and then skips a sort.
 fn opaque(input: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    // Any call whose arguments are all constants counts as one, unless it has no arguments.
+    // The engine treats a call with only constant arguments as constant, unless it has no arguments.
     let varying =
         create_udf("varying", vec![], DataType::Null, Volatility::Volatile, Arc::new(|_| Ok(ScalarValue::Null.into())));
     let schema = Arc::clone(input.schema());

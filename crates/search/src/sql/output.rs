@@ -1,4 +1,5 @@
-//! The names and types of a result's columns. Programs rely on those of the route, so only the port has PostgreSQL's.
+//! The names and types of a result's columns. Clients rely on those of the HTTP API, so only the PostgreSQL port has
+//! PostgreSQL's.
 
 use super::bind::Relation;
 use super::environment::Environment;

@@ -1,6 +1,7 @@
-//! The number of a table's records whose values one row of a result can have, for the rules about bulk reads.
+//! Bounds how many records of a table can contribute values to one row of a result. The rules about bulk reads need
+//! this.
 //!
-//! Each total, window function and repeated use of a table can bring the values of another record into a row.
+//! Each aggregate, window function and repeated use of a table can bring the values of another record into a row.
 //! `string_agg`, `array_agg` and a recursion can bring those of all records.
 
 use super::scalar::Kernel;
@@ -10,7 +11,7 @@ use datafusion::common::tree_node::TreeNode as _;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use std::collections::BTreeMap;
 
-/// Returns the number for the table that has the highest.
+/// Returns the highest bound of any table in the plan.
 pub(super) fn records_per_row(plan: &LogicalPlan) -> usize {
     if plan.exists(|node| Ok(collects(node))).unwrap_or(true) {
         return usize::MAX;

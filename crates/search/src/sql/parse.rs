@@ -48,7 +48,7 @@ pub(super) fn parse_with(
     match <[Statement; 1]>::try_from(statements) {
         Ok([Statement::Query(query)]) => Ok(query),
         Ok(_) => refuse!("only SELECT is supported"),
-        Err(_) => refuse!("exactly one statement, please"),
+        Err(_) => refuse!("expected exactly one statement"),
     }
 }
 
@@ -112,7 +112,7 @@ fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, ParserError> {
     Ok(tokens)
 }
 
-/// Refuses the sequences of which the library would drop a part, or take it for an alias.
+/// Refuses token sequences that sqlparser would partly drop, or misread as an alias.
 fn check(tokens: &[TokenWithSpan]) -> Result<(), &'static str> {
     use Token::{DoubleColon, LParen, Number, RParen, SingleQuotedString as Text, Word};
     // PostgreSQL reads `1_000` and `0b101` as one number.

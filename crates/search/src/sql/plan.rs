@@ -1,4 +1,4 @@
-//! Builds the engine's operators. Every column has a name of its own, so the engine resolves none.
+//! Builds the engine's logical operators. Every column has a unique name, so the engine never has to resolve one.
 
 use datafusion::common::{Column, JoinConstraint, JoinType, NullEquality, Result, UnnestOptions};
 use datafusion::logical_expr::expr::{AggregateFunction, WindowFunction};
@@ -9,6 +9,7 @@ use datafusion::logical_expr::{
 use std::cell::Cell;
 use std::sync::Arc;
 
+/// Generates unique column names of the form `LABEL#NUMBER`.
 #[derive(Default)]
 pub(super) struct Names(Cell<usize>);
 
@@ -73,7 +74,7 @@ pub(super) fn aggregate_call(definition: &Expr) -> Option<&AggregateFunction> {
     if let Expr::AggregateFunction(call) = &*alias.expr { Some(call) } else { None }
 }
 
-/// Returns whether all totals of a group are values of the same row, as for `DISTINCT ON`.
+/// Returns whether all aggregates take their value from the same row of a group, as for `DISTINCT ON`.
 pub(super) fn picks_one_row(groups: &Aggregate) -> bool {
     let mut orders = groups.aggr_expr.iter().map(|total| {
         let AggregateFunction { func, params } = aggregate_call(total)?;

@@ -1,5 +1,5 @@
 //! Drops the columns that nothing uses, so that the node neither sends nor audits them. The engine's own rule also
-//! drops keys of groups that it wrongly takes to follow from others.
+//! drops grouping keys that it wrongly considers functionally dependent on others.
 
 use super::plan;
 use datafusion::common::tree_node::{Transformed, TreeNode as _};
@@ -8,7 +8,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, TableScanBuilder};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Returns a plan that has only the wanted ones of its columns.
+/// Returns the plan with only the required columns.
 pub(super) fn prune(node: LogicalPlan, wanted: &BTreeSet<Column>) -> Result<LogicalPlan> {
     let columns = node.schema().columns();
     // The expressions of an operator define its last columns.

@@ -18,7 +18,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// The beginning of the name under which such a table is scanned.
+/// The prefix of the name under which such a table is scanned.
 pub(super) const LABEL: &str = "recursive table";
 const STEPS_MAX: usize = 5_000;
 
@@ -28,7 +28,7 @@ pub(super) struct Recursion {
     seed: LogicalPlan,
     step: LogicalPlan,
     schema: SchemaRef,
-    /// The table that `step` reads. The engine plans several scans at once, and each needs it for itself.
+    /// The rows of the previous step, which `step` reads. The engine plans several scans at once, so each locks it.
     previous: Mutex<Arc<MemTable>>,
 }
 
@@ -84,7 +84,7 @@ impl TableProvider for Recursion {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let state = session.as_any().downcast_ref().expect("the engine has one type of sessions");
+        let state = session.as_any().downcast_ref().expect("the session is always a SessionState");
         MemTable::try_new(self.schema(), vec![self.run(state).await?])?.scan(session, projection, filters, limit).await
     }
 }

@@ -3,7 +3,7 @@
 use datafusion::common::DataFusionError;
 use std::fmt::Display;
 
-/// Tells our words from the engine's, also after the reader of a file has turned the error into a text.
+/// Distinguishes our messages from the engine's, even after the reader of a file has turned the error into a string.
 const MARK: &str = "\u{0}refused: ";
 const QUOTE_CHARS_MAX: usize = 80;
 
@@ -22,9 +22,9 @@ pub(super) fn unsupported(part: impl Display, instead: &str) -> DataFusionError 
     refusal(format!("'{part}' is not supported: {instead}"))
 }
 
-pub(super) const SEE_MANUAL: &str = "docs/reference/sql.md lists what is offered";
+pub(super) const SEE_MANUAL: &str = "docs/reference/sql.md lists what is supported";
 
-/// Returns the message for the caller. The engine's own words may quote values, so they are dropped.
+/// Returns the message for the caller. The engine's own messages may quote stored values, so they are dropped.
 pub(crate) fn message(error: &DataFusionError) -> String {
     match error.strip_backtrace().split_once(MARK) {
         Some((_, message)) => message.to_owned(),

@@ -1,5 +1,5 @@
-//! Runs a part of a plan beforehand if it is used several times and picks rows by their order. Each copy could
-//! otherwise pick another of several rows that tie.
+//! Materialises subplans that are used several times and depend on the order of rows, such as a CTE with `LIMIT`. Each
+//! copy could otherwise pick another of several rows that tie.
 
 use super::{optimise, plan};
 use datafusion::arrow::array::RecordBatch;
@@ -13,6 +13,7 @@ use datafusion::prelude::DataFrame;
 use futures::TryStreamExt as _;
 use std::sync::Arc;
 
+/// Runs each such subplan once, and replaces all its uses by a scan of the result.
 pub(super) async fn run(mut whole: LogicalPlan, session: &SessionState) -> Result<LogicalPlan> {
     let memory = MemoryConsumer::new("shared").register(&session.runtime_env().memory_pool);
     while let Some(part) = innermost(&whole)? {

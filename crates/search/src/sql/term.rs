@@ -1,4 +1,4 @@
-//! PostgreSQL's types, and expressions that have one.
+//! PostgreSQL's types, and typed expressions ([`Term`]).
 
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
@@ -13,7 +13,7 @@ pub(crate) const JSON: &str = "json";
 /// The key in the metadata of the column that identifies a table's rows.
 pub(crate) const KEY: &str = "key";
 
-/// The first number of a type is the one that results have.
+/// If a type has several OIDs, results use the first.
 const OIDS: [(Kind, u32); 16] = [
     (Kind::Bool, types::BOOL),
     (Kind::Int, types::INT4),
@@ -36,17 +36,18 @@ const OIDS: [(Kind, u32); 16] = [
 /// A type. Among numbers and among points in time, an earlier one converts to a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// `NULL` or a quoted constant, which takes the type that its place needs.
+    /// `NULL` or a quoted constant, which takes the type that its context needs.
     Unknown,
     Bool,
-    /// Has 64 bits too. It differs from `BigInt` in that its sum is no numeric, and so truncates in a division.
+    /// Has 64 bits too. Unlike that of `BigInt`, its sum is not a numeric, and so truncates in a division.
     Int,
     BigInt,
     Numeric,
     Float,
     Date,
-    /// The reading of a clock, in microseconds as if it were in UTC.
+    /// A local time (`timestamp`), in microseconds as if it were in UTC.
     Local,
+    /// An absolute time (`timestamptz`), in microseconds.
     Instant,
     Time,
     Interval,
@@ -55,7 +56,7 @@ pub(crate) enum Kind {
     Json,
     /// The texts of its elements as a list in JSON. Its style has their type.
     Array,
-    /// Lists on their way into or out of the engine's operators.
+    /// Arrow lists of texts and of floats, which only pass values to and from the engine's operators.
     Texts,
     Floats,
 }
@@ -96,14 +97,18 @@ impl Kind {
         }
     }
 
-    /// Returns PostgreSQL's number for a type that is no array.
+    /// Returns the OID of a type that is not an array.
     pub(super) fn oid(self) -> u32 {
         OIDS.iter().find(|(kind, _)| *kind == self).map_or(types::TEXT, |(_, oid)| *oid)
     }
 
-    /// Returns the type of a parameter. A text takes the type of its place, however the client declares it.
+    /// Returns the type of a parameter. A text takes the type of its context, however the client declares it.
     pub(super) fn from_oid(oid: u32) -> Self {
         OIDS.iter().find(|(_, known)| *known == oid).map_or(Self::Unknown, |(kind, _)| *kind)
+    }
+
+    pub(super) fn is_integer(self) -> bool {
+        matches!(self, Self::Int | Self::BigInt)
     }
 
     pub(super) fn is_number(self) -> bool {
@@ -115,8 +120,8 @@ impl Kind {
     }
 }
 
-/// The form of a value in a result, where its type has several. Programs rely on these forms. Of the forms of an
-/// expression's operands, the last one in this list wins.
+/// The form of a value in a result, if its type has several. Clients rely on these forms. If the operands of an
+/// expression have different forms, the last one in this list wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Form {
     /// A text or a whole number that the caller has passed as a parameter.
@@ -135,14 +140,13 @@ pub(super) enum Form {
     Json,
 }
 
-/// The way in which a value is written.
+/// Facts about a value beyond its type, most of which decide how it is formatted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Style {
     pub(super) form: Form,
     /// The digits of a numeric after the point, if all its values have the same number.
     pub(super) scale: Option<u8>,
-    /// The zone of whose clock a timestamp is the reading, or in which the legacy dialect shows a moment, unless it is
-    /// that of the query.
+    /// The zone of a local time, or the one in which the legacy dialect shows an instant. `None` for the query's zone.
     pub(super) zone: Option<Tz>,
     /// Whether PostgreSQL has a float in place of this numeric, as for `date_part`.
     pub(super) rounds_to_even: bool,
@@ -194,7 +198,7 @@ impl Term {
     }
 
     pub(super) fn null(kind: Kind) -> Self {
-        Self::new(lit(ScalarValue::try_new_null(&kind.data_type()).expect("each of these types has a null")), kind)
+        Self::new(lit(ScalarValue::try_new_null(&kind.data_type()).expect("every SQL type has a null value")), kind)
     }
 
     pub(super) fn quoted(text: &str) -> Self {
@@ -272,7 +276,7 @@ pub(super) fn coalesce(first: Expr, second: Expr) -> Expr {
 
 /// Builds `IS NOT DISTINCT FROM` of plain equalities, which a join can hash together with others.
 pub(super) fn same(left: Expr, right: Expr, data_type: &DataType) -> Expr {
-    let filler = lit(ScalarValue::new_default(data_type).expect("each of these types has a default"));
+    let filler = lit(ScalarValue::new_default(data_type).expect("every SQL type has a default value"));
     let nulls = left.clone().is_null().eq(right.clone().is_null());
     nulls.and(coalesce(left, filler.clone()).eq(coalesce(right, filler)))
 }

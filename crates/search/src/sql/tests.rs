@@ -1,4 +1,4 @@
-//! Compares drawn queries with a real PostgreSQL; `tests/generator` draws them, 100 for each seed.
+//! Compares random queries with a real PostgreSQL. `tests/generator` generates 100 for each seed.
 
 use super::scalar::{Kernel, overloads};
 use crate::tables::{self, Node};
@@ -20,7 +20,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The refusals that a query may get although PostgreSQL answers it. The manual names each.
+/// The errors that a query may get although PostgreSQL runs it. The manual names each.
 const REFUSALS: [&str; 3] =
     ["frame ends where the clock changes", "out of range", "only columns of an enclosing query"];
 
@@ -43,7 +43,7 @@ struct Case {
     parameters: Vec<Json>,
     zone: String,
     is_ordered: bool,
-    /// `None` if PostgreSQL has no answer.
+    /// `None` if PostgreSQL rejects the query.
     rows: Option<Vec<Vec<Option<String>>>>,
 }
 
@@ -217,7 +217,7 @@ fn all_that_is_offered_agrees_with_postgresql() {
         let frame = runtime.block_on(planned).unwrap().frame;
         frame.logical_plan().apply(|node| node.apply_expressions(|expr| expr.apply(&mut note))).unwrap();
     });
-    assert!(syntax.is_empty() && calls.is_empty(), "offered, but never generated: {syntax:?} {calls:?}");
+    assert!(syntax.is_empty() && calls.is_empty(), "supported, but never generated: {syntax:?} {calls:?}");
     // The compiler checks the members of a pattern, but not those of a node that is only read through its fields.
     let source = binder_source();
     assert!(nodes.contains("OrderByExpr"));
@@ -244,7 +244,7 @@ mod slow {
         super::compare_drawn(first.parse().unwrap(), count.parse().unwrap(), |_, _| {});
     }
 
-    /// Any refusal passes here: these queries use much that is not offered.
+    /// Any refusal passes here, because these queries use many unsupported features.
     #[test]
     #[ignore = "slow"]
     fn no_regression_query_of_postgresql_gets_another_answer() {

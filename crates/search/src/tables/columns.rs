@@ -36,7 +36,7 @@ pub(super) fn batch(schema: &SchemaRef, rows: usize, mut cells: &[u8]) -> Result
     let mut columns: Vec<Column> = schema.fields().iter().map(|field| Column::new(field.data_type(), rows)).collect();
     for _ in 0..rows {
         for column in &mut columns {
-            let cell = Cell::take(&mut cells).ok_or_else(|| DataFusionError::Internal("a cell is damaged".into()))?;
+            let cell = Cell::take(&mut cells).ok_or_else(|| DataFusionError::Internal("malformed cell".into()))?;
             column.push(cell);
         }
     }
@@ -80,7 +80,7 @@ impl Column {
         match (self, cell) {
             (Self::Bool(column), Cell::Bool(value)) => column.append_value(value),
             (Self::Int(column), Cell::Int(value)) => column.append_value(value),
-            // The sum turns -0 into 0.
+            // Adding 0 turns -0 into 0.
             (Self::Float(column), Cell::Float(value)) if value.is_finite() => column.append_value(value + 0.0),
             (Self::Text(column), Cell::Text(text) | Cell::List(text) | Cell::Map(text)) => {
                 column.append_option(std::str::from_utf8(text).ok());

@@ -12,7 +12,7 @@ use model::sql::Condition;
 const DAY_MS: i64 = 86_400_000;
 const MILLISECOND_US: i64 = 1_000;
 
-/// Returns conditions that each row which passes `filter` fulfils.
+/// Returns conditions that hold for every row that passes `filter`.
 pub(super) fn of(filter: &Expr, schema: &Schema) -> Vec<Condition> {
     match filter {
         Expr::BinaryExpr(both) if both.op == Operator::And => {

@@ -14,7 +14,7 @@ use std::time::Duration;
 const MIDNIGHT_MS: i64 = 1_797_548_400_000;
 const LARGEST: &str = "99999999999999999999.99";
 
-/// A node with the table `calls`, which notes the scans.
+/// A node with the table `calls`, which records the scans.
 #[derive(Debug, Default)]
 struct Calls(Mutex<Vec<Scan>>);
 
@@ -84,7 +84,7 @@ fn an_answer_says_how_many_records_fit_into_a_row() {
         (&format!("SELECT {pivot} FROM (SELECT {pivot} AS key FROM calls GROUP BY secs) AS pairs"), 4),
         ("SELECT key || lead(key) OVER (ORDER BY at) || lead(key, 2) OVER (ORDER BY at) FROM calls", 3),
         ("SELECT a.key || b.key FROM calls a JOIN calls b ON a.at < b.at", 2),
-        // An upper bound: each subquery has a second total, which checks that it has one row.
+        // An upper bound: each subquery has a second aggregate, which checks that it has one row.
         ("SELECT (SELECT min(key) FROM calls) || (SELECT max(key) FROM calls)", 4),
         ("SELECT string_agg(key, '') FROM calls", usize::MAX),
         ("SELECT ARRAY(SELECT secs FROM calls)", usize::MAX),
@@ -227,7 +227,7 @@ fn syntax_that_would_be_ignored_or_misread_is_refused() {
         (&outer("max((SELECT 1 WHERE c.secs = 5))"), "enclosing query"),
         (&outer("count(c.secs IN (SELECT 5))"), "enclosing query"),
         (&outer("count(1 ORDER BY c.secs)"), "enclosing query"),
-        ("key FROM calls WHERE tags IN ('vip', 'new')", "no list"),
+        ("key FROM calls WHERE tags IN ('vip', 'new')", "not a list"),
         ("'abc'::bytea LIKE '_b_'", "takes texts"),
         ("substring('abc'::bytea FROM 2)", "not (bytea"),
         ("x FROM (VALUES (10.5), ('9'), ('inf')) t (x)", "as numeric"),
@@ -310,7 +310,7 @@ fn the_legacy_dialect_has_the_results_of_the_third_release() {
         ("date_bin('1 day', at, '2026-06-01')", json!(MIDNIGHT_MS - 86_400_000)),
         ("(DATE '2026-12-18' + INTERVAL '1 day')::text", json!("2026-12-19")),
         ("(SELECT count(*) FROM calls a JOIN calls b)", json!(9)),
-        // Its wrong results stay corrected.
+        // Wrong results of that release are not reproduced.
         ("'sales' SIMILAR TO 's%' AND secs ^ 2 = 25 AND 'sales'::char(3) = 'sal'", json!(true)),
     ];
     for (expr, expected) in forms {

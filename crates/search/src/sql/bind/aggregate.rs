@@ -1,4 +1,4 @@
-//! Aggregates, of groups and over windows. Sums of whole numbers, numerics and intervals are exact.
+//! Binds aggregates, of groups and over windows. Sums of integers, numerics and intervals are exact.
 
 use super::call::Call;
 use super::window::order_key;
@@ -62,12 +62,12 @@ impl Binder<'_> {
         })
     }
 
-    /// Returns the column of one of the engine's aggregates.
+    /// Registers a call of one of the engine's aggregates, and returns the pending column of its result.
     pub(super) fn total(&mut self, call: &Call<'_>, function: Arc<AggregateUDF>, arguments: &[&Term]) -> Result<Expr> {
         let is_whole = matches!(arguments[0].kind, Kind::Int | Kind::BigInt);
         let mut arguments: Vec<Expr> = arguments.iter().map(|one| one.expr.clone()).collect();
         let is_ordered = call.name.ends_with("_value");
-        // The engine would compute the argument for all rows, also those that the filter protects it from.
+        // The engine would evaluate the argument for all rows, even those that the filter excludes, and might fail.
         if let Some(filter) = call.filter.clone() {
             arguments[0] = case([(filter, arguments[0].clone())], None);
         }
@@ -81,7 +81,7 @@ impl Binder<'_> {
         } else if self.is_outer(order.iter().map(|key| &key.expr).chain(&arguments).collect())? {
             refuse!("{} has only columns of an enclosing query: compute it there, in a subquery in FROM", call.name);
         }
-        // The order changes no other total, and the engine panics at a repeated key.
+        // Only `first_value` and `last_value` depend on the order, and the engine panics on a repeated key.
         let mut seen = std::collections::HashSet::new();
         order.retain(|key| is_ordered && seen.insert(key.expr.clone()));
         let filter = call.filter.clone().filter(|_| is_ordered).map(Box::new);
@@ -176,7 +176,7 @@ impl Binder<'_> {
     }
 
     fn percentile(&mut self, call: &Call<'_>) -> Result<Term> {
-        // A further argument tunes an estimate.
+        // The approximate variant accepts one more argument, for its precision.
         let is_estimate = call.name.starts_with("approx");
         let (value, fraction, is_descending) = match (call.order, call.arguments.as_slice()) {
             ([order], [fraction, rest @ ..]) if rest.len() <= is_estimate.into() => {

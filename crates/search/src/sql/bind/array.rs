@@ -36,9 +36,8 @@ pub(super) fn array(scalars: Scalars, elements: Vec<Term>) -> Result<Term> {
     Ok(Term::new(json, Kind::Array).with_elements(elements.first().map_or(Kind::Text, Term::postgresql_kind)))
 }
 
-/// Binds `||` of arrays with this type of elements, or of one and an element. A null array counts as empty.
+/// Binds `||` of two arrays, or of an array and an element. A null array counts as empty.
 pub(super) fn concatenate(scalars: Scalars, kind: Kind, both: [&Term; 2]) -> Result<Term> {
-    let is_whole = |kind| matches!(kind, Kind::Int | Kind::BigInt);
     let [a, b] = both.map(|one| match one.kind {
         Kind::Array => Ok(one.clone()),
         Kind::Unknown => cast_to_array(scalars, one.clone(), &|element| scalars.cast(element, kind)),
@@ -46,7 +45,7 @@ pub(super) fn concatenate(scalars: Scalars, kind: Kind, both: [&Term; 2]) -> Res
     });
     let a = a?;
     let b = b?;
-    if a.element() != b.element() && !(is_whole(a.element()) && is_whole(b.element())) {
+    if a.element() != b.element() && !(a.element().is_integer() && b.element().is_integer()) {
         refuse!("the elements of these arrays do not go together: cast them to one type");
     }
     let kind = a.element().max(b.element());
@@ -54,7 +53,7 @@ pub(super) fn concatenate(scalars: Scalars, kind: Kind, both: [&Term; 2]) -> Res
     Ok(Term::new(coalesce(scalars.postgresql().call("||", [a, b])?.expr, either), Kind::Array).with_elements(kind))
 }
 
-/// Returns the elements of a constant array, of its text, or of a constant list. Each takes the type of its place.
+/// Returns the elements of a constant array, array literal or JSON list, as untyped literals.
 pub(super) fn constant_elements(term: &Term) -> Result<Option<Vec<Term>>> {
     let Some(text) = term.as_text() else { return Ok(None) };
     let elements = if matches!(term.kind, Kind::Array | Kind::Json) {
@@ -70,14 +69,13 @@ pub(super) fn constant_elements(term: &Term) -> Result<Option<Vec<Term>>> {
 /// Casts a value to an array, and each of its elements by `cast`.
 pub(super) fn cast_to_array(scalars: Scalars, term: Term, cast: &dyn Fn(Term) -> Result<Term>) -> Result<Term> {
     let kind = cast(Term::null(Kind::Unknown))?.kind;
-    let is_whole = |kind| matches!(kind, Kind::Int | Kind::BigInt);
     let result = if let Some(elements) = constant_elements(&term)? {
         let typed =
             |one: Term| if term.style.element.is_some() { scalars.input(one.expr, term.element()) } else { Ok(one) };
         array(scalars, elements.into_iter().map(|one| cast(typed(one)?)).collect::<Result<_>>()?)?
     } else if term.is_null() {
         Term::null(Kind::Array)
-    } else if term.kind == Kind::Array && (is_whole(term.element()) && (is_whole(kind) || kind == Kind::Text)) {
+    } else if term.kind == Kind::Array && term.element().is_integer() && (kind.is_integer() || kind == Kind::Text) {
         term
     } else if term.element() == kind && term.postgresql_kind() != Kind::Json {
         scalars.cast(term, Kind::Array)?

@@ -1,4 +1,4 @@
-//! Calls of functions, and those functions that look at nulls or take any number of arguments.
+//! Binds function calls. Functions that handle nulls or take any number of arguments are built here, not in `scalar`.
 
 use super::array::{array, concatenate};
 use super::{Binder, Pending, simple_name};
@@ -73,8 +73,9 @@ impl Binder<'_> {
         }
         let term = self.scalar(call.name, call.arguments)?;
         if call.is_distinct || filter.is_some() || over.is_some() || call.nulls.is_some() || !call.order.is_empty() {
-            refuse!("{name} is no aggregate: put DISTINCT, FILTER, ORDER BY and OVER on the aggregate inside it");
+            refuse!("{name} is not an aggregate: put DISTINCT, FILTER, ORDER BY and OVER on the aggregate inside it");
         } else if call.name.contains([' ', ':']) {
+            // Internal overloads have a space or a colon in their name, and queries must not call them.
             return Err(unsupported(name, SEE_MANUAL));
         }
         if term.kind == Kind::Texts { self.rows_of(term) } else { Ok(term) }
@@ -198,7 +199,7 @@ impl Binder<'_> {
                 return scalars.call("format with", [pattern.clone(), array(scalars, values.to_vec())?]);
             }
             ("array_length", [list, _]) if list.postgresql_kind() == Kind::Json => {
-                refuse!("a list is no array: write jsonb_array_length(x)")
+                refuse!("a list is not an array: write jsonb_array_length(x)")
             }
             ("generate_series", [_, _, _]) if arguments.iter().all(|one| one.kind <= Kind::Int) => {
                 let series = scalars.call(name, arguments)?;
@@ -245,7 +246,7 @@ fn as_text(scalars: Scalars, term: &Term) -> Result<Expr> {
 pub(super) fn arguments(all: &[FunctionArg]) -> Result<Vec<&Sql>> {
     let plain = all.iter().map(|one| match one {
         FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Ok(expr),
-        _ => Err(unsupported(one, "give arguments by their place; for make_interval, write n * INTERVAL '1 second'")),
+        _ => Err(unsupported(one, "pass arguments by position; for make_interval, write n * INTERVAL '1 second'")),
     });
     plain.collect()
 }

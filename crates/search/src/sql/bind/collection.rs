@@ -1,4 +1,4 @@
-//! The aggregates that collect values, and the functions that give rows.
+//! Binds the aggregates that collect values, and set-returning functions.
 
 use super::array::check_flat;
 use super::call::Call;
@@ -15,7 +15,8 @@ use datafusion::logical_expr::{Expr, lit};
 use datafusion::sql::sqlparser::ast;
 
 impl Binder<'_> {
-    /// Binds `array_agg`, `string_agg` and `percentile_disc`. The engine collects entries, which begin with their order.
+    /// Binds `array_agg`, `string_agg` and `percentile_disc`. The engine collects each value as a text entry that
+    /// starts with its sort key.
     pub(super) fn collection(&mut self, call: &Call<'_>) -> Result<Term> {
         let scalars = self.scalars;
         let value = match (call.name, call.arguments.as_slice(), call.order) {
@@ -71,9 +72,8 @@ impl Binder<'_> {
 
     /// Returns `x = ANY (array)` without a join, if equal values of both have equal texts.
     pub(super) fn has_element(&self, array: &Term, value: &Term) -> Result<Option<Expr>> {
-        let is_whole = |kind| matches!(kind, Kind::Int | Kind::BigInt);
         let both = (array.element(), value.postgresql_kind());
-        if both != (Kind::Text, Kind::Text) && !(is_whole(both.0) && is_whole(both.1)) {
+        if both != (Kind::Text, Kind::Text) && !(both.0.is_integer() && both.1.is_integer()) {
             return Ok(None);
         }
         let has = self.scalars.call("has element", [array.clone(), self.scalars.output(value.clone())?])?;

@@ -153,7 +153,7 @@ impl Binder<'_> {
 
     /// Returns the values that the engine compares in place of these.
     fn keys(&self, mut terms: Vec<Term>) -> Result<Vec<Term>> {
-        // A constant in another form could never match.
+        // A column that is folded or in lower case could never equal a constant that is not, so convert constants too.
         let is_folded = terms.iter().any(is_folded);
         if is_folded || terms.iter().any(|one| self.is_lower_case(one)) {
             let convert = if is_folded { model::fold::fold } else { str::to_lowercase };
@@ -240,7 +240,7 @@ impl Binder<'_> {
         let comparison = self.compare_rows(left, op, &right)?;
         let has_null = |row: &[Term]| connect(Operator::Or, row.iter().map(|one| one.expr.clone().is_null()).collect());
         let incomplete = plan::filter(rows.plan.clone(), [has_null(&right)])?;
-        // Only a row with a null, on either side, makes it null. For one column, no pair needs to be compared.
+        // The result can be null only if a row on either side has a null. For one column, no pair needs comparing.
         let is_null = (left.len() > 1).then(|| comparison.clone().is_null());
         let by_right = self.defer(Pending::Exists(incomplete, is_null.clone()));
         let by_left = has_null(left).and(self.defer(Pending::Exists(rows.plan.clone(), is_null)));
@@ -277,14 +277,14 @@ fn is_folded(term: &Term) -> bool {
     matches!(&term.expr, Expr::ScalarFunction(call) if call.name().starts_with("fold "))
 }
 
-/// Refuses a constant beside a list or map that is no JSON, such as an element or the array `'{a,b}'`.
-/// The beginning of a list or map, and an empty text, are usual in comparisons.
+/// Refuses comparing a stored list or map with a constant that is not JSON, such as an element or the array `'{a,b}'`.
+/// A prefix of a list or map, and the empty text, are common in comparisons and allowed.
 fn check_json(terms: &[Term]) -> Result<()> {
     let is_begun = |text: &str| text.is_empty() || text.starts_with('[') || text.starts_with("{\"");
     let is_other = |text: &&str| !is_begun(text) && serde_json::from_str::<serde_json::Value>(text).is_err();
     match terms.iter().filter_map(Term::as_text).find(is_other) {
         Some(text) if terms.iter().any(|one| one.style.is_stored_json) => {
-            refuse!(r#"'{text:.80}' is no list or map: write '["a", "b"]', or 'a' = ANY (x) for an element"#)
+            refuse!(r#"'{text:.80}' is not a list or map: write '["a", "b"]', or 'a' = ANY (x) for an element"#)
         }
         _ => Ok(()),
     }

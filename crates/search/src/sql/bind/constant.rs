@@ -58,7 +58,7 @@ impl<'a> Binder<'a> {
         Ok(term)
     }
 
-    /// Notes the type of the value that stands beside a parameter without one.
+    /// Infers the type of an untyped parameter from the value that it is used with.
     pub(super) fn infer(&self, term: &Term, like: &Term) {
         if let (Some(position), Kind::Unknown) = (term.style.parameter, term.kind) {
             self.environment.inferred.lock().entry(position).or_insert(like.oid());
@@ -156,7 +156,7 @@ pub(super) fn cast(scalars: Scalars, term: Term, to: &Type) -> Result<Term> {
             let has_zone = matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone);
             let time = plain(if has_zone { Kind::Instant } else { Kind::Local })?.in_form(Form::Plain);
             let Some(digits @ ..6) = *digits else { return Ok(time) };
-            // A reading is rounded like the moment at which a clock in UTC has it.
+            // A local time is rounded as if it were an instant in UTC.
             let arguments = [Term::new(time.expr.clone(), Kind::Instant), Term::int(10_i64.pow(6 - digits as u32))];
             Ok(time.with(scalars.call("round time", arguments)?.expr))
         }

@@ -1,4 +1,4 @@
-//! Expressions.
+//! Binds value expressions.
 
 use super::array::array;
 use super::constant::cast;
@@ -79,9 +79,7 @@ impl Binder<'_> {
             }
             Sql::Subquery(query) => {
                 let Relation { plan, attributes } = self.subquery(query)?;
-                let [only] = attributes.as_slice() else {
-                    refuse!("a subquery that stands for a value has one column")
-                };
+                let [only] = attributes.as_slice() else { refuse!("a subquery used as a value must have one column") };
                 Ok(only.term.with(self.defer(Pending::Single(plan, only.term.expr.clone()))))
             }
             _ => self.keyword_call(sql),
@@ -178,6 +176,7 @@ impl Binder<'_> {
         self.once(query.to_string(), |binder| binder.query(query))
     }
 
+    /// Binds a subquery once per scope: the same text gives the same relation.
     pub(super) fn once(&mut self, text: String, bind: impl FnOnce(&mut Self) -> Result<Relation>) -> Result<Relation> {
         let relation = self.scope.subqueries.remove(&text).map_or_else(|| bind(self), Ok)?;
         self.scope.subqueries.insert(text, relation.clone());

@@ -1,4 +1,4 @@
-//! Tables and joins.
+//! Binds `FROM`: tables, table functions and joins.
 
 use super::call::arguments;
 use super::stage::Stage;
@@ -25,7 +25,7 @@ impl Binder<'_> {
         })
     }
 
-    /// `LATERAL` can refer to the attributes `before` it.
+    /// `LATERAL` can refer to the `preceding` attributes.
     fn joined(&mut self, tables: &TableWithJoins, before: &[Attribute]) -> Result<Relation> {
         let TableWithJoins { relation: first, joins } = tables;
         joins.iter().try_fold(self.factor(first, before)?, |left, join| {
@@ -235,7 +235,8 @@ fn is_nolock(hint: &Sql) -> bool {
     hint.to_string() == "nolock"
 }
 
-/// Uses the engine's own casts, through which indexes and the statistics of files can see.
+/// Returns the term for a stored column. It uses the engine's own casts, so that indexes and file statistics still
+/// apply.
 fn stored(column: Expr, field: &Field, is_legacy: bool) -> Term {
     let data_type = field.data_type();
     let kind = match data_type {

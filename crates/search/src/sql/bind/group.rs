@@ -22,7 +22,7 @@ pub(super) struct Grouping {
 }
 
 impl Binder<'_> {
-    /// Returns `None` if the rows are not grouped, as far as the clauses that are bound by now tell.
+    /// Returns `None` if the clauses that are bound so far do not group the rows.
     pub(super) fn grouping(
         &mut self,
         by: &GroupByExpr,
@@ -123,7 +123,8 @@ impl Binder<'_> {
         }
     }
 
-    /// Each row is repeated for each set, with nulls for the keys that the set lacks.
+    /// Adds the aggregation to the plan. Each row is repeated for each set, with nulls for the keys that are not in the
+    /// set.
     pub(super) fn group(&self, mut stage: Stage, Grouping { keys, sets }: &Grouping) -> Result<Stage> {
         let mut totals = Vec::new();
         let mut results = Vec::new();

@@ -44,7 +44,7 @@ pub(super) fn complete(row: &[Term]) -> Term {
     Term::new(case([(is_complete, lit(1_i64))], None), Kind::Int)
 }
 
-/// Builds a cast from others, for which it calls `any_cast`.
+/// Rewrites a legacy cast in terms of other casts, which `any_cast` binds.
 pub(super) fn cast(
     scalars: Scalars,
     term: &Term,

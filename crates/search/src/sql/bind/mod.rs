@@ -1,7 +1,8 @@
-//! Resolves the names and types of a query, and builds its plan. Syntax that no arm here names is refused.
+//! The binder: resolves the names and types of a query, and builds its plan. Syntax that no match arm handles is
+//! refused.
 //!
-//! A pattern names every member of its node, so that a member which the parser gains is a compile error. `_` is for
-//! those that only record a spelling or a position. A test keeps it so.
+//! Patterns list every field of their AST node, so that a field added by a new version of the parser is a compile
+//! error. `_` is only for fields that record a spelling or a position. A test enforces this.
 //!
 //! An aggregate, a window function or a subquery is bound to a column that no plan has yet ([`Pending`]). The clause
 //! that uses the expression then adds the operator for it ([`stage`]).
@@ -40,7 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The depth of expressions and set operations, beyond which a query is refused.
 const DEPTH_MAX: usize = 200;
-/// The column of `jsonb_array_elements_text`, for which the name of its table stands too.
+/// The column of `jsonb_array_elements_text`. The name of its table refers to this column too.
 const ELEMENT: &str = "value";
 
 #[derive(Clone)]
@@ -53,10 +54,10 @@ pub(super) struct Relation {
 #[derive(Clone)]
 pub(super) struct Attribute {
     table: Option<String>,
-    /// The table from which a subquery without a name has taken it.
+    /// The table that the column came from, if it was selected by a subquery without an alias.
     origin: Option<String>,
     pub(super) name: String,
-    /// The expression, if the query gives it no name.
+    /// The SQL text of the expression, if it has no alias.
     pub(super) text: Option<String>,
     pub(super) term: Term,
     /// Whether `USING` has merged it with another, so that only its table's name reaches it.
@@ -68,7 +69,7 @@ impl Attribute {
         Self { table: None, origin: None, name: name.into(), text: None, term, is_merged: false }
     }
 
-    /// Returns it as a column of a result.
+    /// Returns the attribute as an output column, which belongs to no table.
     fn selected(&self) -> Self {
         Self { table: None, origin: self.table.clone().or(self.origin.clone()), is_merged: false, ..self.clone() }
     }
@@ -84,7 +85,7 @@ struct Scope {
     attributes: Vec<Attribute>,
     /// The columns of the result. Later clauses may use those whose names no table has.
     aliases: Vec<Attribute>,
-    /// The aliases that win over the tables' columns at this place of `ORDER BY`.
+    /// The aliases that take precedence over the tables' columns while `ORDER BY` is bound.
     shadowing: Vec<Attribute>,
     windows: Vec<ast::NamedWindowDefinition>,
     /// The columns that are pending here, by their names.
@@ -101,7 +102,7 @@ enum Pending {
     Window(Expr),
     /// Each element of a list, in a row of its own.
     Rows(Expr),
-    /// Whether a subquery has a row that fulfils the condition.
+    /// Whether a subquery has a row that satisfies the condition.
     Exists(LogicalPlan, Option<Expr>),
     /// The value of a column in the only row of a subquery.
     Single(LogicalPlan, Expr),
@@ -110,7 +111,7 @@ enum Pending {
 struct Binder<'a> {
     environment: &'a Environment<'a>,
     whole: &'a ast::Query,
-    /// The result of [`generated::texts`], once a name was unknown.
+    /// The engine's names for expressions without an alias, with their texts. Computed only when a name is not found.
     generated: OnceCell<Vec<(String, String)>>,
     scalars: Scalars,
     names: Names,
@@ -119,7 +120,7 @@ struct Binder<'a> {
     enclosing: Vec<Scope>,
     /// The tables that `WITH` defines.
     defined: Vec<(String, Relation)>,
-    /// The columns of each use of a stored table that has a key, which is the first.
+    /// The columns of each referenced table that has a key. The key is the first column.
     keyed_rows: Vec<Vec<Term>>,
     depth: usize,
     parameters_used: usize,
@@ -146,7 +147,7 @@ pub(super) fn bind(query: &ast::Query, environment: &Environment<'_>) -> Result<
     if binder.parameters_used < environment.parameters.len() && environment.session.is_none() {
         refuse!("the query has no ${} for its last parameter; write that without quotes", environment.parameters.len());
     }
-    // A reference that no join has taken is to a column that a grouping has dropped.
+    // An outer reference that no join has resolved refers to a column that `GROUP BY` has dropped.
     outer_columns(&relation.plan)?.keys().next().map_or(Ok(relation), |name| Err(ungrouped(name)))
 }
 
@@ -183,7 +184,7 @@ impl Binder<'_> {
                 None => {}
             }
         }
-        // PostgreSQL knows none of these names, so they come last.
+        // PostgreSQL would not resolve these names, so they are tried last.
         let by_origin = self.scope.attributes.iter().map(|one| Attribute { table: one.origin.clone(), ..one.clone() });
         let others: Vec<_> = by_origin.chain(self.scope.aliases.iter().cloned()).collect();
         let generated =
@@ -220,7 +221,7 @@ impl Binder<'_> {
         Ok(Relation { plan: plan::project(plan, exprs)?, attributes })
     }
 
-    /// Replaces an expression by a new column, and returns the definition of that.
+    /// Replaces an expression by a reference to a new column, and returns that column's definition.
     fn rename(&self, expr: &mut Expr, label: &str) -> Expr {
         let name = self.names.fresh(label);
         std::mem::replace(expr, ident(&name)).alias(name)
@@ -230,7 +231,7 @@ impl Binder<'_> {
 fn find<'a>(attributes: &'a [Attribute], table: Option<&str>, name: &str) -> Result<Option<&'a Attribute>> {
     let is_named = |one: &&Attribute| one.is_in(table) && (one.name == name || one.text.as_deref() == Some(name));
     let mut found: Vec<&Attribute> = attributes.iter().filter(is_named).collect();
-    // A name that the query gives wins over one that follows from an expression.
+    // An explicit name takes precedence over one that is derived from an expression.
     if found.iter().any(|one| one.text.is_none()) {
         found.retain(|one| one.text.is_none());
     } else if found.is_empty() && table.is_none() {
@@ -257,7 +258,7 @@ fn table_name(name: &ast::ObjectName) -> Result<&str> {
     }
 }
 
-/// Refuses two definitions of a name, of which a reference would silently take one.
+/// Refuses a name that is defined twice, because a reference would silently pick one definition.
 fn check_distinct<'n>(names: impl IntoIterator<Item = &'n ast::Ident>) -> Result<()> {
     let mut seen = BTreeSet::new();
     let repeated = names.into_iter().find(|name| !seen.insert(&name.value));

@@ -42,7 +42,8 @@ impl Binder<'_> {
         let With { with_token: _, recursive, cte_tables } = with;
         check_distinct(cte_tables.iter().map(|table| &table.alias.name))?;
         for (at, table) in cte_tables.iter().enumerate() {
-            // A part that picks rows is computed once in any case, and for others the hint changes nothing.
+            // `MATERIALIZED` is ignored: a CTE that depends on row order is computed once anyway, and others give equal
+            // rows.
             let Cte { alias, query, from: None, materialized: _, closing_paren_token: _ } = table else {
                 return Err(unsupported(table, "write WITH name AS (SELECT …)"));
             };

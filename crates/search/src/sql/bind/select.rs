@@ -93,7 +93,7 @@ impl Binder<'_> {
         } else if is_distinct {
             plan = self.without_duplicates(plan, &mut items, &mut order)?;
         }
-        // The result of the whole query has moments in place of timestamps, except on the port.
+        // The outermost query returns instants instead of local times, except on the PostgreSQL port.
         if self.enclosing.len() == 1 && self.depth == 1 && self.environment.session.is_none() {
             items.iter_mut().for_each(|item| item.term = undo_reading(item.term.clone()));
         }
@@ -187,7 +187,8 @@ impl Binder<'_> {
         tail.order.iter().map(sort).collect()
     }
 
-    /// Keeps a row of each group in memory, where a sort would keep all. Of rows that tie, each column takes the first.
+    /// Plans `DISTINCT ON` as an aggregation, which holds one row per group in memory, where a sort would hold all
+    /// rows. If rows tie, every column comes from the first of them.
     fn first_rows(&self, plan: LogicalPlan, mut keys: Vec<Expr>, order: &[SortExpr]) -> Result<LogicalPlan> {
         let mut order: Vec<SortExpr> = order.iter().filter(|one| !keys.contains(&one.expr)).cloned().collect();
         let computed = keys.iter_mut().chain(order.iter_mut().map(|one| &mut one.expr));

@@ -16,12 +16,12 @@ use std::mem::take;
 #[derive(Clone)]
 pub(super) struct Stage {
     pub(super) plan: LogicalPlan,
-    /// The plan without what was added here, from which subqueries take their domain.
+    /// The plan before any pending columns were added. Correlated subqueries take their domain from it.
     base: LogicalPlan,
-    /// Expressions, and those that have their values in the plan.
+    /// Expressions that the plan already computes, each with the expression that reads its value.
     pub(super) computed: Vec<(Expr, Expr)>,
     pub(super) allows_windows: bool,
-    /// The lists whose elements are to become rows, each with the name of its column. `None` where there can be none.
+    /// The lists to unnest, each with the name of its column. `None` in clauses that allow no set-returning function.
     pub(super) lists: Option<Vec<(Expr, String)>>,
 }
 
@@ -41,7 +41,7 @@ impl Stage {
 }
 
 impl Binder<'_> {
-    /// Returns an expression over the columns of the stage, to which it adds those that are missing.
+    /// Rewrites an expression over the columns of the input, and adds operators for the pending columns that it uses.
     pub(super) fn provide(&self, stage: &mut Stage, expr: Expr) -> Result<Expr> {
         self.provide_beside(stage, expr, &LogicalPlan::default())
     }
@@ -144,7 +144,7 @@ impl Binder<'_> {
     }
 }
 
-/// Adds the column `mark`, which says whether a row has a partner.
+/// Adds the column `mark`, which says whether a row has a match in the subquery.
 fn mark(rows: LogicalPlan, partners: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
     if !conditions.is_empty() {
         return plan::join(rows, JoinType::LeftMark, partners, conditions);

@@ -67,7 +67,7 @@ impl Binder<'_> {
         }))
     }
 
-    /// Returns the column of one of the engine's functions over a window.
+    /// Registers a call of one of the engine's functions over a window, and returns the pending column of its result.
     pub(super) fn over(
         &mut self,
         fun: WindowFunctionDefinition,

@@ -5,7 +5,7 @@ use super::values::{Elements, Outcome};
 use datafusion::arrow::array::{ArrayRef, AsArray as _};
 use model::sql::array::{parse, print};
 
-pub(in crate::sql) const NO_ARRAY: &str = "a text is no array of one dimension: write ARRAY['a', 'b'] or '{a,b}'";
+pub(in crate::sql) const NO_ARRAY: &str = "a text is not a one-dimensional array: write ARRAY['a', 'b'] or '{a,b}'";
 
 overloads! { _;
     "||"(a: Array, b: Array) -> Array = [a, b].concat();
@@ -17,23 +17,25 @@ overloads! { _;
     "string_to_array"(a: Text, separator: Text) -> Array = split(a, separator);
     "unnest"(a: Array) -> Texts = a;
     "generate_subscripts"(a: Array, dimension: BigInt) -> Texts =
-        (1..=a.len()).filter(|_| dimension == 1).map(|at| Some(at.to_string())).collect::<Elements>();
-    "places of"(all: Texts) -> Texts = (0..all.len()).map(|at| Some(format!("{at:010}"))).collect::<Elements>();
+        (1..=a.len()).filter(|_| dimension == 1).map(|index| Some(index.to_string())).collect::<Elements>();
+    "places of"(list: Texts) -> Texts =
+        (0..list.len()).map(|index| Some(format!("{index:010}"))).collect::<Elements>();
     "element of"(a: Array, index: BigInt) -> Text =
-        usize::try_from(index.saturating_sub(1)).ok().and_then(|at| a.into_iter().nth(at)).flatten();
-    "has element"(a: Array, wanted: Text) -> Bool =
-        Some(a.contains(&Some(wanted.to_owned()))).filter(|has| *has || !a.contains(&None));
+        usize::try_from(index.saturating_sub(1)).ok().and_then(|offset| a.into_iter().nth(offset)).flatten();
+    "has element"(a: Array, element: Text) -> Bool =
+        Some(a.contains(&Some(element.to_owned()))).filter(|is_found| *is_found || !a.contains(&None));
     "as element"(a: Text) -> Text = serde_json::Value::from(a).to_string();
-    "as list"(a: Array, is_bare: Bool) -> Text = list(a, is_bare);
+    "as list"(a: Array, is_unquoted: Bool) -> Text = list(a, is_unquoted);
     "::"(a: Text) -> Array = parse(a).ok_or(NO_ARRAY)?;
     "::"(a: Array) -> Text = print(&a);
 
     "as entry"(order: Text, separator: Text, value: Text) -> Text =
         format!("{order} {} {separator}{value}", separator.len());
-    "array of"(all: Texts) -> Array =
-        Some(sorted(&all).map(|one| Some(one?.1.to_owned())).collect::<Elements>()).filter(|all| !all.is_empty());
-    "string of"(all: Texts) -> Text = join(&all);
-    "percentile among"(all: Texts, fraction: Float) -> Text = percentile(&all, fraction)?;
+    "array of"(entries: Texts) -> Array =
+        Some(sorted(&entries).map(|entry| Some(entry?.1.to_owned())).collect::<Elements>())
+            .filter(|elements| !elements.is_empty());
+    "string of"(entries: Texts) -> Text = join(&entries);
+    "percentile among"(entries: Texts, fraction: Float) -> Text = percentile(&entries, fraction)?;
 }
 
 fn split(text: &str, separator: &str) -> Elements {
@@ -44,7 +46,7 @@ fn split(text: &str, separator: &str) -> Elements {
     }
 }
 
-/// Writes an array as a list in JSON. Numbers, booleans, lists and maps are bare: they have no quotes.
+/// Writes an array as a JSON list. Numbers, booleans, lists and maps are written without quotes.
 fn list(elements: Elements, is_bare: bool) -> String {
     let element = |element: Option<String>| match element {
         Some(text) if is_bare && ["t", "f"].contains(&text.as_str()) => (text == "t").to_string(),

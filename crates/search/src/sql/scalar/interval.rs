@@ -1,4 +1,4 @@
-//! Intervals. Months, days and time stay apart, but compare as if a month had 30 days of 24 hours.
+//! Intervals. Months, days and time are stored separately, but compare as if a month had 30 days of 24 hours.
 
 use super::kernel::overloads;
 use super::numeric::{Exact, divisor};
@@ -184,7 +184,7 @@ impl Span {
         parts.join(" ")
     }
 
-    /// Returns the form that results have.
+    /// Formats the interval as results of the HTTP API show it, such as `1 days 2 hours`.
     pub(super) fn words(self) -> String {
         let Self { months, days, micros } = self;
         let counts = [(months, "mons"), (days, "days"), (micros / HOUR, "hours"), (micros % HOUR / MINUTE, "mins")];
@@ -197,7 +197,7 @@ impl Span {
     }
 }
 
-/// Returns the usual name of a unit.
+/// Returns the canonical name of a unit: singular, in lower case and not abbreviated.
 pub(super) fn unit(name: &str) -> String {
     let name = name.to_ascii_lowercase();
     let singular = if name.len() > 2 { name.strip_suffix('s').unwrap_or(&name) } else { &name };

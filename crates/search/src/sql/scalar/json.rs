@@ -4,7 +4,7 @@ use super::kernel::overloads;
 use super::values::{Elements, Outcome};
 use serde_json::Value;
 
-const NO_LIST: &str = "a value is no list: test it with jsonb_typeof(x) = 'array'";
+const NO_LIST: &str = "a value is not a list: test it with jsonb_typeof(x) = 'array'";
 
 overloads! { _;
     "->"(a: Json, name: Text) -> Json = parse(a)?.get(name).map(print);
@@ -20,13 +20,13 @@ overloads! { _;
     "jsonb_array_elements_text" | "unnest"(a: Json) -> Texts =
         parse(a)?.as_array().ok_or(NO_LIST)?.iter().map(text).collect::<Elements>();
     "jsonb_object_keys"(a: Json) -> Texts =
-        parse(a)?.as_object().ok_or("a value is no map")?.keys().cloned().map(Some).collect::<Elements>();
+        parse(a)?.as_object().ok_or("a value is not a map")?.keys().cloned().map(Some).collect::<Elements>();
     "as canonical"(a: Text) -> Text = parse(a).map_or_else(|_| a.to_owned(), |a| print(&a));
     "::"(a: Text) -> Json = print(&parse(a)?);
 }
 
 fn parse(json: &str) -> Outcome<Value> {
-    serde_json::from_str(json).map_err(|_| "a text is no JSON: take a member as a text with ->>")
+    serde_json::from_str(json).map_err(|_| "a text is not valid JSON: take a member as a text with ->>")
 }
 
 fn element(value: &Value, index: i64) -> Option<&Value> {
@@ -74,7 +74,7 @@ fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// Only the outermost list also contains its single values.
+/// Implements `@>`. As in PostgreSQL, only the outermost list also contains its scalar elements.
 fn has(whole: &Value, part: &Value) -> bool {
     match whole {
         Value::Array(all) if !part.is_array() && !part.is_object() => all.iter().any(|one| contains(one, part)),

@@ -50,7 +50,7 @@ pub(in crate::sql) struct Kernel {
     zone: Tz,
     /// Whether an error gives null, as in `TRY_CAST`.
     is_lenient: bool,
-    /// The engine takes two keys of a join for one if they print alike.
+    /// Unique for each overload, dialect and zone, because the engine merges join keys that print alike.
     name: String,
 }
 
@@ -61,7 +61,8 @@ impl Kernel {
         Self { overload, dialect, zone, is_lenient, name }
     }
 
-    /// Builds the call, or its value if the arguments are constants. An error waits until a row gets there.
+    /// Builds the call, or its value if the arguments are constants. An error is deferred until a row evaluates the
+    /// call.
     pub(super) fn call(self, arguments: Vec<Expr>) -> Expr {
         match self.fold(&arguments) {
             Some(Ok(value)) => lit(value),
@@ -87,7 +88,7 @@ impl Kernel {
                 return outcome;
             }
         }
-        Ok(ScalarValue::try_new_null(&self.overload.result.data_type()).expect("each of these types has a null"))
+        Ok(ScalarValue::try_new_null(&self.overload.result.data_type()).expect("every SQL type has a null value"))
     }
 
     /// Returns the overload that an expression calls, with its arguments.

@@ -27,7 +27,7 @@ overloads! { zone;
 
     "lower"(a: Text) -> Text = a.to_lowercase();
     "upper"(a: Text) -> Text = a.to_uppercase();
-    "::"(a: Bytes) -> Text = String::from_utf8(a.to_vec()).map_err(|_| "bytes are no text in UTF-8")?;
+    "::"(a: Bytes) -> Text = String::from_utf8(a.to_vec()).map_err(|_| "bytes are not valid UTF-8")?;
     "::"(a: Text) -> Bytes = a.as_bytes().to_vec();
     "like pattern"(like: Text, escape: Text) -> Text = pattern::like_pattern(like, escape.chars().next())
         .or_else(|_| pattern::like_pattern(&[like, escape].concat(), escape.chars().next()))?;
@@ -36,7 +36,8 @@ overloads! { zone;
     "regexp_replace"(a: Text, pattern: Text, new: Text, flags: Text) -> Text = replace(a, pattern, new, flags)?;
 
     "-"(a: Instant, b: Instant) -> Interval = Span::of_micros(a.saturating_sub(b));
-    "total of"(part: Text, a: Interval) -> Int = a.length() / length_of(&interval::unit(part))?;
+    "total of"(part: Text, a: Interval) -> Int =
+        a.length() / length_of(&interval::unit(part))?;
     "date_bin"(stride: Interval, a: Instant, origin: Instant) -> Instant =
         time::bin_by_clock(stride, a, time::local(origin, zone)?, zone)?;
     "date_bin"(stride: Interval, a: Time) -> Time = time::bin(stride, a, 0)?;

@@ -1,6 +1,6 @@
 //! The types and zones of calls in the legacy dialect.
 //!
-//! The dialect has no readings of a clock. Every time is a moment, and its style names the zone in which it is shown.
+//! The dialect has no local timestamps. Every time is an instant, and its style names the zone in which it is shown.
 
 use super::{Scalars, interval};
 use crate::sql::refusal::refuse;
@@ -40,7 +40,7 @@ impl Scalars {
         if term.kind == Kind::Local && term.style.form == Form::Date {
             term = self.cast(term, Kind::Date)?;
         } else if term.kind == Kind::Local && arguments.iter().any(|one| one.kind == Kind::Interval) {
-            // Hours are added to the moment of midnight, also on a day on which the clock changes.
+            // Hours are added to the instant of midnight, even on a day on which daylight saving time starts or ends.
             let moment = |one: &Term| self.cast(one.clone(), one.kind.max(Kind::Instant));
             term = self.resolve(name, &arguments.iter().map(moment).collect::<Result<Vec<_>>>()?)?;
         } else if term.kind == Kind::Local {
@@ -52,7 +52,7 @@ impl Scalars {
         Ok(term)
     }
 
-    /// A moment stays the same. A text or a date is read in that zone.
+    /// An instant stays the same. A text or a date is interpreted in that zone.
     fn at_time_zone(self, name: &Term, time: &Term) -> Result<Term> {
         let name = name.as_text().map(|name| if name.eq_ignore_ascii_case("utc") { "UTC" } else { name });
         let Some(zone) = name.and_then(|name| name.parse().ok()) else {

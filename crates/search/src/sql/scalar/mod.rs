@@ -1,4 +1,4 @@
-//! Functions, operators and casts with PostgreSQL's meaning. Every conversion between types is decided here.
+//! Functions, operators and casts with PostgreSQL's semantics. Every conversion between types is decided here.
 
 mod array;
 mod catalog;
@@ -30,7 +30,7 @@ pub(super) use interval::Span;
 pub(super) use kernel::{Kernel, Overload};
 pub(super) use text::KEYWORDS;
 
-/// The functions of texts that PostgreSQL has for bytes too, with another result than for their digits.
+/// The text functions that PostgreSQL also defines for `bytea`. Casting bytes to text first would give another result.
 const BY_POSITION: [&str; 8] = ["btrim", "length", "ltrim", "overlay", "rtrim", "strpos", "substr", "substring"];
 
 pub(super) fn overloads() -> impl Iterator<Item = &'static Overload> {
@@ -56,7 +56,7 @@ impl Scalars {
         self.dialect == Dialect::Legacy
     }
 
-    /// Returns the builder for a form that has PostgreSQL's meaning in both dialects.
+    /// Returns the builder for syntax that has PostgreSQL's semantics in both dialects.
     pub(super) fn postgresql(self) -> Self {
         Self { dialect: Dialect::Postgresql, ..self }
     }
@@ -139,7 +139,7 @@ impl Scalars {
                     self.cast(self.cast(term, Kind::BigInt)?, kind)
                 }
                 (Kind::Numeric, Kind::Bool) => self.cast(self.cast(term, Kind::Float)?, kind),
-                (_, Kind::Bool) => refuse!("{} is no condition: compare it with a value", term.kind.name()),
+                (_, Kind::Bool) => refuse!("{} is not a condition: compare it with a value", term.kind.name()),
                 (Kind::BigInt, Kind::Local | Kind::Instant)
                     if term.style.form == Form::Parameter && term.as_int().is_some_and(time::may_be_millis) =>
                 {
@@ -172,7 +172,8 @@ impl Scalars {
             .collect()
     }
 
-    /// Converts values of which a result is one. If there is a text among them, all become texts.
+    /// Converts alternatives, such as the branches of `CASE`, to one type. If there is a text among them, all become
+    /// texts.
     pub(super) fn alike(self, terms: Vec<Term>) -> Result<Vec<Term>> {
         let terms = self.exact_beside_decimals(terms, |_| true)?;
         let kinds = || terms.iter().map(|one| one.kind);
@@ -194,7 +195,7 @@ impl Scalars {
         Ok(terms.into_iter().map(|one| Term { style, ..one }).collect())
     }
 
-    /// Returns the moment at which a timestamp's own clock had that reading, and the zone of that clock.
+    /// Converts a timestamp to an instant in the timestamp's own zone, and returns the builder for that zone.
     pub(super) fn moment(self, term: Term) -> Result<(Term, Self)> {
         let there = Self { zone: term.style.zone.unwrap_or(self.zone), ..self };
         Ok((there.cast(undo_reading(term), Kind::Instant)?, there))
@@ -240,7 +241,7 @@ impl Scalars {
     }
 }
 
-/// Undoes a conversion to a timestamp, which would not tell the two passes of a repeated hour apart.
+/// Undoes a conversion from an instant to local time, which is ambiguous in the hour that daylight saving time repeats.
 pub(super) fn undo_reading(term: Term) -> Term {
     match Kernel::called(&term.expr) {
         Some((Overload { parameters: [.., Kind::Instant], result: Kind::Local, .. }, [zone @ .., moment]))
@@ -274,7 +275,8 @@ fn common(kinds: impl Iterator<Item = Kind>) -> Result<Kind> {
     })
 }
 
-/// Costs up to 3 rank conversions as PostgreSQL does. Higher ones are conversions for which it demands a cast.
+/// Returns the cost of converting the arguments, or `None` if they do not fit. Costs up to 3 rank conversions as
+/// PostgreSQL does. Higher ones are conversions for which it demands a cast.
 fn call_cost(kinds: &[Kind], overload: &Overload) -> Option<u32> {
     use Kind::{BigInt, Date, Float, Instant, Interval, Json, Local, Numeric, Text, Unknown};
     let is_function = overload.names[0].starts_with(char::is_alphabetic);

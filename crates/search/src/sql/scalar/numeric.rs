@@ -12,13 +12,13 @@ use datafusion::common::ScalarValue;
 use std::sync::LazyLock;
 
 const BY_ZERO: &str = "division by zero: write x / nullif(y, 0)";
-const NO_NUMBER: &str = "a text is no number of that type: TRY_CAST gives NULL for such texts";
+const NO_NUMBER: &str = "a text is not a valid number of that type: TRY_CAST gives NULL for such texts";
 const UNDEFINED: &str = "a root, power or logarithm is not defined for a number: leave it out with CASE";
 const NO_AMOUNT: &str = "an amount is out of range for a float, which would lose cents: write (…)::numeric around it";
 /// All powers of ten that fit.
 static TENS: LazyLock<[i256; 77]> = LazyLock::new(|| std::array::from_fn(|n| i256::from(10).wrapping_pow(n as u32)));
 const ONE: i256 = i256::from_i128(10_i128.pow(SCALE as u32));
-/// The bound of a numeric, which has up to 39 whole digits, and that of a summand, of which billions must fit.
+/// The bound of a numeric, which has up to 39 integer digits, and that of a summand, so that billions can be added.
 const LIMIT: i256 = i256::from_parts(0, 1 << 123);
 const SUMMAND_LIMIT: i256 = i256::from_parts(0, 1 << 94);
 
@@ -53,7 +53,7 @@ overloads! { _;
     "power" | "pow" | "^"(a: Numeric, b: Numeric) -> Numeric = a.power(b)?;
     "sqrt"(a: Numeric) -> Numeric = Exact::of(&a.big().sqrt().ok_or(UNDEFINED)?)?;
     "as summand"(a: Numeric) -> Numeric = (a.0.wrapping_abs() < SUMMAND_LIMIT).then_some(a).ok_or(OUT_OF_RANGE)?;
-    "with digits"(a: Numeric, whole: BigInt) -> Numeric = a.with_whole_digits(whole)?;
+    "with digits"(a: Numeric, digits: BigInt) -> Numeric = a.with_whole_digits(digits)?;
     "with bits"(a: BigInt, bits: BigInt) -> BigInt =
         matches!(a >> (bits - 1), 0 | -1).then_some(a).ok_or(OUT_OF_RANGE)?;
 
@@ -81,7 +81,7 @@ overloads! { _;
     "as real"(a: Float) -> Float = f64::from(a as f32);
     "to_char"(a: Numeric, pattern: Text) -> Text = a.format(&NumberPattern::parse(pattern)?)?;
     "to_char"(a: Float, pattern: Text) -> Text = format_float(a, &NumberPattern::parse(pattern)?)?;
-    "percentile of"(all: Floats, fraction: Float) -> Float = percentile(&all, fraction)?;
+    "percentile of"(floats: Floats, fraction: Float) -> Float = percentile(&floats, fraction)?;
     "is single"(rows: BigInt) -> Bool =
         (rows < 2).then_some(true).ok_or("a subquery for one value has several rows: add LIMIT 1, or use IN")?;
 
@@ -128,7 +128,7 @@ impl Exact {
     }
 
     fn parse(text: &str) -> Outcome<Self> {
-        // The library also takes underscores, and an exponent that costs minutes.
+        // `BigDecimal` also accepts underscores, and exponents so large that rescaling takes minutes.
         text.trim().parse::<f64>().map_err(|_| NO_NUMBER)?;
         let number: BigDecimal = text.trim().parse().map_err(|_| NO_NUMBER)?;
         if number.fractional_digit_count().unsigned_abs() > 1_000 { Err(OUT_OF_RANGE) } else { Self::of(&number) }
@@ -162,7 +162,7 @@ impl Exact {
         BigDecimal::new(wide(self.0), SCALE.into())
     }
 
-    /// Returns the number in units of 10^-`scale`, unless it has more digits. Most have few, and need no `big`.
+    /// Returns the number in units of 10^-`scale`, unless it has more digits. This fast path avoids `BigDecimal`.
     fn units(self, scale: i64) -> Option<i256> {
         Some(self.0 / step(scale)).filter(|units| units.wrapping_mul(step(scale)) == self.0)
     }
@@ -175,7 +175,7 @@ impl Exact {
         }
     }
 
-    /// Returns the nearest float, unless that is written with other cents.
+    /// Returns the nearest float, unless that differs by half a cent or more.
     fn amount(self) -> Outcome<f64> {
         let float = self.float();
         let is_near = |written: Self| (written.0 - self.0).wrapping_abs() < step(2) >> 1_u8;
@@ -275,7 +275,7 @@ fn defined(result: f64) -> Outcome<f64> {
     if result.is_nan() { Err(UNDEFINED) } else { Ok(result) }
 }
 
-/// PostgreSQL would cut the pattern after the digits that a float has for certain.
+/// Refuses more than the 15 significant digits of a float, after which PostgreSQL would cut the pattern.
 fn format_float(number: f64, pattern: &NumberPattern) -> Outcome<String> {
     let text = format!("{number:.scale$}", scale = pattern.scale());
     let fits = text.bytes().filter(u8::is_ascii_digit).count() <= f64::DIGITS as usize;
@@ -323,17 +323,21 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(5_000))]
 
-        /// The generated queries have few digits.
+        /// Covers long numbers, which the generated queries do not have.
         #[test]
-        fn numbers_of_any_length_agree_with_the_library(a in numbers(), b in numbers(), digits in -45..40_i64) {
+        fn numbers_of_any_length_agree_with_the_library(
+            a in numbers(), b in numbers(), digits in -45..40_i64
+        ) {
             let nearest = |number: BigDecimal, scale| number.with_scale_round(scale, RoundingMode::HalfUp);
             prop_assert_eq!(a.multiply(b), Exact::of(&nearest(a.big() * b.big(), SCALE.into())));
-            prop_assert_eq!(a.round(digits, RoundingMode::HalfUp), Exact::of(&nearest(a.big(), digits)));
+            let rounded = Exact::of(&nearest(a.big(), digits));
+            prop_assert_eq!(a.round(digits, RoundingMode::HalfUp), rounded);
             prop_assert_eq!(Ok(a.float()), a.big().to_string().parse());
             if divisor(b).is_ok() {
                 let exact = a.big() / b.big();
                 let mut scales = (15 - exact.order_of_magnitude()).clamp(0, SCALE.into())..=SCALE.into();
-                prop_assert!(scales.any(|scale| a.divide(b) == Exact::of(&nearest(exact.clone(), scale))));
+                let quotient = a.divide(b);
+                prop_assert!(scales.any(|scale| quotient == Exact::of(&nearest(exact.clone(), scale))));
             }
         }
     }

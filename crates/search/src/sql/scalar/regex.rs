@@ -1,8 +1,8 @@
 //! Regular expressions that match as in PostgreSQL.
 //!
-//! The library prefers the first alternative. PostgreSQL takes the longest of the matches that begin first, or the
-//! shortest if the first quantifier is lazy. It then divides the match among the parts of the pattern, from left to
-//! right and by the same rule. So the library is only asked which texts a pattern or a part of it can match.
+//! The library, `regex_automata`, prefers the first alternative. PostgreSQL takes the longest of the leftmost matches,
+//! or the shortest if the first quantifier is lazy. It then divides the match among the parts of the pattern, from left
+//! to right and by the same rule. So the library only decides which texts a pattern, or a part of it, can match.
 
 use super::values::Outcome;
 use model::sql::Dialect;
@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::str::Chars;
 
-/// The number of compiled patterns that are kept, and of the parts of each. All are dropped when there are more.
+/// The size of the cache of compiled patterns, and of each pattern's cache of parts. A full cache is cleared.
 const PATTERNS_MAX: usize = 64;
 const NO_REGEX: &str = "a regular expression is invalid, or has look-around or back references: write it without";
 const NO_CLASS: &str = "a regular expression has an unknown [:class:], or [.x.] or [=x=]: list the characters";
@@ -41,7 +41,7 @@ pub(super) struct Regex {
     pub(super) first: meta::Regex,
     /// `None` if a group has flags. PostgreSQL lacks these, so the library decides.
     tree: Option<Ast>,
-    /// The pattern and its parts, compiled to find the last place at which they can end.
+    /// The pattern and its parts, compiled to find the last offset at which they can end.
     parts: RefCell<BTreeMap<String, meta::Regex>>,
 }
 
@@ -125,7 +125,7 @@ impl Regex {
         division.divide(tree, found).map(|()| division.groups)
     }
 
-    /// Returns the last place at which a part can end, or the first if the input asks for the earliest.
+    /// Returns the last offset at which a part can end, or the first if the input asks for the earliest.
     fn end(&self, part: &str, input: Input<'_>) -> Outcome<Option<usize>> {
         let mut parts = self.parts.borrow_mut();
         if !parts.contains_key(part) {
@@ -145,7 +145,7 @@ impl Regex {
     }
 }
 
-/// The division of a match among the groups of its pattern.
+/// Divides a match among the capture groups of its pattern.
 struct Division<'r, 't> {
     regex: &'r Regex,
     text: &'t str,
@@ -196,7 +196,7 @@ impl<'r> Division<'r, '_> {
         Ok(())
     }
 
-    /// The groups are those of the last round.
+    /// The groups capture the last iteration.
     fn repetition(&mut self, repetition: &ast::Repetition, lazy: Option<bool>, mut range: Range<usize>) -> Outcome<()> {
         let (least, most) = match repetition.op.kind {
             RepetitionKind::ZeroOrOne => (0, Some(1)),
@@ -230,7 +230,8 @@ impl<'r> Division<'r, '_> {
         self.divide(body, range)
     }
 
-    /// Returns the place from `first` on at which two parts meet: the earliest if the left one is lazy, else the last.
+    /// Returns the offset, from `earliest` on, at which two parts meet: the first if the left part is lazy, else the
+    /// last.
     fn split(&self, parts: [&str; 2], lazy: Option<bool>, range: Range<usize>, first: usize) -> Outcome<usize> {
         let last = self.regex.end(parts[0], Input::new(self.text).range(range.clone()))?.ok_or(NO_REGEX)?;
         let mut places = (first..=last).filter(|at| self.text.is_char_boundary(*at));

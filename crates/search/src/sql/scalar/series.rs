@@ -13,13 +13,17 @@ const TOO_LONG: &str =
 
 overloads! { zone;
     "generate_series"(first: BigInt, last: BigInt, step: BigInt) -> Texts =
-        series((first, last), step.cmp(&0), |at| at.checked_add(step), |at| Ok(at.to_string()))?;
+        series((first, last), step.cmp(&0), |n| n.checked_add(step), |n| Ok(n.to_string()))?;
     "generate_series"(first: Numeric, last: Numeric, step: Numeric) -> Texts =
-        series((first, last), step.cmp(&Exact::default()), |at| at.plus(step), |at| Ok(at.text()))?;
-    "generate_series"(first: Instant, last: Instant, step: Interval) -> Texts =
-        series((first, last), direction(step), |at| add(at, step, Some(zone)).ok(), |at| instant_text(at, zone))?;
+        series((first, last), step.cmp(&Exact::default()), |n| n.plus(step), |n| Ok(n.text()))?;
+    "generate_series"(first: Instant, last: Instant, step: Interval) -> Texts = series(
+        (first, last),
+        direction(step),
+        |t| add(t, step, Some(zone)).ok(),
+        |t| instant_text(t, zone),
+    )?;
     "generate_series"(first: Local, last: Local, step: Interval) -> Texts =
-        series((first, last), direction(step), |at| add(at, step, None).ok(), local_text)?;
+        series((first, last), direction(step), |t| add(t, step, None).ok(), local_text)?;
 }
 
 fn direction(step: Span) -> Ordering {

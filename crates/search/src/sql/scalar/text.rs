@@ -1,4 +1,4 @@
-//! Texts. Positions count characters from 1.
+//! Text functions. Positions count characters from 1.
 
 use super::kernel::overloads;
 use super::values::{Elements, Outcome};
@@ -43,7 +43,8 @@ overloads! { _;
     "overlay"(a: Text, b: Text, from: BigInt, count: BigInt) -> Text =
         substring(a, 0, from.saturating_sub(1))? + b + &slice(a, (from - 1).saturating_add(count), i64::MAX);
     "split_part"(a: Text, separator: Text, number: BigInt) -> Text = split_part(a, separator, number)?.to_owned();
-    "strpos" | "instr" | "position"(a: Text, b: Text) -> Int = a.find(b).map_or(0, |at| length(&a[..at]) + 1);
+    "strpos" | "instr" | "position"(a: Text, b: Text) -> Int =
+        a.find(b).map_or(0, |offset| length(&a[..offset]) + 1);
     "starts_with" | "^@"(a: Text, b: Text) -> Bool = a.starts_with(b);
     "ends_with"(a: Text, b: Text) -> Bool = a.ends_with(b);
     "contains"(a: Text, b: Text) -> Bool = a.contains(b);
@@ -58,7 +59,7 @@ overloads! { _;
     "::"(a: Text) -> Bytes = match a.strip_prefix("\\x") {
         Some(digits) => hex::decode(digits).ok(),
         None => (!a.contains('\\')).then(|| a.into()),
-    }.ok_or("a text is no bytes: write them as '\\x00ff'")?;
+    }.ok_or("a text is not valid bytea: write bytes as '\\x00ff'")?;
 }
 
 fn length(text: &str) -> i64 {
@@ -116,7 +117,7 @@ fn quote_name(name: &str) -> String {
 
 fn format(pattern: &str, values: Elements) -> Outcome<String> {
     let mut values = values.into_iter();
-    let mut next = || values.next().ok_or("format has more places in its pattern than values");
+    let mut next = || values.next().ok_or("format has more placeholders in its pattern than values");
     let mut letters = pattern.chars();
     let mut result = String::new();
     while let Some(letter) = letters.next() {

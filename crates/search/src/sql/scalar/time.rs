@@ -1,4 +1,4 @@
-//! Dates and times. Days and months follow the clock of the query's zone; all values are in microseconds.
+//! Dates and times. Days and months follow the local time of the query's zone; times are in microseconds.
 
 use super::interval::{DAY, HOUR, MINUTE, NO_UNIT, SECOND, Span, clock_text, micros_of, parse_clock, unit};
 use super::kernel::overloads;
@@ -50,19 +50,24 @@ overloads! { zone;
     "extract"(part: Text, a: Date) -> Numeric = extract(part, midnight(a)?, midnight(a)?)?;
     "extract"(part: Text, a: Time) -> Numeric = extract_clock(&unit(part), a)?;
     "date_trunc" | "datetrunc"(part: Text, a: Instant) -> Instant = truncate_in(&unit(part), a, zone)?;
-    "date_trunc"(part: Text, a: Instant, name: Text) -> Instant = truncate_in(&unit(part), a, named_zone(name)?)?;
+    "date_trunc"(part: Text, a: Instant, name: Text) -> Instant =
+        truncate_in(&unit(part), a, named_zone(name)?)?;
     "date_trunc" | "datetrunc"(part: Text, a: Local) -> Local = truncate(&unit(part), a)?;
     "date_trunc"(part: Text, a: Time) -> Time = a - a % micros_of(&unit(part)).ok_or(NO_UNIT)?;
     "date_bin"(stride: Interval, a: Instant) -> Instant = bin_by_clock(stride, a, 0, zone)?;
     "date_bin"(stride: Interval, a: Local) -> Local = bin(stride, a, 0)?;
-    "date_bin"(stride: Interval, a: Instant, origin: Instant) -> Instant =
-        if stride.months == 0 { bin(stride, a, origin)? } else { bin_by_clock(stride, a, local(origin, zone)?, zone)? };
+    "date_bin"(stride: Interval, a: Instant, origin: Instant) -> Instant = if stride.months == 0 {
+        bin(stride, a, origin)?
+    } else {
+        bin_by_clock(stride, a, local(origin, zone)?, zone)?
+    };
     "date_bin"(stride: Interval, a: Local, origin: Local) -> Local = bin(stride, a, origin)?;
     "make_date"(year: BigInt, month: BigInt, day: BigInt) -> Date = date_of(make_date(year, month, day)?)?;
     "to_timestamp" | "from_unixtime"(seconds: Float) -> Instant = from_seconds(seconds)?;
     "to_timestamp_millis"(millis: BigInt) -> Instant = checked(millis.saturating_mul(1_000))?;
     "to_timestamp" | "to_timestamp_millis"(a: Instant) -> Instant = a;
-    "to_timestamp" | "to_timestamp_millis"(a: Text, pattern: Text) -> Instant = scan(a, pattern)?.instant(zone)?;
+    "to_timestamp" | "to_timestamp_millis"(a: Text, pattern: Text) -> Instant =
+        scan(a, pattern)?.instant(zone)?;
     "to_date"(a: Text, pattern: Text) -> Date = date_of(scan(a, pattern)?.local)?;
     "to_unixtime"(a: Instant) -> BigInt = a / SECOND;
     "to_char" | "date_format"(a: Instant, pattern: Text) -> Text = if is_strftime(pattern) {
@@ -70,8 +75,11 @@ overloads! { zone;
     } else {
         format(fields(local(a, zone)?, offset(a, zone)?)?, pattern)?
     };
-    "to_char" | "date_format"(a: Local, pattern: Text) -> Text =
-        if is_strftime(pattern) { Some(print(civil(a)?.format(pattern))?) } else { format(fields(a, 0)?, pattern)? };
+    "to_char" | "date_format"(a: Local, pattern: Text) -> Text = if is_strftime(pattern) {
+        Some(print(civil(a)?.format(pattern))?)
+    } else {
+        format(fields(a, 0)?, pattern)?
+    };
     "to_char" | "date_format"(a: Time, pattern: Text) -> Text = if is_strftime(pattern) {
         Some(print(civil(a)?.time().format(pattern))?)
     } else {
@@ -84,7 +92,8 @@ overloads! { zone;
     "::"(a: Date) -> Local = midnight(a)?;
     "::"(a: Date) -> Instant = instant(midnight(a)?, zone)?;
     "::"(a: Date) -> Text = civil(midnight(a)?)?.date().to_string();
-    "::"(days: BigInt) -> Date = (days < END_DAYS).then(|| date_of(days.saturating_mul(DAY))).ok_or(NO_DAYS)??;
+    "::"(days: BigInt) -> Date =
+        (days < END_DAYS).then(|| date_of(days.saturating_mul(DAY))).ok_or(NO_DAYS)??;
     "::"(a: Date) -> BigInt = i64::from(a);
     "::"(a: Local) -> Date = date_of(a)?;
     "::"(a: Local) -> Time = a.rem_euclid(DAY);
@@ -140,7 +149,7 @@ pub(super) fn local(instant: i64, zone: Tz) -> Outcome<i64> {
     Ok(instant + offset(instant, zone)?)
 }
 
-/// A repeated reading means its second pass, and a skipped one has the offset from before the change.
+/// A local time that occurs twice means its second occurrence, and a skipped one has the offset from before the change.
 fn instant(local: i64, zone: Tz) -> Outcome<i64> {
     match zone.from_local_datetime(&civil(local)?).latest() {
         Some(time) => Ok(time.timestamp_micros()),
@@ -163,7 +172,7 @@ pub(super) fn add(mut time: i64, span: Span, zone: Option<Tz>) -> Outcome<i64> {
     checked(time.saturating_add(span.micros))
 }
 
-/// The engine finds the bounds of a frame itself, and would take a skipped or repeated reading for no bound.
+/// Refuses a frame bound at a skipped or repeated local time, which the engine would treat as unbounded.
 fn check_frame(time: i64, offset: Span, zone: Tz) -> Outcome<i64> {
     let moved = add_months(local(time, zone)?, offset.months)?;
     for (count, reading) in [(offset.months, moved), (offset.days, moved + offset.days * DAY)] {
@@ -268,11 +277,11 @@ pub(super) fn bin(stride: Span, time: i64, origin: i64) -> Outcome<i64> {
 pub(super) fn bin_by_clock(stride: Span, time: i64, origin: i64, zone: Tz) -> Outcome<i64> {
     let offset = offset(time, zone)?;
     let start = bin(stride, time + offset, origin)?;
-    // Counting back tells the two passes of a repeated hour apart. It is right unless the clock has changed since.
+    // Keeping the offset distinguishes the two occurrences of a repeated hour, unless the offset has changed since.
     if local(start - offset, zone)? == start { Ok(start - offset) } else { instant(start, zone) }
 }
 
-/// A time as a text gives it.
+/// A time parsed from a text, with its zone if the text names one.
 struct Written {
     midnight: i64,
     local: i64,

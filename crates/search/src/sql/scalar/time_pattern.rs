@@ -9,7 +9,7 @@ const UNREADABLE: &str = "a pattern for reading has YYYY, YY, MM, Mon, Month, DD
                           AM: write others as for strftime, such as '%Y-%m-%d %H:%M:%S%.f %z'";
 const MONTHS: &str = "January February March April May June July August September October November December";
 const DAYS: &str = "Sunday Monday Tuesday Wednesday Thursday Friday Saturday";
-/// Each comes before those that it begins with. All are valid in lower case too, and the names with a capital.
+/// Each keyword comes before its own prefixes. All are valid in lower case too, and the names also capitalised.
 const KEYWORDS: &str = "A.D. A.M. AD AM B.C. BC CC DAY DDD DD DY D FF1 FF2 FF3 FF4 FF5 FF6 FX HH24 HH12 HH IDDD ID IW \
                         IYYY IYY IY I J MI MM MONTH MON MS OF P.M. PM Q RM SSSSS SSSS SS TZH TZM TZ US WW W Y,YYY \
                         YYYY YYY YY Y";
@@ -64,7 +64,7 @@ pub(super) fn format(fields: Fields, pattern: &str) -> Result<String, &'static s
     Ok(result)
 }
 
-/// Translates a pattern for reading into one of `strftime`.
+/// Translates a pattern for parsing into one of `strftime`.
 pub(super) fn to_strftime(pattern: &str) -> Result<String, &'static str> {
     let translate = |token| match token {
         Token::Literal(letter) => Ok(letter.to_string()),

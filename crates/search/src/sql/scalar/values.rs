@@ -14,7 +14,7 @@ pub(super) type Elements = Vec<Option<String>>;
 
 pub(super) const OUT_OF_RANGE: &str = "a number is out of range: cast whole numbers to NUMERIC before you calculate";
 
-/// The modules of these two have their codecs.
+/// The codecs of these two types are in the modules `numeric` and `interval`.
 pub(super) struct Numeric;
 pub(super) struct Interval;
 
@@ -53,7 +53,7 @@ codecs! { array, row, value;
     Text: &'a str = array.as_string::<i32>().value(row), String = ScalarValue::Utf8(value);
     Bytes: &'a [u8] = array.as_binary::<i32>().value(row), Vec<u8> = ScalarValue::Binary(value);
     Array: Elements = serde_json::from_str(array.as_string::<i32>().value(row)).unwrap_or_default(),
-        Elements = ScalarValue::Utf8(value.map(|all| serde_json::Value::from(all).to_string()));
+        Elements = ScalarValue::Utf8(value.map(|elements| serde_json::Value::from(elements).to_string()));
     Texts: ArrayRef = array.as_list::<i32>().value(row), Elements =
         SingleRowListArrayBuilder::new(Arc::new(StringArray::from(value.unwrap_or_default()))).build_list_scalar();
 }
