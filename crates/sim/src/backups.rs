@@ -1,4 +1,6 @@
 //! The backup store of a simulated cluster: in memory, and not encrypted, because age uses the system's randomness.
+//!
+//! Invariant: a file becomes visible only when its upload commits, and an upload never replaces an existing file.
 
 use backup::store::{Download, Page};
 use backup::{Decrypt, Encrypt, Store, Upload};

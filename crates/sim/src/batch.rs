@@ -22,7 +22,7 @@ impl Job {
         Options { seed: self.seed, load: self.load, plant: self.trial.map(|trial| trial.plant), ..Options::default() }
     }
 
-    /// Returns the command line that asks for this run.
+    /// Returns the command-line arguments that start this run.
     pub fn arguments(&self) -> Vec<String> {
         let mut arguments = match self.load {
             Load::Model => Vec::new(),
@@ -51,7 +51,7 @@ fn scenario_arguments(scenario: Scenario) -> Vec<String> {
     arguments
 }
 
-/// The amount of repeated work to do: all of it, or as much as fits into a given time, but never less than `least`.
+/// Limits a batch to the runs that fit into a given real time, but never to fewer than `runs_min`.
 pub struct Budget {
     pub least: u64,
     until: Option<Instant>,
@@ -77,12 +77,12 @@ pub struct Output {
 }
 
 impl Output {
-    /// Returns the rest of the first line that begins with this.
+    /// Returns the rest of the first line that starts with the prefix.
     pub fn line(&self, start: &str) -> Option<&str> {
         self.text.lines().find_map(|line| line.strip_prefix(start))
     }
 
-    /// Returns the word after this one in the summary.
+    /// Returns the value that follows a name in the summary line.
     pub fn word(&self, name: &str) -> Option<&str> {
         self.line("seed ")?.split(' ').skip_while(|word| *word != name).nth(1)
     }
@@ -92,8 +92,8 @@ impl Output {
     }
 }
 
-/// Runs all jobs, as many at once as there are processors, and passes their output to `visit` in order. Ends the rest
-/// once `visit` returns false.
+/// Starts a process for each run, as many at once as there are processors, and passes their output to `visit` in order.
+/// Kills the rest once `visit` returns false.
 #[expect(clippy::disallowed_methods, reason = "threads that read the output of processes")]
 pub fn run_all(jobs: impl Iterator<Item = Job>, mut visit: impl FnMut(Job, Output) -> bool) -> anyhow::Result<()> {
     let mut jobs = jobs.enumerate();
@@ -106,7 +106,7 @@ pub fn run_all(jobs: impl Iterator<Item = Job>, mut visit: impl FnMut(Job, Outpu
         for (number, job) in jobs.by_ref().take(idle) {
             let mut child =
                 Command::new(std::env::current_exe()?).args(job.arguments()).stdout(Stdio::piped()).spawn()?;
-            let mut stdout = child.stdout.take().expect("it is piped");
+            let mut stdout = child.stdout.take().expect("stdout is piped");
             let sender = sender.clone();
             std::thread::spawn(move || {
                 let mut text = Vec::new();

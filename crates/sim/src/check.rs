@@ -1,6 +1,6 @@
 //! The checks that no client can make, because they read every replica directly. Each has caught a planted bug.
 //!
-//! A finding begins with the name of its check and a colon.
+//! The text of a violation starts with the name of its check and a colon.
 
 pub mod archive;
 pub mod audit;

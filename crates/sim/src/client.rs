@@ -44,7 +44,7 @@ pub struct Done {
 #[derive(Debug)]
 pub enum Reply {
     Ok(Done),
-    /// The request was certainly not carried out, with the reason.
+    /// The request definitely had no effect, with the reason.
     Failed(String),
     /// There was no response, or it leaves the outcome open.
     Unknown,
@@ -77,7 +77,7 @@ impl ClientPool {
 
     /// Sends the request to a running node of the operation's region.
     pub async fn send(&self, op: &Op, random: &mut Random) -> Reply {
-        let Some(mut handle) = self.handle(op.region, random) else { return Reply::Failed("nobody is there".into()) };
+        let Some(mut handle) = self.handle(op.region, random) else { return Reply::Failed("no node is up".into()) };
         let login = match op.kind {
             Kind::Login | Kind::WrongLogin => None,
             Kind::Ingest(_) => Some(ANALYST),
@@ -102,7 +102,7 @@ impl ClientPool {
         match problem {
             Problem::Unavailable { reason: Unavailable::Timeout, .. } => Reply::Unknown,
             Problem::Internal | Problem::IdempotencyReuse => {
-                self.trace.finding(format!("service: {:?} {} was answered with: {problem}", op.kind, op.key));
+                self.trace.finding(format!("service: {:?} {} failed with: {problem}", op.kind, op.key));
                 Reply::Unknown
             }
             other => Reply::Failed(other.to_string()),
@@ -183,7 +183,7 @@ impl ClientPool {
         for login in logins {
             let topics = {
                 let handles = self.handles.lock();
-                let handle = handles.values().next().ok_or_else(|| anyhow::anyhow!("nobody is there"))?;
+                let handle = handles.values().next().ok_or_else(|| anyhow::anyhow!("no node is up"))?;
                 Arc::clone(&handle.topics)
             };
             let caller = self.caller(None);

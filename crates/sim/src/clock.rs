@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// The start of every simulation: 2026-01-01 UTC.
 pub const EPOCH_MS: u64 = 1_767_225_600_000;
 
-/// The error of a wall clock: `off_ms` at the virtual time `since_ms`, and growing by `gain` from then on.
+/// The error of a wall clock: `offset_ms` at the virtual time `since_ms`, plus its drift from then on.
 #[derive(Clone, Copy, Default)]
 struct Error {
     since_ms: u64,
@@ -34,7 +34,7 @@ impl SimulatedClock {
     pub fn new(start: Instant) -> Self {
         Self { start, error: Mutex::default() }
     }
-    /// Sets the error of the wall clock, and ends its drift.
+    /// Sets the offset of the wall clock, and stops its drift.
     pub fn set_off(&self, off_ms: i64) {
         *self.error.lock() = Error { since_ms: self.elapsed_ms(), off_ms, gain: 0 };
     }

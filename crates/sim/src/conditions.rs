@@ -1,4 +1,4 @@
-//! The places of nodes, and the state of the network between them.
+//! The locations of nodes, and the latency and loss of the links between them.
 
 use model::NodeId;
 use parking_lot::Mutex;
@@ -13,7 +13,7 @@ use transport::Leg;
 pub struct Conditions {
     /// The number of messages lost in a million.
     pub loss_ppm: AtomicU32,
-    /// The most that is added to each delay at random, in microseconds. It makes messages overtake each other.
+    /// The maximum random addition to each delay, in microseconds. It reorders messages.
     pub jitter_us: AtomicU64,
     /// The time that is added to every delay, in microseconds.
     pub delay_us: AtomicU64,
@@ -48,7 +48,7 @@ impl Conditions {
     pub fn id_of(&self, node: reference::Node) -> Option<NodeId> {
         self.places.lock().iter().find(|(_, place)| **place == node).map(|(id, _)| *id)
     }
-    /// Holds up everything that a node sends, receives and writes.
+    /// Delays everything that a node sends, receives and writes.
     pub fn stall(&self, node: NodeId, time: Duration) {
         self.stalls.lock().insert(node, Instant::now() + time);
     }

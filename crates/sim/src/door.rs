@@ -1,7 +1,8 @@
 //! Wrappers around a node's storage engine and network link. They add all traffic to the trace, check residency and
-//! Raft's durability promises, and implement the planted bugs of the environment (the `Plant::…` branches).
+//! Raft's durability promises, and implement the planted bugs of the environment (the `PlantedBug::…` branches).
 //!
-//! Without a planted bug they pass everything on unchanged.
+//! Invariant: unless a bug is planted or the nemesis withholds a group from a node, the wrappers pass every read, write
+//! and message on unchanged.
 
 use crate::logging;
 use crate::monitor::Monitor;
@@ -33,7 +34,7 @@ pub const PINNED_MARK: &[u8] = b"globex~";
 /// The prefix of all rows of detection shards. The row with a shard's read position ends with `CURSOR`.
 const SHARD: &[u8] = b"rdetect";
 const CURSOR: &[u8] = b"\0c";
-/// The number of reports in 256 whose state is lost when `Plant::CursorApart` is planted.
+/// The number of checkpoints in 256 whose state is lost when `PlantedBug::CursorNotAtomic` is planted.
 const LOST: u8 = 64;
 
 /// The state that all wrappers of one node share.
@@ -53,7 +54,7 @@ pub struct Watch {
 pub type Removed = Arc<Mutex<BTreeMap<Vec<u8>, Vec<u8>>>>;
 
 impl Watch {
-    /// Shows a message to the monitor. The node that has begun the call or the stream does that for both directions.
+    /// Passes a message to the monitor. The node that started the call or the stream does that for both directions.
     fn passed(&self, from: NodeId, to: NodeId, bytes: &[u8]) {
         self.monitor.iter().for_each(|monitor| monitor.message(from, to, bytes));
     }
@@ -83,7 +84,7 @@ pub struct WatchedEngine {
 }
 
 impl WatchedEngine {
-    /// Wraps `inner`. `queued` is notified of every write to the log.
+    /// Wraps `inner`. `write_queued` is notified of every write to the log.
     pub fn new(inner: MemoryEngine, watch: Watch, queued: Arc<Notify>) -> Self {
         let log = Arc::new(WatchedLog { inner: inner.log(), plant: watch.plant, queued, metas: Mutex::default() });
         Self { inner, log, watch }
@@ -105,7 +106,7 @@ struct WatchedLog {
     inner: Arc<dyn Log>,
     plant: Option<Plant>,
     queued: Arc<Notify>,
-    /// Votes that are kept in memory and never written, for `Plant::VoteForgotten`.
+    /// Votes that stay in memory and are never written, for `PlantedBug::VoteForgotten`.
     metas: Mutex<BTreeMap<(GroupId, &'static str), Vec<u8>>>,
 }
 
@@ -241,7 +242,7 @@ impl StateStore for WatchedSpace {
         if self.watch.plant != Some(Plant::AlertTwice) || !is_lease {
             return Ok(value);
         }
-        // A lease has the number of its last report. With 0 there, a repeated report is not recognised.
+        // A lease has the number of its last checkpoint. With 0 there, a repeated checkpoint is not recognised.
         let forgotten = |lease: Lease| Lease { number: 0, ..lease };
         Ok(value.map(|value| decode(&value).map_or(value, |lease| encode(&forgotten(lease)))))
     }
@@ -348,7 +349,7 @@ impl Link for WatchedLink {
     }
 }
 
-/// Checks that a node has on disk what it tells other members of a Raft group.
+/// Checks that a node's Raft responses promise only what is durable on its disk.
 struct WatchedHandler {
     inner: Arc<dyn Handler>,
     log: Arc<dyn Log>,

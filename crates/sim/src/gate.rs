@@ -1,4 +1,4 @@
-//! Commands that judge many runs: seeds must pass and be reproducible, and each planted bug must be caught by its
+//! Commands that evaluate many runs: seeds must pass and be reproducible, and each planted bug must be caught by its
 //! check.
 
 use crate::batch::{Budget, Job, Output, run_all};
@@ -26,7 +26,7 @@ fn jobs(load: Load, from: u64, count: u64) -> impl Iterator<Item = Job> {
     (from..from + count).map(move |seed| Job { seed, load, trial: None })
 }
 
-/// Runs seeds and returns their traces if all are good.
+/// Runs seeds, and returns their trace hashes if all pass.
 pub fn seeds(load: Load, from: u64, count: u64, budget: &Budget) -> anyhow::Result<Option<Vec<String>>> {
     let mut traces = Vec::new();
     let mut failed = Vec::new();
@@ -90,7 +90,7 @@ pub fn takeovers(from: u64, kills: u64, budget: &Budget) -> anyhow::Result<bool>
     })?;
     let silent: Vec<&str> = sim::plot::ALERTING.into_iter().filter(|rule| !rules.contains(*rule)).collect();
     println!(
-        "{killed} nodes fell at their duties (of {kills}), {alerts} alerts, failed: {failed:?}, rules that never alerted: {silent:?}"
+        "{killed} leaseholders killed (of {kills}), {alerts} alerts, failed: {failed:?}, silent rules: {silent:?}"
     );
     // Every rule must have alerted only if all kills were made: a few kills do not trigger every rule.
     Ok(failed.is_empty() && killed >= kills.min(budget.least) && (silent.is_empty() || killed < kills))
@@ -111,12 +111,12 @@ pub fn plants(name: &str, seeds: usize) -> anyhow::Result<bool> {
 
 /// Returns whether each of the planted bugs is caught within a number of seeds.
 fn catch(trials: Vec<Trial>, seeds: usize) -> anyhow::Result<bool> {
-    // A trial without a load needs real threads, so the simulator only names it.
+    // A case without a workload needs real threads, so the simulator only prints its command.
     let (trials, threaded): (Vec<Trial>, Vec<Trial>) = trials.into_iter().partition(|trial| trial.load.is_some());
     for Trial { name, check, from, .. } in threaded {
         println!("planted {name}: it needs real processes: ./dev chaos model --plant {name}:{check} --from {from}");
     }
-    // Most are caught by their first seed, so those runs go side by side.
+    // Most bugs are caught by their first seed, so those runs go in parallel.
     let mut missed = Vec::new();
     let mut is_good = true;
     run_all(trials.into_iter().flat_map(|trial| runs(trial).take(1)), |job, output| {
@@ -139,7 +139,7 @@ fn catch(trials: Vec<Trial>, seeds: usize) -> anyhow::Result<bool> {
         })?;
         if verdict == Verdict::Missed {
             println!(
-                "planted {}: NOT caught by '{}' in {seeds} runs; other findings: {others:?}",
+                "planted {}: NOT caught by '{}' in {seeds} runs; other violations: {others:?}",
                 trial.name, trial.check
             );
         }
@@ -162,10 +162,10 @@ enum Verdict {
     FailsAnyway,
 }
 
-/// Judges a run with a planted bug, and prints the finding. If it fails, the same run must pass without the bug.
+/// Evaluates a run with a planted bug, and prints the violation. If it fails, the same run must pass without the bug.
 fn judge(job: Job, output: &Output) -> Verdict {
     let Some(Trial { name, check, .. }) = job.trial.filter(|_| !output.is_good) else { return Verdict::Missed };
-    // Only runs of the model are repeated without the bug: the gate runs the other loads without it anyway.
+    // Only runs of the model are repeated without the bug: the gate runs the other workloads without it anyway.
     let baseline = matches!(job.load, Load::Model | Load::Topology(_)).then_some(Job { trial: None, ..job });
     let mut passes = baseline.is_none();
     let ran = run_all(baseline.into_iter(), |_, output| {
@@ -195,7 +195,8 @@ pub fn all(count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
     Ok(catch(trials.copied().collect(), TRIAL_SEEDS)? && is_good)
 }
 
-/// Runs the seeds of every load that belong to one set of `count` seeds of the reference model. Sets count from 0.
+/// Runs the seeds of every workload that belong to one slice of `count` seeds of the reference model. Slices count from
+/// 0.
 pub fn slice(number: u64, count: u64, seconds: Option<u64>) -> anyhow::Result<bool> {
     let is_short = seconds.is_some();
     let budget = Budget::new(count.div_ceil(3), seconds);

@@ -9,9 +9,9 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Ok,
-    /// The operation was certainly not carried out.
+    /// The operation definitely had no effect.
     Failed,
-    /// The operation may have been carried out, or may still be.
+    /// The operation may have taken effect, or may still do so.
     Unknown,
 }
 
@@ -40,7 +40,7 @@ pub enum Kind {
 pub struct Op {
     /// The unique number of the operation. It is part of every value that the operation writes.
     pub id: u64,
-    /// The position of the region whose node was asked.
+    /// The position of the region that received the request.
     pub region: usize,
     /// The position of the tenant.
     pub tenant: usize,
@@ -52,7 +52,7 @@ pub struct Op {
     /// The time at which the client learned the outcome, in virtual microseconds; `u64::MAX` if it is unknown.
     pub returned: u64,
     pub outcome: Outcome,
-    /// The id of the request that succeeded, and whether its answer was that of an earlier attempt.
+    /// The id of the request that succeeded, and whether its response was replayed from an earlier attempt.
     pub request: Option<(u128, bool)>,
 }
 

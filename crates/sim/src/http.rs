@@ -17,7 +17,7 @@ use tower::ServiceExt as _;
 
 /// The time that a client waits for a response.
 const TIMEOUT: Duration = Duration::from_secs(12);
-/// The time in which a request reaches its node. No client can then keep virtual time from passing.
+/// The time that a request takes to reach its node. Without it, a busy client could stop virtual time.
 const LATENCY: Duration = Duration::from_millis(1);
 
 /// The APIs of all nodes.
@@ -69,7 +69,7 @@ impl reference::Cluster for Endpoints {
         let Some(mut handle) = self.handles.lock().get(&id).cloned() else { return Sent::NotSent };
         let router = handle.router.get_or_init(|| node::http::router(&handle.topics, api::Origins::default()).0);
         let begun = router.clone().oneshot(self.encode(request));
-        // A body that is cut off is no response.
+        // A truncated body counts as a lost response.
         let responding = logging::on(id, async move {
             let (head, body) = begun.await.ok()?.into_parts();
             Some((head, body.collect().await.ok()?.to_bytes()))

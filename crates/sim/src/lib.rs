@@ -1,6 +1,6 @@
 //! Runs the whole cluster on one thread from one seed, over simulated disks, links and clocks.
 //!
-//! The nodes are the shipped ones, started as the program starts them; nothing models them. A run never depends on the
+//! The nodes run the production code, and start as in the real binary; nothing models them. A run never depends on the
 //! machine, its clock or its randomness, so the same seed gives the same trace.
 //!
 //! Read [`mod@run`] first, then [`world`] (nodes, disks, network), [`nemesis`] (faults) and [`check`] (invariants).

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-/// The logs that are printed unless others are asked for.
+/// The filter that applies unless `--tracing` gives another.
 pub const FILTER: &str = "warn,openraft=off,consensus=info,node=debug,replica=debug,store=debug,topology=debug,\
                           iam=debug,siem=debug,backup=debug";
 
@@ -55,7 +55,7 @@ pub(crate) fn follow_tasks(builder: &mut Builder) {
     }
 }
 
-/// Counts the time from now on.
+/// Makes the timestamps of log lines count from now.
 pub(crate) fn begin() {
     START.set(Some(Instant::now()));
 }
@@ -64,7 +64,7 @@ pub(crate) fn name(id: NodeId, name: &str) {
     NAMES.with_borrow_mut(|names| names.insert(id, name.to_owned()));
 }
 
-/// Runs a future as the code of a node.
+/// Attributes the logs of a future, and of the tasks that it spawns, to a node.
 pub(crate) fn on<F: Future>(id: NodeId, future: F) -> OnNode<F> {
     OnNode { id, future: Box::pin(future) }
 }

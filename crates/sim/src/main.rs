@@ -202,7 +202,7 @@ fn main() -> anyhow::Result<ExitCode> {
         (Some(Task::Gate { seeds, seconds, .. }), _) => gate::all(seeds, seconds)?,
         (Some(Task::Start(options)), _) => host(&options).map(|()| true)?,
         (None, Some(seed)) => one(Job { seed, load, trial: arguments.plant }),
-        (None, None) => anyhow::bail!("say --seed N, or `seeds`, `topology`, `plant` or `gate` (see --help)"),
+        (None, None) => anyhow::bail!("pass --seed N, or `seeds`, `topology`, `plant` or `gate` (see --help)"),
     };
     Ok(if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,4 +1,8 @@
-//! Observes the messages and writes of all nodes while the topology changes, and withholds groups from some.
+//! Observes the messages and writes of all nodes while the topology changes, and withholds the messages of some groups
+//! from some nodes.
+//!
+//! Invariant: all nodes store the same change under a partition, origin and sequence number, wherever the partition
+//! moves.
 
 use crate::conditions::Conditions;
 use crate::trace::Trace;
@@ -26,7 +30,8 @@ pub struct Monitor {
     pub traffic: Mutex<BTreeMap<NodeId, Traffic>>,
     /// The times from which a tenant's values must not be sent to a region.
     pub forbidden: Mutex<BTreeMap<Stay, Instant>>,
-    /// A sender and a receiver of such values. The caller judges them, because `forbidden` may have been outdated.
+    /// A sender and a receiver of such values. The caller checks them again, because the list above may have been
+    /// outdated.
     pub suspects: Mutex<BTreeMap<Stay, (NodeId, NodeId)>>,
     /// The replicas that get no messages of their groups.
     pub withheld: Mutex<BTreeSet<(NodeId, GroupId)>>,

@@ -1,8 +1,8 @@
 //! Fault injection. The seed chooses which faults a run has.
 //!
-//! Correlated crashes, and leaders that crash and restart at once, find bugs that single crashes never find.
-//! Each `step` injects one fault. Later steps restart crashed nodes (`restarts`) and repair the network (`heal_at`);
-//! `heal` ends all faults. `Sever`, `LostDisk` and `LostRegion` occur at most once in a run without a [`Focus`].
+//! Correlated crashes, and leaders that crash and restart at once, find bugs that single crashes never find. Each
+//! `step` injects one fault. Later steps restart crashed nodes (`restarts`) and repair the network (`heal_at`); `heal`
+//! ends all faults. `LongPartition`, `LostDisk` and `LostRegion` occur at most once in a run without a [`Focus`].
 
 mod addresses;
 mod objects;
@@ -37,7 +37,7 @@ pub enum Fault {
     Isolate,
     /// A region is cut off from the others, in one direction or both.
     Divide,
-    /// A region is cut off for longer than data is kept.
+    /// A region is cut off for longer than changes are retained.
     Sever,
     Loss,
     /// Messages are late and overtake each other.
@@ -55,7 +55,7 @@ pub enum Fault {
     Hunt,
     /// A copy of a recording changes on the disk.
     Damage,
-    /// A region's object store is away or slow, loses responses, or stores other bytes than it gets.
+    /// A region's object store is unreachable or slow, loses responses, or corrupts uploads.
     FailingStore,
     /// Objects are lost, or change.
     DamagedObjects,
@@ -120,13 +120,13 @@ pub struct Nemesis {
     focus: Option<Focus>,
     /// The faults of [`pasts`] that are still to come.
     pasts: Vec<Fault>,
-    /// The snapshots of the machines, and the number of each region's last backup at that time.
+    /// The snapshots of the machines' disks, and the number of each region's last backup at that time.
     images: BTreeMap<NodeId, Image>,
     backups: Vec<u64>,
 }
 
 impl Nemesis {
-    /// Chooses the faults and their pace.
+    /// Chooses the faults and their interval.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, 0x4e3e);
         let mut faults: Vec<Fault> =
@@ -151,7 +151,7 @@ impl Nemesis {
         }
         let mut pasts = Vec::new();
         if PASTS.contains(&seed) {
-            // A snapshot from before a lost disk would be of a region that has begun anew since.
+            // A snapshot from before a lost disk would belong to an earlier incarnation of its region.
             faults.retain(|fault| !matches!(fault, Fault::LostDisk | Fault::LostRegion));
             let all = if seed < ADDRESSES_FROM { PAST_FAULTS.to_vec() } else { [PAST_FAULTS, ADDRESS_FAULTS].concat() };
             let certain = random.index(all.len());
@@ -174,7 +174,7 @@ impl Nemesis {
         }
     }
 
-    /// Leaves out the faults that take a disk, and with it audit entries and events that no other region has.
+    /// Leaves out the faults that destroy a disk, and with it audit entries and events that no other region has.
     #[must_use]
     pub fn keeping_disks(mut self) -> Self {
         self.faults.retain(|fault| !matches!(fault, Fault::LostDisk | Fault::LostRegion));
@@ -193,18 +193,18 @@ impl Nemesis {
         self.faults.contains(&fault) || self.pasts.contains(&fault)
     }
 
-    /// Returns whether a long cut is under way, or a fault of the past is still to come.
+    /// Returns whether a long partition is active, or a rollback fault is still to come.
     pub const fn has_more(&self) -> bool {
         self.severed.is_some() && self.focus.is_none() || !self.pasts.is_empty()
     }
 
-    /// Returns the most by which the time on which nodes agree can differ from the true one.
+    /// Returns the maximum difference between the time on which nodes agree and the true time.
     pub fn skew_max(&self) -> Duration {
         Duration::from_millis(300 + 3_200 * u64::from(self.has(Fault::Jump)) + 500 * u64::from(self.has(Fault::Drift)))
     }
 
     pub fn describe(&self) -> String {
-        format!("faults {:?}, one each {} ms", [&self.faults[..], &self.pasts].concat(), self.pace_ms)
+        format!("faults {:?}, one every {} ms", [&self.faults[..], &self.pasts].concat(), self.pace_ms)
     }
 
     /// Gives each clock an initial error of at most 200 ms if clocks may jump in this run.
@@ -217,8 +217,8 @@ impl Nemesis {
         }
     }
 
-    /// Waits for a random pause, restarts the nodes that are due, and injects one fault. The reference model is told
-    /// of losses.
+    /// Waits for a random interval, restarts the nodes that are due, and injects one fault. Losses of data are reported
+    /// to the reference model.
     pub async fn step(&mut self, world: &mut World, model: Option<&Workload>) {
         let pause = self.random.millis(self.pace_ms / 2, self.pace_ms * 2);
         let until = Instant::now() + pause;
@@ -228,11 +228,12 @@ impl Nemesis {
                 break;
             }
             tokio::time::sleep_until(at).await;
-            world.trace.log(format!("{node} rises"));
+            world.trace.log(format!("{node} restarts"));
             world.start(node, false).await;
         }
         tokio::time::sleep_until(until).await;
-        // Repair the network when the long cut or the short faults are due to end. A long cut that is not due stays.
+        // Repair the network when the long partition or the short faults are due to end. A long partition that is not
+        // due stays.
         let is_joined = self.severed.take_if(|(_, until)| *until <= Instant::now()).is_some();
         if is_joined || self.heal_at.is_some_and(|at| at <= Instant::now()) {
             self.heal_at = None;
@@ -244,7 +245,7 @@ impl Nemesis {
             return Box::pin(self.change_past(world, fault, model)).await;
         }
         let fault = match self.has(Fault::Sever) && self.random.percent(30) {
-            // It lasts so long that it has to begin early.
+            // It lasts so long that it has to start early.
             true => Fault::Sever,
             false => self.random.pick(&self.faults).copied().unwrap_or(Fault::Bounce),
         };
@@ -278,7 +279,7 @@ impl Nemesis {
     }
 
     fn heal_network(&self, world: &World) {
-        world.trace.log("the network is well".into());
+        world.trace.log("the network is healed".into());
         world.network.heal_all();
         world.conditions.clear();
         world.objects.values().for_each(|store| *store.health.lock() = crate::tier::Health::Well);
@@ -309,7 +310,7 @@ impl Nemesis {
         }
     }
 
-    /// Picks a region. After a long cut begins, the first pick is the region that is cut off.
+    /// Picks a region. After a long partition starts, the first pick is the region that is cut off.
     fn pick_region(&mut self, world: &World) -> usize {
         self.target.take().unwrap_or_else(|| *self.random.pick(&world.regions()).expect("a cluster has regions"))
     }
@@ -346,7 +347,7 @@ impl Nemesis {
                 if let (Some(from), Some(to)) = (from, to)
                     && from != to
                 {
-                    world.trace.log(format!("nothing passes from {from} to {to}"));
+                    world.trace.log(format!("the link from {from} to {to} is cut"));
                     world.network.cut(from, to);
                     self.schedule_heal();
                 }
@@ -379,7 +380,7 @@ impl Nemesis {
         }
     }
 
-    /// Cuts a region off for just longer than data is kept, unless one is.
+    /// Cuts a region off for just longer than changes are retained, unless one is cut off already.
     async fn sever_again(&mut self, world: &mut World) {
         if self.severed.is_some() {
             return;
@@ -393,7 +394,7 @@ impl Nemesis {
         }
     }
 
-    /// Injects a fault that stops and cuts nothing.
+    /// Injects a fault that crashes no node and cuts no link.
     fn disturb(&mut self, world: &World, fault: Fault) {
         match fault {
             Fault::Loss => {
@@ -450,7 +451,8 @@ impl Nemesis {
         }
     }
 
-    /// Damages some copies of a node: of blobs that have two more in the region, or in regions of one node.
+    /// Damages some of a node's blobs that have two more copies: in its region or, if that has one node, in other
+    /// regions.
     fn damage(&mut self, world: &mut World) {
         let node = self.pick_node(world);
         let near = world.of_region(world.region_of(node));
@@ -475,13 +477,13 @@ impl Nemesis {
         let Some((duty, lease)) = self.random.pick(&leases) else { return };
         if self.weakened.is_none() && self.random.percent(25) {
             // The node runs on and trusts its lease until it learns of the next one.
-            world.trace.log(format!("{}, which has {duty}, is cut off", lease.holder));
+            world.trace.log(format!("{}, the leaseholder of {duty}, is cut off", lease.holder));
             self.cut(world, &[lease.holder], &others(world, &[lease.holder]), 2);
             self.heal_at = Some(Instant::now() + self.random.millis(2_000, 6_000));
             self.weakened = Some(region);
             return;
         }
-        world.trace.log(format!("{}, which has {duty}, falls", lease.holder));
+        world.trace.log(format!("{}, the leaseholder of {duty}, crashes", lease.holder));
         let downtime = if self.random.percent(50) { (0, 60) } else { (500, 4_000) };
         self.crash(world, &[lease.holder], downtime.0, downtime.1).await;
     }
@@ -493,7 +495,7 @@ impl Nemesis {
         let group = GroupId::new(u16::try_from(self.random.below(u64::from(groups))).unwrap_or(0));
         let leader = if is_control { world.leader(None, GroupId::CONTROL) } else { world.leader(Some(region), group) };
         let Some(leader) = leader else { return };
-        world.trace.log(format!("{leader}, which leads, falls and is back"));
+        world.trace.log(format!("leader {leader} crashes and restarts at once"));
         self.crash(world, &[leader], 0, 30).await;
         // The node is back before the next fault.
         self.restart_due(world, Duration::from_millis(31)).await;

@@ -19,17 +19,17 @@ pub enum Plant {
     AuditLeafDropped,
     /// Some records are written under another tenant's key.
     TenantMixed,
-    /// Linearizable reads are answered from the node's local state.
+    /// Linearizable reads are served from the node's local state.
     StaleRead,
-    /// Stored results are not found by idempotency key, so a retry is carried out twice.
+    /// Stored results are not found by idempotency key, so a retry is applied twice.
     DuplicateApply,
-    /// Stored reports and alerts are not found again, so a repeated report takes effect twice.
+    /// Stored checkpoints and alerts are not found again, so a repeated checkpoint takes effect twice.
     AlertTwice,
     /// The next leaseholder of a detection shard does not find the state of the shard's correlations.
     StateForgotten,
     /// A shard's read position and state are not stored atomically: sometimes only the position is stored.
     CursorApart,
-    /// A crashed node forgets the reads that it has answered and not written to the audit log yet.
+    /// A crashed node forgets the reads that it has served and not yet written to the audit log.
     ReadsForgotten,
     /// Old and new values of erased data stay in the audit log.
     ValuesLeft,

@@ -2,6 +2,9 @@
 //! it or just miss it, out of order, late or duplicated.
 //!
 //! The expected alerts are not stated here: a detector that reads the events in order computes them.
+//!
+//! Invariant: all events of a scenario happen within the timespan of its correlation, and none is sent before it
+//! happens.
 
 use crate::random::Random;
 
@@ -27,7 +30,7 @@ pub struct Signal {
 /// The events of one door, each with its delay until it is sent, in virtual milliseconds.
 pub type Plot = Vec<(u64, Signal)>;
 
-/// The kind that a rule of every simulated cluster matches: five at one door raise an alert.
+/// The kind of event that a rule of every simulated cluster matches: five at one door raise an alert.
 pub const FORCED: &str = "forced";
 /// The number of hosts in a region.
 const HOSTS: u64 = 3;

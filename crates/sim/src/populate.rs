@@ -13,7 +13,7 @@ use model::{FieldKind, Merge, RegionId};
 use std::time::Duration;
 
 /// Sets short retention times for changes and tombstones. They differ between seeds, so that a region that was cut off
-/// returns sometimes before the changes that it lacks are purged, and sometimes after.
+/// returns sometimes before the changes that it has missed are purged, and sometimes after.
 pub(crate) async fn retain(node: &replica::Node, random: &mut Random) -> anyhow::Result<()> {
     let times = [
         (Kept::Changes, random.between(1_000, 4_000)),
@@ -28,7 +28,7 @@ pub(crate) async fn retain(node: &replica::Node, random: &mut Random) -> anyhow:
 
 /// Creates tenants, tables and users, and waits until every node has them.
 pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<()> {
-    let node = world.any_node().context("a node lives")?;
+    let node = world.any_node().context("no node is up")?;
     // A run that kills leaseholders lasts so long that scanning for expired data would take most of its time.
     if !is_hunt {
         retain(&node, &mut Random::new(seed, 0x4e7a)).await?;
@@ -42,7 +42,9 @@ pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<(
             continuity_class: 1,
             draft: AuditDraft::new(audit::Action::TenantCreate),
         };
-        let ControlOutcome::Tenant(tenant) = node.propose_control(&command).await? else { bail!("no tenant") };
+        let ControlOutcome::Tenant(tenant) = node.propose_control(&command).await? else {
+            bail!("cannot create tenant")
+        };
         let text = |name: &str| (name.to_owned(), FieldKind::Text, Merge::Lww);
         let tables = [
             (CALLS, vec![text("owner"), text("note")]),
@@ -51,7 +53,9 @@ pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<(
         for (name, fields) in tables {
             let draft = AuditDraft::new(audit::Action::TableCreate);
             let command = ControlCommand::CreateTable { tenant: tenant.id, name: name.into(), fields, draft };
-            let ControlOutcome::Table(table) = node.propose_control(&command).await? else { bail!("no table") };
+            let ControlOutcome::Table(table) = node.propose_control(&command).await? else {
+                bail!("cannot create table")
+            };
             let command = ControlCommand::ChangeTable {
                 tenant: tenant.id,
                 table: table.id,
@@ -63,13 +67,13 @@ pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<(
                 ],
                 draft: AuditDraft::new(audit::Action::TableUpdate),
             };
-            let ControlOutcome::Table(_) = node.propose_control(&command).await? else { bail!("no index") };
+            let ControlOutcome::Table(_) = node.propose_control(&command).await? else { bail!("cannot add index") };
         }
         let account = account(plan.login, tenant.id, &[Role::Agent], &entropy);
         let draft = AuditDraft::new(audit::Action::UserCreate);
         let ControlOutcome::User(_) = node.propose_control(&ControlCommand::CreateUser { account, draft }).await?
         else {
-            bail!("no user")
+            bail!("cannot create user")
         };
     }
     for _ in 0..600 {

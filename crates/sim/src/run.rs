@@ -30,7 +30,7 @@ static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Runs one seed on this thread.
 pub fn run(options: Options) -> Report {
-    // A panic in a task of the node would end only that task. Here it is a finding.
+    // A panic in a task of the node would end only that task. Here it is a violation.
     std::panic::set_hook(Box::new(|panic| PANICS.lock().push(panic.to_string())));
     let runtime = runtime(options.seed);
     let performed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runtime.block_on(perform(options))));
@@ -50,7 +50,7 @@ pub(crate) fn runtime(seed: u64) -> tokio::runtime::Runtime {
         .start_paused(true)
         .rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()))
         .build()
-        .expect("a runtime without input and output always builds")
+        .expect("a runtime without I/O always builds")
 }
 
 /// Runs inside the runtime, where the virtual clocks start.
@@ -66,7 +66,7 @@ async fn perform(options: Options) -> Report {
         Load::Scale { regions, nodes } => (scale::shape(&options, regions, nodes), scale::resident_kib()),
     };
     if shape.is_elastic {
-        trace.log(format!("{} regions at first", shape.regions));
+        trace.log(format!("{} initial regions", shape.regions));
     }
     trace.log(format!("{} nodes in a region, {} groups; {}", shape.nodes, shape.groups, options.nemesis().describe()));
     let mut world = World::new(options.seed, shape, options.plant, Arc::clone(&trace));

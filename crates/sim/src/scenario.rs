@@ -34,10 +34,10 @@ impl Scenario {
         Self { script, has_faults: true, only: u32::MAX }
     }
 
-    /// Returns the value of `only` for names that are separated by commas.
+    /// Parses names of operations, separated by commas, into a bit mask.
     ///
     /// # Errors
-    /// The names that there are.
+    /// A message that lists the valid names.
     pub fn parse_only(names: &str) -> Result<u32, String> {
         let known = || format!("the operations are {}", OPERATIONS.map(|(_, name)| name).join(", "));
         let position = |name: &str| OPERATIONS.iter().position(|(_, known)| *known == name).ok_or_else(known);
@@ -49,14 +49,14 @@ impl Scenario {
         (0..OPERATIONS.len()).filter(|at| (self.only >> at) & 1 == 1).map(|at| OPERATIONS[at]).collect()
     }
 
-    /// Returns the numbers of regions, of nodes in each, and of groups, with which the cluster begins.
+    /// Returns the initial numbers of regions, of nodes in each, and of groups.
     pub(crate) fn size(&self, seed: u64) -> (usize, u64, u16) {
         let sizes = [(1, 1), (1, 3), (1, 4), (2, 1), (2, 3), (3, 1), (3, 1), (3, 3)];
         let mut random = Random::new(seed, 0x512e);
         let (regions, nodes) = sizes[random.index(sizes.len())];
         let groups = 2 + u16::from(random.percent(50));
         match self.script {
-            // Its operations make it grow.
+            // These seeds grow the cluster through their operations.
             Script::Drawn if seed >= reference::MIXED_FROM && regions > 1 => (regions, 1, 2),
             Script::Drawn => (regions, nodes, groups),
             Script::Walk => (1, 1, 3),

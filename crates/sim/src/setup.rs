@@ -86,7 +86,7 @@ pub const ACROSS: &str = "forced_anywhere";
 /// Returns the rules of every node, with each type of correlation.
 pub fn rules() -> detection::rules::RuleSet {
     let (rules, errors) = detection::rules::load_texts(vec![("sim.yml".to_owned(), RULES.to_owned() + &plot::rules())]);
-    assert!(errors.is_empty(), "the simulator's rules are sound: {errors:?}");
+    assert!(errors.is_empty(), "the simulator's rules are invalid: {errors:?}");
     rules
 }
 
@@ -145,7 +145,7 @@ pub fn bootstrap(seed: u64, is_administrator: bool) -> (SessionKey, Account) {
 pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role], entropy: &SeededEntropy) -> Account {
     Account {
         id: UserId::new(0),
-        login: Login::parse(login).expect("the plan's logins are sound"),
+        login: Login::parse(login).expect("the simulator's logins are valid"),
         person: login.to_owned(),
         tenant,
         grants: roles.iter().copied().map(Grant::whole).collect(),

@@ -29,7 +29,7 @@ pub enum Health {
     Slow(Duration),
     /// Uploads and removals take effect, and their responses are lost.
     Mute,
-    /// Uploads succeed, and store other bytes.
+    /// Uploads succeed, but store corrupted bytes.
     Garbling,
 }
 

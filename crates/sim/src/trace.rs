@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 /// The number of newest log lines that are kept.
 const LINES_MAX: usize = 400;
-/// The number of findings that are kept. The first ones matter most.
+/// The number of violations that are retained. The first ones matter most.
 const FINDINGS_MAX: usize = 20;
 
 struct State {

@@ -9,14 +9,14 @@ use model::Defect;
 use reference::topology::{Course, Loss, Round, Sequel};
 use reference::{Feature, PROTECTIONS_FROM, QUERIES_FROM, Swarm};
 
-/// A planted bug with the check that must catch it. Anything else that fails, a crash or a hang included, is no catch.
+/// A planted bug with the check that must catch it. Any other failure, a crash or a hang included, does not count.
 #[derive(Clone, Copy, Debug)]
 pub struct Trial {
     pub name: &'static str,
     pub plant: Plant,
-    /// The name of the check, with which its findings begin.
+    /// The name of the check, with which its violations start.
     pub check: &'static str,
-    /// The clients; none if the bug needs real processes.
+    /// The workload; none if the bug needs real processes.
     pub load: Option<Load>,
     /// The features that a seed needs for the bug to show. Other seeds are not tried, to save time.
     features: &'static [Feature],
@@ -28,7 +28,7 @@ pub struct Trial {
     seed: fn(u64) -> bool,
     /// The number of nodes in each region.
     nodes: u64,
-    /// The seed at which the search begins: one that has caught the bug before.
+    /// The seed at which the search starts: one that has caught the bug before.
     pub from: u64,
 }
 
@@ -53,7 +53,7 @@ pub(crate) const fn logs(plant: Plant, check: &'static str) -> Trial {
     Trial { load: Some(Load::Logs), ..model(plant, check, &[]) }
 }
 
-/// A bug in a duty of the inventory.
+/// A bug in an obligation towards data subjects.
 const fn subject(defect: Defect, check: &'static str) -> Trial {
     Trial { load: Some(Load::Subjects), ..model(Plant::Inside(defect), check, &[]) }
 }
@@ -78,7 +78,7 @@ const fn recording(defect: Defect, check: &'static str, from: u64) -> Trial {
     model(Plant::Inside(defect), check, &[Feature::Recordings]).at(from)
 }
 
-/// A bug in the comparison of pasts.
+/// A bug in the detection of rollbacks.
 const fn past(defect: Defect, check: &'static str, faults: &'static [Fault], from: u64) -> Trial {
     model(Plant::Inside(defect), check, &[]).under(faults).at(from)
 }
@@ -205,7 +205,7 @@ impl Trial {
         Self { faults, ..self }
     }
 
-    /// Begins the search at this seed.
+    /// Starts the search at this seed.
     const fn at(self, from: u64) -> Self {
         Self { from, ..self }
     }
@@ -218,7 +218,7 @@ impl Trial {
     /// Finds a bug by its name.
     ///
     /// # Errors
-    /// The names that there are.
+    /// A message that lists the valid names.
     pub fn named(name: &str) -> Result<Self, String> {
         let known = || TRIALS.iter().map(|trial| trial.name).collect::<Vec<_>>().join(", ");
         let found = TRIALS.iter().find(|trial| trial.name == name);

@@ -131,7 +131,7 @@ impl Workload {
                 _ => break,
             }
         }
-        // A refusal proves nothing if an earlier attempt may still take effect.
+        // A failure proves nothing if an earlier attempt may still take effect.
         op.outcome = match outcome_of(&last) {
             Outcome::Failed if !is_certain => Outcome::Unknown,
             other => other,

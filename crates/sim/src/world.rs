@@ -55,7 +55,7 @@ use transport::{MemoryNetwork, Peer};
 /// The archive writes, merges and deletes files several times within a run.
 const ARCHIVE_PACE: Pace = Pace { interval_ms: 3_000, merges_at_once: true, grace_ms: 10_000 };
 
-/// The time that a crashed group has to end its tasks.
+/// The time that a crashed node's Raft group has to stop its tasks.
 const END_WAIT: Duration = Duration::from_secs(1);
 /// The time that nodes without disks have to come back, in an otherwise healthy cluster.
 const BACK_WITHIN: Duration = Duration::from_secs(90);
@@ -78,7 +78,7 @@ struct Process {
     /// None if the node was new at its start: one of `tasks` then has it, to wait for its admission.
     running: Option<Running>,
     node: Arc<Node>,
-    /// Whether the node has been told to leave the cluster, and is ready to.
+    /// Whether the node must leave the cluster, and is ready to.
     is_due: Arc<AtomicBool>,
     engine: MemoryEngine,
     /// The disk's syncs, and the wait for recovery.
@@ -96,7 +96,7 @@ struct Machine {
     blobs: Arc<Memory>,
     /// The files that cannot be read for now.
     hidden: Vec<(BlobName, Vec<u8>)>,
-    /// The journals of answered reads.
+    /// The journals of served reads.
     journals: MemoryJournals,
     boots: u64,
     /// The incarnation of its region.
@@ -129,7 +129,7 @@ impl Machine {
         self.blobs = Arc::new(Memory::new(Arc::clone(&self.clock) as _));
     }
 
-    /// Returns the description and the topology for its next start: those that it knew, or else the first ones.
+    /// Returns the description and the topology for its next start: the last known ones, or else the initial ones.
     fn recall(&mut self, id: NodeId, first: &Cluster) -> (Arc<Cluster>, KnownTopology) {
         let stored = self.known.as_ref().map(KnownTopology::get).filter(|stored| stored.is_adopted());
         let mut cluster = stored.as_ref().map_or(first, |stored| &stored.cluster).clone();
@@ -171,7 +171,7 @@ pub struct World {
     pub outside: Arc<ExternalSink>,
     /// The changes that each region has removed from its log.
     pub removed: Vec<Removed>,
-    /// Present if the topology changes.
+    /// Set if the topology changes.
     pub monitor: Option<Arc<Monitor>>,
     /// The number of times that nodes have lost their disks.
     pub lost_disks: u64,
@@ -236,7 +236,7 @@ impl World {
         }
     }
 
-    /// Starts a node from its disk. `first` says that the cluster is new.
+    /// Starts a node from its disk, unless it is running.
     pub async fn start(&mut self, id: NodeId, first: bool) {
         let Some(machine) = self.machines.get(&id).filter(|_| !self.is_up(id)) else { return };
         let is_new = first || machine.is_new.load(Ordering::Relaxed);
@@ -282,25 +282,25 @@ impl World {
                 // From the outside in: the task did not panic, did not time out, and the node started.
                 Ok(Ok(Ok((running, engine, tasks)))) => self.serve(running, engine, tasks),
                 Ok(Ok(Err(error))) => self.trace.finding(format!("restart: {nodes:?} without disks: {error}")),
-                _ => self.trace.finding(format!("recovery: {nodes:?} do not come back without their disks")),
+                _ => self.trace.finding(format!("recovery: {nodes:?} do not rejoin after losing their disks")),
             }
         }
     }
 
     fn machine(&mut self, id: NodeId) -> &mut Machine {
-        self.machines.get_mut(&id).expect("machines are those of the description")
+        self.machines.get_mut(&id).expect("unknown machine")
     }
 
     /// Connects a node's disk and link, and returns the parameters of its start.
     fn prepare(&mut self, id: NodeId, disk: start::Disk) -> (Start, MemoryEngine, JoinSet<()>) {
-        let machine = self.machines.get_mut(&id).expect("machines are those of the description");
+        let machine = self.machines.get_mut(&id).expect("unknown machine");
         machine.boots += 1;
         let (cluster, known) = machine.recall(id, &self.cluster);
         let (region, member) = cluster.node(id).expect("a node that was removed does not start");
         let engine = machine.disk.take().unwrap_or_default();
         let position = setup::position(region.id);
         logging::name(id, &member.name);
-        // One tenant is pinned to two regions; `Watch` reports its data if it arrives in the third.
+        // One tenant is pinned to two regions; the observer reports its data if it arrives in the third.
         let is_forbidden =
             !self.shape.is_elastic && setup::TENANTS.iter().any(|plan| !plan.regions.contains(&position));
         let removed = self.removed.get(position).cloned().unwrap_or_default();
@@ -359,7 +359,7 @@ impl World {
         (start, engine, tasks)
     }
 
-    /// Registers a started node. Clients reach it once it is admitted and has recovered, as in the real program.
+    /// Registers a started node. Clients reach it once it is admitted and has recovered, as in the real binary.
     fn serve(&mut self, mut running: Running, engine: MemoryEngine, mut tasks: JoinSet<()>) {
         let topics = Arc::clone(&running.topics);
         let handles = Arc::clone(&self.handles);
@@ -385,7 +385,7 @@ impl World {
             }
             if has_archive {
                 let opened = topics.open_archive(&Default::default(), None, ARCHIVE_PACE).await;
-                opened.expect("a disk in memory can be read");
+                opened.expect("cannot open the in-memory archive");
             }
             // A node refuses relayed requests until it has its router.
             let router = match is_elastic {
@@ -420,21 +420,21 @@ impl World {
         self.processes.insert(id, Process { running, node: own, is_due, engine, tasks, ended: ended_sender });
     }
 
-    /// Crashes a node. The first `kept` queued writes reached the disk, though they were never acknowledged.
+    /// Crashes a node. The first `surviving_writes` queued writes reach the disk, though they were never acknowledged.
     pub async fn crash(&mut self, id: NodeId, kept: u64) {
         let Some(process) = self.processes.remove(&id) else { return };
         self.handles.lock().remove(&id);
         self.network.kill(id);
         self.machine(id).blobs.crash();
         let disk = self.end(id, process, kept).await;
-        let machine = self.machines.get_mut(&id).expect("machines are those of the description");
+        let machine = self.machines.get_mut(&id).expect("unknown machine");
         machine.disk = Some(disk);
         if self.plant == Some(Plant::ReadsForgotten) {
             machine.journals.clear();
         }
     }
 
-    /// Ends a process that has left the network, and returns its disk.
+    /// Stops a process that has left the network, and returns its disk.
     async fn end(&mut self, id: NodeId, process: Process, kept: u64) -> MemoryEngine {
         self.crashes.push((self.conditions.region_of(id), self.trace.now_us()));
         let kept = usize::try_from(kept).unwrap_or(0).min(process.engine.pending());
@@ -454,7 +454,7 @@ impl World {
     pub fn cut_power(&mut self, nodes: &[NodeId]) {
         for id in nodes {
             self.power_cuts.push((self.conditions.region_of(*id), self.trace.now_us()));
-            self.machines.get(id).expect("machines are those of the description").journals.cut_power();
+            self.machines.get(id).expect("unknown machine").journals.cut_power();
         }
     }
 

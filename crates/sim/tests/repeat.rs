@@ -7,7 +7,7 @@ fn a_seed_gives_the_same_trace_again_and_holds() {
     let first = run(Options { seed: 3, ..Options::default() });
     let second = run(Options { seed: 3, ..Options::default() });
     assert_eq!(first.findings, Vec::<String>::new());
-    assert!(first.acknowledged > 100, "{} writes and reads are no load", first.acknowledged);
+    assert!(first.acknowledged > 100, "only {} operations were acknowledged", first.acknowledged);
     assert_eq!((first.trace, first.events), (second.trace, second.events));
 }
 

@@ -43,7 +43,7 @@ pub async fn has_each_event_once(world: &World) -> Result<(), String> {
 }
 
 async fn is_written(topics: &Topics, ends: &[(u64, String)]) -> Result<(), String> {
-    let worker = topics.search.archive().expect("it has one");
+    let worker = topics.search.archive().expect("the node has an archive");
     worker.catalog.refresh().await.map_err(|error| error.to_string())?;
     let behind = ends.iter().find(|(end, stream)| worker.first_unwritten(stream) < *end);
     behind.map_or(Ok(()), |(end, stream)| {
@@ -52,7 +52,7 @@ async fn is_written(topics: &Topics, ends: &[(u64, String)]) -> Result<(), Strin
 }
 
 async fn read(topics: &Topics) -> Result<Archived, String> {
-    let catalog = &topics.search.archive().expect("it has one").catalog;
+    let catalog = &topics.search.archive().expect("the node has an archive").catalog;
     let mut files = Vec::new();
     catalog.refresh().await.map_err(|error| error.to_string())?;
     for file in catalog.archive.files() {
@@ -75,7 +75,8 @@ async fn read(topics: &Topics) -> Result<Archived, String> {
 /// Only the events of an erased tenant may be missing.
 fn compare(topics: &Topics, ends: &[(u64, String)], archived: &Archived) -> Result<(), String> {
     let node = &topics.node;
-    let erased = topics.search.archive().expect("it has one").policy(node).map_err(|error| error.to_string())?.erased;
+    let worker = topics.search.archive().expect("the node has an archive");
+    let erased = worker.policy(node).map_err(|error| error.to_string())?.erased;
     for (end, stream) in ends {
         let mut from = 0;
         while let turn @ streams::Turn { last: Some(last), .. } = streams::turn(node, None, stream, from) {
@@ -85,9 +86,9 @@ fn compare(topics: &Topics, ends: &[(u64, String)], archived: &Archived) -> Resu
                 let is_erased =
                     taken.tenant.as_deref().or(entry["tenant"].as_str()).is_some_and(|name| erased.contains(name));
                 match archived.get(&(stream.clone(), sequence)) {
-                    None if !is_erased => return Err(format!("lacks {stream} {sequence}")),
+                    None if !is_erased => return Err(format!("is missing {stream} {sequence}")),
                     Some(ms) if *ms != taken.raw.received_ms => {
-                        return Err(format!("has another event as {stream} {sequence}"));
+                        return Err(format!("has a different event at {stream} {sequence}"));
                     }
                     _ => {}
                 }

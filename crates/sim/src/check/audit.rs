@@ -1,7 +1,7 @@
-//! Checks of the audit logs: each is complete and verifies, and holds every answered operation exactly once.
+//! Checks of the audit logs: each is complete and verifies, and holds every acknowledged operation exactly once.
 //!
 //! A log has a leaf for each entry and, under the same key, a detail: the old and new values, whose digest is in the
-//! leaf. Reads of the tenant `COMBINING` share `record.query` entries without a request id, which list `KEY@VERSION`.
+//! leaf. Reads of the tenant [`COMBINING`] share `record.query` entries without a request id, which list `KEY@VERSION`.
 
 use super::evidence::{Evidence, Findings, rows};
 use crate::history::{Kind, Op, Outcome};
@@ -50,12 +50,12 @@ pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, f
                 // A missing detail is allowed only if its values may have been erased.
                 if digest != event.and_then(|event| event.detail_digest) && !(digest.is_none() && is_erased) {
                     findings
-                        .push(format!("audit: {} {}: a leaf and its values do not fit", node.local.name, log.group));
+                        .push(format!("audit: {} {}: a detail does not match its leaf", node.local.name, log.group));
                 }
             }
             if leaves.len() as u64 != log.size || *frontier.root().as_bytes() != log.root {
                 findings.push(format!(
-                    "audit: {} {}: {} leaves, a root over {}",
+                    "audit: {} {}: {} leaves do not match the reported root over {}",
                     node.local.name,
                     log.group,
                     leaves.len(),
@@ -66,12 +66,12 @@ pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, f
     }
 }
 
-/// The time in which a node that runs commits the entry of a read, or syncs its journal.
+/// The time within which a running node commits the entry of a read, or syncs its journal.
 const READS_DURABLE_US: u64 = 500_000;
-/// The time in which a node that has crashed runs again.
+/// The time within which a crashed node restarts.
 const RESTARTED_US: u64 = 10_000_000;
 
-/// Returns whether the entry of a read may be missing: a node ended right after it, power was cut then or before the
+/// Returns whether the entry of a read may be missing: a node crashed right after it, power was cut then or before the
 /// restart, and the log has a `table.open` entry of its user in that region. `openers` has the regions and logins of
 /// those entries.
 fn may_be_lost(op: &Op, evidence: &Evidence, openers: &BTreeSet<(usize, String)>) -> bool {
@@ -92,7 +92,7 @@ fn keys_listed(log: &Log, index: &[u8]) -> Vec<String> {
     list.iter().flatten().filter_map(|seen| Some(seen.rsplit_once('@')?.0.to_owned())).collect()
 }
 
-/// Checks that each region lists a key for each answered read of it, and not more often than it may have been read.
+/// Checks that each region lists a key for each successful read of it, and not more often than it may have been read.
 fn listed_once(reads: &[&Op], listed: &[(usize, String)], may_be_lost: impl Fn(&Op) -> bool, findings: &mut Findings) {
     let read = reads.iter().map(|op| (op.region, &op.key));
     let pairs: BTreeSet<(usize, &String)> = read.chain(listed.iter().map(|(region, key)| (*region, key))).collect();
@@ -107,7 +107,7 @@ fn listed_once(reads: &[&Op], listed: &[(usize, String)], may_be_lost: impl Fn(&
     }
 }
 
-/// Checks that each answered login, view and change has its entry, and that no entry exists twice.
+/// Checks that each acknowledged login, view and change has its entry, and that no entry exists twice.
 // Invariant (audit): Everything that happened is in the audit log once.
 pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings) {
     // The entries by request id. `listed` has the region and key of each read in an entry of combined reads.
@@ -141,16 +141,17 @@ pub fn everything_is_recorded_once(evidence: &Evidence, findings: &mut Findings)
             *seen.entry((event.action.as_str().to_owned(), event.resource.clone(), &event.tenant)).or_insert(0) += 1;
         }
         for ((action, resource, _), count) in seen.into_iter().filter(|(_, count)| *count > 1) {
-            findings.push(format!("audit: {action} of {resource:?} is there {count} times for request {request}"));
+            findings.push(format!("audit: {action} of {resource:?} is logged {count} times for request {request}"));
         }
     }
-    // Each answered operation has its entries. Reads that go through the Raft log keep their own, and are not combined.
+    // Each acknowledged operation has its entries. Reads that go through the Raft log have their own, not combined
+    // ones.
     let has_own = |op: &Op| op.request.is_some_and(|(request, _)| entries.contains_key(&format!("{request:032x}")));
     let (combined, others): (Vec<&Op>, Vec<&Op>) =
         evidence.history.iter().partition(|op| op.reads() && op.tenant == COMBINING && !has_own(op));
     listed_once(&combined, &listed, |op| may_be_lost(op, evidence, &openers), findings);
     for op in others.into_iter().filter(|op| op.outcome == Outcome::Ok) {
-        // The answer to a repeated request is recorded by the node that carried out the first attempt.
+        // A replayed response is audited by the node that executed the first attempt.
         let Some((request, false)) = op.request else { continue };
         let wanted: &[&str] = match op.kind {
             Kind::Put => &["record.put"],

@@ -1,4 +1,7 @@
-//! Checks of events and alerts: each event is stored once, and alerts equal those of an undisturbed run.
+//! Checks of events, alerts and incidents.
+//!
+//! Invariant: each acknowledged event is stored once, and the alerts that are not superseded equal those of a single
+//! detector that reads all events in order, without faults.
 
 use super::evidence::{Evidence, Findings, RegionState, rows};
 use crate::history::{Kind, Outcome};
@@ -81,7 +84,7 @@ fn deduplicated(node: &replica::Node) -> Vec<Event> {
 /// An alert that a node stores.
 pub struct StoredAlert {
     pub rule: String,
-    /// The alert that supersedes this one; none if this one stands.
+    /// The alert that supersedes this one; none if this one is current.
     superseded_by: Option<String>,
 }
 
@@ -118,7 +121,7 @@ pub fn difference(expected: &BTreeSet<String>, node: &replica::Node) -> Option<S
     let missing: Vec<String> = expected.difference(&current).map(named).collect();
     let excess: Vec<String> = current.difference(expected).map(named).collect();
     (missing.len() + excess.len() > 0)
-        .then(|| format!("alerts: missing {}, too many {}", list(&missing), list(&excess)))
+        .then(|| format!("alerts: missing {}, unexpected {}", list(&missing), list(&excess)))
 }
 
 /// Lists the first names and the number of the others.
@@ -130,7 +133,7 @@ fn list(named: &[String]) -> String {
     }
 }
 
-/// Finds an alert that the sink never received, or a notification that was invented or sent with two contents.
+/// Finds an alert that the sink never received, a notification without an alert, or one that was sent with two bodies.
 // Invariant (detection): Every alert is sent to the sinks, always with the same key and content.
 pub fn undelivered(node: &replica::Node, outside: &ExternalSink) -> Option<String> {
     let received = outside.received();
@@ -142,8 +145,8 @@ pub fn undelivered(node: &replica::Node, outside: &ExternalSink) -> Option<Strin
             || received.topic == Topic::Alert && key.strip_prefix("alert/").is_none_or(|id| !alerts.contains_key(id))
     });
     missing
-        .map(|id| format!("sinks: alert {id} was told to nobody"))
-        .or_else(|| invented.map(|(key, _)| format!("sinks: {key} is not what was stored, or was told in two ways")))
+        .map(|id| format!("sinks: alert {id} was never delivered"))
+        .or_else(|| invented.map(|(key, _)| format!("sinks: {key} has no stored alert, or was sent with two bodies")))
 }
 
 /// Finds alerts that are not in exactly one incident, and alerts of incidents that were never raised. A superseded
@@ -159,7 +162,7 @@ pub fn misfiled(node: &replica::Node) -> Vec<String> {
     let count = |alert: &String| filed.get(alert).copied().unwrap_or(0);
     let last = |alert: &StoredAlert| last_in_chain(&stored, alert.superseded_by.as_ref()?).map(count);
     let is_wrong = |(id, alert): &(&String, &StoredAlert)| count(id) > 1 || count(id) == 0 && last(alert) != Some(1);
-    let wrong = stored.iter().filter(is_wrong).map(|(id, _)| format!("alert {id} is under {} incidents", count(id)));
+    let wrong = stored.iter().filter(is_wrong).map(|(id, _)| format!("alert {id} is in {} incidents", count(id)));
     let invented = filed.keys().filter(|id| !stored.contains_key(*id)).map(|id| format!("alert {id} was never raised"));
     wrong.chain(invented).collect()
 }
@@ -222,7 +225,7 @@ fn events_are_there_once(evidence: &Evidence, region: &RegionState, findings: &m
         };
         if !is_right {
             findings.push(format!(
-                "events: op {} ({:?}) is there {count} times in region {}",
+                "events: op {} ({:?}) is stored {count} times in region {}",
                 op.id, op.outcome, op.region
             ));
         }

@@ -1,4 +1,4 @@
-//! Everything that a run leaves for the checkers.
+//! The data that the checks read after a run: the clients' history and the state of each region.
 
 use crate::history::Op;
 use crate::setup::{CALLS, TENANTS};
@@ -71,15 +71,15 @@ pub(super) fn log(world: &World, region: usize, node: &Node) -> Log {
     all.filter_map(|(key, value)| Some((key, decode::<Change>(&value).ok()?))).collect()
 }
 
-/// Returns every change that a node has applied, in order of stamps: those of its region's log (`own`), and those of
-/// `all` that its version vectors cover, which came with a snapshot.
-pub(super) fn changes(node: &Node, own: &Log, all: &Log) -> Vec<Change> {
+/// Returns every change that a node has applied, in order of stamps: those of its region's log, and those of `removed`
+/// that its version vectors cover, which came with a snapshot.
+pub(super) fn changes(node: &Node, own: &Log, removed: &Log) -> Vec<Change> {
     let is_applied = |change: &&Change| {
         let header = &change.header;
         let vector = node.data_of(header.tenant).machine.vector(header.partition);
         vector.get(header.origin) >= header.sequence
     };
-    let joined = all.iter().filter(|(key, _)| !own.contains_key(*key)).map(|(_, change)| change).filter(is_applied);
+    let joined = removed.iter().filter(|(key, _)| !own.contains_key(*key)).map(|(_, change)| change).filter(is_applied);
     let mut all: Vec<Change> = own.values().chain(joined).cloned().collect();
     all.sort_by_key(|change| change.header.stamp());
     all

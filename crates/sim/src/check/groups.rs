@@ -1,6 +1,9 @@
-//! The invariants of moves, checked at all times on the applied state of the leaders.
+//! Checks moves of replicas and partitions throughout a run, on the applied state of the leaders.
 //!
-//! The caller looks before each crash, so no node takes anything with it that was not seen.
+//! The caller runs the checks before each crash, so no crash hides a state from them.
+//!
+//! Invariant: at most one group of a region serves a partition, a new voter has a complete copy, and a replica is
+//! deleted only after the group's members exclude it.
 
 use super::evidence::Findings;
 use crate::world::{World, groups_of};
@@ -13,11 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A complete copy has all that its group had applied this long before. A step is never decided on older facts.
+/// A copy counts as complete if it has everything that its group had applied this long ago. No step of a move is
+/// decided on older information.
 const STEP_AGE_MAX: Duration = Duration::from_secs(15);
-/// The interval at which a group's progress is remembered.
+/// The interval at which a group's progress is sampled.
 const PAST_INTERVAL: Duration = Duration::from_millis(500);
-/// The time for which no group of a healthy region may have a partition open.
+/// The longest time for which a partition of a healthy region may be open in no group.
 const CLOSED_MAX: Duration = Duration::from_secs(10);
 
 struct Replica {
@@ -34,20 +38,20 @@ struct Leader {
     is_at_rest: bool,
 }
 
-/// The things that were seen of one group.
+/// The observations of one group so far.
 #[derive(Default)]
 struct Seen {
     applied: Option<u64>,
     term: u64,
     /// The applied index and the number of wanted voters, as they were within [`STEP_AGE_MAX`] and once before.
     past: VecDeque<(Instant, Option<u64>, usize)>,
-    /// All that have voted since the members were last settled; none before the first leader.
+    /// Every node that was a voter since the members were last settled; empty before the first leader.
     voters: BTreeSet<NodeId>,
     /// The number of voters when they were last settled.
     copies: usize,
     /// The last entry that each node had, and the number of times that it has deleted its replica since its start.
     replicas: BTreeMap<NodeId, (Option<u64>, u64)>,
-    /// The nodes whose deletions are not judged yet.
+    /// The nodes whose deletion of a replica is not checked yet.
     deleters: BTreeSet<NodeId>,
 }
 
@@ -61,10 +65,10 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// Looks at all groups. `calm_since` is the time since which there has been no fault.
+    /// Checks all groups. `calm_since` is the time since which there has been no fault.
     pub fn look(&mut self, world: &World, calm_since: Option<Instant>, findings: &mut Findings) {
         let Some(topology) = world.topology() else { return };
-        // The loss of a disk is no planned move.
+        // The loss of a disk is not a planned move, so the history starts again.
         if std::mem::replace(&mut self.lost_disks, world.lost_disks) != world.lost_disks {
             self.seen.clear();
         }
@@ -200,7 +204,7 @@ impl Seen {
         why
     }
 
-    /// Checks that the group has done without each replica that was deleted. A wanted node may be a learner again.
+    /// Checks that no node that deleted its replica is still a member. A wanted node may be a learner again.
     // Invariant (topology): A replica is deleted only after its group's committed members exclude it.
     fn only_excluded_replicas_are_deleted(&mut self, members: &Members, wanted: &[NodeId]) -> Option<String> {
         let is_needed =

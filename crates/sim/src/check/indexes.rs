@@ -1,4 +1,4 @@
-//! Checks of secondary indexes: in every replica they hold exactly what its records hold.
+//! Checks of secondary indexes: in every replica, their entries match the records exactly.
 
 use super::evidence::{Findings, rows};
 use crate::world::World;
@@ -53,7 +53,7 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
                 let stored = stored.len();
                 let expected = expected.len();
                 let name = &node.local.name;
-                findings.push(format!("index: {name} {group}: {stored} entries are not the {expected} of the records"));
+                findings.push(format!("index: {name} {group}: {stored} entries differ from the {expected} expected"));
             }
         }
     }

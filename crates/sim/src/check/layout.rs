@@ -1,4 +1,7 @@
-//! Compares a cluster at rest with its topology, and describes both for a reader.
+//! Compares a cluster at rest with its topology, and describes both for the report of a failed run.
+//!
+//! Invariant: once faults stop, every change ends, and each node has exactly the replicas, members and partitions that
+//! the topology assigns to it.
 
 use crate::world::{World, groups_of};
 use consensus::Group;
@@ -11,7 +14,7 @@ fn partitions(topology: &Topology) -> impl Iterator<Item = PartitionId> + use<> 
     (0..topology.cluster.partitions).map(PartitionId::new)
 }
 
-/// Returns the first thing that a change has left undone.
+/// Describes the first part of a change that is unfinished.
 // Invariant (topology): Every change of the topology ends after crashes and cuts.
 pub fn every_change_ends(world: &World) -> Option<String> {
     let topology = world.topology()?;
@@ -29,7 +32,7 @@ pub fn every_change_ends(world: &World) -> Option<String> {
 /// Returns how a node differs from the topology.
 fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
     if node.control().topology.epoch != topology.epoch {
-        return Some("lacks the newest topology".into());
+        return Some("has an outdated topology".into());
     }
     for group in groups_of(node) {
         let id = group.id();
@@ -38,13 +41,13 @@ fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
         let name = id.name();
         if !wanted.contains(&node.local.id) {
             if group.status().last_log.is_some() {
-                return Some(format!("keeps its replica of group {name}"));
+                return Some(format!("still has a replica of group {name}"));
             }
             continue;
         }
         let voters: BTreeSet<_> = topology.voters(node.region.id, id).iter().copied().collect();
         if !node.holds(id) || members.voters != voters || !members.learners.iter().eq(wanted.difference(&voters)) {
-            return Some(format!("has {members:?} in group {name}, where {voters:?} shall vote among {wanted:?}"));
+            return Some(format!("has {members:?} in group {name}, expected voters {voters:?} of {wanted:?}"));
         }
         let Some(data) = node.data.get(&id) else { continue };
         let is_wrong = |partition: &PartitionId| data.machine.owns(*partition) != (topology.group_of(*partition) == id);

@@ -17,7 +17,7 @@ use storage::Keyspace;
 /// The files of every machine.
 type Files = BTreeMap<NodeId, BTreeMap<BlobName, Vec<u8>>>;
 
-/// Returns the first finding about a cluster at rest. `purged` has ids of versions whose files must be gone.
+/// Returns the first violation in a cluster at rest. `purged` has the ids of versions whose files must be gone.
 pub fn stored(world: &World, purged: &[String]) -> Option<String> {
     let files: Files = world.all().into_iter().map(|id| (id, world.files_of(id).into_iter().collect())).collect();
     files_stay_in_their_regions(world)
@@ -27,8 +27,8 @@ pub fn stored(world: &World, purged: &[String]) -> Option<String> {
         .or_else(|| no_purged_file_is_left(world, &files, purged))
 }
 
-/// Returns a node whose repair has work left. Bytes that went with a region or a restore never arrive, so nothing is
-/// expected while a row has none; the workload judges whether they were allowed to go.
+/// Describes a node whose repair has work left. Files that were lost with a region or in a restore never arrive, so
+/// nothing is expected while any row has no file; the workload checks whether their loss was allowed.
 pub async fn unsettled(world: &World) -> Option<String> {
     let present: BTreeSet<BlobName> = world.all().into_iter().flat_map(|id| world.blobs_of(id)).collect();
     if world.nodes().flat_map(|node| live(&node)).any(|(name, _)| !present.contains(&name)) {
@@ -141,8 +141,8 @@ fn every_holder_has_its_copy(world: &World, files: &Files) -> Option<String> {
         for (name, blob) in live(&node) {
             for holder in blobs::place::holders(&topology, node.region.id, name.slot()) {
                 let why = match intact(&holder, &name, &blob) {
-                    Some(false) if !world.damaged.contains(&name) => "has other bytes in",
-                    None if files.keys().any(|id| intact(id, &name, &blob) == Some(true)) => "lacks",
+                    Some(false) if !world.damaged.contains(&name) => "has a corrupt copy of",
+                    None if files.keys().any(|id| intact(id, &name, &blob) == Some(true)) => "is missing",
                     _ => continue,
                 };
                 return Some(format!("files: {} {why} {name}", topology.node_name(holder)));

@@ -1,6 +1,8 @@
-//! Checks of change logs against records: each write is there once, the right one wins, and losers are listed.
+//! Checks of change logs against records. A stamp orders all writes. `deps` has the changes that the writer's region
+//! had applied.
 //!
-//! A stamp orders all writes, and the highest wins. `deps` has the changes that the writer's region had applied.
+//! Invariant: each acknowledged write is in every permitted region exactly once, the write with the highest stamp wins,
+//! and one that lost against concurrent writes is listed as a conflict.
 
 use super::evidence::{Evidence, Findings, Ids, RegionState};
 use crate::history::Outcome;
@@ -134,7 +136,7 @@ pub fn winners_are_right(evidence: &Evidence, findings: &mut Findings) {
                         let was_seen = writes[index + 1..].iter().any(|later| later.has_seen(write));
                         if !was_seen && !losers.contains(&(key.to_owned(), field, write.stamp)) {
                             findings.push(format!(
-                                "conflict: region {} {}/{key} lost {:?} in silence",
+                                "conflict: region {} {}/{key} lost {:?} without a conflict entry",
                                 region.region, plan.name, write.value
                             ));
                         }

@@ -1,4 +1,7 @@
-//! Checks that a tenant's values are only in its regions, while those change.
+//! Checks data residency while a tenant's regions change.
+//!
+//! Invariant: a tenant's values are sent only to regions that have the tenant, copy it or still have to erase it. A
+//! region that the tenant has left retains them only in its audit log.
 
 use super::evidence::{Findings, rows};
 use crate::monitor::{Stay, has_value_of};
@@ -12,7 +15,7 @@ use std::time::Duration;
 use storage::Keyspace;
 use tokio::time::Instant;
 
-/// The time for which a message may be on its way, after all nodes have learned that a region has left.
+/// The time for which a message may still be in flight after all nodes have learned that a tenant has left a region.
 pub const IN_FLIGHT_MAX: Duration = Duration::from_secs(4);
 
 #[derive(Default)]
@@ -33,7 +36,7 @@ fn is_permitted(node: &Node, tenant: &str, region: RegionId) -> bool {
 }
 
 impl Residency {
-    /// Tells the monitor which values to look for, and judges those that it has found in messages.
+    /// Updates the values that the monitor looks for, and reports those that it has found in messages.
     // Invariant (tenants): Content reaches only permitted regions, also while they change.
     pub fn content_reaches_only_permitted_regions(&mut self, world: &World, findings: &mut Findings) {
         let Some(monitor) = &world.monitor else { return };

@@ -1,7 +1,10 @@
-//! Checks of stored state: equal replicas, equal regions, sound change logs, separate tenants.
+//! Checks of stored state: equal replicas, equal regions, valid change logs, isolated tenants.
 //!
 //! A pinned tenant may be stored in only some regions, so its partition has another digest in the others. An origin
 //! numbers its changes of a partition from 1; a version vector has the last applied number of each origin.
+//!
+//! Invariant: replicas at the same applied index hold the same bytes, and complete partitions with the same version
+//! vector have the same digest.
 
 use super::evidence::{Evidence, Findings, rows};
 use crate::door::PINNED_MARK;
@@ -166,7 +169,7 @@ pub fn logs_are_sound(evidence: &Evidence, findings: &mut Findings) {
                     }
                     if last != position.sequence || chain != position.chain {
                         findings.push(format!(
-                            "chain: region {} {partition} {origin} is said to be at {} and holds {last}",
+                            "chain: region {} {partition} {origin} reports sequence {}, but its log ends at {last}",
                             region.region, position.sequence
                         ));
                     }
@@ -193,7 +196,7 @@ pub fn tenants_are_apart(world: &World, findings: &mut Findings) {
             }
         }
     }
-    // In an adopted cluster, `residency` goes by the tenant's present regions.
+    // In an adopted cluster, `residency` goes by the tenant's current regions.
     let is_forbidden = |id| !TENANTS[1].regions.contains(&world.region_of(id));
     let forbidden = world.nodes().filter(|node| !node.is_adopted() && is_forbidden(node.local.id));
     for node in forbidden {
@@ -230,7 +233,7 @@ pub fn nothing_is_left(world: &World, erased: &[String], findings: &mut Findings
     }
 }
 
-/// Checks that every stored row is of a kind for which it is decided how it is backed up and erased.
+/// Checks that every stored row has a kind in `machine::kinds`, which says how it is backed up and erased.
 pub fn all_kinds_are_decided(world: &World, findings: &mut Findings) {
     let Some(first) = world.any_node() else { return };
     let mut spaces = vec![(true, first.control.machine.read_space())];
@@ -242,8 +245,7 @@ pub fn all_kinds_are_decided(world: &World, findings: &mut Findings) {
             let unknown =
                 rows(&*space, keyspace).into_iter().find(|(key, _)| kinds::of(is_control, keyspace, key).is_none());
             findings.extend(
-                unknown
-                    .map(|(key, _)| format!("kinds: '{name}' has {}, which is not in the table", key.escape_ascii())),
+                unknown.map(|(key, _)| format!("kinds: '{name}' has {}, which has no known kind", key.escape_ascii())),
             );
         }
     }

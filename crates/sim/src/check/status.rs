@@ -1,6 +1,7 @@
-//! The last check of every run: the status is not OK for five minutes while data is lost, short of copies or different.
+//! The last check of every run: if data is lost, under-replicated or divergent, the status reports it within five
+//! minutes.
 //!
-//! The faults of a run end sooner than that, so the check does a lasting harm of its own.
+//! The faults of a run end sooner than that, so this check injects lasting damage of its own.
 
 use super::evidence::rows;
 use super::recordings;
@@ -20,7 +21,7 @@ const ALARM_WITHIN: Duration = Duration::from_secs(300);
 const CALM_WITHIN: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// Returns whether a harm is still there. One that the cluster mends in time needs no report.
+/// Returns whether the damage persists. Damage that the cluster repairs in time needs no report.
 type Lasts = Box<dyn Fn(&World) -> bool>;
 
 // Invariant (durability): The status is not OK while data is lost, short of copies or different.
@@ -46,17 +47,17 @@ pub async fn follows_the_truth(world: &mut World, seed: u64) -> Result<(), Strin
 }
 
 async fn await_alarm(world: &mut World, harm: &str, lasts: &dyn Fn(&World) -> bool) -> Result<(), String> {
-    world.trace.log(format!("{harm}; the status must say so"));
+    world.trace.log(format!("{harm}; the status must report it"));
     let until = Instant::now() + ALARM_WITHIN;
     let mut pause = Duration::from_millis(500);
     while lasts(world) {
         world.stop_diverged().await;
         if let Some(alarm) = alarm(world).await {
-            world.trace.log(format!("it says: {alarm}"));
+            world.trace.log(format!("the status reports: {alarm}"));
             break;
         }
         if Instant::now() + pause >= until {
-            return Err(format!("status: it stays OK although {harm}"));
+            return Err(format!("status: still OK although {harm}"));
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
@@ -64,7 +65,7 @@ async fn await_alarm(world: &mut World, harm: &str, lasts: &dyn Fn(&World) -> bo
     Ok(())
 }
 
-/// Returns a finding about data that is not OK. No response at all is one too.
+/// Returns a finding of the status about data that is not OK. It also counts as an alarm if no node responds.
 async fn alarm(world: &World) -> Option<String> {
     let handles = Vec::from_iter(world.handles.lock().values().cloned());
     for handle in &handles {
@@ -76,7 +77,7 @@ async fn alarm(world: &World) -> Option<String> {
     handles.is_empty().then(|| "no node responds".into())
 }
 
-/// Does one of the harms that the cluster allows, and describes it.
+/// Injects a random kind of damage that fits the cluster, and describes it.
 async fn do_harm(world: &mut World, random: &mut Random) -> (String, Lasts) {
     let all = Vec::from_iter(world.nodes());
     let node = Arc::clone(&all[random.index(all.len())]);
@@ -112,7 +113,7 @@ fn damage_follower(all: &[Arc<Node>]) -> Option<(String, Lasts)> {
         let space = Some(data.machine.read_space()).filter(|_| !data.group.is_leader())?;
         let (key, _) = rows(&*space, keys::BUCKET).pop()?;
         let lasts = flip(&[space], key)?;
-        Some((format!("{} has another row than its leader", node.local.name), lasts))
+        Some((format!("{} has a row that differs from its leader's", node.local.name), lasts))
     })
 }
 
@@ -132,7 +133,7 @@ fn damage_region(world: &World, node: &Node) -> Option<(String, Lasts)> {
     let (key, _) = hashes.rfind(|(key, _)| of(key).is_some_and(|id| is_whole(id) && data.machine.owns(id)))?;
     let near = world.nodes().filter(|other| other.region.id == node.region.id && other.holds(data.group.id()));
     let spaces = Vec::from_iter(near.map(|other| other.data[&data.group.id()].machine.read_space()));
-    Some((format!("region {} has other records than the rest", node.region.name), flip(&spaces, key)?))
+    Some((format!("region {} has records that differ from the other regions'", node.region.name), flip(&spaces, key)?))
 }
 
 /// Flips a bit in a convergence hash, which is valid with any bytes.

@@ -1,7 +1,7 @@
-//! Faults of who runs where: a clone, exchanged addresses, and a silent name server.
+//! Faults of node identity and addressing: a cloned node, exchanged addresses, and a name server that does not respond.
 //!
-//! The network in memory looks up names and admits processes by the rules of QUIC's links, whose own code runs only
-//! in the drills. Here the model checks what the nodes make of these faults.
+//! The in-memory network resolves names and admits processes by the same rules as the QUIC links, whose own code runs
+//! only in the drills. Here the model checks how the nodes react to these faults.
 
 use super::{Nemesis, others};
 use crate::world::{SPARE, World};
@@ -28,7 +28,8 @@ impl Nemesis {
             world.network.point_name(node, SPARE);
         }
         let mut twin = world.start_clone(node, image).await;
-        let [mut original, mut clone] = [SPARE, node].map(|host| world.network.twin_signal(host).expect("it runs"));
+        let [mut original, mut clone] =
+            [SPARE, node].map(|host| world.network.twin_signal(host).expect("both processes are up"));
         let keeps_original = loop {
             world.divert_clients(&mut twin);
             if Instant::now() >= contact {
@@ -38,7 +39,7 @@ impl Nemesis {
                 world.trace.finding(format!("pasts: {node} still runs twice"));
                 break true;
             }
-            // The program exits as soon as a peer refuses it.
+            // The real process exits as soon as a peer refuses it.
             tokio::select! {
                 biased;
                 _ = clone.wait_for(|is_twin| *is_twin) => break true,

@@ -1,6 +1,10 @@
 //! Faults that change a machine's past: a rollback to a snapshot, and a start with a clock that is far off.
 //!
-//! All other faults end first, so the nodes that could tell are there. The operator follows `docs/operate/snapshots.md`.
+//! All other faults end first, so the nodes that can detect the rollback are up. The simulated operator follows
+//! `docs/operate/snapshots.md`.
+//!
+//! Invariant: rolling back one of a region's three nodes loses nothing, and a rolled-back region whose changes differ
+//! from those that other regions have from it stops once it reaches them.
 
 use super::{Fault, Nemesis, others};
 use crate::world::{World, groups_of};
@@ -46,7 +50,7 @@ impl Nemesis {
         self.images.clear();
     }
 
-    /// Nothing may be lost, although another node lacks the same entries.
+    /// Nothing may be lost, although another node is missing the same entries.
     async fn roll_node_back(&mut self, world: &mut World, node: NodeId) {
         let mut near = world.of_region(world.region_of(node));
         near.retain(|other| *other != node);
@@ -86,13 +90,13 @@ impl Nemesis {
             has_stopped = stops_within(world, self.random.millis(4_000, 9_000)).await;
             // The backup that was under way at the snapshot may have nothing new. Each later one has that one's entry.
             if !has_stopped && last_backup > self.backups[region] + 2 {
-                world.trace.finding(format!("pasts: {} goes on behind its last backup", region_name(region)));
+                world.trace.finding(format!("pasts: {} keeps running behind its last backup", region_name(region)));
             }
             self.heal_network(world);
         }
         if !has_stopped && !stops_within(world, STOP_WITHIN).await {
             if world.node_in(region).is_some_and(|node| !continues(&node, &heads)) {
-                world.trace.finding(format!("pasts: {} goes on although it was rolled back", region_name(region)));
+                world.trace.finding(format!("pasts: {} keeps running after its rollback", region_name(region)));
             }
             model.inspect(|model| model.fork(None));
             return;
@@ -135,7 +139,7 @@ impl Nemesis {
     }
 }
 
-/// Waits until every node serves, and every replica is level with a leader.
+/// Waits until every node serves, and every replica has caught up with its leader.
 async fn await_well(world: &World) {
     let until = Instant::now() + WELL_WITHIN;
     for node in Vec::from_iter(world.nodes()) {

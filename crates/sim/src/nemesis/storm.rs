@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of times in one change that a leader is hit while it has a sealed partition.
+/// The number of times in one change that a leader crashes while it has a sealed partition.
 const SEAL_STRIKES: u64 = 2;
 
 /// The target of the faults.
@@ -29,7 +29,7 @@ pub enum Aim {
 enum Phase {
     /// No node has had a fault since then.
     Calm(Instant),
-    /// The faults begin with the next change.
+    /// The faults start with the next change.
     Armed,
     Raging {
         until: Instant,
@@ -42,7 +42,7 @@ pub struct Storm {
     aim: Aim,
     phase: Phase,
     is_divided: bool,
-    /// The strikes at sealed partitions that are left; none if this change is not watched for them.
+    /// The remaining crashes of leaders with a sealed partition; none if this change has no such faults.
     seal_strikes: Option<u64>,
 }
 
@@ -73,7 +73,7 @@ impl Storm {
         self.seal_strikes.is_some()
     }
 
-    /// Ends the present faults, and prepares these.
+    /// Ends the current faults, and prepares these.
     pub async fn allow(&mut self, world: &mut World, faults: Faults) {
         self.end(world).await;
         self.seal_strikes = None;
@@ -133,7 +133,7 @@ impl Storm {
             && let Some(leader) = sealing_leader(world)
         {
             self.seal_strikes = Some(left - 1);
-            world.trace.log(format!("{leader}, which has sealed a partition, falls"));
+            world.trace.log(format!("{leader}, which has sealed a partition, crashes"));
             self.nemesis.crash(world, &[leader], 0, 30).await;
         } else if self.aim == Aim::Anything && now >= next_at {
             self.phase = Phase::Raging { until, next_at: now + self.nemesis.random.millis(100, self.nemesis.pace_ms) };
@@ -152,12 +152,12 @@ impl Storm {
         let fault = nemesis.random.pick(&nemesis.faults).copied().unwrap_or(Fault::Bounce);
         match (busy, nemesis.random.below(8)) {
             (Some(node), roll @ 0..3) => {
-                world.trace.log(format!("{node}, which has a part in the change, falls"));
+                world.trace.log(format!("{node}, which takes part in the change, crashes"));
                 nemesis.crash(world, &[node], 0, if roll == 0 { 3_000 } else { 30 }).await;
             }
             (Some(node), 3) => {
                 let direction = nemesis.random.below(3);
-                world.trace.log(format!("{node}, which has a part in the change, is cut off ({direction})"));
+                world.trace.log(format!("{node}, which takes part in the change, is cut off ({direction})"));
                 nemesis.cut(world, &[node], &others(world, &[node]), direction);
             }
             _ if fault == Fault::LostDisk => {

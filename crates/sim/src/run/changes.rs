@@ -34,7 +34,7 @@ pub(super) fn shape(options: &Options, scenario: Scenario) -> Shape {
     shape
 }
 
-/// Plays a scenario. After a finding, the report describes the topology and each node.
+/// Runs a scenario. After a violation, the report describes the topology and each node.
 pub(super) async fn play(
     options: Options,
     scenario: Scenario,

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use topology::join::{Addresses, Applicant};
 
-/// The interval between two looks at the cluster, and that while a partition may be sealed.
+/// The interval between two checks of the cluster, and the shorter one while a partition may be sealed.
 const TICK: Duration = Duration::from_millis(25);
 const ALERT_TICK: Duration = Duration::from_millis(1);
 /// The interval between two comparisons of digests.
@@ -40,7 +40,7 @@ enum Order {
     Replace { region: usize, restores: bool },
 }
 
-/// The workload's side. It sends one order at a time, and waits for its end.
+/// The workload's handle on the [`Fleet`]. It sends one command at a time, and waits for its completion.
 struct Provider {
     orders: mpsc::Sender<(Order, oneshot::Sender<()>)>,
     handles: NodeHandles,
@@ -103,7 +103,7 @@ impl Machines for Provider {
     }
 }
 
-/// The world's side.
+/// Executes the workload's commands on the simulated machines.
 pub(super) struct Fleet {
     orders: mpsc::Receiver<(Order, oneshot::Sender<()>)>,
     storm: Storm,
@@ -117,7 +117,7 @@ pub(super) struct Fleet {
     is_disturbed: bool,
     disturbed_at: Instant,
     cut: Vec<(NodeId, NodeId)>,
-    /// The nodes whose disks are full. They measure theirs only once one has been.
+    /// The nodes whose disks are full. Disk metrics are published only once any disk has been full.
     full: Option<Vec<NodeId>>,
 }
 
@@ -146,7 +146,7 @@ impl Fleet {
         )
     }
 
-    /// Looks after the cluster until some work is done, or until the first finding.
+    /// Executes commands, injects faults and runs checks until `work` is done, or until the first violation.
     pub(super) async fn during(&mut self, world: &mut World, work: impl Future<Output = ()>) {
         let is_done = Cell::new(false);
         // A tick is never interrupted, because it may be in the middle of a crash.
@@ -194,7 +194,7 @@ impl Fleet {
         }
     }
 
-    /// Returns whether a short tick needs a look: if a partition is on its way, and else as often as in long ticks.
+    /// Returns whether a fast tick must run the checks: while a partition moves, and otherwise once per normal tick.
     fn is_worth_a_look(&self, world: &World) -> bool {
         let is_moving = |node: Arc<replica::Node>| node.data.values().any(|data| !data.machine.moving().is_empty());
         self.looked_at.elapsed() >= TICK || world.nodes().any(is_moving)

@@ -42,7 +42,7 @@ pub(super) fn shape(seed: u64) -> Shape {
 }
 
 /// Runs clients under faults, repairs everything, waits until replication and detection have caught up, and checks the
-/// logs against the clients' history. `is_hunt` marks a run that only kills leaseholders. An error is a finding.
+/// logs against the clients' history. An error is a violation.
 pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
     let seed = options.seed;
     let is_hunt = options.load != Load::Logs;
@@ -58,7 +58,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
         clients.spawn(Arc::clone(&workload).run(region, Random::new(seed, 0xc11e + region as u64), stopped.clone()));
     }
     inject(options, &mut nemesis, world).await?;
-    world.trace.log("everything is mended".into());
+    world.trace.log("all faults are healed".into());
     nemesis.heal(world).await;
     stop.send_replace(true);
     if is_hunt {
@@ -72,7 +72,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     workload.prove_service(Random::new(seed, 0x9e41), left).await.map_err(|why| format!("recovery: {why}"))?;
     let unsettled = || lagging(world).map(|why| format!("recovery: {why}")).or_else(|| undetected(world));
     settle(world, healed_at + HEAL_WITHIN, unsettled).await?;
-    world.trace.log(format!("settled {} ms after the mending", healed_at.elapsed().as_millis()));
+    world.trace.log(format!("settled {} ms after healing", healed_at.elapsed().as_millis()));
     let history = history.lock().clone();
     report.operations = history.len() as u64;
     report.acknowledged = history.iter().filter(|op| op.outcome == Outcome::Ok).count() as u64;
@@ -91,7 +91,8 @@ async fn set_up(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<Clien
     Ok(pool)
 }
 
-/// Injects faults until the time is over, enough nodes are killed or a check fails; checks what holds at any time.
+/// Injects faults until the time is over, enough nodes are killed or a check fails. Meanwhile it runs the checks that
+/// must pass at any time.
 async fn inject(options: Options, nemesis: &mut Nemesis, world: &mut World) -> Result<(), String> {
     let (time, kills) = match options.load {
         Load::Hunt(kills) => (HUNT_PER_KILL * u32::try_from(kills).unwrap_or(u32::MAX), kills),

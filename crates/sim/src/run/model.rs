@@ -59,7 +59,7 @@ pub(super) async fn start(
 }
 
 /// Runs the workload under faults; with backups, restores the cluster and repeats that; then checks the stored state.
-/// Violations go to the trace. An error is one more finding, which ends the run.
+/// Violations go to the trace. An error is one more violation, which ends the run.
 pub(super) async fn play(options: Options, world: &mut World, report: &mut Report) -> Result<(), String> {
     let mut nemesis = options.nemesis();
     let swarm = options.swarm();
@@ -127,7 +127,7 @@ async fn disturb(world: &mut World, nemesis: &mut Nemesis, workload: &mut Worklo
         findings.into_iter().take(1).for_each(|finding| world.trace.finding(finding));
         recordings::files_stay_in_their_regions(world).into_iter().for_each(|finding| world.trace.finding(finding));
     }
-    world.trace.log("everything is mended".into());
+    world.trace.log("all faults are healed".into());
     nemesis.heal(world).await;
     workload.rest().await;
 }

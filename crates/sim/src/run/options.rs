@@ -12,7 +12,7 @@ use std::time::Duration;
 /// The time that the cluster has to recover after everything is repaired.
 pub const HEAL_WITHIN: Duration = Duration::from_secs(30);
 
-/// The clients of a run, which decide what can be checked.
+/// The kind of clients in a run, which determines the checks that apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Load {
     /// The workload of the reference model.
@@ -22,11 +22,11 @@ pub enum Load {
     Logs,
     /// The same with many more events. This many nodes that hold leases are killed, and no other faults occur.
     Hunt(u64),
-    /// The data of two people, of whom a request erases one.
+    /// Writes the data of two data subjects, and erases one of them on request.
     Subjects,
     /// The workload of the reference model, while the topology changes.
     Topology(Scenario),
-    /// The same while the cluster grows to this many regions of this many nodes, and then none.
+    /// The same while the cluster grows to this many regions of this many nodes. The idle cluster is then measured.
     Scale { regions: usize, nodes: usize },
 }
 
@@ -73,7 +73,7 @@ impl Options {
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     pub seed: u64,
-    /// The violated invariants, each after the name of its check and a colon; empty if the run is good.
+    /// The violated invariants, each after the name of its check and a colon; empty if the run has passed.
     pub findings: Vec<String>,
     /// The hash of everything that happened.
     pub trace: String,
@@ -88,8 +88,8 @@ pub struct Report {
     /// The titles of the alerts' rules.
     pub rules: BTreeSet<String>,
     pub virtual_ms: u64,
-    /// The newest lines for a reader.
+    /// The last lines of the run's log.
     pub lines: Vec<String>,
-    /// The figures of a measurement, or the state of the topology and of each node after a finding.
+    /// The figures of a measurement, or the state of the topology and of each node after a violation.
     pub notes: Vec<String>,
 }

@@ -22,7 +22,7 @@ const COOLING: Duration = Duration::from_secs(15);
 const MEASURED: Duration = Duration::from_secs(30);
 const TENANTS_PER_NODE: usize = 100;
 
-/// Returns the founders, with so many groups that each node gets one besides the home group.
+/// Returns the initial cluster, with so many groups that each node will get one besides the home group.
 pub(super) fn shape(options: &Options, regions: usize, nodes: usize) -> Shape {
     let groups = u16::try_from(nodes.div_ceil(COPIES) + 1).unwrap_or(u16::MAX);
     Shape { regions, nodes: nodes.min(COPIES) as u64, groups, is_elastic: true, ..model::shape(&options.swarm()) }
@@ -34,7 +34,7 @@ pub(super) fn resident_kib() -> Option<u64> {
     status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.split_whitespace().next()?.parse().ok()
 }
 
-/// Adds the figures to the report's notes. `empty_kib` is the resident memory before the first node started.
+/// Adds the figures to the report's notes. `baseline_kib` is the resident memory before the first node started.
 pub(super) async fn play(
     options: Options,
     course: Course,

@@ -28,7 +28,7 @@ pub(super) async fn await_repair(world: &World, purged: &[String]) -> Result<(),
     }
 }
 
-/// Waits until `unsettled` finds nothing, and returns its last finding if that takes too long.
+/// Polls until the check finds no violation, and returns the last one at the deadline.
 pub(super) async fn settle(
     world: &World,
     until: Instant,

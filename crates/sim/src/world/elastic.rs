@@ -36,7 +36,7 @@ impl World {
         let known = Some(KnownTopology::new(topology.clone()));
         self.machines
             .insert(id, Machine { known, is_new: Arc::new(AtomicBool::new(true)), ..Machine::new(self.began) });
-        // `holdfast join` gets it with the description.
+        // A real node gets its region's incarnation with the description, in `holdfast join`.
         let (region, _) = topology.cluster.node(id).expect("the token was redeemed");
         let peers = region.nodes.iter().filter_map(|node| Some(self.machines.get(&node.id)?.incarnation));
         self.machine(id).incarnation = peers.max().unwrap_or(0);

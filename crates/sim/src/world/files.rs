@@ -43,14 +43,15 @@ impl World {
         files
     }
 
-    /// Takes files away until [`World::unhide`]. With `last`, only those of that machine, and the others lose them.
+    /// Removes files until [`World::unhide`]. With `last_holder`, only that machine's files are affected: it gets them
+    /// back, and the other machines lose them for good.
     pub fn hide(&mut self, ids: &[String], last: Option<NodeId>) {
         let own = last.map(|id| self.blobs_of(id));
         let is_hit =
             |name: &BlobName| ids.contains(&name.id.to_string()) && own.as_ref().is_none_or(|own| own.contains(name));
         for (id, machine) in &mut self.machines {
             for (name, bytes) in machine.blobs.contents().into_iter().filter(|(name, _)| is_hit(name)) {
-                machine.blobs.remove(name).expect("memory does not fail");
+                machine.blobs.remove(name).expect("in-memory removal cannot fail");
                 machine.hidden.extend(last.is_none_or(|last| last == *id).then_some((name, bytes)));
             }
         }

@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// Crashes the nodes that have found their past to be another one, as the program exits then. Returns their reasons.
+    /// Crashes the nodes that have detected a divergent history, as the real process exits then. Returns their reasons.
     pub async fn stop_diverged(&mut self) -> Vec<String> {
         let all = Vec::from_iter(self.nodes().filter_map(|node| Some((node.local.id, node.divergence()?.to_string()))));
         for (id, why) in &all {
@@ -44,7 +44,7 @@ impl World {
     /// Deletes all files of recordings on a machine, behind its node's back.
     pub fn delete_files(&self, id: NodeId) {
         for name in self.blobs_of(id) {
-            self.machines[&id].blobs.remove(name).expect("memory does not fail");
+            self.machines[&id].blobs.remove(name).expect("in-memory removal cannot fail");
         }
     }
 }

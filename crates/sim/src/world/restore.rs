@@ -1,4 +1,7 @@
 //! Destroys the cluster, and restores each region from its backups as `docs/operate/backups.md` describes.
+//!
+//! Invariant: the region that starts the restored control group is one whose backups know everything that those of the
+//! other regions know.
 
 use super::{World, audit_key};
 use crate::clock::EPOCH_MS;
@@ -55,7 +58,7 @@ impl World {
     /// Restores each region to a disk of its own.
     ///
     /// # Errors
-    /// The finding, if one cannot be restored.
+    /// The violation, if one cannot be restored.
     pub fn rebuild(&self, at_ms: Option<u64>) -> Result<Vec<(MemoryEngine, Restored)>, String> {
         self.rebuild_some(&self.cluster.regions, at_ms)
     }
@@ -105,7 +108,7 @@ impl World {
     /// Destroys all nodes, and waits until the cluster is back as it was at a point in time.
     ///
     /// # Errors
-    /// The finding, if a region cannot be restored.
+    /// The violation, if a region cannot be restored.
     pub async fn restore(&mut self, at_ms: Option<u64>) -> Result<(), String> {
         self.trace
             .log(format!("the cluster is destroyed, and restored to {:?} ms", at_ms.map(|at_ms| at_ms - EPOCH_MS)));
@@ -118,7 +121,7 @@ impl World {
         }
         let regions = self.rebuild(at_ms)?;
         let mut random = Random::new(self.seed, self.trace.now_us());
-        // One region starts the control group: a random one of those whose backups lack nothing that another's have.
+        // One region starts the control group: a random one whose backups are not behind those of any other.
         let may_start = |one: &Restored| {
             regions.iter().all(|(_, other)| !other.restore.knowledge.is_beyond(&one.restore.knowledge))
         };
@@ -133,7 +136,7 @@ impl World {
         Ok(())
     }
 
-    /// Takes the nodes and regions of the present topology as the description for a restore.
+    /// Takes the nodes and regions of the current topology as the description for a restore.
     pub fn describe_anew(&mut self) {
         if let Some(topology) = self.topology() {
             let mut cluster = topology.cluster.clone();
@@ -145,7 +148,7 @@ impl World {
     /// Gives the crashed nodes of a region new disks, and restores it from its last backup.
     ///
     /// # Errors
-    /// The finding, if it cannot be restored.
+    /// The violation, if it cannot be restored.
     pub async fn restore_region(&mut self, position: usize) -> Result<(), String> {
         self.describe_anew();
         self.lost_disks += 1;
@@ -153,14 +156,14 @@ impl World {
             self.machine(id).lose_blobs();
             self.machine(id).disk = None;
         }
-        let region = self.cluster.region(setup::region_id(position)).expect("it is in the topology").clone();
+        let region = self.cluster.region(setup::region_id(position)).expect("the region is in the topology").clone();
         let rebuilt = self.rebuild_some(std::slice::from_ref(&region), None)?.remove(0);
         let disks = self.mount(&region, rebuilt, None, false)?;
         self.rejoin(disks).await;
         Ok(())
     }
 
-    /// Gives a region's first node the restored disk, as the only member of its groups. Unless it `starts` the cluster,
+    /// Gives a region's first node the restored disk, as the only member of its groups. Unless it starts the cluster,
     /// it drops its control state and rejoins (`Disk::Lost`). All other nodes rejoin with empty disks.
     fn mount(
         &mut self,

@@ -9,7 +9,7 @@ pub const SPARE: NodeId = NodeId::new(1_000_000);
 /// The distance between the boots of a clone and of its original, so that they draw different random numbers.
 const CLONE_BOOTS: u64 = 300;
 
-/// The process of a node that the world does not list, with its machine.
+/// The original process of a cloned node, with its machine. The world lists only the clone.
 pub struct Twin {
     id: NodeId,
     process: Process,
@@ -70,7 +70,7 @@ impl World {
         self.end(id, twin.process, 0).await;
     }
 
-    /// Returns the original's handle, whether clients reach it at present or not.
+    /// Returns the original's handle, whether clients currently reach it or not.
     fn take_handle(&self, twin: &Twin) -> Option<NodeHandle> {
         self.handles.lock().remove(&twin.id).into_iter().chain(twin.handle.clone()).find(|handle| twin.has(handle))
     }

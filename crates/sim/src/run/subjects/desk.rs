@@ -1,4 +1,4 @@
-//! The people who work with the tenant, and their requests.
+//! The users who work with the tenant, and their API requests.
 
 use crate::http::Endpoints;
 use crate::random::{Random, SeededEntropy};
@@ -18,7 +18,7 @@ pub(super) const TENANT: &str = "/v1/tenants/acme";
 /// The number of attempts, a second apart, of a request that must succeed.
 const ATTEMPTS: usize = 90;
 
-/// A person with a session.
+/// A user with a session.
 pub(super) struct Desk {
     pub api: Endpoints,
     pub handles: NodeHandles,
@@ -97,7 +97,7 @@ impl Desk {
         self.until(region, (method, path, body), |_| true).await
     }
 
-    /// Repeats a request until it succeeds with a body that is good.
+    /// Retries a request until it succeeds with the expected body.
     pub async fn until(
         &self,
         region: usize,

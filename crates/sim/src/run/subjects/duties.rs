@@ -1,4 +1,5 @@
-//! Applies the duties other than erasure to whatever a history has made of the tables and buckets.
+//! Checks the obligations other than erasure on the tables and buckets that the random operations have left: categories
+//! of data, retention, legal holds and restrictions.
 
 use super::desk::{Desk, items};
 use super::history::{ANN, BOB, BUCKETS, Person, TABLES, recording};
@@ -17,7 +18,7 @@ use std::time::Duration;
 /// The marker of records from 1970, and a period that only they exceed, whatever a wrong clock has stamped.
 const OLD: &str = "~old~";
 const PERIOD_SECONDS: u64 = 40 * 365 * 86_400;
-/// The marker of what is overwritten under a legal hold.
+/// The marker of data that is overwritten under a legal hold.
 const HELD: &str = "~held~";
 /// The time in which several rounds of purging run.
 const PURGE_TIME: Duration = Duration::from_secs(4);
@@ -47,7 +48,7 @@ pub(super) async fn begin(world: &World, dana: &Desk) -> Result<(), String> {
     };
     match node.propose_control(&command).await {
         Ok(ControlOutcome::Noted) => {}
-        other => return Err(format!("setup: the registers: {other:?}")),
+        other => return Err(format!("setup: cannot fill the registers: {other:?}")),
     }
     let old = |table| json!({"op": "put", "table": table, "key": "old", "fields": {"note": OLD}, "written_ms": DAY_MS, "overwrite": true});
     dana.must(0, "POST", "transactions", json!({"operations": TABLES.map(old)})).await.map(drop)
@@ -139,18 +140,18 @@ pub(super) async fn hold(world: &World, dana: &Desk, paula: &Desk, random: &mut 
     write("held", HELD).await?;
     upload(HELD).await?;
     set("file 7".into()).await?;
-    // A region keeps versions a moment after it has heard of the hold.
+    // A region starts to retain versions shortly after it learns of the hold.
     tokio::time::sleep(Duration::from_secs(1)).await;
     write("held", "overwritten").await?;
     upload("overwritten").await?;
     let erasure = dana.send(0, "POST", "erasures", json!({"records": {table: ["held"]}})).await;
     if erasure.is_some_and(|response| response.status < 300) {
-        return Err("hold: an erasure has begun".into());
+        return Err("hold: an erasure was accepted".into());
     }
     tokio::time::sleep(PURGE_TIME).await;
     let kept = places_with(world, HELD);
     let lost = [Place::Versions, Place::Recordings, Place::AuditValues].into_iter().find(|place| !kept.contains(place));
-    lost.map_or(Ok(()), |place| Err(format!("hold: the {} have lost what was overwritten", place.name())))?;
+    lost.map_or(Ok(()), |place| Err(format!("hold: the {} have lost the overwritten data", place.name())))?;
     set(Null).await.map(drop)
 }
 

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 pub(super) struct Person {
-    /// The start of all keys.
+    /// The prefix of all the person's keys.
     pub name: &'static str,
-    /// The text in all data. No search is given it.
+    /// The text in all the person's data. No search is given it.
     pub marker: &'static str,
     pub email: &'static str,
     /// One number in several spellings.
@@ -29,7 +29,7 @@ pub(super) const ANN: Person = Person {
     phones: ["+41 44 555 01 02", "044/555 0102", "sip:0041445550102@pbx"],
     customer: "4711",
 };
-/// His values come as close to hers as they can.
+/// Bob's values are as close to Ann's as possible without matching.
 pub(super) const BOB: Person = Person {
     name: "bob",
     marker: "~bob~",
@@ -171,18 +171,18 @@ impl Client<'_> {
         let subject = format!("{}-contacts-0", person.name);
         let mut body = match self.random.below(7) {
             0 => {
-                // The delete marker of a name that nobody has used would be nobody's.
+                // The delete marker of an unused name would belong to neither person.
                 let path = format!("buckets/{bucket}/recording?name={name}");
                 return self.send("GET", &path, Null).await && self.send("DELETE", &path, Null).await;
             }
-            // Once this is overwritten, only a backup says whose it was.
+            // Once this is overwritten, only a backup shows to whom it belonged.
             1 | 2 => recording(
                 &format!("{}.wav", person.name),
                 &json!({"caller": self.pick(person.phones), "note": person.marker}),
             ),
             3 => recording(&name, &json!({"subject": person.email})),
-            // She takes part in his call, which is not hers to erase. The owner tells it by its name, which a replaced
-            // recording would no longer have.
+            // Ann takes part in Bob's call, which her request must not erase. The tenant recognises it by its name,
+            // which a replaced recording would no longer have.
             4 => recording(
                 &format!("{}{}.wav", BOB.marker, self.random.next_u64()),
                 &json!({"subject": "ann-contacts-0,bob-contacts-0"}),

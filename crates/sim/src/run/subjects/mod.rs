@@ -1,6 +1,8 @@
-//! A person's marker is planted by a random history under faults. Each duty of the inventory is applied, and at last a
-//! request erases her. Afterwards, and again after a restore, no route, row or file has the marker, and the other
-//! person's data is whole.
+//! Checks the rights of data subjects. Random operations under faults spread the markers of two people, Ann and Bob,
+//! through a tenant's data. Each obligation of the inventory is checked, and finally a request erases Ann.
+//!
+//! Invariant: once the erasure is verified, and again after a restore, no route, row or file has Ann's marker, and
+//! Bob's data is intact.
 
 mod desk;
 mod duties;
@@ -114,7 +116,7 @@ pub(super) async fn play(options: Options, world: &mut World, report: &mut Repor
     dana.log_in().await?;
     paula.log_in().await?;
     paula.must(0, "PATCH", "/v1/retention", retention).await?;
-    // A region whose backups a wrong clock has dated returns to an earlier state, which may lack his data.
+    // If a wrong clock has dated a region's backups, it returns to an earlier state, which may be missing Bob's data.
     let others = point.filter(|_| !is_misdated).map(|(_, others)| others.clone()).unwrap_or_default();
     check(world, &dana, &others, &files).await
 }
@@ -162,7 +164,7 @@ fn unsettled(world: &World) -> Option<String> {
     (!is_settled).then(|| format!("convergence: the nodes have {all:?}"))
 }
 
-/// Answers her request as the manual says. With a `reader`, another request restricts her data first.
+/// Processes Ann's request as the manual says. With a `reader`, another request restricts her data first.
 async fn request(dana: &Desk, region: usize, reader: Option<&Desk>) -> Result<(), String> {
     let step = async |path: &str, name: &str| {
         dana.until(region, ("POST", path, json!({"step": name})), |done| done["searching"] != true).await
@@ -190,7 +192,7 @@ async fn request(dana: &Desk, region: usize, reader: Option<&Desk>) -> Result<()
     step(ERASURE, "erase").await.map(drop)
 }
 
-/// Searches for her. The owner decides rightly, but only where the search asks.
+/// Searches for Ann's data, and classifies correctly each match that the search leaves undecided.
 async fn find(dana: &Desk, region: usize, request: &str) -> Result<(), String> {
     let mut act = json!({"step": "find", "values": [ANN.email, ANN.phones[0], ANN.customer]});
     loop {
@@ -210,7 +212,7 @@ fn his_rows(world: &World, places: &[Place]) -> BTreeSet<Row> {
     all.filter(|row| row.place.is_some_and(|place| places.contains(&place))).collect()
 }
 
-/// Returns the ids of her recordings and copied parts, which are the names of their files.
+/// Returns the ids of Ann's recordings and copied parts, which are the names of their files.
 fn her_recordings(world: &World, dana: &Desk) -> BTreeSet<String> {
     let rows = rows_with(world, ANN.marker).into_iter().filter(|row| row.place == Some(Place::Recordings));
     let parts = dana.copies.lock().clone().into_iter().filter(|(name, _)| *name == ANN.name);
@@ -230,16 +232,16 @@ async fn check_outage(dana: &Desk, node: &str) -> Result<(), String> {
     (!is_verified(&list)).then_some(()).ok_or(format!("subject: the erasure is verified while {node} is down"))
 }
 
-/// Waits for a certificate that lists nothing of hers, and checks that it is true.
+/// Waits for a certificate that lists none of Ann's data as remaining, and checks that it is true.
 async fn check(world: &World, dana: &Desk, others: &BTreeSet<Row>, files: &BTreeSet<String>) -> Result<(), String> {
     let is_done = |list: &Value| {
         let result = verification(list);
-        // A restore can bring back a number of his that resembles hers, and about which nobody has decided.
+        // A restore can bring back a number of Bob's that resembles Ann's, and that nobody has classified.
         let is_his = |remains: &Value| {
             let why = remains["why"].as_str().unwrap_or_default();
             why == "they were removed from the request" || why.contains("may be somebody else's")
         };
-        // The audit log keeps queries. Her search was saved once, and deleted once.
+        // The audit log retains queries. The search for Ann was saved once, and deleted once.
         let is_query =
             |remains: &Value| remains["why"] == "entries cannot be changed" && remains["count"].as_u64() <= Some(2);
         result["verified_ms"].is_u64() && items(&result["remains"]).all(|one| is_his(one) || is_query(one))
@@ -275,5 +277,5 @@ async fn check_routes(dana: &Desk) -> Result<(), String> {
     paths.extend(["/v1/audit/entries?limit=1000", REQUESTS].map(str::to_owned));
     paths.extend(BUCKETS.map(|bucket| format!("buckets/{bucket}/recordings?versions=true")));
     duties::showing(dana, &paths, ANN.marker).await?.map_or(Ok(()), |leak| Err(format!("subject: {leak}")))?;
-    duties::showing(dana, &paths, BOB.marker).await?.map(drop).ok_or("stranger: no route shows his data".into())
+    duties::showing(dana, &paths, BOB.marker).await?.map(drop).ok_or("stranger: no route shows Bob's data".into())
 }

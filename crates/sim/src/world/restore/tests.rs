@@ -40,7 +40,7 @@ async fn await_backups(world: &World) {
                 sleep(Duration::from_secs(1)).await;
             }
         };
-        timeout(Duration::from_secs(600), made).await.expect("the region makes backups");
+        timeout(Duration::from_secs(600), made).await.expect("timed out waiting for backups");
     }
 }
 
