@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use totp_rs::{Algorithm, Builder, Secret, Totp};
 
 const STEP_SECONDS: u64 = 30;
-/// The time until a new account or password must have reached the node that is asked.
+/// The time within which a new account or password must reach the node that handles the login.
 const KNOWN_WITHIN: Duration = Duration::from_secs(10);
 /// The time between two attempts. Refused logins count against the account, so there are few.
 const RETRY_AFTER: Duration = Duration::from_millis(700);
@@ -20,23 +20,23 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// Creates a device from a secret in base32.
+    /// Creates an authenticator from a secret in base32.
     pub fn new(secret: &str) -> Result<Self> {
         let secret = Secret::try_from_base32(secret.trim())
-            .map_err(|error| anyhow::anyhow!("the secret of the second factor is not base32: {error}"))?;
+            .map_err(|error| anyhow::anyhow!("TOTP secret is not base32: {error}"))?;
         let builder = Builder::new().with_algorithm(Algorithm::SHA1).with_digits(6).with_skew(1);
         let builder = builder.with_step_duration(STEP_SECONDS).with_secret(secret).with_account_name("drill");
-        let totp = builder.build().map_err(|error| anyhow::anyhow!("the second factor cannot be used: {error}"))?;
+        let totp = builder.build().map_err(|error| anyhow::anyhow!("invalid TOTP parameters: {error}"))?;
         Ok(Self { totp, used: 0 })
     }
 
-    /// Creates a device from the `otpauth://` URI of an enrolment.
+    /// Creates an authenticator from the `otpauth://` URI of an enrolment.
     pub fn from_uri(uri: &str) -> Result<Self> {
         let secret = uri.split(['?', '&']).find_map(|part| part.strip_prefix("secret="));
-        Self::new(secret.context("the enrolment has no secret")?)
+        Self::new(secret.context("enrolment URI has no secret")?)
     }
 
-    /// Returns the code of a time, whether it was used or not.
+    /// Returns the code for a timestamp, whether or not it was used.
     pub fn code_at(&self, unix_seconds: u64) -> String {
         self.totp.generate(unix_seconds).to_string()
     }
@@ -66,7 +66,7 @@ fn next_step(now: u64, used: u64) -> Option<u64> {
     (step <= now + 1).then_some(step)
 }
 
-/// A session.
+/// A logged-in user's session.
 #[derive(Clone, Debug)]
 pub struct Pass {
     /// The bearer token.
@@ -93,7 +93,7 @@ pub async fn attempt(
         .map_err(|error| anyhow::anyhow!("login of {login} at {}: {error}", endpoint.node))
 }
 
-/// Logs in. Tries again for a while, because this node may not have the account yet.
+/// Logs in. Retries for a while, because the account may not have reached this node yet.
 pub async fn login(
     client: &Client,
     endpoint: &Endpoint,
@@ -116,7 +116,7 @@ pub async fn login(
             answer => answer?,
         };
         if answer.is_success() {
-            let token = answer.body["token"].as_str().context("a login without a token")?.to_owned();
+            let token = answer.body["token"].as_str().context("login response has no token")?.to_owned();
             let must_change = answer.body["must_change_password"].as_bool().unwrap_or(false);
             return Ok(Pass { token, request: answer.request, must_change });
         }

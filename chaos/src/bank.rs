@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// The tables.
+/// The names of the tables.
 const ACCOUNTS: &str = "accounts";
 const RECEIPTS: &str = "receipts";
 /// The number of accounts, and the balance with which each is opened.
@@ -36,16 +36,17 @@ const TOTAL: i64 = OPENING * ACCOUNT_COUNT as i64;
 /// The time until the accounts must have reached every node.
 const OPENED_WITHIN: Duration = Duration::from_secs(20);
 
-/// The rules that the store enforces for a bank.
+/// The constraints that the store enforces on the bank's tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rules {
-    /// None, so that every region writes by itself.
+    /// No constraints, so every region commits transfers independently.
     Merged,
-    /// Balances are stock, and the numbers of receipts are unique. Some transfers break these rules on purpose.
+    /// Balances cannot fall below zero, and serial numbers of receipts are unique. Some transfers violate these
+    /// constraints on purpose.
     Constrained,
 }
 
-/// The accounts, their clients, and everything that those were told.
+/// The accounts, their clients, and the results that the clients recorded.
 pub struct Bank {
     shared: Arc<Shared>,
     tellers: JoinSet<Vec<(Transfer, bool)>>,
@@ -68,14 +69,14 @@ struct Shared {
     is_stopping: AtomicBool,
 }
 
-/// The figures of a bank, and the results of its checks.
+/// The statistics of a bank workload, and the results of its checks.
 #[derive(Clone, Debug, Serialize)]
 pub struct Statement {
     /// The sum with which the accounts were opened.
     pub total: i64,
     /// The number of acknowledged transfers.
     pub acknowledged: usize,
-    /// The number of transfers that were certainly not carried out.
+    /// The number of transfers that were certainly not applied.
     pub failed: usize,
     /// The number of transfers with an unknown outcome.
     pub unknown: usize,
@@ -95,7 +96,7 @@ impl fmt::Display for Statement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { total, acknowledged, failed, unknown, pages, pages_wrong, sums, .. } = self;
         let sums: Vec<String> = sums.iter().map(|(region, sum)| format!("{region} {sum}")).collect();
-        write!(f, "{acknowledged} transfers ({failed} more not carried out, {unknown} unknown); ")?;
+        write!(f, "{acknowledged} transfers ({failed} more failed, {unknown} unknown); ")?;
         write!(f, "{} of {pages} pages sum to {total}; in the end {}", pages - pages_wrong, sums.join(", "))
     }
 }
@@ -131,14 +132,14 @@ impl Bank {
         })
     }
 
-    /// Starts a client in each region that transfers.
+    /// Starts one transferring client in each region.
     pub fn start_transfers(&mut self) {
         for region in 0..self.shared.regions.len() {
             self.tellers.spawn(Arc::clone(&self.shared).transfer_in(region));
         }
     }
 
-    /// Starts a client in each region that reads pages.
+    /// Starts one client in each region that reads all accounts as a page.
     pub fn start_pages(&mut self) {
         for region in 0..self.shared.regions.len() {
             self.readers.spawn(Arc::clone(&self.shared).read_in(region));
@@ -159,7 +160,8 @@ impl Bank {
         times
     }
 
-    /// Reads the books of every region, and checks everything. The clients must be stopped, and the replicas equal.
+    /// Reads the final balances and receipts of every region, and runs all checkers. The clients must be stopped, and
+    /// the replicas must have converged.
     pub async fn judge(&self, site: &Site) -> Result<Statement> {
         let mut found = BTreeMap::new();
         for (index, region) in site.regions.iter().enumerate() {
@@ -172,7 +174,7 @@ impl Bank {
         }
         let count = |outcome| self.transfers.iter().filter(|transfer| transfer.outcome == outcome).count();
         if count(Outcome::Ok) == 0 || self.pages.is_empty() {
-            bail!("{} transfers and {} pages prove nothing", count(Outcome::Ok), self.pages.len());
+            bail!("too little data to check: {} transfers, {} pages", count(Outcome::Ok), self.pages.len());
         }
         Ok(Statement {
             total: TOTAL,

@@ -1,6 +1,6 @@
 //! Checkers of a recorded history. They do no I/O, and the same history gets the same result.
 //!
-//! Each checker has tests that feed it invalid histories, and rejects every one.
+//! Each checker has tests which show that it rejects invalid histories.
 
 pub mod audit;
 pub mod bank;

@@ -1,4 +1,4 @@
-//! An HTTPS client of the API. It reports the answer, or whether an unanswered request may have been carried out.
+//! An HTTPS client of the API. It returns the response, or else whether the request may have been applied.
 
 use crate::cluster::Lab;
 use anyhow::{Context as _, Result};
@@ -46,7 +46,7 @@ pub fn call(method: Method, path: impl Into<String>, token: &str) -> Request {
     if token.is_empty() { request } else { request.bearer(token) }
 }
 
-/// The answer to a request.
+/// A response of the API.
 #[derive(Clone, Debug, Default)]
 pub struct Answer {
     /// The status code.
@@ -55,11 +55,11 @@ pub struct Answer {
     pub request: String,
     /// The session's consistency token (`Holdfast-Session`).
     pub seen: Option<String>,
-    /// Whether this is the stored answer to an earlier request.
+    /// Whether this is the stored response to an earlier request with the same idempotency key.
     pub is_replayed: bool,
     /// The body if it is JSON, else null.
     pub body: Value,
-    /// The body if it is not JSON, else nothing.
+    /// The body if it is not JSON, else empty.
     pub bytes: Vec<u8>,
 }
 
@@ -115,7 +115,7 @@ impl Client {
         request.attempt(&self.http, &endpoint.base).await.map(Answer::from)
     }
 
-    /// Sends a request that must succeed. For a while it is repeated if that does no harm.
+    /// Sends a request, and returns an error unless it succeeds. Retries for a while where that is safe.
     pub async fn must(&self, endpoint: &Endpoint, request: &Request) -> Result<Answer> {
         let node = Cluster::over(self.http.clone(), &endpoint.base)?;
         let answer = node.send(request.clone()).await;

@@ -1,7 +1,7 @@
 //! A cluster of real processes in its own folder.
 //!
 //! `holdfast init` creates it on free ports. Dropping the [`Lab`] kills all processes, and removes the folder unless
-//! something failed or it is kept.
+//! [`Lab::keep_files`] was called.
 
 use crate::process::{Birth, NodeProcess, POLL};
 use anyhow::{Context as _, Result, bail};
@@ -95,7 +95,7 @@ impl Lab {
         &self.description
     }
 
-    /// Takes the description of a cluster whose nodes have changed, and writes it for all of them.
+    /// Replaces the cluster's description after its nodes have changed, and writes `cluster.toml` for every node.
     pub fn describe(&mut self, binary: &Path, text: &str) -> Result<()> {
         self.description = Cluster::parse(text).map_err(|error| anyhow::anyhow!("{error}"))?;
         self.nodes.retain(|name, _| self.description.node_named(name).is_some());
@@ -123,7 +123,7 @@ impl Lab {
     pub fn bootstrap(&self) -> Result<Bootstrap> {
         let path = self.bootstrap_path();
         let text = std::fs::read_to_string(&path).with_context(|| format!("{}: cannot be read", path.display()))?;
-        toml::from_str(&text).with_context(|| format!("{}: not as expected", path.display()))
+        toml::from_str(&text).with_context(|| format!("{}: cannot be parsed", path.display()))
     }
 
     fn bootstrap_path(&self) -> PathBuf {
@@ -170,6 +170,7 @@ impl Lab {
             let Some(last) = waiting.last() else { return Ok(()) };
             if Instant::now() >= deadline {
                 let tail = self.nodes.get(last).map(NodeProcess::tail).unwrap_or_default();
+                // The upgrade drill splits this message at "its log".
                 bail!("not ready within {within:?}: {} ({reason}); the end of its log:\n{tail}", waiting.join(", "));
             }
             tokio::time::sleep(POLL).await;
@@ -186,7 +187,7 @@ impl Lab {
         }
     }
 
-    /// Waits until a node says that it may be stopped.
+    /// Waits until a node reports that it can be stopped safely.
     pub async fn stoppable(&self, name: &str, within: Duration) -> Result<()> {
         let (_, node) = self.description.node_named(name).context("no such node")?;
         let began = Instant::now();
@@ -209,7 +210,7 @@ impl Lab {
         region.map(|region| region.nodes.iter().map(|node| node.name.clone()).collect()).unwrap_or_default()
     }
 
-    /// Kills nodes at once (SIGKILL) and returns the time at which it began.
+    /// Kills nodes together (SIGKILL), and returns the time of the first signal.
     pub fn kill(&mut self, names: &[String]) -> Result<Instant> {
         let struck = Instant::now();
         for name in names {
@@ -230,12 +231,12 @@ impl Lab {
         self.nodes.values_mut().try_for_each(|node| node.check().map(drop))
     }
 
-    /// Keeps the folder, for an analysis of faults.
+    /// Keeps the folder after the drop, so that a failure can be analysed.
     pub fn keep_files(&mut self) {
         self.is_kept = true;
     }
 
-    /// Lets the cluster run on after this program. Writes its process ids to `pids` in its folder.
+    /// Leaves the cluster running when this process exits. Writes the nodes' process ids to `pids` in its folder.
     pub fn release(&mut self) -> Result<PathBuf> {
         self.is_kept = true;
         let ids: Vec<String> =

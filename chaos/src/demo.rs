@@ -48,7 +48,7 @@ pub async fn run(binary: &Path, options: &Options) -> Result<()> {
     let began = Instant::now();
     let directory = place::scratch("demo")?;
     let mut lab = Lab::create(binary, &directory, "demo")?;
-    match tour(&mut lab, options).await {
+    match tour(&mut lab).await {
         Ok((syslog, site, from_ms)) => {
             let tour = Tour {
                 bia: place::analysis()?,
@@ -77,7 +77,7 @@ pub async fn run(binary: &Path, options: &Options) -> Result<()> {
 }
 
 /// Starts the cluster and logs the administrator in.
-async fn tour(lab: &mut Lab, _options: &Options) -> Result<(SocketAddr, Site, u64)> {
+async fn tour(lab: &mut Lab) -> Result<(SocketAddr, Site, u64)> {
     let syslog = listen_for_syslog(lab.directory())?;
     println!("Holdfast: three regions of three nodes, as processes on this machine");
     println!("   {}", lab.directory().display());
@@ -107,12 +107,12 @@ async fn walk(mut tour: Tour, binary: &Path, options: &Options, began: Instant) 
     let outcome = steps(&mut tour, binary, options, began).await;
     if let Some(path) = &options.report {
         summary::write(&tour, path, began.elapsed())?;
-        println!("   everything measured: {}", path.display());
+        println!("   report: {}", path.display());
     }
     let is_sound = outcome.is_ok() && tour.shortfalls.is_empty();
     if options.keep {
         let pids = tour.lab.release()?;
-        println!("   the cluster runs on; stop it with: xargs kill < {}", pids.display());
+        println!("   the cluster is still running; stop it with: xargs kill < {}", pids.display());
     } else if !is_sound {
         tour.lab.keep_files();
         println!("   the nodes' logs are kept in {}", tour.lab.directory().join("logs").display());
@@ -121,7 +121,7 @@ async fn walk(mut tour: Tour, binary: &Path, options: &Options, began: Instant) 
         println!("\n{count}");
     }
     outcome?;
-    if is_sound { Ok(()) } else { bail!("not everything came out as it should:\n- {}", tour.shortfalls.join("\n- ")) }
+    if is_sound { Ok(()) } else { bail!("expectations not met:\n- {}", tour.shortfalls.join("\n- ")) }
 }
 
 async fn steps(tour: &mut Tour, binary: &Path, options: &Options, began: Instant) -> Result<()> {
@@ -141,10 +141,10 @@ async fn steps(tour: &mut Tour, binary: &Path, options: &Options, began: Instant
     let step = tour.begin("Attacks: failed logins here, a log of another machine, and toll fraud");
     detect::step(tour).await?;
     tour.end(step);
-    let step = tour.begin("The audit log: does it hold, and is everything in it");
+    let step = tour.begin("The audit log is intact and complete");
     proof::step(tour).await?;
     tour.end(step);
-    let step = tour.begin("What was measured, beside what is promised (cluster/bia.toml)");
+    let step = tour.begin("Measured recovery against its targets (cluster/bia.toml)");
     summary::step(tour, began.elapsed());
     tour.end(step);
     let step = tour.begin("The measures of the specification, with a sample company (cluster/controls/sample)");

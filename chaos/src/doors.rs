@@ -1,8 +1,8 @@
-//! Events whose alerts are known: clients force some doors five times, which must raise one alert each, and others four
-//! times, which must raise none.
+//! A load of events whose alerts are known in advance: clients report some doors as forced five times, which must raise
+//! one alert each, and others four times, which must raise none.
 //!
-//! They repeat an event until it is certainly accepted, and sometimes once more. Each alert must contain its door's
-//! events, be in one incident, and reach the webhook under one key. So a duplicated or forgotten event is found.
+//! Clients resend an event until it is certainly accepted, and sometimes once more. Each alert must contain its door's
+//! events, be in one incident, and reach the webhook under one key. So a duplicated or lost event changes the alerts.
 
 mod judge;
 mod receiver;
@@ -62,12 +62,12 @@ impl std::fmt::Display for Judged {
         let Self { doors, events, unknown, repeated, alerts, incidents, notices, .. } = self;
         write!(
             f,
-            "{doors} doors, {events} events ({unknown} unknown, {repeated} told again), {alerts} alerts in {incidents} incidents, {notices} notices"
+            "{doors} doors, {events} events ({unknown} unknown, {repeated} resent), {alerts} alerts in {incidents} incidents, {notices} notifications"
         )
     }
 }
 
-/// A cluster of one region that knows the rule about doors, and the receiver of its alerts.
+/// A cluster of one region with the rule about forced doors, and the webhook that receives its alerts.
 pub struct House {
     /// The processes, not started yet.
     pub lab: Lab,
@@ -94,7 +94,7 @@ fn have_told(lab: &Lab, receiver: &Receiver) -> Result<()> {
         let path = lab.directory().join("nodes").join(&node.name).join("node.toml");
         let text = std::fs::read_to_string(&path).with_context(|| format!("{}: cannot be read", path.display()))?;
         let line = format!("[detection]\npipeline = \"{}\"", topology.display());
-        anyhow::ensure!(text.contains("[detection]"), "{}: says nothing of detection", path.display());
+        anyhow::ensure!(text.contains("[detection]"), "{}: has no [detection] section", path.display());
         std::fs::write(&path, text.replacen("[detection]", &line, 1))?;
     }
     Ok(())
@@ -149,8 +149,8 @@ impl Forcing {
     }
 }
 
-/// Forces one door after the other, every second one once less than the rule needs. Returns the doors and the number of
-/// repeated events.
+/// Sends events for one door after the other; every second door stays one event below the rule's threshold. Returns the
+/// doors and the number of resent events.
 async fn force_doors(site: Arc<Site>, stop: Arc<AtomicBool>, next: Arc<AtomicU64>) -> (BTreeMap<String, Door>, u64) {
     let mut doors = BTreeMap::new();
     let mut repeated = 0;

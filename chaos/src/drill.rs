@@ -1,4 +1,5 @@
-//! Runs a scenario once: prepare, measure the baseline, inject the fault, check its effect, heal, settle, judge.
+//! Runs a scenario once: prepares a cluster, measures the baseline, injects the fault, checks its effect, heals it,
+//! waits for the recovery, and evaluates the history.
 
 use crate::bank::{Bank, Rules};
 use crate::check::{self, Finding, audit::Expected};
@@ -23,7 +24,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// The time until replicas must be equal after everything was healed.
 const CONVERGE_WITHIN: Duration = Duration::from_secs(60);
-/// The pause between two looks at a recovery that is still open.
+/// The interval at which a recovery without a verdict is evaluated again.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The number of a drill's only load.
 const RUN: u64 = 1;
@@ -80,7 +81,7 @@ pub struct Run {
 
 /// A running cluster with a tenant, ready for a load.
 pub struct Stage {
-    /// The access to the cluster.
+    /// The client of the cluster's API.
     pub site: Arc<Site>,
     /// The settings of the load.
     pub settings: Settings,
@@ -147,7 +148,7 @@ impl Story {
         self.milestones.push(Milestone { at_ms, what });
     }
 
-    /// Waits until the planned end of a phase, and then until its recovery can be judged. Returns the window for that.
+    /// Waits until the planned end of a phase, and then until its recovery has a verdict. Returns the final window.
     async fn outlast(&mut self, load: &Load, clients: Clients, planned: Window, target: Target) -> Window {
         tokio::time::sleep_until((self.origin + Duration::from_micros(planned.asked_us.end)).into()).await;
         loop {
@@ -155,7 +156,7 @@ impl Story {
             if let Some(window) = load.look(|history| clients.close(history, &planned, target, self.us(now))) {
                 let longer_s = (window.asked_us.end - planned.asked_us.end) / SECOND_US;
                 if longer_s > 0 {
-                    self.tell(now, format!("the recovery could be judged {longer_s} s later than planned"));
+                    self.tell(now, format!("the phase was extended by {longer_s} s to reach a verdict"));
                 }
                 return window;
             }
@@ -172,7 +173,8 @@ struct Record {
     during: Window,
     after: Window,
     bite: Bite,
-    loss_during: Option<Vec<String>>,
+    /// The keys of a killed region that another region had right after the kill.
+    surviving_keys: Option<Vec<String>>,
     catch_up: Duration,
     replicas: BTreeMap<String, check::convergence::Replica>,
 }
@@ -219,7 +221,7 @@ pub async fn run(
 
 fn write_history(directory: &Path, history: &[Operation]) -> Result<()> {
     let path = directory.join("history.json");
-    let json = serde_json::to_vec(history).context("the history has no JSON form")?;
+    let json = serde_json::to_vec(history).context("cannot encode the history as JSON")?;
     std::fs::write(&path, json).with_context(|| format!("{}: cannot be written", path.display()))
 }
 
@@ -235,7 +237,7 @@ async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, ta
     let heal_at = injected.at + seconds(phases.fault_s);
     // The keys that other regions hold are read at once, before the killed region can return.
     let region = site.regions.iter().position(|name| name == fault.region()).context("no such region")?;
-    let loss_during = match fault {
+    let surviving_keys = match fault {
         Fault::KillRegion { .. } => Some(held_elsewhere(site, &stage.settings, region).await?),
         _ => None,
     };
@@ -243,7 +245,7 @@ async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, ta
     let bite = injected.bite(fault, &scene).await?;
     story.tell(
         Instant::now(),
-        format!("{}: {}", if bite.did_bite { "it bit" } else { "it did not bite" }, bite.evidence),
+        format!("{}: {}", if bite.did_bite { "fault took effect" } else { "fault had no effect" }, bite.evidence),
     );
     let clients = Clients { region, is_struck: true, fault_us: story.us(injected.at) };
     let planned = Window::after(clients.fault_us, story.us(heal_at), u64::from(phases.fault_s) * SECOND_US / 2);
@@ -263,7 +265,7 @@ async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, ta
     let (replicas, _) = probe::converge(site, &all, CONVERGE_WITHIN).await?;
     let catch_up = ended.elapsed();
     story.tell(Instant::now(), "load ended, all replicas compared".into());
-    Ok(Record { story, history, clients, during, after, bite, loss_during, catch_up, replicas })
+    Ok(Record { story, history, clients, during, after, bite, surviving_keys, catch_up, replicas })
 }
 
 /// Returns the keys of a region's records that another region holds.
@@ -276,7 +278,7 @@ async fn held_elsewhere(site: &Site, settings: &Settings, gone: usize) -> Result
 }
 
 async fn judge(stage: &Stage, promise: Promise, record: Record) -> Result<Run> {
-    let Record { story, history, clients, during, after, bite, loss_during, catch_up, replicas } = record;
+    let Record { story, history, clients, during, after, bite, surviving_keys, catch_up, replicas } = record;
     let Clients { region, fault_us, .. } = clients;
     let (baseline, recovery) = clients.measure(&history, &during);
     let (_, healing) = clients.measure(&history, &after);
@@ -287,7 +289,7 @@ async fn judge(stage: &Stage, promise: Promise, record: Record) -> Result<Run> {
         held.values().flat_map(|keys| check::loss::missing(&history, keys)).map(|one| one.act.key()).collect();
     let gone: Vec<&Operation> = history.iter().filter(|one| missing.contains(one.act.key())).collect();
     let loss = measure::loss(&gone, fault_us);
-    let loss_during = loss_during.map(|keys| {
+    let loss_during = surviving_keys.map(|keys| {
         let keys: BTreeSet<String> = keys.into_iter().collect();
         let before = |one: &&Operation| one.home == region && one.completed_us <= fault_us;
         let missing: Vec<&Operation> = check::loss::missing(&history, &keys).into_iter().filter(before).collect();
@@ -376,7 +378,7 @@ pub async fn examine(
 
 /// Returns the operations of a history that must be in the audit log: every acknowledged change and view.
 ///
-/// Replayed answers are left out: the log has the request that was carried out, whose id the client never received.
+/// Replayed responses are left out: the log has the original request, whose id the client never received.
 pub fn expected(history: &[Operation]) -> Vec<Expected> {
     let of = |one: &Operation| {
         let actions: &[&str] = match one.act {

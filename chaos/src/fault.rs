@@ -53,11 +53,11 @@ pub struct Bite {
     pub evidence: String,
 }
 
-/// The context of a fault.
+/// The cluster into which a fault is injected.
 pub struct Scene<'a> {
     /// The processes.
     pub lab: &'a mut Lab,
-    /// The access to the cluster.
+    /// The client of the cluster's API.
     pub site: &'a Site,
     /// The tenant's Raft group.
     pub group: String,
@@ -90,7 +90,7 @@ impl Fault {
         let led_by =
             before.clone().with_context(|| format!("group {} of {} has no leader", scene.group, self.region()))?;
         let nodes = scene.lab.nodes_of(self.region());
-        let follower = nodes.iter().find(|name| **name != led_by.node).context("a region of one node")?.clone();
+        let follower = nodes.iter().find(|name| **name != led_by.node).context("the region has no follower")?.clone();
         let mut injected = Injected {
             at: Instant::now(),
             what: String::new(),
@@ -158,7 +158,7 @@ impl Injected {
         let region = scene.region(fault.region())?;
         match fault {
             Fault::KillLeader { .. } | Fault::PauseLeader { .. } => {
-                let before = self.before.as_ref().context("a leader was struck")?;
+                let before = self.before.as_ref().context("no leader was recorded before the fault")?;
                 let now = leader(scene.site, region, &scene.group, Some(&before.node)).await;
                 let did_bite = now.as_ref().is_some_and(|now| now.node != before.node && now.term > before.term);
                 let of = |one: &Leader| format!("{} in term {}", one.node, one.term);
@@ -177,10 +177,10 @@ impl Injected {
                     }
                 }
                 let did_bite = refusing.len() == self.down.len();
-                Ok(Bite { did_bite, evidence: format!("no answer from {}", refusing.join(", ")) })
+                Ok(Bite { did_bite, evidence: format!("no response from {}", refusing.join(", ")) })
             }
             Fault::CutRegion { .. } => {
-                let dropped = self.cut.as_ref().context("links were cut")?.dropped()?;
+                let dropped = self.cut.as_ref().context("no link cut is active")?.dropped()?;
                 let did_bite = !dropped.is_empty() && dropped.iter().all(|count| *count > 0);
                 Ok(Bite { did_bite, evidence: format!("packets dropped in each direction: {dropped:?}") })
             }

@@ -44,7 +44,7 @@ pub struct Firewall {
     unshared: bool,
 }
 
-/// The answer to an attempt to connect.
+/// The result of an attempt to connect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Attempt {
     Accepted,
@@ -81,8 +81,8 @@ pub async fn run(binary: &Path, options: &Firewall) -> Result<ExitCode> {
 async fn drill(binary: &Path, lab: &mut Lab) -> Result<()> {
     connect_machines(lab)?;
     let (_, first) = lab.description().nodes().next().context("the cluster has no nodes")?;
-    let api = first.api.socket().context("the node has an IP address")?;
-    let metrics = first.metrics.socket().context("the node has an IP address")?;
+    let api = first.api.socket().context("the node's API address is not an IP address")?;
+    let metrics = first.metrics.socket().context("the node's metrics address is not an IP address")?;
     let unused = SocketAddr::new(api.ip(), UNUSED_PORT);
     println!("without rules:");
     expect(&[(MANAGEMENT, unused), (APPLICATION, metrics), (OUTSIDE, api)], Attempt::Refused).await?;
@@ -181,7 +181,7 @@ async fn replicate(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
-/// Connects from each address to its target, and fails unless all get the expected answer.
+/// Connects from each address to its target, and fails unless all attempts have the expected outcome.
 async fn expect(connections: &[(Ipv4Addr, SocketAddr)], expected: Attempt) -> Result<()> {
     for &(from, to) in connections {
         let socket = TcpSocket::new_v4()?;

@@ -1,8 +1,8 @@
 //! Drills against real processes: they inject faults under load and measure the recovery.
 //!
-//! A drill starts its own cluster from the shipped program, loads it from every region, injects one fault, heals it,
-//! and judges the recorded history. It must never touch a production cluster, never leave a process, a firewall rule or
-//! a directory behind unasked, and never count a fault that had no effect.
+//! A drill starts its own cluster from the shipped binary, loads it from every region, injects one fault, heals it, and
+//! checks the recorded history. It must never touch a production cluster, never leave a process, a firewall rule or a
+//! directory behind without `--keep` or a failure, and never count a fault that had no effect.
 
 pub mod access;
 pub mod bank;

@@ -34,7 +34,7 @@ impl Cut {
         Ok(cut)
     }
 
-    /// Drops the packets to a port beyond a megabyte a second.
+    /// Limits the traffic to a port to a megabyte a second, by dropping the excess packets.
     pub fn beyond_rate(port: u16) -> Result<Self> {
         let cut = Self { table: format!("holdfast_rate_{}", std::process::id()) };
         let rule = format!("    iif lo udp dport {port} limit rate over 1 mbytes/second drop\n");
@@ -45,7 +45,7 @@ impl Cut {
     /// Returns the number of packets dropped so far, for each direction that is cut.
     pub fn dropped(&self) -> Result<Vec<u64>> {
         let output = Command::new("nft").args(["-j", "list", "table", "inet", &self.table]).output()?;
-        let listed: Value = serde_json::from_slice(&output.stdout).context("nft gave no JSON")?;
+        let listed: Value = serde_json::from_slice(&output.stdout).context("nft's output is not JSON")?;
         Ok(counters(&listed))
     }
 

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 pub fn binary(given: Option<&Path>) -> Result<PathBuf> {
     let path = match given {
         Some(path) => path.to_owned(),
-        None => std::env::current_exe().context("cannot tell where this program is")?.with_file_name("holdfast"),
+        None => std::env::current_exe().context("cannot find the path of this executable")?.with_file_name("holdfast"),
     };
     if !path.is_file() {
-        bail!("{}: no such program; build it with ./dev build, or say --binary PATH", path.display());
+        bail!("{}: no such program; build it with ./dev build, or pass --binary PATH", path.display());
     }
     path.canonicalize().with_context(|| format!("{}: cannot be resolved", path.display()))
 }

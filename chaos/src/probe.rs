@@ -23,7 +23,7 @@ pub struct Leader {
     pub term: u64,
 }
 
-/// Returns the leader of a group according to the first node of a region that answers. Skips the node `not`.
+/// Returns the leader of a group according to the first node of a region that responds. Skips the node `not`.
 pub async fn leader(site: &Site, region: usize, group: &str, not: Option<&str>) -> Option<Leader> {
     for endpoint in
         site.endpoints.iter().filter(|endpoint| endpoint.region == region && Some(endpoint.node.as_str()) != not)
@@ -80,13 +80,13 @@ pub async fn replicas(site: &Site, endpoints: &[&Endpoint]) -> Result<BTreeMap<S
     for endpoint in endpoints {
         let call = call(Method::GET, "/v1/cluster/convergence", &site.admin.token);
         let answer = site.client.must(endpoint, &call).await?;
-        let partitions = answer.body["partitions"].as_array().context("no partitions in the answer")?;
+        let partitions = answer.body["partitions"].as_array().context("convergence response has no partitions")?;
         let digest = |item: &Value| {
             let vector = serde_json::from_value(item["vector"].clone()).ok()?;
             Some((item["partition"].as_u64()?, Digest { vector, hash: item["hash"].as_str()?.to_owned() }))
         };
         let replica: Option<Replica> = partitions.iter().map(digest).collect();
-        replicas.insert(endpoint.node.clone(), replica.context("a partition is not as expected")?);
+        replicas.insert(endpoint.node.clone(), replica.context("malformed partition digest")?);
     }
     Ok(replicas)
 }
@@ -119,7 +119,7 @@ pub async fn audit(site: &Site, regions: &[usize], from_ms: u64) -> Result<Vec<E
         let path = format!("/v1/audit/entries?from_ms={from_ms}");
         let mut once = BTreeMap::new();
         for item in pages(&site.client, site.endpoint(*region), &site.admin.token, &path, "entries").await? {
-            let entry = entry(&item).context("an audit entry is not as expected")?;
+            let entry = entry(&item).context("malformed audit entry")?;
             if once.insert((entry.log.clone(), entry.index), ()).is_some() {
                 bail!("entry {} of {} came on two pages", entry.index, entry.log);
             }
@@ -143,7 +143,7 @@ fn entry(item: &Value) -> Option<Entry> {
     })
 }
 
-/// Verifies a region's audit logs. Returns whether they hold, their total number of entries, and the details.
+/// Verifies a region's audit logs. Returns whether they are valid, their total number of entries, and the details.
 pub async fn verify(site: &Site, region: usize) -> Result<(bool, u64, Value)> {
     let call = call(Method::GET, "/v1/audit/verification", &site.admin.token);
     let answer = site.client.must(site.endpoint(region), &call).await?;

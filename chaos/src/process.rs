@@ -62,7 +62,7 @@ impl NodeProcess {
 
     pub fn start(&mut self, birth: Birth<'_>) -> Result<()> {
         if self.child.is_some() {
-            bail!("{} runs already", self.name);
+            bail!("{} is already running", self.name);
         }
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("{}: cannot be opened", self.log.display()))?;
@@ -94,7 +94,7 @@ impl NodeProcess {
     /// Replaces the program, as an installation of another version does. The process must not run.
     pub fn install(&mut self, binary: &Path) -> Result<()> {
         if self.child.is_some() {
-            bail!("{} runs: its program cannot be replaced", self.name);
+            bail!("{} is running: its binary cannot be replaced", self.name);
         }
         binary.clone_into(&mut self.binary);
         Ok(())
@@ -105,7 +105,7 @@ impl NodeProcess {
         self.signal(libc::SIGTERM)?;
         let deadline = Instant::now() + within;
         while let Some(child) = self.child.as_mut() {
-            match child.try_wait().context("a process cannot be asked for its state")? {
+            match child.try_wait().context("cannot read the process's status")? {
                 Some(status) if status.success() => self.child = None,
                 Some(status) => bail!("{} did not end cleanly ({status}):\n{}", self.name, self.tail()),
                 None if Instant::now() >= deadline => {
@@ -131,7 +131,7 @@ impl NodeProcess {
         }
     }
 
-    /// Stops the process (SIGSTOP). Its connections stay open, and nothing answers.
+    /// Suspends the process (SIGSTOP). Its connections stay open, but it does not respond.
     pub fn pause(&self) -> Result<()> {
         self.signal(libc::SIGSTOP)
     }
@@ -144,12 +144,12 @@ impl NodeProcess {
     /// Removes everything that the node stored. The process must not run.
     pub fn wipe(&self) -> Result<()> {
         if self.child.is_some() {
-            bail!("{} runs: its disk cannot be taken away", self.name);
+            bail!("{} is running: its data cannot be wiped", self.name);
         }
         std::fs::remove_dir_all(&self.data).with_context(|| format!("{}: cannot be removed", self.data.display()))
     }
 
-    /// Returns the exit code if the process has ended, which is then no error.
+    /// Returns the exit code if the process has exited. The exit then does not count as unexpected.
     pub fn ended(&mut self) -> Option<i32> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         self.child = None;
@@ -160,11 +160,11 @@ impl NodeProcess {
     /// killed.
     pub fn check(&mut self) -> Result<bool> {
         let Some(child) = self.child.as_mut() else { return Ok(false) };
-        match child.try_wait().context("a process cannot be asked for its state")? {
+        match child.try_wait().context("cannot read the process's status")? {
             None => Ok(true),
             Some(status) => {
                 self.child = None;
-                bail!("{} ended by itself ({status}); the end of {}:\n{}", self.name, self.log.display(), self.tail())
+                bail!("{} exited unexpectedly ({status}); tail of {}:\n{}", self.name, self.log.display(), self.tail())
             }
         }
     }
@@ -191,11 +191,11 @@ impl NodeProcess {
 
     fn signal(&self, signal: libc::c_int) -> Result<()> {
         let child = self.child.as_ref().with_context(|| format!("{} does not run", self.name))?;
-        let id = libc::pid_t::try_from(child.id()).context("a process id fits pid_t")?;
+        let id = libc::pid_t::try_from(child.id()).context("process id does not fit pid_t")?;
         #[expect(unsafe_code, reason = "the standard library can only kill")]
         // SAFETY: `kill` takes two numbers; the child has not been waited for, so its id is still its own.
         let result = unsafe { libc::kill(id, signal) };
-        if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()).context("a signal was refused") }
+        if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()).context("cannot send the signal") }
     }
 }
 
@@ -267,6 +267,6 @@ mod tests {
             std::thread::yield_now();
         }
         let ended = process.check().err();
-        assert!(ended.is_some_and(|error| error.to_string().contains("ended by itself")));
+        assert!(ended.is_some_and(|error| error.to_string().contains("exited unexpectedly")));
     }
 }

@@ -115,7 +115,7 @@ impl Report {
         std::fs::create_dir_all(folder).with_context(|| format!("{}: cannot be created", folder.display()))?;
         let path = folder.join(format!("{}.json", self.scenario.name));
         self.before = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let json = serde_json::to_vec_pretty(self).context("the report has no JSON form")?;
+        let json = serde_json::to_vec_pretty(self).context("cannot encode the report as JSON")?;
         std::fs::write(&path, json).with_context(|| format!("{}: cannot be written", path.display()))?;
         let markdown = path.with_extension("md");
         std::fs::write(&markdown, self.markdown())
@@ -200,10 +200,10 @@ fn describe(text: &mut String, number: usize, run: &Run) {
             loss.writes, loss.window_ms, target.rpo_ms
         );
     }
-    let _ = writeln!(text, "\n| operations | asked | ok | failed | unknown | slow |\n|---|---|---|---|---|---|");
+    let _ = writeln!(text, "\n| operations | total | ok | failed | unknown | slow |\n|---|---|---|---|---|---|");
     for (name, part) in [
-        ("struck region, after the fault", &run.recovery),
-        ("struck region, after the healing", &run.healing),
+        ("faulty region, after the fault", &run.recovery),
+        ("faulty region, after the healing", &run.healing),
         ("other regions, after the fault", &run.elsewhere),
     ] {
         let counts = part.counts;
@@ -230,7 +230,7 @@ fn describe(text: &mut String, number: usize, run: &Run) {
         }
     }
     if !run.errors.is_empty() {
-        let _ = writeln!(text, "\nWhat errors said:\n");
+        let _ = writeln!(text, "\nErrors:\n");
         for (error, count) in &run.errors {
             let _ = writeln!(text, "- {count} × {error}");
         }

@@ -152,7 +152,7 @@ async fn drills(binary: &Path, options: &Drill) -> Result<ExitCode> {
         return Ok(ExitCode::from(3));
     }
     if options.cluster.is_some() && options.runs > 1 {
-        bail!("--cluster holds one run: a cluster is founded once");
+        bail!("--cluster allows only one run, because each run needs nodes that have never started");
     }
     let bia = place::analysis()?;
     let owner = bia.asset(&scenario.asset).context("the scenario's asset is not in cluster/bia.toml")?.owner.clone();
@@ -190,11 +190,11 @@ fn tell(run: &drill::Run) {
     let counts = recovery.counts;
     let other = run.elsewhere.counts;
     println!(
-        "  struck region until healed: {} asked, {} failed, {} unknown, {} slow",
+        "  faulty region until healed: {} operations, {} failed, {} unknown, {} slow",
         counts.operations, counts.failed, counts.unknown, recovery.slow
     );
     println!(
-        "  other regions: {} asked, {} failed, {} unknown, {} slow",
+        "  other regions: {} operations, {} failed, {} unknown, {} slow",
         other.operations, other.failed, other.unknown, run.elsewhere.slow
     );
     for finding in &run.findings {

@@ -1,7 +1,7 @@
 //! The workload of the reference model on real processes with real threads. Each seed gets a new cluster.
 //!
-//! A seed chooses features and faults, and not the order in which things happen: a violation may need several runs to
-//! show again. So the logs of a failed run are kept.
+//! A seed determines the features and faults, but not the scheduling of threads, so a violation may need several runs
+//! to reproduce. The logs of a failed run are therefore kept.
 
 mod collector;
 mod endpoints;
@@ -51,7 +51,7 @@ pub struct Soak {
     verbose: bool,
 }
 
-/// Runs seeds. Returns whether all were good, or whether the planted bug was caught.
+/// Runs seeds. Returns whether all passed, or with `--plant` whether the planted bug was caught.
 pub async fn run(binary: &Path, options: &Soak) -> Result<bool> {
     crate::network::can_cut().map_err(|why| anyhow!("this machine cannot cut links: {why}"))?;
     if let Some(plant) = &options.plant {
@@ -74,7 +74,7 @@ pub async fn run(binary: &Path, options: &Soak) -> Result<bool> {
     Ok(failed.is_empty())
 }
 
-/// Looks for a bug that only threads show.
+/// Runs seeds with a planted bug that needs real threads. Returns whether the named check caught it.
 async fn trial(binary: &Path, options: &Soak, name: &str, check: &str) -> Result<bool> {
     for seed in (options.from..).take(TRIAL_SEEDS) {
         let report = one(binary, options, seed, Some(name)).await?;
@@ -82,7 +82,7 @@ async fn trial(binary: &Path, options: &Soak, name: &str, check: &str) -> Result
             println!("planted {name}: caught by '{check}' with seed {seed}: {what}");
             return Ok(true);
         }
-        report.violations.iter().for_each(|violation| println!("no catch: {violation}"));
+        report.violations.iter().for_each(|violation| println!("other violation: {violation}"));
     }
     println!("planted {name}: NOT caught by '{check}' in {TRIAL_SEEDS} runs");
     Ok(false)
@@ -102,7 +102,7 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     port::open(&lab)?;
     let mut nemesis = Nemesis::new(seed, &mut lab)?;
     if let Some(name) = plant {
-        // Such a bug needs requests that meet, and faults only keep them apart.
+        // Such a bug needs concurrent requests, and faults make those rarer.
         nemesis.rest();
         for node in nemesis.nodes() {
             lab.node(&node)?.install(&binary.with_file_name("sim"))?;
@@ -114,7 +114,7 @@ async fn one(binary: &Path, options: &Soak, seed: u64, plant: Option<&str>) -> R
     // The first seed has recordings, because a short run may have no other.
     let swarm = if seed % 2 == 1 { swarm.with(Feature::Recordings) } else { swarm };
     let swarm = if swarm.has(Feature::Queries) { swarm.with(Feature::Sql).with(Feature::Port) } else { swarm };
-    // A trial has only the bank, so that no other check finds the bug first and ends the run.
+    // A run with a planted bug has only the bank, so that no other check finds the bug first and ends the run.
     let swarm = if plant.is_some() { Swarm { features: vec![Feature::Bank], ..swarm } } else { swarm };
     let played = play(&mut lab, &mut nemesis, &endpoints, swarm).await;
     let kind = format!("3 x {nodes} nodes, {}", nemesis.describe());
@@ -145,7 +145,7 @@ async fn with_mishaps(binary: &Path, options: &Soak, seed: u64) -> Result<Report
     conclude(played, (seed, began, &format!("{nodes} in {regions}, {all:?}")), Some((&mut site.lab, &endpoints)))
 }
 
-/// Checks a cluster at rest, destroys it, and checks what its backups restore.
+/// Stops the load and verifies the cluster, then destroys it, restores it from its backups, and verifies the result.
 async fn restore(site: &mut Site, workload: &mut Workload) -> Result<()> {
     if workload.rest().await.violations.is_empty() {
         workload.back_up().await;

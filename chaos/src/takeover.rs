@@ -1,4 +1,4 @@
-//! Takeovers: kills the nodes that detect, group alerts and notify, again and again while events come in.
+//! The takeover drill: repeatedly kills the nodes that detect, group alerts and notify, while events arrive.
 
 use crate::client::call;
 use crate::cluster::{Lab, READY_WITHIN};
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The number of kills that are done even after the time is over.
+/// The minimum number of kills, even if `--seconds` has passed.
 const KILLS_MIN: u32 = 3;
 /// The time limit for another node to take a task over.
 const TAKEN_WITHIN: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ struct Outcome {
     judged: Judged,
 }
 
-/// Runs the drill. Returns whether all was well.
+/// Runs the drill. Returns whether it passed.
 pub async fn run(binary: &Path, options: &Takeovers) -> Result<bool> {
     let directory = std::env::temp_dir().join(format!("holdfast-takeovers-{}", std::process::id()));
     let mut house = House::create(binary, &directory, "takeovers").await?;
@@ -65,7 +65,7 @@ pub async fn run(binary: &Path, options: &Takeovers) -> Result<bool> {
     );
     outcome.judged.findings.iter().for_each(|finding| println!("  VIOLATION {finding}"));
     if let Some(path) = &options.report {
-        let json = serde_json::to_vec_pretty(&outcome).context("the report has no JSON form")?;
+        let json = serde_json::to_vec_pretty(&outcome).context("cannot encode the report as JSON")?;
         std::fs::write(path, json).with_context(|| format!("{}: cannot be written", path.display()))?;
     }
     Ok(is_good)
@@ -104,7 +104,7 @@ async fn strike(lab: &mut Lab, site: &Site, turn: u32, outcome: &mut Outcome) ->
     Ok(duty)
 }
 
-/// Returns the leased tasks with their leaseholders and epochs, from a node that answers.
+/// Returns the leased tasks with their leaseholders and epochs, from the first node that responds.
 async fn duties(site: &Site) -> Result<Vec<(String, String, u64)>> {
     let began = Instant::now();
     loop {
@@ -119,7 +119,7 @@ async fn duties(site: &Site) -> Result<Vec<(String, String, u64)>> {
             }
         }
         if began.elapsed() > TAKEN_WITHIN {
-            bail!("no node tells who has which duty");
+            bail!("no node reports its leased tasks");
         }
         tokio::time::sleep(POLL).await;
     }

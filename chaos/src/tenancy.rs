@@ -53,7 +53,7 @@ pub struct Enrolled {
     pub changes: Vec<String>,
 }
 
-/// The access to a cluster.
+/// A client of a cluster's API, logged in as the platform administrator.
 pub struct Site {
     /// The client at 127.0.0.1.
     pub client: Client,
@@ -130,7 +130,7 @@ impl Site {
         let body = json!({"name": name, "continuity_class": class});
         let call = call(Method::POST, "/v1/tenants", &self.admin.token).json(&body);
         let answer = self.client.must(self.front(), &call).await?;
-        let id = answer.body["id"].as_u64().context("a tenant without an id")?;
+        let id = answer.body["id"].as_u64().context("the created tenant has no id")?;
         Ok((TenantId::new(id), answer))
     }
 

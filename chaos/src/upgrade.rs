@@ -1,8 +1,9 @@
 //! Upgrades: replaces the nodes of a region by another version while clients read, write and send events.
 //!
-//! The previous release is replaced node by node, and the region goes back before its last node is upgraded. Beside an
-//! older release one node must be refused and go back, before all are stopped and upgraded. Then the new edition must
-//! begin, and the old version must not serve any more. No request may fail for good, except during that stop.
+//! From the previous release, the upgrade is rolling, and is rolled back once before the last node is upgraded. From an
+//! older release, a single upgraded node must be refused; then all nodes are stopped and upgraded together. In both
+//! cases the new feature version must then become active, and the old binary must no longer serve. No request may fail
+//! after its retries, except while all nodes are stopped.
 
 mod archive;
 
@@ -32,9 +33,9 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 const PHASE: Duration = Duration::from_secs(3);
 /// The time until replicas must be equal after the load.
 const CONVERGE_WITHIN: Duration = Duration::from_secs(60);
-/// The time until the new edition must have begun, once all nodes run the new version.
+/// The time within which the new feature version must become active, once all nodes run the new binary.
 const EDITION_WITHIN: Duration = Duration::from_secs(30);
-/// The time that a version which must be refused gets to become ready, unless it ends.
+/// The time for which a node that should be refused is watched, unless it exits earlier.
 const REFUSED_FOR: Duration = Duration::from_secs(20);
 /// The advice in the refusal of a node that is too old.
 const WAY: &str = "upgrade all older nodes at once";
@@ -62,14 +63,14 @@ pub struct Upgrade {
 /// The result of the drill.
 struct Outcome {
     counts: Counts,
-    /// The number of operations that a client had to try again.
+    /// The number of operations that a client had to retry.
     repeated: usize,
     judged: Judged,
     transfers: Option<Statement>,
     findings: Vec<Finding>,
 }
 
-/// Runs the drill. Returns whether all was well.
+/// Runs the drill. Returns whether it passed.
 pub async fn run(binary: &Path, options: &Upgrade) -> Result<bool> {
     let from = place::binary(Some(&options.from))?;
     let directory = place::scratch("upgrade")?;
@@ -84,11 +85,11 @@ pub async fn run(binary: &Path, options: &Upgrade) -> Result<bool> {
     }
     let Outcome { counts, repeated, judged, transfers, findings } = outcome?;
     println!(
-        "  {} operations: {} failed, {} unknown, {repeated} tried again; {judged}",
+        "  {} operations: {} failed, {} unknown, {repeated} retried; {judged}",
         counts.operations, counts.failed, counts.unknown
     );
     if let Some(transfers) = transfers {
-        println!("  {transfers}; {} without an answer", transfers.unanswered);
+        println!("  {transfers}; {} without a response", transfers.unanswered);
     }
     judged.findings.iter().for_each(|finding| println!("  VIOLATION {finding}"));
     for finding in findings {
@@ -112,8 +113,8 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
     let now_us = || load.origin().elapsed().as_micros() as u64;
     let nodes = lab.nodes_of("eu");
     let mut of_upgrade = Vec::new();
-    let (last, first) = nodes.split_last().context("a region without nodes")?;
-    // From the third release on, a new cluster records its own edition too.
+    let (last, first) = nodes.split_last().context("the region has no nodes")?;
+    // From the third release on, a new cluster also records its initial feature version.
     let old_editions = editions(&stage.site).await?;
     if options.with_stop {
         of_upgrade.push(try_one_node(lab, last, from, to).await?);
@@ -128,7 +129,7 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
         let said = status(&stage.site).await?;
         ensure!(said.as_ref().is_some_and(|text| text.contains(last)), "the status does not name {last}: {said:?}");
     }
-    ensure!(editions(&stage.site).await? == old_editions, "a new edition began while {last} ran the old version");
+    ensure!(editions(&stage.site).await? == old_editions, "the feature version rose while {last} was still old");
     let stopped_us = now_us();
     if options.with_stop {
         replace(lab, &nodes, to).await?;
@@ -170,7 +171,7 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
         }
     }
     if !options.with_stop && transfers.as_ref().is_some_and(|transfers| transfers.unanswered > 0) {
-        answered.violate(|| "transfers have no answer".to_owned());
+        answered.violate(|| "some transfers got no response".to_owned());
     }
     findings.extend(transfers.iter().flat_map(|transfers| transfers.findings.clone()).chain(of_upgrade));
     findings.push(answered);
@@ -178,7 +179,7 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
     Ok(Outcome { counts: Counts::of(&history), repeated, judged, transfers, findings })
 }
 
-/// Upgrades one node alone, checks that it stays out of the cluster and names the way, and goes back.
+/// Upgrades a single node, checks that it is refused with advice on how to upgrade, and downgrades it again.
 async fn try_one_node(lab: &mut Lab, name: &String, from: &Path, to: &Path) -> Result<Finding> {
     let mut finding = Finding { examined: 1, ..Finding::new("a node of this version is refused beside the old ones") };
     install(lab, from_ref(name), to).await?;
@@ -187,13 +188,13 @@ async fn try_one_node(lab: &mut Lab, name: &String, from: &Path, to: &Path) -> R
     let why = why.to_string();
     match why.split_once("its log").filter(|(readyz, log)| readyz.contains(WAY) && log.contains(WAY)) {
         Some((readyz, _)) => println!("  {name}: {}", readyz.lines().nth(1).unwrap_or_default()),
-        None => finding.violate(|| format!("the way is not named: {why}")),
+        None => finding.violate(|| format!("the refusal gives no advice on upgrading: {why}")),
     }
     replace(lab, from_ref(name), from).await?;
     Ok(finding)
 }
 
-/// Waits until a new edition has begun, and the status has nothing to say of the upgrade.
+/// Waits until a new feature version is active, and the status no longer reports an upgrade.
 async fn await_end(site: &Site, old_editions: &[String]) -> Result<()> {
     let began = Instant::now();
     while status(site).await?.is_some() || editions(site).await? == old_editions {
@@ -205,14 +206,14 @@ async fn await_end(site: &Site, old_editions: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Returns what the status of the first node says of an upgrade.
+/// Returns the text of the first node's status finding about an upgrade, if there is one.
 async fn status(site: &Site) -> Result<Option<String>> {
     let answer = site.client.must(site.front(), &call(Method::GET, "/v1/status", &site.admin.token)).await?;
     let mut findings = answer.body["findings"].as_array().into_iter().flatten();
     Ok(findings.find(|one| one["area"] == "upgrade").and_then(|one| one["text"].as_str()).map(str::to_owned))
 }
 
-/// Returns the editions that the audit log says the cluster was upgraded to.
+/// Returns the feature versions to which the cluster was upgraded, according to the audit log.
 async fn editions(site: &Site) -> Result<Vec<String>> {
     let call = call(Method::GET, "/v1/audit/entries?action=cluster.upgrade&log=control-65535", &site.admin.token);
     let answer = site.client.must(site.front(), &call).await?;
@@ -222,7 +223,7 @@ async fn editions(site: &Site) -> Result<Vec<String>> {
 
 /// Checks that a node does not serve with the old version any more, and gives it the new one again.
 async fn try_going_back(lab: &mut Lab, name: &str, from: &Path, to: &Path) -> Result<Finding> {
-    let mut finding = Finding { examined: 1, ..Finding::new("the old version does not serve in the new edition") };
+    let mut finding = Finding { examined: 1, ..Finding::new("the old binary does not serve after the upgrade") };
     let names = [name.to_owned()];
     install(lab, &names, from).await?;
     let mut ready = lab.ready(REFUSED_FOR).await;

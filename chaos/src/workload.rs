@@ -1,8 +1,8 @@
-//! An open-loop load from every region: operations begin on time, whether or not earlier ones were answered.
+//! An open-loop load from every region: operations start on schedule, whether or not earlier ones have completed.
 //!
-//! Each client prefers its own region's nodes, and tries the next one when a node does not answer. It repeats a write
-//! only with the same `Idempotency-Key`. It turns to another region only if all nodes of its own refuse connections and
-//! no part of the operation was sent.
+//! Each client prefers its own region's nodes, and tries the next one when a node does not respond. It retries a write
+//! only with the same `Idempotency-Key`. It fails over to another region only if all nodes of its own refuse
+//! connections and no part of the operation was sent.
 
 mod attempt;
 mod compass;
@@ -175,8 +175,8 @@ impl Load {
         self.shared.origin
     }
 
-    /// Looks at the history so far, in which operations in flight have an unknown outcome and no end. The load waits
-    /// meanwhile.
+    /// Calls a function with the history so far, in which operations in flight have an unknown outcome and no end.
+    /// Blocks the load meanwhile.
     pub fn look<T>(&self, look: impl FnOnce(&[Operation]) -> T) -> T {
         look(&self.shared.history())
     }
@@ -219,7 +219,7 @@ impl Shared {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the start of an operation. Returns its place in the history, and the operation in flight.
+    /// Records the start of an operation. Returns its index in the history, and the operation in flight.
     fn begin(&self, act: Act, home: usize) -> (usize, Operation) {
         let mut history = self.history();
         let operation = Operation::in_flight(act, home, self.now_us());
@@ -292,7 +292,7 @@ pub(crate) const fn mix(number: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// An operation for a client to carry out.
+/// An operation for a client to execute.
 struct Errand {
     act: Act,
     /// The client's region.

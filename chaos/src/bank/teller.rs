@@ -1,4 +1,4 @@
-//! The clients of a bank. They only record what they were told, and judge nothing.
+//! The clients of the bank workload. They only record responses; `check::bank` checks them.
 
 use super::{ACCOUNT_COUNT, ACCOUNTS, RECEIPTS, Rules, Shared, TOTAL, account};
 use crate::check::bank::{Page, Transfer};
@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const TRANSFER_WITHIN: Duration = Duration::from_secs(10);
 /// The largest amount of an ordinary transfer.
 const AMOUNT_MAX: u64 = 400;
-/// Of so many transfers under constraints, one overdraws its account and one repeats a number.
+/// Under constraints, one in this many transfers overdraws its account, and another one reuses a serial number.
 const BROKEN_EACH: u64 = 10;
 /// The levels at which pages are read, in turn.
 const LEVELS: [&str; 2] = ["linearizable", "local"];
@@ -28,7 +28,7 @@ impl Shared {
         !self.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// Returns the node of a region whose turn it is.
+    /// Picks a node of a region, round-robin by `turn`.
     fn node(&self, region: usize, turn: usize) -> &Endpoint {
         let nodes: Vec<&Endpoint> = self.endpoints.iter().filter(|endpoint| endpoint.region == region).collect();
         nodes[turn % nodes.len()]
@@ -63,8 +63,8 @@ impl Shared {
         Transfer { receipt, serial, from, to, amount, outcome: Outcome::Failed }
     }
 
-    /// Tries the nodes of a region, from the one with this number on, and notes the outcome. Returns whether one has
-    /// accepted the transfer or refused it for a rule.
+    /// Tries the nodes of a region, starting at index `first`, and records the outcome in the transfer. Returns whether
+    /// a node accepted it, or refused it because of a constraint.
     async fn carry_out(&self, transfer: &mut Transfer, region: usize, first: usize) -> bool {
         let request = self.request(transfer);
         let deadline = Instant::now() + TRANSFER_WITHIN;
@@ -108,7 +108,7 @@ impl Shared {
         pages
     }
 
-    /// Reads all accounts in one request; `None` if the node does not answer it.
+    /// Reads all accounts in one request; `None` if the request fails.
     pub(super) async fn page(&self, endpoint: &Endpoint, level: &str) -> Option<Page> {
         let request = call(Method::GET, format!("{}/records?level={level}", self.table(ACCOUNTS)), &self.token);
         let answer = self.client.send(endpoint, &request.within(CALL_WITHIN)).await.ok()?;

@@ -1,11 +1,10 @@
 //! The audit log is complete: it has every acknowledged operation, and none twice.
 
 use super::Finding;
-use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// The relevant parts of an audit log entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The name of the log.
     pub log: String,
@@ -20,7 +19,7 @@ pub struct Entry {
 }
 
 /// An operation of a client that must be in the log.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Expected {
     /// The server's id of the request.
     pub request: String,
@@ -57,7 +56,7 @@ pub fn check(expected: &[Expected], entries: &[Entry]) -> Finding {
         }
     }
     for ((log, index), count) in places.iter().filter(|(_, count)| **count > 1) {
-        finding.violate(|| format!("entry {index} of {log} was given {count} times"));
+        finding.violate(|| format!("entry {index} of {log} occurs {count} times"));
     }
     finding
 }
@@ -111,6 +110,6 @@ mod tests {
         let entries = [entry(0, "r1", "record.put", "success"), entry(1, "r1", "record.put", "success")];
         assert!(!check(&[expected("r1")], &entries).holds());
         let forked = [entry(0, "r1", "record.put", "success"), entry(0, "r2", "record.put", "success")];
-        assert!(!check(&[expected("r1"), expected("r2")], &forked).holds(), "two entries at one place");
+        assert!(!check(&[expected("r1"), expected("r2")], &forked).holds(), "two entries at one index");
     }
 }

@@ -1,5 +1,4 @@
-//! Transfers between accounts are whole: no page shows a part of one, and in the end each has counted once or not at
-//! all.
+//! Checks that transfers are atomic: no page shows part of one, and in the end each was applied once or not at all.
 
 use super::Finding;
 use crate::history::Outcome;
@@ -24,10 +23,10 @@ pub struct Transfer {
     pub outcome: Outcome,
 }
 
-/// All accounts as one answer showed them.
+/// All balances, as one response returned them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// The node that answered.
+    /// The node that responded.
     pub node: String,
     pub balances: Balances,
 }
@@ -143,7 +142,7 @@ mod tests {
         assert!(!holds(8, 12, &["ok"]), "counted twice, though the sum is right");
         assert!(!holds(9, 10, &["ok"]), "a wrong sum");
         assert!(!holds(5, 15, &["ok", "no"]), "refused");
-        assert!(!holds(9, 11, &["ok", "ghost"]), "a receipt from nowhere");
+        assert!(!holds(9, 11, &["ok", "ghost"]), "a receipt without a transfer");
     }
 
     #[test]

@@ -1,4 +1,7 @@
-//! Replicas with equal version vectors have equal contents, and in the end all vectors are equal.
+//! Checks that the replicas of all regions converge.
+//!
+//! Invariant: replicas with equal version vectors have equal contents, and once all faults are healed all vectors are
+//! equal.
 
 use super::Finding;
 use serde::Serialize;
@@ -31,7 +34,7 @@ pub fn check(replicas: &BTreeMap<String, Replica>) -> Finding {
         if contents.len() > 1 {
             let sides: Vec<String> =
                 contents.iter().map(|(vector, nodes)| format!("{:?} have {vector:?}", nodes.keys())).collect();
-            finding.violate(|| format!("partition {partition} has not arrived everywhere: {}", sides.join("; ")));
+            finding.violate(|| format!("partition {partition}: version vectors differ: {}", sides.join("; ")));
         }
         for nodes in contents.values() {
             if nodes.values().collect::<BTreeSet<_>>().len() > 1 {

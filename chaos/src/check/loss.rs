@@ -1,4 +1,6 @@
-//! No acknowledged write is lost, and no record exists that no client wrote.
+//! Checks the final records of each region against the history of writes.
+//!
+//! Invariant: no acknowledged write is lost, and no record exists that no client wrote.
 
 use super::Finding;
 use crate::history::{Act, Operation, Outcome};
@@ -24,7 +26,7 @@ pub fn check(history: &[Operation], found: &BTreeMap<String, BTreeSet<String>>) 
     }
     for (region, keys) in found {
         for key in keys.iter().filter(|key| !possible.contains(key.as_str())) {
-            finding.violate(|| format!("{key} is in {region}, and its write certainly failed or never was"));
+            finding.violate(|| format!("{key} is in {region}, but its write failed or was never sent"));
         }
     }
     finding
@@ -62,7 +64,8 @@ pub fn check_hot(history: &[Operation], found: &BTreeMap<String, BTreeMap<String
     finding
 }
 
-/// Returns the reason why a value cannot be the last one of a record with these writes, by their values.
+/// Returns the reason why a value cannot be the final value of a record, if there is one. `writes` is keyed by the
+/// written value.
 fn objection(last: Option<u64>, writes: &BTreeMap<u64, &Operation>) -> Option<String> {
     let mut acknowledged = writes.iter().filter(|(_, write)| write.is_ok());
     let Some(last) = last else {

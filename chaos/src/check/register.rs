@@ -165,7 +165,7 @@ mod tests {
         assert!(!holds(&[write(1, 1, 2), lost_write(2, 3), read(Some(2), 20, 21), read(Some(1), 22, 23)]));
     }
 
-    /// Tries every order, which is correct by definition, and slow.
+    /// The reference implementation: tries every order, which is correct by definition but slow.
     fn is_linearizable(history: &[Operation], value: Option<u64>) -> bool {
         let Some(first_end) = history.iter().map(end).min() else { return true };
         (0..history.len()).any(|index| {
@@ -184,7 +184,7 @@ mod tests {
         }) || history.iter().any(|operation| operation.outcome == Outcome::Unknown) && {
             let index = history.iter().position(|operation| operation.outcome == Outcome::Unknown);
             let mut rest = history.to_vec();
-            rest.remove(index.expect("there is one"));
+            rest.remove(index.expect("an operation has an unknown outcome"));
             is_linearizable(&rest, value)
         }
     }

@@ -21,7 +21,7 @@ const STATES: [&str; 4] = ["satisfied", "in part", "no-evidence", "failed"];
 /// Returns the line with the number of measures in each state.
 pub(super) async fn count(site: &Site) -> Result<String> {
     let answer = site.client.must(site.front(), &call(Method::GET, "/v1/controls", &site.admin.token)).await?;
-    let measures = answer.body["measures"].as_array().context("a status without measures")?;
+    let measures = answer.body["measures"].as_array().context("controls status has no measures")?;
     let states =
         measures.iter().map(|one| if one["in_part"] == true { Some("in part") } else { one["state"].as_str() });
     let counts = STATES.map(|state| format!("{} {state}", states.clone().filter(|one| *one == Some(state)).count()));

@@ -42,7 +42,7 @@ pub(super) async fn step(tour: &mut Tour) -> Result<()> {
     tour.say(format!("{} incidents from our own API, {} from the log", ours.len(), theirs.len()));
     for (what, part) in [("the failed logins", &ours), ("the log", &theirs)] {
         if part.is_empty() {
-            tour.fall_short(format!("no incident came of {what}"));
+            tour.fall_short(format!("no incident was raised for {what}"));
         }
     }
     let shown: Vec<Value> =
@@ -103,7 +103,7 @@ async fn settle(tour: &mut Tour) -> Result<Vec<Value>> {
             known = now;
             changed = Instant::now();
         }
-        // The calls were sent last.
+        // The toll fraud was sent last, so its incident shows that detection has caught up.
         let has_calls = known.as_array().is_some_and(|list| list.iter().any(telephony::names_a_number));
         if (has_calls && changed.elapsed() >= QUIET) || began.elapsed() >= DETECTED_WITHIN {
             tour.measured("detected_within_ms", (changed - began).as_millis());
@@ -177,6 +177,6 @@ async fn acknowledge(tour: &mut Tour, incidents: &[Value]) -> Result<()> {
         let answer = tour.site.client.must(tour.site.front(), &call).await?;
         tour.keep(answer.request, &["incident."], "success", None);
     }
-    tour.say("ada acknowledged the gravest one and took it");
+    tour.say("ada acknowledged the most severe incident and assigned it to herself");
     Ok(())
 }

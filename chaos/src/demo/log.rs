@@ -31,18 +31,18 @@ pub(super) async fn replay(tour: &Tour) -> Result<(PathBuf, usize)> {
 pub(super) async fn send(tour: &Tour, bytes: &[u8]) -> Result<usize> {
     let lines: Vec<&[u8]> = bytes.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()).collect();
     let send = async {
-        let mut stream = TcpStream::connect(tour.syslog).await.context("eu-1 takes no syslog")?;
+        let mut stream = TcpStream::connect(tour.syslog).await.context("cannot connect to the syslog port of eu-1")?;
         for line in &lines {
             stream.write_all(line.trim_ascii_end()).await?;
             stream.write_all(b"\n").await?;
         }
-        stream.shutdown().await.context("the log was not taken to its end")
+        stream.shutdown().await.context("cannot close the syslog connection")
     };
-    tokio::time::timeout(SEND_WITHIN, send).await.context("the log was not taken in time")??;
+    tokio::time::timeout(SEND_WITHIN, send).await.context("sending the log timed out")??;
     Ok(lines.len())
 }
 
-/// Returns the lines among happenings as one text.
+/// Joins the log lines among a company's events into one text.
 pub(super) fn text(life: &[Happening]) -> String {
     life.iter().filter_map(Happening::line).flat_map(|line| [line, "\n"]).collect()
 }

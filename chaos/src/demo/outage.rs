@@ -27,12 +27,14 @@ const CLEAN_US: u64 = 3_000_000;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 const CONVERGE_WITHIN: Duration = Duration::from_secs(30);
 
+/// The data recorded during one outage. Times count from the start of the load.
 struct Watch {
     struck: usize,
     fault_us: u64,
     healed_us: u64,
     end_us: u64,
     history: Vec<Operation>,
+    /// For each region, the created keys that it has in the end.
     held: Vec<BTreeSet<String>>,
 }
 
@@ -55,7 +57,8 @@ async fn begin(tour: &Tour, bank: &mut Bank, run: u64) -> Result<Load> {
     Ok(load)
 }
 
-/// Keeps the load running until the return of the nodes can be judged, as a drill does. Returns the end of that window.
+/// Keeps the load running until the recovery after the nodes' restart has a verdict, as a drill does. Returns the end
+/// of that window.
 async fn settle(tour: &Tour, load: &Load, region: usize, down: Range<Instant>, disruption: Disruption) -> Result<u64> {
     let origin = load.origin();
     let target = promise(&tour.bia, "orders", disruption)?.target;
@@ -116,7 +119,7 @@ pub(super) async fn leader(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
     let outage = judge(tour, "node that leads killed", Disruption::ProcessKill, &watch, None)?;
     tour.measured("write_stop_ms", outage.recovery.write_stop_ms);
     tour.say(format!(
-        "writes in eu stopped for {} ms; the level was met again {}",
+        "writes in eu stopped for {} ms; the service level was met again {}",
         outage.recovery.write_stop_ms,
         after(&outage)
     ));
@@ -163,11 +166,11 @@ pub(super) async fn region(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
     let outage = judge(tour, "region destroyed", Disruption::RegionDestroyed, &watch, Some(&survived))?;
     let elsewhere = outage.elsewhere.counts;
     tour.say(format!(
-        "elsewhere {} operations were asked, {} failed, {} unknown",
+        "other regions: {} operations, {} failed, {} unknown",
         elsewhere.operations, elsewhere.failed, elsewhere.unknown
     ));
     if elsewhere.failed + elsewhere.unknown > 0 {
-        tour.fall_short("operations failed in regions that were not struck");
+        tour.fall_short("operations failed in regions without a fault");
     }
     let first = outage.recovery.rto_first_ms.map_or("never".into(), |first| format!("after {first} ms"));
     tour.say(format!("clients of {name} were served by other regions, the first {first}"));
@@ -176,7 +179,7 @@ pub(super) async fn region(tour: &mut Tour, bank: &mut Bank) -> Result<()> {
     let partitions = replicas.values().map(std::collections::BTreeMap::len).max().unwrap_or(0);
     if finding.holds() {
         tour.say(format!(
-            "{} nodes hold the same: {partitions} partitions, equal vectors and equal hashes",
+            "{} nodes have converged: {partitions} partitions, equal vectors and equal hashes",
             replicas.len()
         ));
     }
@@ -223,13 +226,13 @@ fn judge(
     };
     let loss = measure::loss(&missing, watch.fault_us);
     let promise = promise(&tour.bia, "orders", disruption)?;
-    // The measures hold the nodes' return to the same target.
+    // The measures apply the same target to the recovery after the nodes' restart.
     let rto = worst([&recovery, &healing].map(|phase| recovery_time(promise.target, phase)));
     let rpo = recovery_point(promise.target, loss);
     Ok(Outage { what, promise, recovery, healing, elsewhere, loss, rto, rpo })
 }
 
-/// Prints the fate of the writes, and keeps the operations that must be in the audit log.
+/// Prints the outcomes of the writes, checks the history, and records the operations that must be in the audit log.
 fn tell(tour: &mut Tour, outage: &Outage, watch: &Watch) {
     let counts = Counts::of(&watch.history);
     let mut gone: BTreeSet<&str> = BTreeSet::new();

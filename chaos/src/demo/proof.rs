@@ -11,9 +11,9 @@ pub(super) async fn step(tour: &mut Tour) -> Result<()> {
         let (holds, size, logs) = probe::verify(&tour.site, *region).await?;
         let name = tour.site.regions[*region].clone();
         if holds {
-            tour.say(format!("{name}: every leaf, hash and root of its logs recomputed, {size} entries, all hold"));
+            tour.say(format!("{name}: every leaf, hash and root of its logs recomputed, {size} entries, all valid"));
         } else {
-            tour.fall_short(format!("the audit log of {name} does not hold: {logs}"));
+            tour.fall_short(format!("the audit log of {name} fails verification: {logs}"));
         }
     }
     let entries = probe::audit(&tour.site, &regions, tour.from_ms).await?;
@@ -26,15 +26,14 @@ pub(super) async fn step(tour: &mut Tour) -> Result<()> {
     let views = count(&["record.view"]);
     let changes = tour.kept.len() - logins - views;
     let finding = audit::check(&tour.kept, &entries);
-    tour.say(format!("clients kept the numbers of {logins} logins, {views} views and {changes} changes"));
+    tour.say(format!("clients recorded the ids of {logins} logins, {views} views and {changes} changes"));
     tour.measured("entries", entries.len());
     tour.measured("expected", tour.kept.len());
     if finding.holds() {
         tour.say(format!("each of them is in the log ({} entries), with its outcome and its record", entries.len()));
-    }
-    if !finding.holds() {
+    } else {
         tour.fall_short(format!(
-            "{} of {} are not in the audit log as they should",
+            "{} of {} requests are missing or duplicated in the audit log",
             finding.violated, finding.examined
         ));
         finding.violations.into_iter().take(5).for_each(|violation| tour.fall_short(violation));

@@ -93,7 +93,7 @@ pub(super) async fn play(tour: &mut Tour) -> Result<()> {
     Ok(())
 }
 
-/// Shows who has listened, as a third region finds it in the audit logs of all.
+/// Checks that a third region finds the one listen in the audit logs of all regions.
 pub(super) async fn listeners(tour: &mut Tour) -> Result<()> {
     let request = call(Method::GET, recording_path("listens"), &tour.agents[0].token).query("name", NAME);
     let found = tour.site.client.must(tour.site.front(), &request).await?.body;
@@ -119,7 +119,7 @@ fn recording_path(end: &str) -> String {
 }
 
 fn text(object: &Value, name: &str) -> Result<String> {
-    Ok(object[name].as_str().with_context(|| format!("a response lacks `{name}`"))?.to_owned())
+    Ok(object[name].as_str().with_context(|| format!("response has no `{name}`"))?.to_owned())
 }
 
 /// Returns S3's PutObject, signed with SigV4.

@@ -74,7 +74,7 @@ async fn everywhere(tour: &mut Tour) -> Result<()> {
         let key = format!("o-{}", tour.site.regions[region]);
         let fields = json!({"fields": {"customer": "Fen Limited", "state": "new", "value": 12_900}});
         let written = create(tour, region, &key, &fields).await?;
-        let seen = written.seen.context("a write answers what its session has seen")?;
+        let seen = written.seen.context("write response has no consistency token")?;
         for other in (0..tour.site.regions.len()).filter(|other| *other != region) {
             let began = Instant::now();
             let answer = read(tour, other, &key, Some(&seen)).await?;
@@ -190,7 +190,7 @@ async fn read(tour: &mut Tour, region: usize, key: &str, seen: Option<&str>) -> 
     }
 }
 
-/// Changes a record in the first two regions at the same moment.
+/// Patches a record in the first two regions concurrently.
 async fn both(tour: &mut Tour, key: &str, one: &Value, other: &Value) -> Result<()> {
     let path = format!("{}/records/{key}", tour.table());
     let call = |region: usize, body: &Value| {
@@ -210,7 +210,7 @@ async fn both(tour: &mut Tour, key: &str, one: &Value, other: &Value) -> Result<
     Ok(())
 }
 
-/// Waits until all regions return the same wanted fields.
+/// Waits until all regions return the same fields, and those are the expected ones.
 async fn agree(tour: &mut Tour, key: &str, is_wanted: impl Fn(&Value) -> bool) -> Result<Duration> {
     let began = Instant::now();
     loop {

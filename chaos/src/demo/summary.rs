@@ -81,7 +81,7 @@ pub(super) fn write(tour: &Tour, path: &Path, elapsed: Duration) -> Result<()> {
         "cluster": tour.lab.description(),
         "directory": tour.lab.directory(),
     });
-    let text = serde_json::to_vec_pretty(&report).context("the report has no JSON form")?;
+    let text = serde_json::to_vec_pretty(&report).context("cannot encode the report as JSON")?;
     std::fs::write(path, text).with_context(|| format!("{}: cannot be written", path.display()))
 }
 

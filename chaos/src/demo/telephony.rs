@@ -17,7 +17,7 @@ pub(super) async fn replay(tour: &mut Tour) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether an incident, in full, names the extension.
+/// Returns whether the details of an incident name the stolen extension.
 pub(super) fn is_about(incident: &Value) -> bool {
     named(incident, "user").contains(&STOLEN_EXTENSION.to_string().as_str())
 }
@@ -27,7 +27,7 @@ pub(super) fn names_a_number(summary: &Value) -> bool {
     summary["about"].as_array().into_iter().flatten().any(|about| about["kind"] == "number")
 }
 
-/// Prints the incident about the extension, and checks that it is one and tells the whole attack.
+/// Checks that the toll fraud became exactly one incident that covers the whole attack, and prints it.
 pub(super) fn judge(tour: &mut Tour, incidents: &[&Value]) {
     let [incident] = incidents else {
         return tour.fall_short(format!("the toll fraud became {} incidents instead of one", incidents.len()));

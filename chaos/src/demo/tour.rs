@@ -29,8 +29,9 @@ pub(super) struct Outage {
     pub(super) what: &'static str,
     pub(super) promise: Promise,
     pub(super) recovery: Recovery,
-    /// The recovery from the return of the killed nodes.
+    /// The recovery after the restart of the killed nodes.
     pub(super) healing: Recovery,
+    /// The service of the other regions during the outage.
     pub(super) elsewhere: Recovery,
     pub(super) loss: Loss,
     pub(super) rto: Verdict,
@@ -95,10 +96,10 @@ impl Tour {
         }
     }
 
-    /// Reports an expectation that was not met. The demonstration goes on and fails in the end.
+    /// Reports an expectation that was not met. The demonstration continues, and fails at its end.
     pub(super) fn fall_short(&mut self, what: impl Into<String>) {
         let what = what.into();
-        println!("   NOT AS IT SHOULD BE: {what}");
+        println!("   FAILED: {what}");
         self.shortfalls.push(what);
     }
 

@@ -38,12 +38,12 @@ pub(super) fn judge(doors: &BTreeMap<String, Door>, alerts: &[Value], told: &BTr
         let door = alert["group"]["door"].as_str().unwrap_or_default();
         *raised.entry(door).or_default() += 1;
         if alert["incident"].as_str().is_none() {
-            findings.push(format!("alert {id} is under no incident"));
+            findings.push(format!("alert {id} belongs to no incident"));
         }
         match (told.get(&format!("alert/{id}")), doors.get(door)) {
-            (None, _) => findings.push(format!("alert {id} was told to nobody")),
+            (None, _) => findings.push(format!("alert {id} has no notification")),
             (Some(told), Some(of)) => findings.extend(evidence(id, of, told, &mut events)),
-            (Some(_), None) => findings.push(format!("{door}: an alert of a door that nobody forced")),
+            (Some(_), None) => findings.push(format!("{door}: alert without events")),
         }
     }
     for (name, door) in doors {
@@ -55,27 +55,27 @@ pub(super) fn judge(doors: &BTreeMap<String, Door>, alerts: &[Value], told: &BTr
         }
     }
     for key in told.keys().filter(|key| !stored.contains(*key)) {
-        findings.push(format!("{key} was told, and is not stored"));
+        findings.push(format!("{key} has a notification, but is not stored"));
     }
     findings
 }
 
-/// Checks that the events under an alert are those of its door, each once, and under no other alert.
+/// Checks that an alert's events are those of its door, each once, and in no other alert.
 fn evidence(id: &str, door: &Door, told: &Told, events: &mut BTreeMap<String, String>) -> Vec<String> {
     let mut findings = Vec::new();
     if told.differs {
-        findings.push(format!("alert {id} was told in two ways"));
+        findings.push(format!("alert {id} has notifications with different bodies"));
     }
     let list = told.body["evidences"].as_array().map(Vec::as_slice).unwrap_or_default();
     let times: BTreeSet<u64> = list.iter().filter_map(|event| event["data"]["time"].as_u64()).collect();
     let all: BTreeSet<u64> = door.taken.union(&door.unknown).copied().collect();
     if list.len() != FORCINGS || times.len() != FORCINGS || !times.is_subset(&all) {
-        findings.push(format!("alert {id} is about events at {times:?}, {} in all; told were {all:?}", list.len()));
+        findings.push(format!("alert {id} is about events at {times:?}, {} in all; sent were {all:?}", list.len()));
     }
     for event in list {
         let event = event["data"]["uid"].as_str().unwrap_or_default().to_owned();
         if let Some(other) = events.insert(event.clone(), id.to_owned()) {
-            findings.push(format!("event {event} is under alert {other} and under {id}"));
+            findings.push(format!("event {event} is in both alert {other} and alert {id}"));
         }
     }
     findings
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn what_is_told_twice_is_told_in_one_way_and_of_what_is_stored() {
-        assert_eq!(judge(&doors(5, 0), &[alert("1")], &BTreeMap::new()).len(), 1, "told to nobody");
+        assert_eq!(judge(&doors(5, 0), &[alert("1")], &BTreeMap::new()).len(), 1, "no notification");
         let mut told = well_told();
         told.get_mut("alert/1").unwrap().times = 9;
         assert_eq!(judge(&doors(5, 0), &[alert("1")], &told).len(), 0);
@@ -141,6 +141,6 @@ mod tests {
         assert_eq!(judge(&doors(5, 0), &[alert("1")], &told).len(), 1);
         let mut told = well_told();
         told.insert("alert/9".into(), Told::default());
-        assert_eq!(judge(&doors(5, 0), &[alert("1")], &told).len(), 1, "told, and not stored");
+        assert_eq!(judge(&doors(5, 0), &[alert("1")], &told).len(), 1, "notified, but not stored");
     }
 }

@@ -1,4 +1,5 @@
-//! A webhook receiver for alerts. It records the notifications by key, and refuses some for now.
+//! A webhook receiver for alerts. It records notifications by idempotency key, and fails some requests to force
+//! retries.
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
@@ -11,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-/// One request in this many is recorded but answered with 503. It must be repeated with the same key.
+/// One request in this many is recorded but gets 503. The node must retry it with the same key.
 const REFUSED_EACH: u64 = 7;
 /// The size limit of a request.
 const REQUEST_BYTES_MAX: usize = 1024 * 1024;
@@ -27,12 +28,19 @@ pub(super) struct Told {
     pub(super) body: Value,
 }
 
-type All = Arc<Mutex<(u64, BTreeMap<String, Told>)>>;
+#[derive(Default)]
+struct Inbox {
+    request_count: u64,
+    /// The notifications by idempotency key.
+    notifications: BTreeMap<String, Told>,
+}
+
+type SharedInbox = Arc<Mutex<Inbox>>;
 
 /// The receiver. It stops when dropped.
 pub(super) struct Receiver {
     address: SocketAddr,
-    all: All,
+    all: SharedInbox,
     _tasks: JoinSet<()>,
 }
 
@@ -41,7 +49,7 @@ impl Receiver {
     pub(super) async fn start() -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("no port is free")?;
         let address = listener.local_addr()?;
-        let all = All::default();
+        let all = SharedInbox::default();
         let heard = Arc::clone(&all);
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
@@ -67,11 +75,11 @@ impl Receiver {
 
     /// Returns the recorded notifications, by key.
     pub(super) fn told(&self) -> BTreeMap<String, Told> {
-        self.all.lock().map(|all| all.1.clone()).unwrap_or_default()
+        self.all.lock().map(|all| all.notifications.clone()).unwrap_or_default()
     }
 }
 
-async fn hear(mut stream: TcpStream, all: All) -> io::Result<()> {
+async fn hear(mut stream: TcpStream, all: SharedInbox) -> io::Result<()> {
     let mut bytes = Vec::new();
     loop {
         let end = loop {
@@ -101,13 +109,14 @@ async fn more(stream: &mut TcpStream, bytes: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
-/// Records a notification. Returns whether to answer with success.
-fn keep(all: &All, key: &str, notice: &[u8]) -> bool {
+/// Records a notification. Returns whether to respond with success.
+fn keep(all: &SharedInbox, key: &str, notice: &[u8]) -> bool {
     let notice: Value = serde_json::from_slice(notice).unwrap_or_default();
     let Ok(mut all) = all.lock() else { return false };
-    all.0 += 1;
-    let is_taken = all.0 % REFUSED_EACH != 0;
-    let told = all.1.entry(key.to_owned()).or_insert_with(|| Told { body: notice["body"].clone(), ..Told::default() });
+    all.request_count += 1;
+    let is_taken = all.request_count % REFUSED_EACH != 0;
+    let entry = all.notifications.entry(key.to_owned());
+    let told = entry.or_insert_with(|| Told { body: notice["body"].clone(), ..Told::default() });
     told.times += 1;
     told.differs |= told.body != notice["body"];
     is_taken

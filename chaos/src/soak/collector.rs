@@ -47,7 +47,8 @@ impl Collector {
         Ok(Self { address, state, sources: BTreeMap::new(), count: 0, _server: server })
     }
 
-    /// Returns a pipeline for a node. Its source has another address with the port of its API, which is thus free.
+    /// Returns a node's pipeline configuration. Its source reuses the node's API port on 127.0.0.2, where that port is
+    /// free.
     pub fn pipeline(&mut self, node: &model::cluster::Node) -> String {
         let source = SocketAddr::from(([127, 0, 0, 2], node.api.port));
         self.sources.insert(node.name.clone(), source);
@@ -58,7 +59,7 @@ impl Collector {
         )
     }
 
-    /// Goes down, and gives each running node an event.
+    /// Starts to refuse deliveries, and then posts an event to each running node.
     pub async fn fail(&mut self) -> Result<()> {
         lock(&self.state).is_down = true;
         let client = reqwest::Client::builder().no_proxy().timeout(Duration::from_secs(5)).build()?;
@@ -70,11 +71,11 @@ impl Collector {
                 lock(&self.state).owed.insert(message);
             }
         }
-        anyhow::ensure!(!lock(&self.state).owed.is_empty(), "no source takes an event");
+        anyhow::ensure!(!lock(&self.state).owed.is_empty(), "no source accepted an event");
         Ok(())
     }
 
-    /// Comes back, and waits for all events.
+    /// Accepts deliveries again, and waits until all acknowledged events have arrived.
     pub async fn recover(&self) -> Result<()> {
         lock(&self.state).is_down = false;
         let began = Instant::now();

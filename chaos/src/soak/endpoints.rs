@@ -32,13 +32,13 @@ impl Endpoints {
         Ok(Self { regions, nodes: Mutex::new((client, endpoints(lab))), is_verbose, notes: Mutex::default() })
     }
 
-    /// Takes the present nodes, and the authorities of their certificates.
+    /// Switches to the cluster's current nodes, and trusts these certificate authorities.
     pub fn renew(&self, lab: &Lab, authorities: &[u8]) -> Result<()> {
         *self.nodes.lock().unwrap_or_else(PoisonError::into_inner) = (Client::new(authorities, None)?, endpoints(lab));
         Ok(())
     }
 
-    /// Returns the notes of the run, each with its time of day in UTC.
+    /// Returns the log of the run, each line with its time of day in UTC.
     pub fn notes(&self) -> String {
         self.notes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -1,4 +1,4 @@
-//! Provides machines, faults and hazards at the request of a mixed seed's operator.
+//! Provisions machines and injects faults and hazards for the reference workload while it changes the topology.
 
 use super::endpoints::name;
 use super::site::Site;
@@ -10,7 +10,7 @@ use std::fs;
 use std::path::PathBuf;
 use tokio::sync::Mutex;
 
-/// The highest number of faults in one change.
+/// The limit of faults during one change of the topology.
 const STRIKES: u32 = 2;
 
 pub struct Fleet(pub Mutex<State>);
@@ -20,7 +20,7 @@ pub struct State {
     strikes: u32,
     cuts: Vec<Cut>,
     slow: Option<Cut>,
-    /// The files that cannot be read for now.
+    /// The paths and contents of blobs that were removed temporarily.
     hidden: Vec<(PathBuf, Vec<u8>)>,
 }
 
@@ -77,7 +77,8 @@ impl State {
         (!ports(false).is_empty()).then(|| Cut::between(&ports(true), &ports(false), true)).transpose()
     }
 
-    /// Takes files away. With `last`, only those of that node, and the others lose them.
+    /// Removes blobs from all nodes until the hazards are cleared. With `last`, affects only blobs that this node has,
+    /// and only its copies come back.
     fn hide(&mut self, ids: &[String], last: Option<&str>) -> Result<()> {
         for id in ids {
             let file = |node: &str| {
@@ -114,7 +115,7 @@ impl Machines for Fleet {
         let site = &mut self.0.lock().await.site;
         let mut doomed = site.running();
         doomed.retain(|one| nodes.iter().any(|node| name(*node) == *one));
-        site.lab.kill(&doomed).expect("they are running children");
+        site.lab.kill(&doomed).expect("running child processes can be killed");
     }
 
     async fn allow(&self, faults: Faults) {

@@ -1,6 +1,7 @@
-//! The mishaps of operators and their machines: snapshots, clones, wrong clocks, exchanged addresses, a silent name server.
+//! Mistakes of operators and their machines: rolled-back disks, cloned nodes, wrong clocks, swapped addresses, and an
+//! unresponsive name server.
 //!
-//! They come one after another, in a cluster that is healthy otherwise. The operator follows the manual.
+//! They are injected one at a time into an otherwise healthy cluster, and repaired as the manual describes.
 
 use super::nemesis::{BACK_WITHIN, wrong_clock};
 use super::site::Site;
@@ -14,7 +15,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// The exit status of a node whose past is another one.
+/// The exit code of a node whose history has diverged from the cluster's.
 const DIVERGED: i32 = 78;
 const STOP_WITHIN: Duration = Duration::from_secs(60);
 const ALARM_WITHIN: Duration = Duration::from_secs(300);
@@ -29,7 +30,8 @@ pub enum Mishap {
     SilentNameServer,
 }
 
-/// Returns the regions of a seed's cluster, the number of nodes in each, and its mishaps. Two seeds in a row have all.
+/// Returns the regions of a seed's cluster, the number of nodes in each, and its mishaps. Two consecutive seeds cover
+/// all mishaps.
 pub const fn plan(seed: u64) -> (&'static str, &'static str, [Mishap; 4]) {
     use Mishap::*;
     match seed % 2 {
@@ -38,13 +40,14 @@ pub const fn plan(seed: u64) -> (&'static str, &'static str, [Mishap; 4]) {
     }
 }
 
-/// The address of this process's name server. Nothing listens there unless it is silent, so look-ups go on to `/etc/hosts`.
+/// The address of the nodes' name server. Except during `SilentNameServer` nothing listens there, so look-ups fail at
+/// once and fall back to `/etc/hosts`.
 fn name_server() -> Ipv4Addr {
     let [_, _, high, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 53, high, low)
 }
 
-/// Lets the nodes of a new cluster find each other by a name.
+/// Configures the nodes of a new cluster to reach each other by host name.
 pub fn use_names(site: &mut Site) -> Result<()> {
     let etc = site.lab.directory().join("etc");
     fs::create_dir(&etc)?;
@@ -54,7 +57,7 @@ pub fn use_names(site: &mut Site) -> Result<()> {
     site.names().iter().try_for_each(|name| site.lab.node(name).map(|node| node.etc = Some(etc.clone())))
 }
 
-/// Lets a mishap happen, and returns once the cluster is healthy again.
+/// Injects a mishap, and returns once the cluster is healthy again.
 pub async fn inject(site: &mut Site, workload: &Workload, random: &mut Random, mishap: Mishap) -> Result<()> {
     let mut names = site.names();
     let one = [names.swap_remove(random.index(names.len()))];
@@ -103,7 +106,7 @@ pub async fn inject(site: &mut Site, workload: &Workload, random: &mut Random, m
             site.lab.restart(&both)?;
         }
         Mishap::SilentNameServer => {
-            let _silent = UdpSocket::bind((name_server(), 53)).context("the name server's address")?;
+            let _silent = UdpSocket::bind((name_server(), 53)).context("cannot bind the name server's address")?;
             site.lab.kill(&one)?;
             site.lab.restart(&one)?;
             site.lab.ready(BACK_WITHIN).await?;
@@ -116,7 +119,7 @@ pub async fn inject(site: &mut Site, workload: &Workload, random: &mut Random, m
     site.lab.ready(BACK_WITHIN).await
 }
 
-/// Starts a region of one node, which must stop before it acknowledges anything, and rebuilds it.
+/// Starts a rolled-back region of one node, checks that it exits as diverged and raises an alarm, and rebuilds it.
 async fn start_rolled_back(site: &mut Site, workload: &Workload, one: &[String; 1], other: &str) -> Result<()> {
     let regions = &site.lab.description().regions;
     let region = regions.iter().position(|region| region.nodes[0].name == one[0]).context("no such node")?;

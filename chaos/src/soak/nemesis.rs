@@ -7,7 +7,7 @@ use reference::{Cluster, Random, Workload};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The most by which a wall clock is wrong, after drifting for some minutes.
+/// The largest error of a wall clock, after drifting for some minutes.
 pub const SKEW_MAX: Duration = Duration::from_millis(1_500);
 /// The time that nodes have to become ready once all faults have ended.
 pub const BACK_WITHIN: Duration = Duration::from_secs(120);
@@ -43,7 +43,7 @@ pub struct Nemesis {
     faults: Vec<Fault>,
     /// The nodes of each region, with the ports of their links.
     regions: Vec<Vec<(String, u16)>>,
-    /// The nodes that are killed, or else paused, and until when.
+    /// For each node that is down: whether it was killed rather than paused, and when it comes back.
     away: BTreeMap<String, (bool, Instant)>,
     cut: Option<(Cut, Instant)>,
     counts: BTreeMap<Fault, u64>,
@@ -53,8 +53,7 @@ pub struct Nemesis {
 pub fn wrong_clock(error: String) -> Result<Vec<(&'static str, String)>> {
     let folders = std::fs::read_dir("/usr/lib")?.flatten();
     let mut libraries = folders.map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"));
-    let library =
-        libraries.find(|one| one.exists()).context("clocks cannot be wrong: install the package libfaketime")?;
+    let library = libraries.find(|one| one.exists()).context("cannot fake clocks: install the package libfaketime")?;
     Ok(vec![
         ("LD_PRELOAD", library.display().to_string()),
         ("FAKETIME", error),
@@ -128,7 +127,7 @@ impl Nemesis {
             Fault::LostDisk | Fault::LostRegion => {
                 self.faults.retain(|other| *other != fault);
                 self.heal(lab).await?;
-                // The region has changes that no other one has.
+                // The cut gives the victims changes that no other region has.
                 let cut = self.isolate(&hit)?;
                 tokio::time::sleep(time / 8).await;
                 lab.kill(&names)?;

@@ -1,4 +1,4 @@
-//! The queries of the reference workload that `psql` sends to the nodes' ports.
+//! Sends the reference workload's queries to the nodes' PostgreSQL ports, with `psql`.
 
 use crate::client::{Endpoint, endpoints};
 use crate::cluster::Lab;
@@ -8,14 +8,14 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::process::Command;
 
-/// An address of this machine on which the number of each node's API is free.
+/// A loopback address on which each node's API port is free, so the PostgreSQL port can reuse that number.
 const HOST: &str = "127.0.0.5";
 
 fn number(endpoint: &Endpoint) -> &str {
     endpoint.base.rsplit(':').next().unwrap_or_default()
 }
 
-/// Configures the port of each node.
+/// Enables the PostgreSQL port of each node.
 pub(super) fn open(lab: &Lab) -> Result<()> {
     for endpoint in endpoints(lab) {
         let path = lab.directory().join("nodes").join(&endpoint.node).join("node.toml");

@@ -1,4 +1,5 @@
-//! The machines of a mixed seed, which join, lose their disks and are restored by the commands of the manual.
+//! A cluster with backups and a pipeline, whose nodes join, lose their disks and are restored with the commands that
+//! the manual describes.
 
 use super::collector::Collector;
 use super::endpoints::Endpoints;
@@ -65,7 +66,7 @@ impl Site {
         let (_, node) = self.lab.description().node_named(name).context("the node is not described")?;
         fs::write(self.path(name, "pipeline.toml"), self.collector.pipeline(node))?;
         let mut config: toml::Table = toml::from_str(&fs::read_to_string(self.path(name, "node.toml"))?)?;
-        // A founder shares the file of `holdfast init`, which must stay as it is.
+        // The initial nodes share the `ca.pem` of `holdfast init`, which must not change, so each gets a copy.
         fs::copy(self.lab.directory().join("bundle.pem"), self.path(name, "ca.pem"))?;
         config["tls"]["authority"] = "ca.pem".into();
         config.extend(toml::from_str::<toml::Table>(&format!(
@@ -103,7 +104,7 @@ impl Site {
         self.lab.node(name)?.start(Birth::Again)
     }
 
-    /// Kills the nodes of a region, after it has noted the present description.
+    /// Saves the cluster's current description, and then kills the nodes of a region.
     pub async fn stop_region(&mut self, region: &str, token: &str) -> Result<()> {
         let running = self.running();
         let mut text = Err(anyhow::anyhow!("no node runs"));
@@ -118,7 +119,7 @@ impl Site {
         self.lab.kill(&self.lab.nodes_of(region)).map(drop)
     }
 
-    /// Gives the nodes of a region empty disks, and these authorities.
+    /// Wipes the data of a region's nodes, and installs the file `authorities` as their `ca.pem`.
     fn wipe(&mut self, region: &str, authorities: &str) -> Result<()> {
         for name in self.lab.nodes_of(region) {
             if self.path(&name, "data").exists() {
@@ -159,7 +160,8 @@ impl Site {
         Ok(listed.iter().any(|one| one["number"] == number && one["continues"] == false))
     }
 
-    /// Destroys the cluster, and restores it to a point in time, or else to its last backups. Returns which it was.
+    /// Destroys the cluster, and restores it to a point in time, or else to its last backups. Returns the point in
+    /// time, or `None` if it used the last backups.
     pub async fn restore(&mut self, mut at_ms: Option<u64>) -> Result<Option<u64>> {
         let running = self.running();
         self.lab.kill(&running)?;
@@ -190,7 +192,7 @@ impl Site {
                 has_gap |= said.contains("have a gap");
                 restored.push((entries, region.nodes[0].name.clone()));
             }
-            // The model cannot tell what a gap has taken.
+            // The model cannot know which writes a gap has lost, so after a gap the last backups are restored instead.
             if at_ms.take_if(|_| has_gap).is_none() {
                 break restored.into_iter().max().context("there is no region")?.1;
             }

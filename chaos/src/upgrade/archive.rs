@@ -101,7 +101,7 @@ pub(super) async fn check(site: &Site, nodes: &[String], door_events: u64) -> Re
     Ok(finding)
 }
 
-/// Returns a node of whose takeover the audit log does not tell yet.
+/// Returns a node whose archive is not taken over yet, according to the audit log.
 async fn pending<'a>(site: &Site, nodes: &'a [String]) -> Result<Option<&'a String>> {
     let call = call(Method::GET, "/v1/audit/entries?action=archive.adopt", &site.admin.token);
     let entries = site.client.must(site.front(), &call).await?.body["entries"].to_string();

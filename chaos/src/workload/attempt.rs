@@ -1,4 +1,4 @@
-//! Carries out one operation with as many attempts as its time allows, and determines its outcome.
+//! Executes one operation, retrying until its timeout, and determines its outcome.
 
 use super::{Errand, Shared};
 use crate::client::{Answer, CALL_WITHIN, WAITING_CALL_WITHIN, call};
@@ -15,16 +15,16 @@ const ROUND_PAUSE: Duration = Duration::from_millis(25);
 /// The result of one attempt.
 enum Attempt {
     Done(Box<Answer>),
-    /// The operation was certainly not carried out, and no other node will do it either.
+    /// The operation was certainly not applied, and no other node will apply it either.
     Refused(String),
-    /// The operation was not carried out by this node, but another one may do it.
+    /// This node did not apply the operation, but another one may.
     Elsewhere(String),
     /// The outcome is unknown.
     Lost(String),
 }
 
 impl Shared {
-    /// Carries out an operation and records it in the history. Returns the session's new consistency token.
+    /// Executes an operation and records it in the history. Returns the session's new consistency token.
     pub(super) async fn carry_out(&self, mut errand: Errand) -> Option<String> {
         let (place, mut operation) = self.begin(errand.act.clone(), errand.home);
         let answered = self.repeat(&mut errand, &mut operation).await;
@@ -44,8 +44,8 @@ impl Shared {
         seen
     }
 
-    /// Tries nodes until one answers, and returns its index and answer. Notes in the operation what failed attempts
-    /// mean for it.
+    /// Tries nodes until one succeeds, and returns its index and response. Records the outcome and error of failed
+    /// attempts in the operation.
     async fn repeat(&self, errand: &mut Errand, operation: &mut Operation) -> Option<(usize, Box<Answer>)> {
         let give_up_us = operation.invoked_us + OPERATION_WITHIN_US;
         let mut region = errand.home;
@@ -81,8 +81,8 @@ impl Shared {
         None
     }
 
-    /// Replaces operations on registers when the client leaves its region, because only the home region uses a
-    /// register.
+    /// Replaces an operation on a register by a creation when the client fails over, because registers are linearizable
+    /// only in their home region.
     fn leave(&self, errand: &mut Errand) {
         if matches!(errand.act, Act::RegisterRead { .. } | Act::RegisterWrite { .. }) {
             errand.act = self.create(errand.home, errand.number);

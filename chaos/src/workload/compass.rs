@@ -13,7 +13,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
 const TRUSTED: u8 = 0;
-/// The node answers late, not at all, or with an error.
+/// The node responds late, not at all, or with an error.
 const SLOW: u8 = 1;
 /// The node refuses connections.
 const REFUSING: u8 = 2;
@@ -55,7 +55,7 @@ impl Compass {
         self.states[index].load(Ordering::Relaxed)
     }
 
-    /// Returns a region's nodes, those most likely to answer first.
+    /// Returns the indexes of a region's nodes, those most likely to respond first.
     pub(crate) fn round(&self, region: usize) -> Vec<usize> {
         let mut nodes: Vec<usize> =
             (0..self.endpoints.len()).filter(|index| self.endpoints[*index].region == region).collect();
