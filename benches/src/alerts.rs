@@ -38,7 +38,7 @@ impl Alerts {
         let account = json!({"name": "watcher", "tenant": "platform", "grants": [{"role": "soc"}]});
         let created: serde_json::Value =
             admin.send(Request::new(Method::POST, "/v1/programs").json(&account)).await?.json()?;
-        let soc = admin.with_token(created["secret"].as_str().context("a service account without a secret")?);
+        let soc = admin.with_token(created["secret"].as_str().context("the new service account has no secret")?);
         Ok(Self { soc, since_ms: jiff::Timestamp::now().as_millisecond() + 1 })
     }
 

@@ -1,4 +1,5 @@
-//! A folder as a distant bucket that can only be read: it checks no signature, and delays every response.
+//! Serves a folder as a read-only S3 bucket. It checks no signatures, and delays every response to imitate a distant
+//! bucket.
 
 use anyhow::Result;
 use bytes::Bytes;

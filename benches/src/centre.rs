@@ -1,4 +1,4 @@
-//! The work of a contact centre on large tables, beside PostgreSQL: finding callers, and sums of calls.
+//! Benchmarks a contact centre's queries on large tables against PostgreSQL: looking up callers, and summing calls.
 
 mod fill;
 mod lookups;
@@ -34,7 +34,7 @@ pub struct CentreOptions {
     sum_runs: NonZeroUsize,
 }
 
-/// The programs, and the extent of the measurements.
+/// The binaries to measure, and the size of the measurements.
 pub struct Asked<'a> {
     pub binary: &'a Path,
     pub rules: Option<&'a Path>,

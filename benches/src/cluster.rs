@@ -29,7 +29,7 @@ pub struct Bootstrap {
 
 /// Returns a node's socket address. Clusters on this machine use no host names.
 pub fn local(address: &Address) -> Result<SocketAddr> {
-    address.socket().with_context(|| format!("{address} is no address of this machine"))
+    address.socket().with_context(|| format!("{address} is not an IP address"))
 }
 
 /// A cluster's folder and processes.
@@ -73,7 +73,7 @@ impl Lab {
         Ok(Self { binary: binary.to_owned(), folder: folder.to_owned(), description, servers: Vec::new() })
     }
 
-    /// Puts each node behind a proxy, which delays the nodes of other regions. Does nothing without a delay.
+    /// Puts each node behind a proxy that delays traffic from other regions. Does nothing if the round trip is zero.
     pub async fn delay_regions(&mut self, round_trip: Duration) -> Result<Vec<Proxy>> {
         let mut proxies = Vec::new();
         if round_trip.is_zero() {
@@ -93,7 +93,7 @@ impl Lab {
         Ok(proxies)
     }
 
-    /// Has no node encrypt its disk.
+    /// Turns encryption at rest off on every node, by removing its root key from the configuration.
     pub fn leave_disks_plain(&self) -> Result<()> {
         for (_, node) in self.description.nodes() {
             let path = self.folder.join("nodes").join(&node.name).join("node.toml");
@@ -128,7 +128,7 @@ impl Lab {
 
     /// Starts the last node again, and does not wait for it.
     pub fn start_last(&mut self) -> Result<()> {
-        let name = self.nodes().last().context("a cluster has nodes")?.name.clone();
+        let name = self.nodes().last().context("the cluster has no nodes")?.name.clone();
         let config = self.folder_of(&name).join("node.toml").display().to_string();
         let arguments = ["start".into(), "--config".into(), config];
         let log = self.folder.join(format!("{name}.log"));
@@ -170,7 +170,7 @@ impl Lab {
         self.folder.join("nodes").join(node)
     }
 
-    /// Fails if a node has ended by itself.
+    /// Fails if a node has exited unexpectedly.
     pub fn check(&mut self) -> Result<()> {
         self.servers.iter_mut().try_for_each(Server::check)
     }

@@ -15,42 +15,42 @@ pub async fn run(
     plan: &Plan,
     report: &mut Report,
 ) -> Result<()> {
-    let (ours, postgres) = lineup.start(home, report.tenants).await?;
-    report.groups = ours.first().map_or(0, Holdfast::groups_used);
+    let (builds, postgres) = lineup.start(home, report.tenants).await?;
+    report.groups = builds.first().map_or(0, Holdfast::groups_used);
     if operation != Operation::Write {
         say("writing the records that will be read");
-        for ours in &ours {
-            load::prepare(ours).await?;
+        for holdfast in &builds {
+            load::prepare(holdfast).await?;
         }
         if let Some(postgres) = &postgres {
             load::prepare(postgres).await?;
         }
     }
 
-    let mut theirs = Vec::new();
+    let mut etcd_clusters = Vec::new();
     for &wire in &lineup.wires {
         say(&format!("starting three members of etcd, {wire:?}"));
         let etcd = Etcd::start(lineup.etcd, &home.join(format!("{wire:?}")), wire).await?;
         if operation != Operation::Write {
             load::prepare(&etcd).await?;
         }
-        theirs.push(etcd);
+        etcd_clusters.push(etcd);
     }
-    for ours in &ours {
-        ours.set_up_for(operation).await?;
+    for holdfast in &builds {
+        holdfast.set_up_for(operation).await?;
     }
     for &clients in &plan.clients {
         let mut readings = Vec::new();
         for round in 1..=plan.rounds {
             let label = format!("w{clients}r{round}");
-            for ours in &ours {
-                readings.push(measured(ours, operation, clients, plan, &label).await?);
+            for holdfast in &builds {
+                readings.push(measured(holdfast, operation, clients, plan, &label).await?);
             }
             if let Some(postgres) = &postgres {
                 readings.push(measured(postgres, operation, clients, plan, &label).await?);
             }
-            for theirs in &theirs {
-                readings.push(measured(theirs, operation, clients, plan, &label).await?);
+            for etcd in &etcd_clusters {
+                readings.push(measured(etcd, operation, clients, plan, &label).await?);
             }
         }
         report.load.push(Row::new(operation, clients, plan, readings));

@@ -1,4 +1,5 @@
-//! Measures the disk of two nodes under the same steady load: one keeps its changes, the other one for a minute.
+//! Measures the disk usage of two nodes under the same steady load: one retains changes for a day, the other retains
+//! changes and audit entries for a minute.
 
 use crate::cluster::Lab;
 use crate::holdfast::{Holdfast, HoldfastClient};

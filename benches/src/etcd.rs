@@ -63,8 +63,8 @@ struct KeyValue {
 /// The encryption between members and with clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wire {
-    /// TLS for clients and mutual TLS between members, as etcd's guide recommends for production. Holdfast always works
-    /// so.
+    /// TLS for clients and mutual TLS between members, as etcd's guide recommends for production, and as Holdfast
+    /// always uses.
     Tls,
     /// No encryption and no authentication.
     Plain,
@@ -81,7 +81,7 @@ pub struct Etcd {
 impl Etcd {
     /// Starts three members in `directory` and waits until they accept writes.
     pub async fn start(program: &Path, directory: &Path, wire: Wire) -> Result<Self> {
-        ensure!(program.is_file(), "{}: not there; install Debian's etcd-server", program.display());
+        ensure!(program.is_file(), "{}: not found; install Debian's etcd-server", program.display());
         std::fs::create_dir_all(directory)?;
         let ports = free_ports(2 * MEMBERS)?;
         let (clients, peers) = ports.split_at(MEMBERS);
@@ -223,7 +223,7 @@ impl EtcdClient {
         let request =
             RangeRequest { key: from.into(), range_end: vec![0], limit: i64::try_from(count)?, serializable: false };
         let found: RangeResponse = self.call("Range", &request).await?;
-        ensure!(!found.kvs.is_empty(), "{from}: nothing from there on");
+        ensure!(!found.kvs.is_empty(), "no keys at or after {from}");
         Ok(found.kvs)
     }
 
@@ -244,7 +244,7 @@ impl EtcdClient {
             bail!("{method}: HTTP {}, gRPC status {status:?} {message}", answer.status);
         }
         let bytes: Bytes = answer.body.slice(PREFIX_BYTES.min(answer.body.len())..);
-        A::decode(bytes).with_context(|| format!("{method}: the answer is not protobuf"))
+        A::decode(bytes).with_context(|| format!("{method}: the response is not protobuf"))
     }
 }
 

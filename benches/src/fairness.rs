@@ -1,12 +1,12 @@
 //! Measures the rate that a busy tenant keeps beside quiet ones, and how long their requests take while it floods.
 //!
-//! Quiet tenants send on a schedule, and a request counts from the time at which it is due, so that waiting behind an
-//! earlier one counts too. The flood comes from threads of the lowest priority: its clients would have machines of their
-//! own, and must not take the processor from the servers. The host of a virtual machine is busier at some times than at
-//! others, so each flood is compared with the calm of the same round, a few seconds before.
+//! Quiet tenants send on a schedule, and a request's latency counts from the time at which it is due, so that waiting
+//! behind an earlier one counts too. The flood comes from threads of the lowest priority: its clients would have
+//! machines of their own, and must not take the processor from the servers. The host of a virtual machine is busier at
+//! some times than at others, so each flood is compared with the phase without load a few seconds earlier.
 
 use crate::holdfast::{Holdfast, HoldfastClient};
-use crate::load::{Client as _, Plan, Product as _, middle};
+use crate::load::{Client as _, LATENCY_US_MAX, Plan, Product as _, middle};
 use crate::process::stolen_seconds;
 use crate::wire::Protocol;
 use anyhow::{Context as _, Result};
@@ -41,9 +41,8 @@ const READ: &str = "read";
 const LEAD: Duration = Duration::from_millis(100);
 /// The lowest priority of a thread.
 const NICE: i32 = 19;
-/// The longest time of the phases other than calm and flood.
+/// The longest duration of the secondary phases: all except those without load and with an unlimited flood.
 const SIDE_PHASE_MAX: Duration = Duration::from_secs(10);
-const LATENCY_US_MAX: u64 = 60_000_000;
 
 /// The measurements.
 #[derive(Clone, Debug, Serialize)]
@@ -94,9 +93,9 @@ pub struct Phase {
     pub p50_ms: f64,
     /// The 99th percentile of their latency.
     pub p99_ms: f64,
-    /// The number of requests in a second that the flood had answered.
+    /// The flood's successful requests per second.
     pub answered: f64,
-    /// The number of requests in a second of the flood that were refused.
+    /// The flood's refused requests per second.
     pub refused: f64,
     /// The number of cores that the host kept waiting.
     pub stolen_cores: f64,
@@ -146,18 +145,18 @@ pub async fn run(binary: &Path, folder: &Path, rules: Option<&Path>, quiet: usiz
         rates.push(Rate { alone, beside });
     }
     let rounds = [Beside::Nothing, Beside::Flood, Beside::Limited].repeat(plan.rounds);
-    // Last, because it leaves the nodes with work for a long time.
-    for (number, beside) in rounds.into_iter().chain([Beside::Entitled]).enumerate() {
-        let quota = match beside {
+    // `Entitled` comes last, because it leaves the nodes with background work for a long time.
+    for (number, background) in rounds.into_iter().chain([Beside::Entitled]).enumerate() {
+        let quota = match background {
             Beside::Nothing | Beside::Flood => json!({}),
             Beside::Limited => json!({"requests_per_second": QUOTA}),
             Beside::Entitled => json!({"requests_per_second": 1_000 * QUOTA}),
         };
         store.limit(quiet, &quota).await?;
-        let lasting = if matches!(beside, Beside::Nothing | Beside::Flood) { lasting } else { short };
-        let phase = measure(&store, &mut clients, beside, number, lasting).await?;
+        let lasting = if matches!(background, Beside::Nothing | Beside::Flood) { lasting } else { short };
+        let phase = measure(&store, &mut clients, background, number, lasting).await?;
         eprintln!(
-            "    beside {beside:?}: p50 {:.2} ms, p99 {:.2} ms; the flood: {:.0}/s answered, {:.0}/s refused; {:.2} cores stolen",
+            "    beside {background:?}: p50 {:.2} ms, p99 {:.2} ms; the flood: {:.0}/s answered, {:.0}/s refused; {:.2} cores stolen",
             phase.p50_ms, phase.p99_ms, phase.answered, phase.refused, phase.stolen_cores
         );
         phases.push(phase);
@@ -240,8 +239,8 @@ async fn measure(
     Ok(Phase { beside, p50_ms: ms(0.5), p99_ms: ms(0.99), answered, refused, stolen_cores })
 }
 
-/// Returns the time of a turn. Each has another place in its interval: a steady beat would always meet the nodes' own
-/// timers, or never.
+/// Returns the time at which a request is due. Each has another offset within its interval, because a fixed period
+/// would coincide with the nodes' own timers either always or never.
 fn due_after(turn: u32) -> Duration {
     EVERY.mul_f64(f64::from(turn) + (f64::from(turn) * std::f64::consts::GOLDEN_RATIO).fract())
 }
@@ -265,7 +264,7 @@ async fn send_quietly(
     Ok((client, latencies))
 }
 
-/// Starts clients that send as fast as they are answered, until the runtime ends.
+/// Starts clients that write in a closed loop, until the runtime ends.
 fn start_flood(store: &Arc<Holdfast>, label: &str, flooded: &Arc<Flooded>) -> Result<Flood> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     // On Linux, this is the priority of the calling thread.
@@ -273,7 +272,8 @@ fn start_flood(store: &Arc<Holdfast>, label: &str, flooded: &Arc<Flooded>) -> Re
         // Without permission, the flood takes more of the processor, and the figures are worse.
         let _ = rustix::process::setpriority_process(None, NICE);
     };
-    let runtime = builder.worker_threads(1).on_thread_start(yields).enable_all().build().context("a flood")?;
+    let runtime = builder.worker_threads(1).on_thread_start(yields).enable_all().build();
+    let runtime = runtime.context("cannot start the flood's runtime")?;
     for number in 0..FLOODING {
         let store = Arc::clone(store);
         let flooded = Arc::clone(flooded);

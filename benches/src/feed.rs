@@ -1,8 +1,7 @@
-//! Measures how soon a follower of a table's changes gets a write: from the answer to the writer until the change has
-//! arrived.
+//! Measures the latency of a table's change feed: from the response to a write until a follower has the change.
 
 use crate::holdfast::HoldfastClient;
-use crate::load::Client as _;
+use crate::load::{Client as _, LATENCY_US_MAX};
 use anyhow::{Context as _, Result};
 use hdrhistogram::Histogram;
 use std::time::{Duration, Instant};
@@ -12,7 +11,6 @@ use tokio::sync::mpsc;
 const ARRIVES_WITHIN: Duration = Duration::from_secs(10);
 /// The pause between writes, so that the follower waits again.
 const PAUSE: Duration = Duration::from_millis(20);
-const LATENCY_US_MAX: u64 = 60_000_000;
 
 /// Writes records, whose keys begin with `label`, and returns the times until the follower has them, in microseconds.
 pub async fn run(

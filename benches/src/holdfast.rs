@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// The query for reads of a node's own state, which may be old.
 pub const LOCAL: &str = "?level=local";
-/// The header with the token of an answer.
+/// The header with the consistency token.
 const SESSION: &str = "holdfast-session";
 /// The product's name in reports.
 pub const NAME: &str = "Holdfast";
@@ -112,7 +112,7 @@ impl Holdfast {
         self.administer(Method::PATCH, &path, &serde_json::json!({ "quota": quota })).await
     }
 
-    /// Changes the tables if an operation needs it. They stay so.
+    /// Turns `combine_reads` on in all tables if the operation needs it. The setting is not reverted.
     pub async fn set_up_for(&self, operation: Operation) -> Result<()> {
         for tenancy in (0..self.tenancies.len()).filter(|_| operation == Operation::CombinedRead) {
             let path = format!("/v1/tenants/{}/tables/{TABLE}", self.tenancies[tenancy].tenant);
@@ -133,7 +133,7 @@ impl Holdfast {
     /// Opens a client of one node for one tenant.
     pub async fn client(&self, node: usize, tenancy: usize, protocol: Protocol) -> Result<HoldfastClient> {
         let nodes = self.lab.nodes();
-        let address = local(&nodes.get(node % nodes.len()).context("a cluster has nodes")?.api)?;
+        let address = local(&nodes.get(node % nodes.len()).context("the cluster has no nodes")?.api)?;
         let tls = trust(&self.authority, protocol)?;
         let connection = Connection::open(address, Some(tls), protocol).await?;
         Ok(HoldfastClient { connection, target: self.target(address, tenancy)?, durability: None, level: "" })
@@ -145,7 +145,7 @@ impl Holdfast {
         let answer = client.ask(Method::GET, "none", Bytes::new()).await?;
         let Some(url) = answer.headers.get("holdfast-leader") else { return Ok(client) };
         let leader = self.lab.nodes().iter().position(|one| *url == format!("https://{}", one.api));
-        self.client(leader.context("the leader is no node")?, tenancy, Protocol::Http1).await
+        self.client(leader.context("the leader's URL matches no node")?, tenancy, Protocol::Http1).await
     }
 
     /// Sums a metric over the nodes.
@@ -220,7 +220,7 @@ impl Product for Holdfast {
     }
 
     async fn check_alerts(&self) -> Result<()> {
-        // Another build is measured as it is.
+        // Only the standard configuration of this build is checked for false alerts.
         if self.name == NAME { self.alerts.check().await } else { Ok(()) }
     }
 }
@@ -303,18 +303,18 @@ impl HoldfastClient {
         Arc::make_mut(&mut self.target).records = records;
     }
 
-    /// Waits for changes after those of an earlier answer. Returns the keys of their records, and the token to go on with.
+    /// Waits for the changes after a consistency token. Returns the keys of their records, and the next token.
     pub async fn changes(&mut self, after: Option<&HeaderValue>) -> Result<(Vec<String>, HeaderValue)> {
         let path = self.target.records.replace("/records", "/changes");
         let answer = self.send_after(Method::GET, &path, Bytes::new(), after).await?;
-        let list: serde_json::Value = serde_json::from_slice(&answer.body).context("a list of changes")?;
+        let list: serde_json::Value = serde_json::from_slice(&answer.body).context("malformed list of changes")?;
         let changes = list["changes"].as_array().with_context(|| format!("changes: {} {list}", answer.status))?;
         let keys = changes.iter().filter_map(|change| change["key"].as_str().map(str::to_owned)).collect();
-        let next = answer.headers.get(SESSION).context("changes come with a token")?;
+        let next = answer.headers.get(SESSION).context("the list of changes has no consistency token")?;
         Ok((keys, next.clone()))
     }
 
-    /// Writes a new record, and returns the status of the answer.
+    /// Writes a new record, and returns the response's status.
     pub async fn create(&mut self, key: &str, value: &str) -> Result<StatusCode> {
         let body = format!("{{\"fields\":{{\"{FIELD}\":\"{value}\"}}}}");
         Ok(self.ask(Method::PUT, key, body.into()).await?.status)
@@ -388,6 +388,6 @@ impl Client for HoldfastClient {
 pub fn rows_of<const N: usize>(page: &[u8], fields: [&str; N]) -> Result<Vec<(String, [String; N])>> {
     let page: serde_json::Value = serde_json::from_slice(page)?;
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    let records = page["records"].as_array().context("a page without records")?;
+    let records = page["records"].as_array().context("page has no records")?;
     Ok(records.iter().map(|one| (text(&one["key"]), fields.map(|field| text(&one["fields"][field])))).collect())
 }

@@ -1,4 +1,4 @@
-//! The finished parts of a run. A run takes hours, so one that was stopped can go on.
+//! Stores the finished parts of a run. A run takes hours, so an interrupted one can be resumed.
 
 use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};

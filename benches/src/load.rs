@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 pub const VALUE_BYTES: usize = 100;
 /// The number of records that reads choose from.
 const RECORDS: usize = 1_000;
-/// The number of clients that write these records into each store. It is a multiple of the number of servers, so that
-/// every store has as many.
+/// The number of clients that write these records into each keyspace. It is a multiple of the number of servers, so
+/// that every keyspace has as many.
 const LOADERS: usize = 12;
 /// The longest latency that the histogram can record, in microseconds.
 pub const LATENCY_US_MAX: u64 = 60_000_000;
@@ -25,11 +25,11 @@ pub const FAILURES_MAX: u64 = 100;
 pub const FAILURE_PAUSE: Duration = Duration::from_millis(10);
 /// The number of requests after which a single client goes to the next server.
 const TURN: usize = 50;
-/// Servers rest if they use less than this many cores for [`REST_FOR`].
+/// Servers are idle if they use less than this many cores for [`REST_FOR`].
 const REST_CORES: f64 = 0.15;
 /// Longer than the pauses of work in the background.
 const REST_FOR: Duration = Duration::from_millis(400);
-/// The time after which servers that do not rest end the measurement.
+/// The time after which a measurement fails if the servers are still busy.
 const REST_WITHIN: Duration = Duration::from_secs(600);
 
 /// A connection to a product.
@@ -53,11 +53,11 @@ pub trait Product {
     fn name(&self) -> &'static str;
     /// Opens `count` clients, spread evenly over the servers. Groups of `sharing` clients share a connection.
     fn clients(&self, count: usize, sharing: usize) -> impl Future<Output = Result<Vec<Self::Client>>>;
-    /// Returns the number of separate sets of keys, such as tenants.
+    /// Returns the number of separate keyspaces, such as tenants.
     fn stores(&self) -> usize {
         1
     }
-    /// Returns the set of keys that a client uses, by the client's number.
+    /// Returns the keyspace that a client uses, by the client's number.
     fn store_of(&self, _client: usize) -> usize {
         0
     }
@@ -85,7 +85,7 @@ pub enum Operation {
     Read,
     /// Reads that may be old, because one server answers them from its own state.
     LocalRead,
-    /// The same, after Holdfast's tables were told to combine reads in the audit log.
+    /// The same, with `combine_reads` set on Holdfast's tables.
     CombinedRead,
 }
 
@@ -125,7 +125,7 @@ pub struct Reading {
     pub failures: f64,
 }
 
-/// Writes the records that reads choose from, into each of the product's stores.
+/// Writes the records that reads choose from, into each of the product's keyspaces.
 pub async fn prepare<P: Product>(product: &P) -> Result<()> {
     let mut tasks = JoinSet::new();
     let mut ranks = vec![0; product.stores()];
@@ -178,7 +178,7 @@ pub async fn run<P: Product>(
     label: &str,
 ) -> Result<Reading> {
     let servers = product.processes();
-    // A single client asks the servers in turn, because the leader answers sooner than the others.
+    // A single client uses the servers in turn, because the leader responds faster than the others.
     let mut opened = product.clients(if clients == 1 { servers.len() } else { clients }, plan.sharing).await?;
     let each = opened.len() / clients;
     let at_rest = rest(&servers).await?;
@@ -222,7 +222,7 @@ pub async fn run<P: Product>(
     })
 }
 
-/// Waits until servers have done the work that they put off, and returns the processor seconds that they have used.
+/// Waits until the servers have finished their deferred work, and returns the processor seconds that they have used.
 pub async fn rest(servers: &[u32]) -> Result<f64> {
     rest_within(servers, REST_WITHIN).await
 }
@@ -302,7 +302,7 @@ pub fn middle(figures: impl Iterator<Item = f64>) -> f64 {
     }
 }
 
-/// Returns the median of each value separately, and the sum of the failures.
+/// Returns the median of each field separately, and the sum of the failures.
 pub fn median(readings: &[Reading]) -> Reading {
     let middle = |figure: &dyn Fn(&Reading) -> f64| middle(readings.iter().map(figure));
     let is_synced = readings.iter().all(|reading| reading.per_sync.is_some());

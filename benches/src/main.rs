@@ -56,7 +56,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let installed = rustls::crypto::aws_lc_rs::default_provider().install_default();
-    installed.expect("nothing was installed before");
+    installed.expect("no crypto provider is installed yet");
     match run(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -85,7 +85,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
     };
     anyhow::ensure!(
         binary.is_file() || arguments.only == [Part::Detection],
-        "{}: no such program; ./dev bench builds it, or say --binary PATH",
+        "{}: no such program; ./dev bench builds it, or pass --binary PATH",
         binary.display()
     );
     let rules = find_rules(&arguments.rules)?;
@@ -93,7 +93,7 @@ async fn bench(arguments: &Arguments) -> Result<()> {
         Some(folder) => tempfile::Builder::new().prefix("bench-").tempdir_in(folder),
         None => tempfile::Builder::new().prefix("holdfast-bench-").tempdir(),
     };
-    let home = home.context("a folder to work in")?;
+    let home = home.context("cannot create the work folder")?;
     match arguments.disk {
         Some(minutes) => disk::run(&binary, home.path(), Duration::from_secs(60) * minutes).await,
         None if arguments.recovery.is_empty() => parts::run(arguments, &binary, home.path(), &rules).await,

@@ -77,7 +77,7 @@ pub struct Objects {
     move_out: Option<move_out::MoveOut>,
 }
 
-/// The extent of the measurements.
+/// The binary to measure, and the size of the measurements.
 pub struct Asked<'a> {
     pub binary: &'a Path,
     pub rules: Option<&'a Path>,
@@ -91,7 +91,7 @@ pub struct Asked<'a> {
 
 impl Options {
     fn peer(&self, name: &str) -> Result<PathBuf> {
-        let folder = self.peers.as_deref().context("name the folder of garage and minio by --peers, or say --alone")?;
+        let folder = self.peers.as_deref().context("pass --peers with the folder of garage and minio, or --alone")?;
         let program = folder.join(name);
         ensure!(program.is_file(), "{}: no such program", program.display());
         Ok(program)
@@ -118,9 +118,9 @@ pub async fn run(asked: Asked<'_>, home: &Path) -> Result<Objects> {
     let size_mb = options.large_mb.unwrap_or(if asked.quick { 200 } else { 5_000 });
     if wanted(Part::MoveOut) && !options.alone {
         let folder = tempfile::tempdir_in(home)?;
-        let store = peers::minio(&options.peer("minio")?, &folder.path().join("minio"), options.minio_drives).await?;
+        let minio = peers::minio(&options.peer("minio")?, &folder.path().join("minio"), options.minio_drives).await?;
         let lab = Lab::init(asked.binary, &folder.path().join("cluster"), "eu", 3, asked.rules)?;
-        objects.move_out = Some(move_out::run(lab, &store.endpoint, folder.path(), size_mb).await?);
+        objects.move_out = Some(move_out::run(lab, &minio.endpoint, folder.path(), size_mb).await?);
     }
     if ![Part::Memory, Part::Records, Part::Repair].into_iter().any(wanted) {
         return Ok(objects);

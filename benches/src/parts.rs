@@ -32,7 +32,7 @@ pub async fn run(arguments: &Arguments, binary: &Path, home: &Path, rules: &Path
             continue;
         }
         say(&name);
-        // Each part gets the room that the one before it has taken.
+        // Each part has its own folder, which is deleted before the next part needs the space.
         let mut report = blank.clone();
         let folder = tempfile::tempdir_in(home)?;
         let measured = measure(part, arguments, binary, folder.path(), rules, &mut report).await;
@@ -55,7 +55,7 @@ fn conditions(report: &Report, binary: &Path) -> Result<String> {
 }
 
 fn is_wanted(arguments: &Arguments, part: Part) -> bool {
-    // These parts need too much time and disk to be done unasked.
+    // These parts need too much time and disk space to run by default.
     let is_default = arguments.sustained || !matches!(part, Part::Lookups | Part::Sums | Part::Objects);
     arguments.only.contains(&part) || (arguments.only.is_empty() && is_default)
 }

@@ -51,7 +51,7 @@ pub fn programs(given: Option<&Path>) -> Result<PathBuf> {
     }
     let versions = std::fs::read_dir(VERSIONS).into_iter().flatten().flatten().map(|entry| entry.path());
     let newest = versions.filter(|version| version.join("lib/pgaudit.so").is_file()).max();
-    Ok(newest.context("no PostgreSQL with pgaudit: run ./dev bench, or say --postgres FOLDER")?.join("bin"))
+    Ok(newest.context("no PostgreSQL with pgaudit: run ./dev bench, or pass --postgres FOLDER")?.join("bin"))
 }
 
 /// Three servers.

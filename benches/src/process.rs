@@ -53,12 +53,12 @@ impl Server {
         }
     }
 
-    /// Returns an error with the end of the log if the server ended by itself.
+    /// Returns an error with the tail of the log if the server has exited.
     pub fn check(&mut self) -> Result<()> {
         let Some(status) = self.child.try_wait()? else { return Ok(()) };
         let log = std::fs::read(&self.log).unwrap_or_default();
         let tail = String::from_utf8_lossy(&log[log.len().saturating_sub(TAIL_BYTES)..]).into_owned();
-        bail!("{} ended by itself ({status}); the end of its log:\n{tail}", self.name)
+        bail!("{} exited unexpectedly ({status}); tail of its log:\n{tail}", self.name)
     }
 }
 
@@ -72,7 +72,7 @@ impl Drop for Server {
 
 /// Sends a signal to a process.
 pub fn signal(process: u32, signal: Signal) -> Result<()> {
-    Ok(kill_process(Pid::from_raw(process.cast_signed()).context("a process without an id")?, signal)?)
+    Ok(kill_process(Pid::from_raw(process.cast_signed()).context("invalid process id")?, signal)?)
 }
 
 /// Figures of `/proc/PID/stat`.
@@ -93,7 +93,7 @@ fn stat(process: &str) -> Result<Stat> {
     let ticks = |index: usize| fields.get(index)?.parse::<f64>().ok();
     let seconds = |user: usize| Some((ticks(user)? + ticks(user + 1)?) / TICKS_PER_SECOND);
     let parsed = || Some(Stat { parent: fields.get(1)?.parse().ok()?, own_s: seconds(11)?, ended_s: seconds(13)? });
-    parsed().with_context(|| format!("{path}: not as expected"))
+    parsed().with_context(|| format!("{path}: cannot be parsed"))
 }
 
 /// Returns the processor seconds that a process has used so far, including its threads.
@@ -123,14 +123,14 @@ pub fn busy_seconds() -> Result<f64> {
     // The columns are user, nice, system, idle, iowait, irq and softirq.
     let ticks = |column: usize| text.split_ascii_whitespace().nth(column)?.parse::<f64>().ok();
     let busy: Option<f64> = [1, 2, 3, 6, 7].into_iter().map(ticks).sum();
-    Ok(busy.context("/proc/stat: not as expected")? / TICKS_PER_SECOND)
+    Ok(busy.context("/proc/stat: cannot be parsed")? / TICKS_PER_SECOND)
 }
 
 /// Returns the processor seconds for which the host of this virtual machine has kept its cores waiting so far.
 pub fn stolen_seconds() -> Result<f64> {
     let text = std::fs::read_to_string("/proc/stat").context("/proc/stat")?;
     let ticks = text.split_ascii_whitespace().nth(8).and_then(|ticks| ticks.parse::<f64>().ok());
-    Ok(ticks.context("/proc/stat: not as expected")? / TICKS_PER_SECOND)
+    Ok(ticks.context("/proc/stat: cannot be parsed")? / TICKS_PER_SECOND)
 }
 
 /// Returns how often the running threads of a process have been given a core so far.
@@ -149,7 +149,7 @@ pub fn resident_bytes(process: u32) -> Result<u64> {
     let text = std::fs::read_to_string(&path).with_context(|| path.clone())?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kibibytes = line.and_then(|line| line.split_ascii_whitespace().next()?.parse::<u64>().ok());
-    Ok(kibibytes.with_context(|| format!("{path}: not as expected"))? * 1024)
+    Ok(kibibytes.with_context(|| format!("{path}: has no VmRSS"))? * 1024)
 }
 
 /// Returns free ports. All are held until the last is chosen, so that none is chosen twice.
@@ -196,6 +196,7 @@ pub fn thread_seconds(processes: &[u32]) -> BTreeMap<String, f64> {
     }
     seconds
 }
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,7 +17,8 @@ use tokio::time::Instant;
 /// The number of datagrams in transit in one direction of a connection. Further ones are dropped, as a router would.
 const HELD_MAX: usize = 65_536;
 const DATAGRAM_BYTES_MAX: usize = 65_536;
-/// Holds what arrives while the proxy waits for a core. The kernel grants at most `net.core.rmem_max`.
+/// The receive buffer, for datagrams that arrive while the proxy waits for a core. The kernel grants at most
+/// `net.core.rmem_max`.
 const BUFFER_BYTES: usize = 4 << 20;
 
 /// A proxy in front of one node's link. It ends when dropped.
@@ -43,13 +44,13 @@ impl Proxy {
 }
 
 async fn bind() -> Result<Arc<UdpSocket>> {
-    let socket = UdpSocket::bind("127.0.0.1:0").await.context("a proxy's socket")?;
+    let socket = UdpSocket::bind("127.0.0.1:0").await.context("cannot bind the proxy's socket")?;
     socket2::SockRef::from(&socket).set_recv_buffer_size(BUFFER_BYTES)?;
     Ok(Arc::new(socket))
 }
 
-/// Forwards datagrams from any number of sources. Each source gets its own socket towards the target, so that answers
-/// find their way back.
+/// Forwards datagrams from any number of sources. Each source gets its own socket towards the target, so that responses
+/// can be routed back.
 async fn forward(front: Arc<UdpSocket>, target: SocketAddr, far: Duration, near: Vec<SocketAddr>) -> Result<()> {
     let mut sources: HashMap<SocketAddr, mpsc::Sender<(Instant, Vec<u8>)>> = HashMap::new();
     let mut tasks = JoinSet::new();
@@ -72,7 +73,7 @@ async fn forward(front: Arc<UdpSocket>, target: SocketAddr, far: Duration, near:
     }
 }
 
-/// Receives the target's answers.
+/// Receives the target's responses.
 async fn collect(socket: Arc<UdpSocket>, here: mpsc::Sender<(Instant, Vec<u8>)>, one_way: Duration) {
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     loop {

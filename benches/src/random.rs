@@ -8,7 +8,7 @@ impl Random {
         Self(seed as u64)
     }
 
-    /// Returns the numbers of one client in one turn.
+    /// Returns the generator of one client in one turn.
     pub fn of_client(turn: usize, client: usize) -> Self {
         Self(((turn as u64 + 1) << 32) + client as u64)
     }

@@ -1,7 +1,9 @@
-//! Measures how old the last backup is while a node is filled, and how long it takes to bring that node back.
+//! Measures how long writes stay without a backup while a node is filled, and how long it takes to restore that node.
 //!
-//! It is restored from a distant bucket: from increments alone, and from a full backup. The restore compares its result
-//! with the hashes of the living node, and fails otherwise.
+//! The node is restored twice from a bucket with added latency: from increments alone, and from a full backup.
+//!
+//! Invariant: a time is reported only for a correct restore, because the restore compares its result with the hashes of
+//! the original node and fails if they differ.
 
 use crate::cluster::Lab;
 use crate::disk::size_bytes;
@@ -79,7 +81,8 @@ async fn measure(binary: &Path, folder: &Path, gigabytes: f64, increments: usize
     Ok(())
 }
 
-/// Returns the cells with the time until the node is ready, and with the memory of the restore.
+/// Restores the node to a point in time. Returns two table cells: the time until it is ready, and the restore's peak
+/// memory.
 async fn restore(binary: &Path, folder: &Path, lab: &mut Lab, at_ms: u64) -> Result<String> {
     let backups = folder.join("backups");
     let identity = folder.join("backup.key");
@@ -117,7 +120,7 @@ async fn peak_memory_mb(command: &mut Command) -> Result<u64> {
     }
 }
 
-/// Returns the number of the last backup, and its moment.
+/// Returns the number of the last backup, and its point in time.
 async fn last_backup(store: &Holdfast) -> Result<(u64, u64)> {
     let found = store.ask(Method::GET, "/v1/backups").await?;
     Ok((found["last"]["number"].as_u64().unwrap_or(0), found["last"]["moment_ms"].as_u64().unwrap_or(0)))

@@ -7,7 +7,7 @@
 use crate::cluster::Lab;
 use crate::feed;
 use crate::holdfast::Holdfast;
-use crate::load::Client as _;
+use crate::load::{Client as _, LATENCY_US_MAX};
 use crate::process::{metrics, sample};
 use crate::wire::Protocol;
 use anyhow::{Context as _, Result, bail};
@@ -21,7 +21,6 @@ use tokio::task::JoinSet;
 const METRIC: &str = "holdfast_replication_remote_durable_seconds";
 const WRITERS: usize = 8;
 const SEEN_WITHIN: Duration = Duration::from_secs(10);
-const LATENCY_US_MAX: u64 = 60_000_000;
 
 /// The measurements for one round trip time.
 #[derive(Clone, Debug, Serialize)]
@@ -40,9 +39,10 @@ pub struct Remote {
     pub remote_1_p50_ms: f64,
     /// The 99th percentile of the latency of a write with `remote:1`.
     pub remote_1_p99_ms: f64,
-    /// The median time from the answer to a write until a client in the other region has read it. It is an upper bound.
+    /// The median time from the response to a write until a client in the other region has read it. It is an upper
+    /// bound.
     pub seen_p50_ms: f64,
-    /// The median time from the answer to a write until a follower of changes in the same region has it.
+    /// The median time from the response to a write until a follower of changes in the same region has it.
     pub fed_here_p50_ms: f64,
     /// The median time until one in the other region has it.
     pub fed_there_p50_ms: f64,
@@ -96,7 +96,7 @@ async fn settle(here: &mut Client, there: &mut Client) -> Result<()> {
     let deadline = Instant::now() + SEEN_WITHIN * 3;
     while !there.sees("settle").await.unwrap_or(false) {
         if Instant::now() > deadline {
-            bail!("nothing arrives in the other region");
+            bail!("the first write was not replicated to the other region");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

@@ -170,7 +170,7 @@ impl Report {
     /// Formats the measurements as Markdown.
     pub fn tables(&self) -> String {
         let mut text = String::new();
-        self.write_to(&mut text).expect("a string takes all that is written to it");
+        self.write_to(&mut text).expect("writing to a String cannot fail");
         text
     }
 
@@ -316,7 +316,7 @@ pub fn write_readme(tables: &str) -> Result<PathBuf> {
     let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     std::fs::write(
         &path,
-        replaced(&text, tables).with_context(|| format!("{}: no place for results", path.display()))?,
+        replaced(&text, tables).with_context(|| format!("{}: result markers not found", path.display()))?,
     )?;
     Ok(path)
 }

@@ -1,6 +1,7 @@
-//! Measures what clients lose to work that they do not wait for: catching up, backups, and detection.
+//! Measures the throughput that clients lose to background work: catching up, backups, and detection.
 //!
-//! The clients send as fast as they are answered, so all cores are busy and the work gets only the share that it takes.
+//! The clients run in a closed loop, so all cores are busy, and the background work gets only the share that it takes
+//! from them.
 
 use crate::cluster::Lab;
 use crate::holdfast::{Holdfast, HoldfastClient, LOCAL};
@@ -27,7 +28,7 @@ const THERE: Range<usize> = 3..6;
 const MISSED: usize = 100_000;
 const AT_ONCE: usize = 50;
 const POLL: Duration = Duration::from_millis(50);
-/// The time in which clients get going, and a group replaces a leader that was stopped.
+/// The time in which clients warm up, and a group replaces a leader that was stopped.
 const SETTLE: Duration = Duration::from_secs(2);
 /// The time after which records that do not arrive are an error.
 const DONE_WITHIN: Duration = Duration::from_secs(300);
@@ -83,7 +84,7 @@ pub async fn run(binary: &Path, folder: &Path, rules: &Path, plan: &Plan) -> Res
         let label = format!("region{round}");
         signal(&store, HERE, Signal::STOP)?;
         fill(&store, THERE.start, &label).await?;
-        // The other region waits until the clients are at work.
+        // The other region stays stopped until the clients are running.
         signal(&store, THERE, Signal::STOP)?;
         signal(&store, HERE, Signal::CONT)?;
         shares.push(catch_up(&store, "the region catches up", THERE, HERE.start, &label, plan).await?);
@@ -98,8 +99,8 @@ impl Share {
     }
 }
 
-/// Starts clients and lets stopped nodes go on. Measures from the first missed record on a node to the last, and again
-/// afterwards.
+/// Starts clients and resumes the stopped nodes. Measures the clients' rate from the arrival of the first missed record
+/// on a node to that of the last, and again afterwards.
 async fn catch_up(
     store: &Holdfast,
     work: &'static str,

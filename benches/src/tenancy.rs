@@ -9,7 +9,7 @@ use model::TenantId;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant, SystemTime};
 
-/// The time until a new account must have reached the node that is asked.
+/// The time within which a new account must reach the node that handles its requests.
 const KNOWN_WITHIN: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(250);
 /// The name of the measured table, which has one field.
@@ -33,7 +33,7 @@ pub struct Tenancy {
     pub token: String,
 }
 
-/// Repeats a request until it succeeds, because accounts and tables take a moment to reach every node.
+/// Sends a request, and retries on 401 and 404, because new accounts and tables take time to reach every node.
 async fn must(node: &Cluster, method: Method, path: &str, body: &Value) -> Result<Value> {
     let deadline = Instant::now() + KNOWN_WITHIN;
     loop {
@@ -53,13 +53,13 @@ async fn must(node: &Cluster, method: Method, path: &str, body: &Value) -> Resul
 async fn login(node: &Cluster, login: &str, password: &str, code: &str) -> Result<Cluster> {
     let body = json!({"login": login, "password": password, "totp": code});
     let session = must(node, Method::POST, "/v1/sessions", &body).await?;
-    Ok(node.with_token(session["token"].as_str().context("a login without a token")?))
+    Ok(node.with_token(session["token"].as_str().context("login response has no token")?))
 }
 
 /// Creates `count` tenants, each with a table and a user that holds both roles that a bench needs. Returns the session of
 /// the platform's administrator too.
 pub async fn create(lab: &Lab, count: usize) -> Result<(Cluster, Vec<Tenancy>)> {
-    let address = local(&lab.nodes().first().context("a cluster has nodes")?.api)?;
+    let address = local(&lab.nodes().first().context("the cluster has no nodes")?.api)?;
     let node = Cluster::new(&format!("https://{address}"), Some(&lab.authority_path()))?;
     let admin = lab.bootstrap()?;
     let code = secret(&admin.totp)?.code(now_ms());
@@ -68,7 +68,7 @@ pub async fn create(lab: &Lab, count: usize) -> Result<(Cluster, Vec<Tenancy>)> 
     // One after the other, so that each gets the same id, and so the same group, in every run.
     for number in 1..=count {
         let made = must(&platform, Method::POST, "/v1/tenants", &json!({"name": name_of(number)})).await?;
-        ids.push(TenantId::new(made["id"].as_u64().context("a tenant without an id")?));
+        ids.push(TenantId::new(made["id"].as_u64().context("the created tenant has no id")?));
     }
     let furnish = async |(id, number)| one(&node, &platform, id, number).await.context(name_of(number));
     let tenancies =
@@ -88,8 +88,8 @@ async fn one(node: &Cluster, admin: &Cluster, id: TenantId, number: usize) -> Re
     let roles = json!([{"role": "tenant-admin"}, {"role": "agent"}]);
     let user = json!({"login": name, "person": "Grace Bench", "tenant": tenant, "password": first, "grants": roles});
     let created = must(admin, Method::POST, "/v1/users", &user).await?;
-    let uri = created["totp_uri"].as_str().context("an administrator without an enrolment")?;
-    let text = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next()).context("no secret")?;
+    let uri = created["totp_uri"].as_str().context("the created user has no TOTP URI")?;
+    let text = uri.split_once("secret=").and_then(|(_, rest)| rest.split('&').next()).context("no TOTP secret")?;
     let secret = secret(text)?;
     // The server accepts the codes of the previous, the current and the next 30-second step, each once and in order.
     settle().await;

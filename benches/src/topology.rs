@@ -1,4 +1,4 @@
-//! Measures what more nodes hold, and what moves of partitions and replicas cost the clients of a tenant.
+//! Measures how records spread over added nodes, and what moves of partitions, replicas and tenants cost clients.
 
 mod moves;
 mod operator;
@@ -20,11 +20,11 @@ pub struct Topology {
     pub moves: Vec<moves::Move>,
 }
 
-/// The extent of the measurements.
+/// The binary to measure, and the size of the measurements.
 pub struct Asked<'a> {
     pub binary: &'a Path,
     pub rules: Option<&'a Path>,
-    /// The sizes of the moved tenant. The first is also that of all tenants together that are spread.
+    /// The sizes of the moved tenant. The first is also the total size of the tenants in the rebalance.
     pub sizes_mb: &'a [f64],
     pub quick: bool,
     /// The least duration of the control, which is the load before a move.

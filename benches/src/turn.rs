@@ -104,7 +104,8 @@ impl Counts {
     }
 }
 
-/// Runs and prints a turn of servers that are at rest, and waits until they are again. `folder` is on their disk.
+/// Runs and prints a turn. The servers must be idle, and this waits until they are idle again. `folder` is on their
+/// disk.
 pub async fn run<P: Product, W: Worker>(
     product: &P,
     workload: &'static str,

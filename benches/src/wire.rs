@@ -34,7 +34,7 @@ pub enum Connection {
     Two(http2::SendRequest<Full<Bytes>>),
 }
 
-/// The answer to a request.
+/// A response with its complete body.
 pub struct Answer {
     pub status: StatusCode,
     pub body: Bytes,
@@ -91,7 +91,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request and waits for the whole answer.
+    /// Sends a request and waits for the whole response.
     pub async fn send(&mut self, request: Request<Full<Bytes>>) -> Result<Answer> {
         let response = match self {
             Self::One(sender) => {

@@ -125,9 +125,9 @@ fn value(random: &mut Random) -> String {
 pub async fn run(lineup: &Lineup<'_>, options: &YcsbOptions, plan: &Plan, quick: bool, home: &Path) -> Result<Ycsb> {
     let records = options.ycsb_records.unwrap_or(if quick { 1_000 } else { 10_000 }) as usize;
     let plan = if quick { Plan { warm_up_s: 0.25, seconds: 1.0, ..plan.clone() } } else { plan.clone() };
-    let (ours, postgres) = lineup.start(home, 1).await?;
-    for ours in &ours {
-        prepare(ours, records).await?;
+    let (builds, postgres) = lineup.start(home, 1).await?;
+    for holdfast in &builds {
+        prepare(holdfast, records).await?;
     }
     if let Some(postgres) = &postgres {
         prepare(postgres, records).await?;
@@ -146,8 +146,8 @@ pub async fn run(lineup: &Lineup<'_>, options: &YcsbOptions, plan: &Plan, quick:
             etcd = Some((started, folder));
         }
         let round = Round { number, workload, popularity: &popularity, clients, plan: &plan, home };
-        for ours in &ours {
-            turns.push(round.of(ours).await?);
+        for holdfast in &builds {
+            turns.push(round.of(holdfast).await?);
         }
         if let Some(postgres) = &postgres {
             turns.push(round.of(postgres).await?);
@@ -214,7 +214,7 @@ struct User<C> {
     mix: Mix,
     popularity: Arc<Popularity>,
     random: Random,
-    /// The beginning of the keys that this user adds.
+    /// The prefix of the keys that this worker inserts.
     label: String,
     inserted: usize,
 }

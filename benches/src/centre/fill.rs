@@ -24,9 +24,9 @@ const COPY_ROWS: usize = 100_000;
 const STEP_ROWS: usize = 2_000 * TRANSACTION_ROWS;
 /// An estimate of the disk space of a row in both products, with all copies, indexes, logs and archives.
 const ROW_BYTES: u64 = 3_500;
-/// A load ends rather than leave less space than this.
+/// Filling fails if less disk space than this would remain.
 const RESERVE_BYTES: u64 = 3_000_000_000;
-/// The time for which a refused transaction is repeated.
+/// The time for which a refused transaction is retried.
 const RETRY_WITHIN: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Three nodes archive an event for each row, mostly after the load.
@@ -179,7 +179,7 @@ async fn transact(holdfast: &Holdfast, table: Table, home: &Path) -> Result<()> 
     Ok(())
 }
 
-/// Returns the body of the transaction that begins with a row.
+/// Returns the body of the transaction that starts at a row.
 fn transaction(table: Table, first: usize) -> Bytes {
     let put = |row: usize| {
         let names = table.fields.iter().map(|(name, _)| (*name).to_owned());

@@ -23,9 +23,9 @@ const SYLLABLES: [&str; 32] = [
 const GIVEN_NAMES: [&str; 8] = ["Anne", "Änne", "Björn", "Chloé", "José", "Łukasz", "Mia", "Zoë"];
 /// The letters of a name that an agent types.
 const TYPED: usize = 7;
-/// Gives each row its own phone number. It has no common divisor with their number, 10¹⁰.
+/// Gives each row its own phone number, because it is coprime to 10¹⁰, the count of phone numbers.
 const SPREAD: usize = 2_654_435_761;
-/// The number of searches of each kind whose answers are compared.
+/// The number of searches of each kind whose results are compared between the products.
 const COMPARED: usize = 200;
 
 /// Row-level security keeps an index from serving `LIKE` or an expression, which might leak rows. So the folded name is
@@ -122,7 +122,7 @@ struct Agent<F> {
 impl<F: Finder> Worker for Agent<F> {
     async fn step(&mut self) -> Result<()> {
         let text = self.by.text(self.random.below(self.rows));
-        ensure!(!self.finder.find(self.by, &text).await?.is_empty(), "nobody was found by '{text}'");
+        ensure!(!self.finder.find(self.by, &text).await?.is_empty(), "no caller matches '{text}'");
         Ok(())
     }
 }

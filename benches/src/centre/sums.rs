@@ -25,7 +25,11 @@ const TIMEOUT_MS: u64 = 25_000;
 const SCOPES: [(&str, &str); 2] =
     [("one day", "WHERE began >= '2026-06-15T00:00:00Z' AND began < '2026-06-16T00:00:00Z'"), ("all calls", "")];
 
-type Rows = Vec<Vec<String>>;
+/// The outcome of a query in Holdfast. A refusal for a limit of time or memory is reported as a result, not an error.
+enum QueryOutcome {
+    Rows(Vec<Vec<String>>),
+    Refused(String),
+}
 
 pub fn table(rows: usize) -> Table {
     Table {
@@ -43,7 +47,7 @@ pub fn table(rows: usize) -> Table {
 /// Returns a call. Calls are in the order of their time, as they would arrive.
 fn call(row: usize, rows: usize) -> Vec<Value> {
     let mut random = Random::new(row);
-    let began = jiff::Timestamp::from_second((FIRST_S + row * SPAN_S / rows) as i64).expect("a time in 2026");
+    let began = jiff::Timestamp::from_second((FIRST_S + row * SPAN_S / rows) as i64).expect("2026 is in range");
     vec![
         began.to_string().into(),
         format!("queue-{:02}", random.below(QUEUES)).into(),
@@ -117,8 +121,10 @@ pub async fn run(stores: &Stores, runs: usize) -> Result<Sums> {
             sum.calls = theirs.iter().filter_map(|row| row.get(1)?.parse::<usize>().ok()).sum();
             if sum.refusal.is_none() {
                 match sum.holdfast.add(&stores.holdfast, ask(&mut holdfast, &sql)).await? {
-                    Ok(ours) => ensure!(ours == theirs, "{scope}: Holdfast has {ours:?}, PostgreSQL {theirs:?}"),
-                    Err(refusal) => sum.refusal = Some(refusal),
+                    QueryOutcome::Rows(ours) => {
+                        ensure!(ours == theirs, "{scope}: Holdfast has {ours:?}, PostgreSQL {theirs:?}");
+                    }
+                    QueryOutcome::Refused(refusal) => sum.refusal = Some(refusal),
                 }
             }
         }
@@ -129,16 +135,16 @@ pub async fn run(stores: &Stores, runs: usize) -> Result<Sums> {
     Ok(Sums { calls: stores.rows, loads: stores.loads.clone(), sums })
 }
 
-/// Returns the rows of a query, or the reason for its refusal: a limit of time or memory is a result too.
-async fn ask(client: &mut HoldfastClient, sql: &str) -> Result<Result<Rows, String>> {
+async fn ask(client: &mut HoldfastClient, sql: &str) -> Result<QueryOutcome> {
     let body = json!({"sql": sql, "timeout_ms": TIMEOUT_MS}).to_string();
     let answer = client.request(Method::POST, "/sql", body.into()).await?;
     if answer.status == StatusCode::UNPROCESSABLE_ENTITY {
-        return Ok(Err(String::from_utf8_lossy(&answer.body).into_owned()));
+        return Ok(QueryOutcome::Refused(String::from_utf8_lossy(&answer.body).into_owned()));
     }
     let result: Value = serde_json::from_slice(&answer.accepted()?)?;
-    let rows = result["rows"].as_array().context("a result without rows")?;
-    Ok(Ok(rows.iter().map(|row| row.as_array().into_iter().flatten().map(plain).collect()).collect()))
+    let rows = result["rows"].as_array().context("SQL response has no rows")?;
+    let rows = rows.iter().map(|row| row.as_array().into_iter().flatten().map(plain).collect()).collect();
+    Ok(QueryOutcome::Rows(rows))
 }
 
 impl Sums {

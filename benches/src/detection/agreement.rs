@@ -36,7 +36,7 @@ pub struct Agreement {
 impl Agreement {
     /// Compares the matches of both engines on each event.
     pub(super) fn of(ours: &[Matched], theirs: &[Matched]) -> Result<Self> {
-        ensure!(ours.len() == theirs.len(), "{} events here, {} there", ours.len(), theirs.len());
+        ensure!(ours.len() == theirs.len(), "Holdfast saw {} events, rsigma {}", ours.len(), theirs.len());
         let mut agreement = Self { events: ours.len(), ..Self::default() };
         for ((ours, theirs), line) in ours.iter().zip(theirs).zip(1..) {
             agreement.both += ours.intersection(theirs).count();

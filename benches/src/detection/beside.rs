@@ -11,17 +11,17 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 const MANIFEST: &str = include_str!("../../rsigma/manifest.toml");
 const DRIVER: &str = include_str!("../../rsigma/driver.rs");
-/// The way of matching in which a rule's log source is as strict as in Holdfast.
+/// The matching mode in which a rule's log source is as strict as in Holdfast.
 const STRICT: &str = "strict";
 
-/// The first answer, after rsigma has read rules and events.
+/// The driver's first message, sent once it has read the rules and events.
 #[derive(Clone, Debug, Deserialize)]
 pub(super) struct Hello {
     pub(super) rules: usize,
     pub(super) load_ms: f64,
     pub(super) rules_bytes: Option<u64>,
-    /// The available ways of matching.
-    pub(super) ways: Vec<String>,
+    /// The available matching modes.
+    pub(super) modes: Vec<String>,
 }
 
 /// The measurement of one pass over all events.
@@ -68,15 +68,15 @@ impl Beside {
         let mut command = Command::new(program);
         command.arg(rules).arg(events.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().with_context(|| program.display().to_string())?;
-        let input = child.stdin.take().context("its stdin")?;
-        let mut output = BufReader::new(child.stdout.take().context("its stdout")?);
+        let input = child.stdin.take().context("rsigma has no stdin")?;
+        let mut output = BufReader::new(child.stdout.take().context("rsigma has no stdout")?);
         let hello = answer(&mut output)?;
         Ok(Self { child, input, output, hello, _events: events })
     }
 
     /// Matches all events once.
-    pub(super) fn round(&mut self, way: &str) -> Result<Round> {
-        writeln!(self.input, "round {way}")?;
+    pub(super) fn round(&mut self, mode: &str) -> Result<Round> {
+        writeln!(self.input, "round {mode}")?;
         answer(&mut self.output)
     }
 
@@ -89,7 +89,7 @@ impl Beside {
             if line == "end" {
                 return Ok(all);
             }
-            let ids: Vec<Option<String>> = serde_json::from_str(&line).context("what rsigma matched")?;
+            let ids: Vec<Option<String>> = serde_json::from_str(&line).context("cannot parse rsigma's matches")?;
             all.push(ids.into_iter().map(|id| id.unwrap_or_else(|| "(a rule without id)".to_owned())).collect());
         }
     }
@@ -105,22 +105,22 @@ impl Drop for Beside {
 
 fn line(output: &mut BufReader<ChildStdout>) -> Result<String> {
     let mut line = String::new();
-    ensure!(output.read_line(&mut line)? > 0, "rsigma ended");
+    ensure!(output.read_line(&mut line)? > 0, "rsigma has exited");
     Ok(line.trim_end().to_owned())
 }
 
 fn answer<T: DeserializeOwned>(output: &mut BufReader<ChildStdout>) -> Result<T> {
     let line = line(output)?;
-    serde_json::from_str(&line).with_context(|| format!("rsigma said: {line}"))
+    serde_json::from_str(&line).with_context(|| format!("cannot parse rsigma's response: {line}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A script that answers as the driver would.
-    const PRETENDER: &str = r#"echo '{"rules":2,"load_ms":1.5,"rules_bytes":null,"ways":["strict"]}'
-while read verb way; do
+    /// A script that responds as the driver would.
+    const PRETENDER: &str = r#"echo '{"rules":2,"load_ms":1.5,"rules_bytes":null,"modes":["strict"]}'
+while read verb mode; do
   case $verb in
     round) echo "{\"events\":$(wc -l <"$1"),\"hits\":1,\"seconds\":0.5}" ;;
     matches) echo '["a","b"]'; echo '[]'; echo end ;;
@@ -132,10 +132,10 @@ done
     fn a_process_is_asked_in_turn_and_its_end_is_noticed() {
         let folder = tempfile::tempdir().unwrap();
         // The shell takes the first path as its script, as the driver takes it as the rules.
-        let script = folder.path().join("pretender");
+        let script = folder.path().join("fake-driver");
         std::fs::write(&script, PRETENDER).unwrap();
         let mut beside = Beside::start(Path::new("/bin/sh"), &script, "{}\n{}\n").unwrap();
-        assert_eq!((beside.hello.rules, beside.hello.ways.clone()), (2, vec!["strict".to_owned()]));
+        assert_eq!((beside.hello.rules, beside.hello.modes.clone()), (2, vec!["strict".to_owned()]));
         let round = beside.round("strict").unwrap();
         assert_eq!((round.events, round.hits, round.seconds), (2, 1, 0.5));
         let matched = beside.matches().unwrap();

@@ -1,8 +1,8 @@
 //! Measures how long an event waits until it is evaluated, at half of the highest rate.
 //!
-//! Events become due at a constant rate, and their latency counts from that time. So one slow event also shows in all
-//! events that it delays. A machine that stalls delays events too, whatever evaluates them. To measure this, the same
-//! clock alternately offers arithmetic that takes as long as an event.
+//! Events become due at a constant rate, and their latency counts from that time, so one slow event also shows in all
+//! events that it delays. A machine that stalls delays events too. To measure that share, turns of events alternate
+//! with turns of plain arithmetic, on the same schedule and with the same cost per item.
 
 use super::events::BEGIN_MS;
 use super::rate::{Rate, Rules};
@@ -98,7 +98,7 @@ struct Waited(Histogram<u64>);
 
 impl Waited {
     fn new() -> Result<Self> {
-        Ok(Self(Histogram::new_with_bounds(1, 60_000_000_000, 3).context("a histogram")?))
+        Ok(Self(Histogram::new_with_bounds(1, 60_000_000_000, 3).context("cannot create the histogram")?))
     }
 
     /// Offers items at a constant rate for one turn. The turn ends once nothing waits, so that everything delayed by a

@@ -125,13 +125,13 @@ fn others(asked: &Asked, packs: &Packs, measured: &mut Detection) -> Result<()> 
         ensure!(here == there, "Holdfast loaded {here} rules, rsigma {there}");
         let hello = &beside.hello;
         let like = Rate { load_ms: hello.load_ms, rules_bytes: hello.rules_bytes, ..rates[0].clone() };
-        rates.extend(hello.ways.iter().map(|way| Rate { product: format!("rsigma 0.23, {way}"), ..like.clone() }));
+        rates.extend(hello.modes.iter().map(|mode| Rate { product: format!("rsigma 0.23, {mode}"), ..like.clone() }));
     }
     for _ in 0..if asked.quick { ROUNDS_QUICK } else { ROUNDS } {
         rules.round(&raws, &mut rates[0])?;
         let Some(beside) = &mut beside else { continue };
-        for (rate, way) in rates[1..].iter_mut().zip(beside.hello.ways.clone()) {
-            let round = beside.round(&way)?;
+        for (rate, mode) in rates[1..].iter_mut().zip(beside.hello.modes.clone()) {
+            let round = beside.round(&mode)?;
             ensure!(round.events == raws.len(), "rsigma read {} of {} events", round.events, raws.len());
             rate.alerts = round.hits;
             rate.per_cpu_second.push(round.events as f64 / round.seconds.max(1e-6));
@@ -168,7 +168,7 @@ mod tests {
         let measured = run(&asked).unwrap();
         for rate in measured.rates {
             let expects_alerts = rate.correlations > 0;
-            assert!(!expects_alerts || rate.alerts > 0, "{}: the load holds no attack", rate.kind);
+            assert!(!expects_alerts || rate.alerts > 0, "{}: the events raise no alert", rate.kind);
             assert!(rate.event_bytes > 90, "{}", rate.kind);
         }
         assert!(measured.reload.iter().all(|reload| reload.lost == 0 && reload.keys > 0));

@@ -14,7 +14,7 @@ pub(super) const TICK_EVERY: usize = 1_000 * EVENTS_PER_MS as usize;
 /// The throughput of one product for one kind of events.
 #[derive(Clone, Debug, Serialize)]
 pub struct Rate {
-    /// The product and its way of matching.
+    /// The product and its matching mode.
     pub product: String,
     /// The kind of events.
     pub kind: &'static str,

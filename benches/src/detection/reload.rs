@@ -67,7 +67,7 @@ fn count(effect: &Effect, told: &mut BTreeMap<String, usize>) {
     *told.entry(name).or_default() += 1;
 }
 
-/// Returns the number of effects that only one of the two has.
+/// Returns the number of effects that occur in only one of two runs.
 fn apart(one: &BTreeMap<String, usize>, other: &BTreeMap<String, usize>) -> usize {
     let of = |counts: &BTreeMap<String, usize>, name: &str| counts.get(name).copied().unwrap_or(0);
     let names: std::collections::BTreeSet<&String> = one.keys().chain(other.keys()).collect();

@@ -95,7 +95,7 @@ fn cost(distinct: u64, spread: u64, disorder: bool, events: u64) -> Result<f64> 
     ensure!(counts.matches == raws.len() as u64, "{} of {} events matched", counts.matches, raws.len());
     ensure!(
         counts.late + counts.entries_lost + counts.keys_evicted + counts.early == 0,
-        "{distinct} values: the detector forgot some: {counts:?}"
+        "{distinct} values: the detector dropped events or state: {counts:?}"
     );
     Ok(seconds * 1e9 / events as f64)
 }

@@ -55,7 +55,7 @@ pub struct Client {
     key: Key,
 }
 
-/// Repeats something that fails while servers start or elect a leader.
+/// Retries an operation that fails while servers start or elect a leader.
 pub async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + READY_WITHIN;
     loop {
@@ -67,7 +67,7 @@ pub async fn eventually<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Resul
 }
 
 impl Endpoint {
-    /// Opens a client. Their numbers spread them over the servers.
+    /// Opens a client. `number` selects the server, round-robin.
     pub async fn client(&self, number: usize) -> Result<Client> {
         let address = self.addresses[number % self.addresses.len()];
         let plain = TcpStream::connect(address).await.with_context(|| address.to_string())?;
@@ -120,7 +120,7 @@ impl Client {
             ensure!(object.has(left.start, &bytes), "GET {path}: wrong bytes after {}", left.start);
             left.start += bytes.len() as u64;
         }
-        first.filter(|_| left.start == left.end).with_context(|| format!("GET {path}: it ends at {}", left.start))
+        first.filter(|_| left.start == left.end).with_context(|| format!("GET {path}: body ends at {}", left.start))
     }
 
     /// Sends a request that must succeed, with one more header that is not signed.

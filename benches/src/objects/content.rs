@@ -6,7 +6,7 @@ use bytes::Bytes;
 use std::sync::LazyLock;
 
 const PIECE_BYTES: u64 = 256 << 10;
-/// The number of places in the pool at which a piece may begin.
+/// The number of offsets in the pool at which a piece may start.
 const STARTS: u64 = 16 << 20;
 
 static POOL: LazyLock<Bytes> =

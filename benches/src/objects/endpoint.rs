@@ -1,4 +1,4 @@
-//! The access to a Holdfast cluster over S3.
+//! Connects to a Holdfast cluster over S3.
 
 use super::client::{Endpoint, Key, eventually};
 use crate::cluster::Lab;
@@ -7,7 +7,7 @@ use crate::wire::{Protocol, trust};
 use anyhow::{Context as _, Result};
 use std::net::SocketAddr;
 
-/// Creates a bucket.
+/// Gets S3 credentials for the first tenant, creates the bucket, and returns the cluster's endpoint.
 pub async fn open(store: &Holdfast) -> Result<Endpoint> {
     let key: Key = serde_json::from_value(eventually(async || store.s3_credentials().await).await?)?;
     let lab = store.lab();

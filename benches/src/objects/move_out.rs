@@ -7,6 +7,7 @@ use super::{endpoint, memory};
 use crate::cluster::Lab;
 use crate::holdfast::Holdfast;
 use crate::load::{Product as _, rest};
+use crate::recovery::RECIPIENT;
 use anyhow::{Result, ensure};
 use http::Method;
 use serde::Serialize;
@@ -21,8 +22,6 @@ const CONTROL_OBJECTS: u64 = 100;
 /// The time limit of each stage.
 const WITHIN: Duration = Duration::from_secs(900);
 const POLL: Duration = Duration::from_millis(250);
-/// A public key of age. Nobody reads these backups.
-const RECIPIENT: &str = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj";
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct MoveOut {
@@ -101,7 +100,7 @@ fn count(folder: &Path, is_wanted: impl Fn(&Path) -> bool) -> Result<u64> {
 async fn until(what: &str, is_done: impl Fn() -> Result<bool>) -> Result<()> {
     let deadline = Instant::now() + WITHIN;
     while !is_done()? {
-        ensure!(Instant::now() < deadline, "not within {WITHIN:?}: {what}");
+        ensure!(Instant::now() < deadline, "timed out after {WITHIN:?} waiting until {what}");
         tokio::time::sleep(POLL).await;
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 const NODES: usize = 3;
-/// The forms that Garage demands. The servers live for one run.
+/// Credentials in the format that Garage requires. They can be fixed, because the servers exist only for one run.
 const KEY_ID: &str = "GK000000000000000000000001";
 const SECRET: &str = "0000000000000000000000000000000000000000000000000000000000000001";
 const REGION: &str = "us-east-1";

@@ -16,7 +16,7 @@ const RANGE_BYTES: u64 = 64 << 10;
 pub struct Plan<'a> {
     pub sizes_kib: &'a [u64],
     pub rounds: usize,
-    /// The time for which a turn begins transfers.
+    /// The time for which a turn starts new transfers.
     pub lasting: Duration,
     /// The bytes that one product gets in all turns.
     pub bytes_max: u64,

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
-/// The first number that no load has had.
+/// The lowest object number that no set has used yet.
 static UNUSED: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Load {
         Object { number: self.first + index % self.count, size: self.size }
     }
 
-    /// Begins transfers for a time, and waits for their ends.
+    /// Starts transfers for a duration, and waits until all have finished.
     pub async fn run(self, endpoint: &Endpoint, direction: Direction, lasting: Duration) -> Result<Done> {
         let mut opened = Vec::new();
         for number in 0..clients(self.size) {

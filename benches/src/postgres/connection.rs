@@ -45,7 +45,7 @@ impl Reply {
 
     /// Returns the first value of the first row.
     pub fn text(self) -> Result<String> {
-        self.texts()?.into_iter().flatten().next().context("a result without a value")
+        self.texts()?.into_iter().flatten().next().context("query returned no value")
     }
 }
 
@@ -53,7 +53,7 @@ fn texts(mut row: Bytes) -> Result<Vec<String>> {
     let mut texts = Vec::new();
     for _ in 0..row.try_get_u16()? {
         let size_bytes = usize::try_from(row.try_get_i32()?).unwrap_or(0);
-        ensure!(size_bytes <= row.len(), "a row ends within a value");
+        ensure!(size_bytes <= row.len(), "truncated row");
         texts.push(String::from_utf8(row.split_to(size_bytes).to_vec())?);
     }
     Ok(texts)
@@ -93,7 +93,7 @@ impl Connection {
         });
         let (last, expected) = scram::prove(password, &first, &self.challenge(SASL_CONTINUE).await?)?;
         self.put(b'p', |body| body.put_slice(last.as_bytes()));
-        ensure!(self.challenge(SASL_FINAL).await? == expected, "the server does not know the password");
+        ensure!(self.challenge(SASL_FINAL).await? == expected, "the server's SCRAM signature is wrong");
         Ok(())
     }
 

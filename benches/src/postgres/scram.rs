@@ -12,11 +12,11 @@ pub fn secret() -> Result<String> {
     Ok(format!("{:032x}", u128::from_le_bytes(bytes)))
 }
 
-/// Returns the client's last message, and the one that the server must answer with. `first` is the client's first
-/// message without its header, and `challenge` the server's answer to it.
+/// Returns the client's final message, and the final message that the server must send. `first` is the client's first
+/// message without its header, and `challenge` the server's response to it.
 pub fn prove(password: &str, first: &str, challenge: &str) -> Result<(String, String)> {
     let part = |name: &str| {
-        challenge.split(',').find_map(|part| part.strip_prefix(name)).with_context(|| format!("SCRAM without {name}"))
+        challenge.split(',').find_map(|part| part.strip_prefix(name)).with_context(|| format!("SCRAM lacks {name}"))
     };
     let salt = STANDARD.decode(part("s=")?)?;
     let mut salted = [0; 32];

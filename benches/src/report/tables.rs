@@ -54,7 +54,7 @@ fn latency(out: &mut impl Write, all: &[Latency]) -> Result {
     }
     writeln!(
         out,
-        "\nAt half of that rate, from when an event was due until it was judged; *arithmetic*: the same in turn with it, \
+        "\nAt half of that rate, from when an event was due until it was evaluated; *arithmetic*: the same in turn with it, \
          for steps of arithmetic that take as long as an event does:\n"
     )?;
     writeln!(
@@ -105,7 +105,7 @@ fn reload(out: &mut impl Write, all: &[Reload]) -> Result {
     writeln!(
         out,
         "| events | rules | read and compiled in ms | target | state taken over in ms | keys of state | alerts lost or \
-         told twice |\n|---|--:|--:|--:|--:|--:|--:|"
+         duplicated |\n|---|--:|--:|--:|--:|--:|--:|"
     )?;
     for one in all {
         writeln!(

@@ -27,7 +27,7 @@ const AIM_MB_PER_SECOND: f64 = 10.0;
 const COPIES: f64 = 3.0;
 const REST_WITHIN: Duration = Duration::from_secs(600);
 
-/// The loading of a tenant.
+/// The cost of filling a tenant with records.
 #[derive(Clone, Debug, Serialize)]
 pub struct Load {
     pub size_mb: f64,
@@ -100,7 +100,7 @@ pub async fn run(
     let load = load(&operator, size_mb).await?;
 
     let partition = measure(&mut operator, "partition", &move_to(target), size_mb, seconds).await?;
-    // The leader's replica is the dearest one to move. The fourth node has none so far, and takes it.
+    // The leader's replica is the most expensive one to move. The fourth node has none so far, and takes it.
     let leader = operator.settled().await?.into_iter().find(|node| node.leads.contains(&target));
     let drain = json!({"type": "drain", "node": leader.context("the tenant's group has no leader")?.name});
     Ok((load, [partition, measure(&mut operator, "replica", &drain, size_mb, seconds).await?]))

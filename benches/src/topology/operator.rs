@@ -1,4 +1,5 @@
-//! A region that begins with three nodes, is filled with records, and is changed through the API.
+//! Acts as a cluster's operator: starts three nodes per region, fills them with records, and changes the topology
+//! through the API.
 
 use crate::alerts::Alerts;
 use crate::cluster::Lab;
@@ -23,7 +24,7 @@ pub const ROUND_TRIP: Duration = Duration::from_millis(80);
 const REQUEST_WITHIN: Duration = Duration::from_secs(60);
 const SETTLED_WITHIN: Duration = Duration::from_secs(3_600);
 const POLL: Duration = Duration::from_millis(250);
-/// The number of attempts to begin a change, while the nodes themselves change the topology.
+/// The number of attempts to start a change, which conflicts while the nodes themselves change the topology.
 const ATTEMPTS_MAX: usize = 8;
 
 /// A node as `holdfast cluster nodes --json` shows it.
@@ -79,7 +80,7 @@ impl Operator {
         Ok(operator)
     }
 
-    /// Returns a client of a tenant that begins with one of the first three nodes.
+    /// Returns a tenant's client, which first contacts one of the first three nodes.
     pub fn client(&self, tenancy: &Tenancy, number: usize) -> Result<Cluster> {
         let node = format!("https://{}", self.lab.nodes()[number % 3].api);
         Ok(self.admin.at(&node)?.with_token(&tenancy.token))
@@ -103,7 +104,7 @@ impl Operator {
             async move { client.send(request).await.map(drop) }
         };
         let writes = futures::stream::iter((0..count).step_by(RECORDS)).map(write).buffer_unordered(AT_ONCE);
-        writes.try_collect::<()>().await.with_context(|| format!("the records of {}", tenancy.tenant))
+        writes.try_collect::<()>().await.with_context(|| format!("cannot write the records of {}", tenancy.tenant))
     }
 
     async fn post(&self, path: &str, body: &Value) -> Result<Value, holdfast_client::Error> {
@@ -113,12 +114,13 @@ impl Operator {
     /// Adds a node to the region, and waits until it is ready.
     pub async fn add_node(&mut self, name: &str) -> Result<()> {
         let invitation = self.post("/v1/topology/tokens", &json!({"name": name, "region": "eu"})).await?;
-        self.lab.join(name, invitation["token"].as_str().context("an invitation without a token")?)?;
+        self.lab.join(name, invitation["token"].as_str().context("join response has no token")?)?;
         self.settled().await?;
         self.lab.ready().await
     }
 
-    /// Carries a change out, unless it has nothing to do. Returns the time of its beginning, which is after its plan.
+    /// Plans and applies a change, and waits until it has finished. Returns its start time, which excludes the
+    /// planning.
     pub async fn change(&mut self, change: &Value) -> Result<Instant> {
         let mut attempts = 1;
         loop {
