@@ -107,7 +107,7 @@ def compare(engine, execute, search):
     assert comparable(execute("SELECT count(DISTINCT uid) FROM events")) == comparable([[EVENTS * len(TENANTS)]])
 
 
-def test_duckdb(lake, monkeypatch):
+def test_duckdb_agrees_with_search(lake, monkeypatch):
     import duckdb
 
     monkeypatch.chdir(lake[0])
@@ -115,7 +115,7 @@ def test_duckdb(lake, monkeypatch):
     compare("DuckDB", lambda query: connection.execute(query).fetchall(), lake[1])
 
 
-def test_spark(lake, monkeypatch):
+def test_spark_agrees_with_search(lake, monkeypatch):
     from pyspark.sql import SparkSession
 
     monkeypatch.chdir(lake[0])

@@ -72,7 +72,7 @@ def credentials(challenge, uri):
         ("forward@", {PHONE: 486, TRUNK: 486}, FORWARDED),
     ],
 )
-def test_the_line_names_what_left(log, parties, user, replies, fields):
+def test_log_line_describes_forwarded_call(log, parties, user, replies, fields):
     caller, uri, to = parties[CALLER], f"sip:{user}a.example", "To: <sip:1@a.example>"
 
     def request(number, method, target, *headers: str):
@@ -99,7 +99,7 @@ def test_the_line_names_what_left(log, parties, user, replies, fields):
 @pytest.mark.parametrize(
     "uri", [f"{'1' * 9000}@a.example", f"0053@a.example;x={'1' * 9000}"], ids=["user", "parameter"]
 )
-def test_a_call_that_would_get_no_line_is_refused(log, parties, uri):
+def test_call_that_cannot_be_logged_is_refused(log, parties, uri):
     for name, target in [("long", uri), ("plain", "101@a.example")]:
         own = [f"Via: SIP/2.0/UDP {CALLER};branch=z9hG4bK{name}", "From: <sip:102@c.example>;tag=a", f"Call-ID: {name}"]
         send(parties[CALLER], f"INVITE sip:{target} SIP/2.0", *own, "To: <sip:1@a.example>", "CSeq: 1 INVITE")

@@ -87,7 +87,7 @@ def has_caught_up(ask):
 @pytest.mark.parametrize("shipper", SHIPPERS)
 @pytest.mark.parametrize("name", FORMS)
 @pytest.mark.parametrize("is_live", [False, True], ids=["backlog", "live"])
-def test_a_node_gives_the_same_calls_and_alerts(tmp_path, name, shipper, is_live):
+def test_running_node_yields_expected_calls_and_alerts(tmp_path, name, shipper, is_live):
     # Each form comes to each place.
     place = [*PLACES.values()][([*FORMS].index(name) + [*SHIPPERS].index(shipper) + is_live) % len(PLACES)]
     form = FORMS[name](place)

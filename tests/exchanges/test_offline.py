@@ -26,7 +26,7 @@ def reference(tmp_path_factory):
 
 
 @pytest.mark.parametrize("jitter", [0, 5], ids=["ordered", "shuffled"])
-def test_every_form_gives_the_same_calls_and_alerts(tmp_path, reference, form, jitter):
+def test_all_log_formats_yield_same_calls_and_alerts(tmp_path, reference, form, jitter):
     calls = form.place.weeks()
     events = describe(tmp_path, form, form.lines(calls, jitter))
     alerts = attributed(events)
@@ -39,7 +39,7 @@ def test_honest_calls_raise_nothing_above_low(tmp_path, form):
     assert not backtest(describe(tmp_path, form, form.lines(honest)))
 
 
-def test_the_proposal_names_the_trunk_and_no_wrong_country(tmp_path, form):
+def test_proposed_description_has_correct_trunk_and_country(tmp_path, form):
     log = tmp_path / "sample.log"
     log.write_text("".join(f"{line}\n" for _, line in form.lines(form.place.weeks())))
     proposal = tomllib.loads(holdfast("pipeline", "describe", log).partition("[transforms.pbx]")[2])
@@ -57,14 +57,14 @@ def test_the_proposal_names_the_trunk_and_no_wrong_country(tmp_path, form):
     ],
     ids=["zone", "trunk", "tenant"],
 )
-def test_a_wrong_description_is_noticed(tmp_path, right, wrong, complaint):
+def test_checker_detects_wrong_description(tmp_path, right, wrong, complaint):
     form = FreePbx(PLACES["sydney"])
     calls, description = form.place.weeks(), form.description()
     form.description = lambda: description.replace(right, wrong)
     assert any(complaint in one for one in wrong_calls(form.place, calls, describe(tmp_path, form, form.lines(calls))))
 
 
-def test_a_removed_rule_is_noticed(tmp_path, monkeypatch):
+def test_checker_detects_removed_rule(tmp_path, monkeypatch):
     path = shutil.copytree(RULES, tmp_path / "rules") / "calls.yml"
     kept = [rule for rule in path.read_text().split("\n---\n") if "name: toll_fraud_parallel_calls" not in rule]
     path.write_text("\n---\n".join(kept))
@@ -79,7 +79,7 @@ def test_a_removed_rule_is_noticed(tmp_path, monkeypatch):
     ("name", "alerts"),
     [("named-phone", {"toll_fraud_costly_calls"}), ("queue-rounds", set()), ("local-channels", set())],
 )
-def test_a_backtest_joins_calls_without_a_description(name, alerts):
+def test_backtest_joins_calls_without_description(name, alerts):
     log = Path(__file__).parent / "undescribed" / f"{name}.log"
     report = json.loads(holdfast("rules", "backtest", RULES, "--format", "syslog", "--events", log, "--json"))
     assert {rule for rule in report["alerts"] if rule.startswith(("toll_fraud", "one_ring"))} == alerts

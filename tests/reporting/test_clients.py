@@ -22,7 +22,7 @@ SCALARS = ("Änne's", 2**60 + 1, 0.1, Decimal("-12345.678"), True, MOMENT, date(
 NAMES = [f"a_{kind}" for kind in ("text", "int", "float", "decimal", "bool", "time", "date", "bytes")]
 
 
-def test_the_manual_leads_to_a_chart(node):
+def test_documented_report_example_draws_chart(node):
     shown = node.run("bash", "-ec", node.examples("operate/reports.md", "sh")[0])
     rows = [[cell.strip() for cell in line.split("|")] for line in shown.splitlines()]
     assert ["public", "call_log", "table", "dev-recorder"] in rows
@@ -35,7 +35,7 @@ def test_the_manual_leads_to_a_chart(node):
 
 
 @pytest.mark.parametrize("command", [r"\d", r"\d+ kinds", r"\dt+", r"\di", r"\dn", r"\l", r"\du", r"\dv", r"\conninfo"])
-def test_psql_describes(node, command):
+def test_psql_describe_commands_succeed(node, command):
     node.run("psql", "-X", "-v", "ON_ERROR_STOP=1", node.url, "-c", command)
 
 
@@ -56,7 +56,7 @@ def test_psycopg_reads_and_sends_each_type(node, is_binary):
         assert found == ([2**60 + 1, 0], timedelta(hours=2), MOMENT.replace(tzinfo=None))
 
 
-def test_asyncpg_learns_the_types_of_parameters(node):
+def test_asyncpg_infers_parameter_types(node):
     async def read():
         connection = await asyncpg.connect(node.url)
         where = " AND ".join(f"{name} = ${at}" for at, name in enumerate(NAMES, 1))
@@ -79,7 +79,7 @@ def test_sqlalchemy_reflects_and_pandas_reads(node):
     engine.dispose()
 
 
-def test_jdbc_with_its_metadata(node):
+def test_jdbc_reads_rows_and_metadata(node):
     assert node.run("java", "-cp", "/usr/share/java/postgresql.jar", HERE / "Jdbc.java").splitlines() == [
         "public.kinds",
         "key text, a_text text, a_int int8, a_float float8, a_decimal numeric, a_bool bool, a_time timestamptz, "
@@ -91,7 +91,7 @@ def test_jdbc_with_its_metadata(node):
     ]
 
 
-def test_node_postgres(node):
+def test_node_postgres_binds_parameters(node):
     script = """
         const client = new (require("pg").Client)(process.env.HOLDFAST_POSTGRES);
         const query = "SELECT a_int, a_time, a_list FROM kinds WHERE a_time = $1 AND key = ANY ($2) AND a_bool = $3";
@@ -104,7 +104,7 @@ def test_node_postgres(node):
     assert json.loads(node.run("node", "-e", script)) == [row]
 
 
-def test_the_forms_that_grafana_and_metabase_send(node):
+def test_grafana_and_metabase_queries_succeed(node):
     with psycopg.connect(node.account("acme-boards", "--table", "acme/kinds:a_int,a_time")) as connection:
         for case in (HERE / "dashboards.sql").read_text().split(";\n")[:-1]:
             query, _, expected = case.rpartition("\n-- ")
@@ -113,7 +113,7 @@ def test_the_forms_that_grafana_and_metabase_send(node):
             )
 
 
-def test_the_manual_imports_the_records_of_asterisk(node):
+def test_documented_example_imports_asterisk_records(node):
     command = next(one for one in node.examples("reference/data-model.md", "sh") if "Master.csv" in one)
     row = '"","030123","200","sales","""Ann, B"" <030123>","PJSIP/a-1","PJSIP/b-2","Dial","PJSIP/b,20",'
     row += '"2001-01-04 10:00:0{0}","","2001-01-04 10:01:00",60,5{0},"ANSWERED","DOCUMENTATION","17990.{0}",""\n'
@@ -126,7 +126,7 @@ def test_the_manual_imports_the_records_of_asterisk(node):
     calls.delete_many(one.key for one in found)
 
 
-def test_the_manual_writes_a_result_for_each_new_recording(node):
+def test_documented_feed_example_processes_each_recording(node):
     node.api.create_table("acme", name="transcripts", fields=[{"name": "text", "kind": "text"}])
     path, transcripts = "/v1/tenants/acme/buckets/recordings", node.api.table("acme", "transcripts")
     service = sys.executable, "-c", node.examples("reference/feed.md", "python")[0]

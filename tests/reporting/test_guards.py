@@ -26,7 +26,7 @@ def connection(node):
         yield connection
 
 
-def test_a_connection_needs_tls_a_password_and_its_own_tenant(node):
+def test_connection_requires_tls_password_and_own_tenant(node):
     for url, more, message in [
         (node.url, {"sslmode": "disable"}, "needs TLS"),
         (node.url_with("wrong"), {}, "FATAL"),
@@ -39,7 +39,7 @@ def test_a_connection_needs_tls_a_password_and_its_own_tenant(node):
         assert connection.execute("SELECT current_user").fetchone() == ("dev",)
 
 
-def test_the_route_of_the_port_is_closed_to_clients(node):
+def test_internal_sql_route_returns_404_to_clients(node):
     session = {"parameter_types": [], "settings": {}, "user": "", "database": "", "is_described_only": False}
     body = {"sql": "SELECT 1", "parameters": [], "time_zone": "UTC", "timeout_ms": 1000, "session": session}
     with pytest.raises(holdfast.HoldfastError) as raised:
@@ -47,7 +47,7 @@ def test_the_route_of_the_port_is_closed_to_clients(node):
     assert raised.value.status == 404
 
 
-def test_an_account_sees_only_its_fields_until_its_secret_is_revoked(node):
+def test_account_reads_only_granted_fields_until_revoked(node):
     with psycopg.connect(node.account("acme-few", "--table", "acme/kinds:a_int"), autocommit=True) as connection:
         columns = connection.execute("SELECT table_name, column_name FROM information_schema.columns ORDER BY 2")
         assert columns.fetchall() == [("kinds", "a_int"), ("kinds", "key")]
@@ -61,7 +61,7 @@ def test_an_account_sees_only_its_fields_until_its_secret_is_revoked(node):
         assert connection.closed
 
 
-def test_the_rest_of_a_result_is_not_sent_after_an_erasure_or_without_the_right(node):
+def test_cursor_stops_after_erasure_or_revocation(node):
     node.api.create_table("acme", name="parts", fields=[{"name": "n", "kind": "int"}])
     node.api.table("acme", "parts").upsert_many({key: {"n": 1} for key in "abcd"})
     url = node.account("acme-parts", "--table", "acme/parts")
@@ -98,17 +98,17 @@ def test_the_rest_of_a_result_is_not_sent_after_an_erasure_or_without_the_right(
         ("SELECT * FROM generate_series(1, 1001) a, generate_series(1, 1000) b", "54000"),
     ],
 )
-def test_an_error_has_its_state_and_leaves_the_connection_usable(connection, query, expected):
+def test_error_has_sqlstate_and_leaves_connection_usable(connection, query, expected):
     assert state(connection, query) == expected
     assert connection.execute("SELECT 1").fetchone() == (1,)
 
 
-def test_a_result_is_not_cut(connection):
+def test_large_result_is_not_truncated(connection):
     rows = connection.execute("SELECT n, rpad('', 100, 'x') FROM generate_series(1, 200000) n ORDER BY n").fetchall()
     assert [row[0] for row in rows] == list(range(1, 200_001))
 
 
-def test_the_queries_of_a_dashboard_wait_for_their_turn(node):
+def test_concurrent_dashboard_queries_all_succeed(node):
     def panel(number):
         with psycopg.connect(node.url) as connection:
             return connection.execute("SELECT count(*) + %s FROM kinds", [number]).fetchone()[0]
@@ -117,7 +117,7 @@ def test_the_queries_of_a_dashboard_wait_for_their_turn(node):
         assert list(threads.map(panel, range(24))) == list(range(2, 26))
 
 
-def test_a_query_ends_when_it_is_cancelled_or_its_time_is_over(connection):
+def test_query_stops_on_cancel_or_timeout(connection):
     ended = threading.Event()
     with ThreadPoolExecutor() as threads:
         cancelling = threads.submit(until, lambda: ended.is_set() or connection.cancel_safe())
@@ -129,7 +129,7 @@ def test_a_query_ends_when_it_is_cancelled_or_its_time_is_over(connection):
     assert state(connection, ENDLESS) == "57014"
 
 
-def test_a_transaction_sees_later_writes_and_fails_as_a_whole(node, connection):
+def test_transaction_sees_later_writes_and_aborts_on_error(node, connection):
     table, query = node.api.table("acme", "contacts"), "SELECT count(*) FROM contacts WHERE key = 'later'"
     connection.execute("BEGIN")
     assert connection.execute(query).fetchone() == (0,)

@@ -14,7 +14,7 @@ SUPERSET = os.environ["SUPERSET_PROGRAMS"] + "/superset"
 PORT = 8088
 
 
-def test_superset_lists_the_tables_and_has_the_data_of_a_chart(node):
+def test_superset_lists_tables_and_loads_chart_data(node):
     node.env |= {"SUPERSET_SECRET_KEY": os.urandom(32).hex(), "SUPERSET_HOME": str(node.folder / "superset")}
     node.run(SUPERSET, "db", "upgrade")
     person = "--username=ann", "--firstname=A", "--lastname=B", "--email=ann@example.com", "--password=secret"

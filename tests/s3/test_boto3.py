@@ -23,7 +23,7 @@ def submit(form, body, options="", **changes):
 
 
 @pytest.mark.quick("direct", "nginx", "haproxy")
-def test_names_and_metadata_arrive_as_they_were_signed(bucket):
+def test_unusual_names_and_metadata_round_trip(bucket):
     names = [AWKWARD, "voicemail/1.wav", "inbound/", "a//b", "/a", "a/../b", "a/./b", "a\\b ", "ü" * 512, bucket.name]
     metadata = {"call_id": "7", "sip.from": "a  b", "note": "x" * 7000}
     for s3 in [bucket.s3, boto3.client("s3")]:
@@ -49,7 +49,7 @@ def test_tags_follow_uploads_and_copies(bucket):
 
 
 @pytest.mark.quick("direct")
-def test_a_lifecycle_rule_is_kept_whole_or_refused(bucket):
+def test_lifecycle_rule_is_stored_completely_or_refused(bucket):
     def put(**changes):
         rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 30}} | changes
         bucket.s3.put_bucket_lifecycle_configuration(Bucket=bucket.name, LifecycleConfiguration={"Rules": [rule]})
@@ -72,7 +72,7 @@ def test_a_lifecycle_rule_is_kept_whole_or_refused(bucket):
 
 
 @pytest.mark.quick("direct")
-def test_a_bucket_is_private_and_stays_so(bucket):
+def test_bucket_cannot_be_made_public(bucket):
     def call(operation, **more):
         return getattr(bucket.s3, operation)(Bucket=bucket.name, **more)
 
@@ -102,7 +102,7 @@ def test_a_bucket_is_private_and_stays_so(bucket):
 
 
 @pytest.mark.quick("nginx")
-def test_a_link_may_have_a_parameter_of_the_application(bucket):
+def test_presigned_url_allows_signed_custom_parameter(bucket):
     bucket.s3.meta.events.register("before-sign", lambda request, **_: request.params.update(agent="1001"))
     assert ask("PUT", bucket.link(AWKWARD, "put_object"), b"sound")[0] == 200
     assert ask("GET", bucket.link(AWKWARD)) == (200, b"sound")
@@ -110,7 +110,7 @@ def test_a_link_may_have_a_parameter_of_the_application(bucket):
 
 
 @pytest.mark.quick("nginx")
-def test_forms_upload(bucket):
+def test_presigned_post_uploads_object(bucket):
     long, fields = sound(40_000_000), {"x-amz-meta-subject": "c-9", "success_action_status": "201"}
     form = bucket.s3.generate_presigned_post(bucket.name, "in/${filename}", fields, [{k: v} for k, v in fields.items()])
     assert "<Key>in/call.wav</Key>" in submit(form, long)
@@ -120,7 +120,7 @@ def test_forms_upload(bucket):
 
 
 @pytest.mark.quick("direct")
-def test_a_form_does_only_what_was_signed(bucket):
+def test_presigned_post_enforces_signed_policy(bucket):
     def sign():
         return bucket.s3.generate_presigned_post(bucket.name, "a.wav", {}, [["content-length-range", 2, 1000]], 60)
 
@@ -157,7 +157,7 @@ def test_a_form_does_only_what_was_signed(bucket):
 
 
 @pytest.mark.quick("direct", "nginx", "haproxy")
-def test_a_piece_of_an_upload_leaves_the_recording(bucket):
+def test_partial_put_does_not_overwrite_recording(bucket):
     bucket.put("a.wav", sound(3000))
     Path("a.wav").write_bytes(sound(3000))
     curl, link = 'curl -sS -o /dev/null -w "%{http_code}" "$1"', bucket.link("a.wav", "put_object")
@@ -166,7 +166,7 @@ def test_a_piece_of_an_upload_leaves_the_recording(bucket):
 
 
 @pytest.mark.quick("direct")
-def test_conditions_are_those_of_http(bucket):
+def test_conditional_requests_follow_http_semantics(bucket):
     s3, call = bucket.s3, bucket.at("a.wav")
     etag, head = s3.put_object(**call, Body=b"sound")["ETag"], s3.head_object(**call)
     assert s3.list_objects_v2(Bucket=bucket.name)["Contents"][0]["LastModified"] == head["LastModified"]
@@ -191,7 +191,7 @@ def test_conditions_are_those_of_http(bucket):
 
 
 @pytest.mark.quick("direct")
-def test_a_description_that_would_be_dropped_is_refused(bucket):
+def test_headers_that_would_be_ignored_are_refused(bucket):
     s3, copy = bucket.s3, bucket.at("b.wav")
     bucket.put("a.wav", b"sound", Metadata={"subject": "c-1"})
     for more in [{"Metadata": {"subject": "c-9"}}, {"Tagging": "queue=sales"}, {"CacheControl": "no-store"}]:
@@ -210,7 +210,7 @@ def test_a_description_that_would_be_dropped_is_refused(bucket):
 
 
 @pytest.mark.quick("direct")
-def test_what_is_read_from_a_bucket_can_be_written_back(bucket):
+def test_bucket_settings_can_be_written_back_unchanged(bucket):
     def read(subject):
         answer = getattr(bucket.s3, f"get_{subject}")(Bucket=bucket.name)
         del answer["ResponseMetadata"]

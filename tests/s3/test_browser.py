@@ -95,7 +95,7 @@ def players(bucket, visit):
 
 
 @pytest.mark.quick("direct")
-def test_a_long_call_plays_and_seeks_on_record(bucket, visit):
+def test_playing_and_seeking_is_audited_as_one_listen(bucket, visit):
     for player in players(bucket, visit):
         for start in [0, 1799, 900]:
             control(player, f"player.currentTime = {start}")
@@ -104,7 +104,7 @@ def test_a_long_call_plays_and_seeks_on_record(bucket, visit):
         assert [(one["via"], one["address"]) for one in bucket.listens(name)] == [("link", "127.0.0.1")]
 
 
-def test_a_long_call_plays_to_its_end_after_a_pause(bucket, visit):
+def test_long_recording_plays_to_end_after_pause(bucket, visit):
     both = players(bucket, visit)
     play(both, 1)
     time.sleep(PAUSE_SECONDS)
@@ -112,7 +112,7 @@ def test_a_long_call_plays_to_its_end_after_a_pause(bucket, visit):
     play(both, 1800, rate=16)
 
 
-def test_a_tab_plays_what_tools_have_uploaded(bucket, visit):
+def test_browser_plays_recordings_uploaded_by_tools(bucket, visit):
     bucket.put("aws.wav", call(1), ContentType="audio/x-wav")
     bucket.put("jambonz.wav", call(1))
     for link in [bucket.link("aws.wav"), bucket.link("jambonz.wav", ResponseContentType="audio/wav")]:
@@ -122,7 +122,7 @@ def test_a_tab_plays_what_tools_have_uploaded(bucket, visit):
 @pytest.mark.quick("direct-wav")
 @pytest.mark.parametrize("kind", ["wav", "x-wav", "x-wave"])
 @pytest.mark.parametrize("route", ["direct"])
-def test_a_link_of_the_api_plays_in_a_tab(bucket, visit, kind):
+def test_api_link_plays_in_browser_tab(bucket, visit, kind):
     bucket.put("a.wav", call(600), ContentType=f"audio/{kind}")
     api, session = os.environ["HOLDFAST_API"], {"Authorization": f"Bearer {os.environ['HOLDFAST_TOKEN']}"}
     _, link = ask("POST", f"{api}/v1/tenants/acme/buckets/{bucket.name}/recording/links?name=a.wav", None, session)
@@ -134,7 +134,7 @@ def test_a_link_of_the_api_plays_in_a_tab(bucket, visit, kind):
     assert [one["via"] for one in bucket.listens("a.wav")] == ["player"]
 
 
-def test_the_form_of_a_page_uploads_and_returns_to_it(bucket, visit):
+def test_html_form_uploads_and_redirects_back(bucket, visit):
     page, back = visit(ALLOWED), {"success_action_redirect": f"{ALLOWED}/?done"}
     form = bucket.s3.generate_presigned_post(bucket.name, "in/${filename}", back, [dict(back)])
     fields = "".join(f'<input name="{name}" value="{value}">' for name, value in form["fields"].items())
@@ -147,7 +147,7 @@ def test_the_form_of_a_page_uploads_and_returns_to_it(bucket, visit):
 
 
 @pytest.mark.quick("nginx")
-def test_only_pages_of_allowed_origins_fetch_and_upload(bucket, visit):
+def test_only_allowed_origins_can_fetch_and_upload(bucket, visit):
     allowed, foreign = visit(ALLOWED), visit(FOREIGN)
     link = bucket.link(AWKWARD, "put_object", ContentType="audio/wav", Metadata={"call_id": "7"})
     put = {"method": "PUT", "body": "sound", "headers": {"content-type": "audio/wav", "x-amz-meta-call_id": "7"}}
@@ -164,7 +164,7 @@ def test_only_pages_of_allowed_origins_fetch_and_upload(bucket, visit):
 
 
 @pytest.mark.quick("haproxy")
-def test_an_uploaded_page_does_not_run(bucket, visit):
+def test_uploaded_html_does_not_run_scripts(bucket, visit):
     page = visit(ALLOWED)
 
     def runs(link):

@@ -22,7 +22,7 @@ def restart(bed, bucket):  # noqa: ARG001
 
 
 @pytest.mark.quick("nginx", "haproxy")
-def test_limits_and_listens_have_the_address_of_the_client(bucket):
+def test_network_limits_and_audit_use_client_address(bucket):
     bucket.put("a.wav", b"sound")
     account = holdfast("service-accounts create acme-$B --role reader --table acme/$B --network 127.0.0.0/30")
     key = holdfast(f"s3-credentials --token {account['secret']}")
@@ -34,7 +34,7 @@ def test_limits_and_listens_have_the_address_of_the_client(bucket):
 
 
 @pytest.mark.parametrize("route", ["direct", "haproxy"])
-def test_a_host_of_another_domain_is_refused(bucket):
+def test_host_in_foreign_domain_is_refused(bucket):
     link = client("https://s3.other.example", "virtual").generate_presigned_url("put_object", bucket.at("voicemail/a"))
     _, _, host, path = link.split("/", 3)
     assert ask("PUT", f"{bucket.endpoint}/{path}", b"sound", {"Host": host})[0] == 400
@@ -42,13 +42,13 @@ def test_a_host_of_another_domain_is_refused(bucket):
 
 
 @proxied
-def test_the_log_of_a_proxy_has_the_id_of_the_request(bed, bucket, route):
+def test_proxy_log_contains_request_id(bed, bucket, route):
     request = bucket.s3.put_object(**bucket.at("a.wav"))["ResponseMetadata"]["RequestId"]
     bucket.s3.head_object(**bucket.at("a.wav"))
     assert request in (bed.folder / f"{route}.log").read_text()
 
 
-def test_a_refused_upload_gets_its_reason_and_hinders_no_other(bucket):
+def test_refused_upload_returns_error_without_blocking_others(bucket):
     Path("a.wav").write_bytes(LONG)
     altered = bucket.link("a.wav", "put_object").replace("a.wav", "b.wav")
     for _ in range(20):
@@ -60,7 +60,7 @@ def test_a_refused_upload_gets_its_reason_and_hinders_no_other(bucket):
 @proxied
 @pytest.mark.parametrize(("upstream", "fault"), [(UPSTREAMS[0], "reject with tcp reset"), (UPSTREAMS[1], "drop")])
 @pytest.mark.usefixtures("restart")
-def test_a_proxy_goes_around_a_node_that_is_away(bed, bucket, upstream, fault):
+def test_proxy_fails_over_from_unreachable_node(bed, bucket, upstream, fault):
     # New proxies, which have no connections to reuse.
     bed.stop()
     bed.start()
@@ -75,7 +75,7 @@ def test_a_proxy_goes_around_a_node_that_is_away(bed, bucket, upstream, fault):
 
 
 @pytest.mark.usefixtures("restart")
-def test_a_node_that_stops_lets_transfers_finish(bed, bucket):
+def test_graceful_shutdown_lets_transfers_finish(bed, bucket):
     bucket.put("down.wav", LONG)
     upload = begin("PUT", bucket.link("up.wav", "put_object"), LONG[: 24 * MIB], {"Content-Length": len(LONG)})
     download, got = begin("GET", bucket.link("down.wav")).getresponse(), b""

@@ -52,7 +52,7 @@ def signed_by_freeswitch(profile, method, url):
 
 
 @pytest.mark.quick("direct")
-def test_freeswitch(bucket, recipe):
+def test_freeswitch_recipe_uploads_and_downloads(bucket, recipe):
     profile, action = map(ET.fromstring, recipe("xml"))
     url = replaced(action.get("data"), {"http_cache://": "", "${uuid}": "voicemail/%2B4144"})
     curl = f'curl -sSL --fail-with-body --cacert {profile.find(".//param").get("value")} "$1"'
@@ -63,7 +63,7 @@ def test_freeswitch(bucket, recipe):
 
 @pytest.mark.conda
 @pytest.mark.parametrize("subject", ["c-9", ""])
-def test_asterisk(bucket, recipe, subject):
+def test_asterisk_recipe_uploads_recording(bucket, recipe, subject):
     Path("config").write_text(recipe("ini")[0])
     command = re.search(r"MixMonitor\(.*?,.*?,(.*)\)", recipe("asterisk")[0])[1]
     command = replaced(command, {"${CALL}": "call.wav", "${SUBJECT}": subject, "~asterisk/.aws": "."})
@@ -74,14 +74,14 @@ def test_asterisk(bucket, recipe, subject):
 
 @pytest.mark.conda
 @pytest.mark.quick("haproxy")
-def test_jambonz(bucket, recipe):
+def test_jambonz_recipe_uploads_and_downloads(bucket, recipe):
     sh('node "$SDK" jambonz "$1" 2027/01/02/sid.wav call.wav; cmp call.wav back.wav', recipe("json")[0])
     bucket.holds({"jambonz-sample.text": b"Hello", "2027/01/02/sid.wav": CALL})
     assert bucket.metadata("2027/01/02/sid.wav")["from"] == "+41445550100"
 
 
 @pytest.mark.conda
-def test_the_uploader_of_jambonz(bucket):
+def test_jambonz_uploader_stores_empty_metadata(bucket):
     """It uses Amazon's client in C, as the command line can, and sends what it does not know as empty metadata."""
     Path("call.wav").write_bytes(CALL)
     sh("""aws configure set s3.preferred_transfer_client crt; aws configure set s3.addressing_style virtual
@@ -91,7 +91,7 @@ def test_the_uploader_of_jambonz(bucket):
 
 
 @pytest.mark.quick("direct")
-def test_a_subject_is_added_afterwards(bucket, recipe):
+def test_subject_can_be_added_after_upload(bucket, recipe):
     bucket.put("call.wav", b"sound", Metadata={"from": "+4144"})
     before = holdfast("recordings show acme/$B call.wav")
     holdfast(recipe("sh")[1].strip().removeprefix("holdfast "))

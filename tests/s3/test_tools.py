@@ -50,7 +50,7 @@ def write(files):
         rclone move :s3:$B/voicemail :s3:$B/old
         rclone sync :s3:$B/old back""",
 )
-def test_sync_move_and_fetch(bucket, command):
+def test_tools_sync_move_and_fetch(bucket, command):
     sync, move, fetch = command.splitlines()
     changed = CALLS | {AWKWARD: b"changed", "long.wav": LONG}
     del changed["gone.wav"]
@@ -69,7 +69,7 @@ def test_sync_move_and_fetch(bucket, command):
     s3cmd="s3cmd sync calls/ s3://$B",
     rclone="rclone sync calls :s3:$B",
 )
-def test_a_sync_of_more_than_a_page_sends_only_what_is_missing(bucket, command):
+def test_multi_page_sync_uploads_only_missing_files(bucket, command):
     bucket.witness.put_bucket_versioning(Bucket=bucket.name, VersioningConfiguration={"Status": "Enabled"})
     files = {f"+41 {number}%.wav": b"%d" % number for number in range(1010)}
     write(files)
@@ -92,7 +92,7 @@ def test_a_sync_of_more_than_a_page_sends_only_what_is_missing(bucket, command):
     rclone="""sleep 1; date -u +%FT%TZ >before; sleep 1; rclone delete :s3:$B
         rclone copy --s3-version-at $(<before) :s3:$B back; rclone copy back :s3:$B""",
 )
-def test_undelete(bucket, command):
+def test_tools_restore_deleted_objects(bucket, command):
     delete, undelete = command.splitlines()
     bucket.witness.put_bucket_versioning(Bucket=bucket.name, VersioningConfiguration={"Status": "Enabled"})
     for name, body in [(AWKWARD, b"earlier"), *CALLS.items()]:
@@ -109,7 +109,7 @@ def test_undelete(bucket, command):
     assert versions() >= before
 
 
-def test_s3cmd_resumes_an_upload_and_a_download(bucket):
+def test_s3cmd_resumes_upload_and_download(bucket):
     write({"long.wav": LONG, "back.wav": LONG[:1_000_001]})
     upload = bucket.witness.create_multipart_upload(**bucket.at("long.wav"))["UploadId"]
     bucket.witness.upload_part(**bucket.at("long.wav"), UploadId=upload, PartNumber=1, Body=LONG[: 15 * MIB])
@@ -119,7 +119,7 @@ def test_s3cmd_resumes_an_upload_and_a_download(bucket):
 
 
 @each(mc="mc rm --incomplete --recursive --force h/$B", rclone="rclone backend cleanup -o max-age=0s :s3:$B")
-def test_unfinished_uploads_are_cleared(bucket, command):
+def test_tools_abort_unfinished_uploads(bucket, command):
     bucket.put(AWKWARD, b"kept")
     for name in CALLS:
         bucket.witness.create_multipart_upload(**bucket.at(name))
@@ -138,7 +138,7 @@ def test_unfinished_uploads_are_cleared(bucket, command):
         s3cmd settagging s3://$B/a.wav queue=sales; s3cmd gettagging s3://$B/a.wav | grep sales""",
     rclone="rclone copy a.wav :s3:$B --header-upload 'x-amz-tagging: queue=sales' -M --metadata-set call_id=7",
 )
-def test_tags_and_metadata(bucket, command):
+def test_tools_set_tags_and_metadata(bucket, command):
     Path("a.wav").write_bytes(LONG)
     sh(command)
     bucket.holds({"a.wav": LONG})
@@ -157,7 +157,7 @@ def test_tags_and_metadata(bucket, command):
         s3cmd getlifecycle s3://$B
         s3cmd dellifecycle s3://$B""",
 )
-def test_lifecycle(bucket, command):
+def test_tools_add_show_and_remove_lifecycle_rule(bucket, command):
     add, show, remove = command.splitlines()
     sh(add)
     assert re.search(r"\b180\b", sh(show))
@@ -174,13 +174,13 @@ def test_lifecycle(bucket, command):
     mc='mc share download "h/$B/$1"',
     rclone='rclone link ":s3:$B/$1"',
 )
-def test_links(bucket, command):
+def test_tools_create_working_presigned_urls(bucket, command):
     bucket.put(AWKWARD, b"sound")
     assert ask("GET", sh(command, AWKWARD).split()[-1]) == (200, b"sound")
 
 
 @pytest.mark.conda
-def test_the_form_of_mc(bucket):
+def test_mc_upload_form_works(bucket):
     Path("a.wav").write_bytes(LONG)
     sh(re.search("curl .*", sh("mc share upload h/$B/a.wav"))[0].replace("<FILE>", "a.wav --fail-with-body"))
     bucket.holds({"a.wav": LONG})
@@ -195,27 +195,27 @@ def test_the_form_of_mc(bucket):
         s3cmd info s3://$B | grep FULL_CONTROL; s3cmd setacl --acl-private s3://$B""",
     rclone="rclone rmdir :s3:$B; rclone mkdir :s3:$B; rclone lsd :s3: | grep $B",
 )
-def test_a_bucket_is_removed_made_and_described(bucket, command):
+def test_tools_remove_create_and_describe_bucket(bucket, command):
     sh(command)
     bucket.holds({})
 
 
 @pytest.mark.conda
-def test_aws_fetches_nothing_twice(bucket):
+def test_aws_sync_skips_unchanged_files(bucket):
     bucket.put("a.wav", b"sound")
     fetch = "aws s3 sync --exact-timestamps s3://$B back"
     assert ["download" in sh(fetch), sh(fetch)] == [True, ""]
 
 
 @pytest.mark.quick("direct")
-def test_s3cmd_writes_back_the_headers_that_it_has_read(bucket):
+def test_s3cmd_modify_preserves_metadata_and_tags(bucket):
     bucket.put("a.wav", b"sound", Tagging="queue=sales", Metadata={"call_id": "7"})
     sh("s3cmd modify s3://$B/a.wav --add-header x-amz-meta-subject:c-9")
     assert (bucket.metadata("a.wav"), bucket.tags("a.wav")) == ({"call_id": "7", "subject": "c-9"}, {"queue": "sales"})
 
 
 @pytest.mark.conda
-def test_a_link_of_javascript_takes_only_the_bytes_of_its_checksum(bucket):
+def test_javascript_presigned_url_enforces_checksum(bucket):
     any_bytes, these_bytes = (sh('node "$SDK" upload-link a.wav "$@"', *body).strip() for body in [[], ["sound"]])
     assert [ask("PUT", link, b"noise")[0] for link in [any_bytes, these_bytes]] == [200, 400]
     assert ask("PUT", these_bytes, b"sound")[0] == 200
@@ -225,7 +225,7 @@ def test_a_link_of_javascript_takes_only_the_bytes_of_its_checksum(bucket):
 # One route is enough: the provider waits a minute for lifecycle rules to settle.
 @pytest.mark.conda
 @pytest.mark.parametrize("route", ["nginx"])
-def test_opentofu_applies_a_bucket_finds_it_unchanged_and_destroys_it(bucket):
+def test_opentofu_applies_and_destroys_bucket_without_drift(bucket):
     files = {"short.wav": sound(1000), "long.wav": LONG}
     for name, body in files.items():
         Path(name).write_bytes(body)

@@ -36,7 +36,7 @@ test("access is requested, signed and granted, and shows only its tables and fie
   await expect(carol.getByRole("heading", { name: "Log in" })).toBeVisible();
 });
 
-test("an emergency, roles and a log are reviewed", async ({ open, world }) => {
+test("emergency access, roles and the access log can be reviewed", async ({ open, world }) => {
   const page = await open(world.ann, "access");
   await click(page, "Request access");
   await page.getByLabel("Emergency").check();

@@ -18,7 +18,7 @@ async function confirm(page: Page, name: string) {
   await page.getByRole("dialog").getByRole("button", { name, exact: true }).click();
 }
 
-test("a person joins with some fields of a table, is disabled and reset, and leaves", async ({ open, world }) => {
+test("a user with access to some fields is created, disabled, reset and ended", async ({ open, world }) => {
   const page = await open(world.tina, "people?text=acme-pia");
   await click(page, "New person");
   await page.getByLabel("Login", { exact: true }).fill("acme-pia");
@@ -55,7 +55,7 @@ test("a person joins with some fields of a table, is disabled and reset, and lea
   await expect(row(page, "acme-pia")).toContainText("left");
 });
 
-test("a service account gets its secrets once, and stops when it is disabled", async ({ open, world }) => {
+test("a service account's secrets are shown once, and fail after it is disabled", async ({ open, world }) => {
   const page = await open(world.tina, "people?of=services");
   const read = async (secret: string) =>
     (await world.tina.try("GET", `${CONTACTS}/c-0`, undefined, { authorization: `Bearer ${secret}` })).status();

@@ -3,7 +3,7 @@ import type { Schema } from "../src/api/client";
 import { card, click, expectAccessible, test } from "./fixtures/browser";
 import { CONTACTS, conflict, MARKUP } from "./fixtures/world";
 
-test("the loser of a conflict is restored, and the audit log proves who did it", async ({ open, world }) => {
+test("a conflict's losing write is restored, and the audit log proves who did it", async ({ open, world }) => {
   const { key, lost, won } = await conflict(world, "moved");
   const page = await open(world.ann);
   await page.getByLabel("Filter").fill('city = "Turin"');

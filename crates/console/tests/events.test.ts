@@ -3,7 +3,7 @@ import type { Schema } from "../src/api/client";
 import { card, click, expectAccessible, submitDialog, test } from "./fixtures/browser";
 import { archived, MARKUP, traffic } from "./fixtures/world";
 
-test("an event is found by words, SQL and a rule, and leads to what else its user did", async ({ open, world }) => {
+test("an event is found by text, SQL and a rule, and links to its user's other events", async ({ open, world }) => {
   const user = 'zoe "the boss" (or x)';
   const message = `opened the vault ${MARKUP} ${"and went on ".repeat(40)}to the end`;
   await world.ines.request(
@@ -52,7 +52,7 @@ test("an event is found by words, SQL and a rule, and leads to what else its use
   await expectAccessible(page);
 });
 
-test("a saved search is shared within its tenant only, and on record", async ({ open, world }) => {
+test("a saved search is visible only in its tenant, and is audited", async ({ open, world }) => {
   const page = await open(world.ann, "events?q=user:nobody");
   await click(page, "Save search");
   await submitDialog(page, { Name: MARKUP });

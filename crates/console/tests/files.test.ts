@@ -30,7 +30,7 @@ function read(kind: Kind, content: string, options: Partial<Options> = {}) {
 
 const refused = (pattern: RegExp) => expect.stringMatching(pattern);
 
-test("a cell is read as meant, or refused with its line", () => {
+test("a cell is parsed by its field's kind, or refused with its line number", () => {
   const amounts = "key;a\n1;15.000\n2;1.234,50\n3;2,5\n4;0.25";
   expect(read("decimal", amounts)).toEqual(["0.25", refused(/^2: .*mark/), refused(/^3: /), refused(/^4: .*mark/)]);
   expect(read("float", amounts, { mark: "comma" })).toEqual([2.5, refused(/^2: /), refused(/^3: /), refused(/^5: /)]);
@@ -63,12 +63,12 @@ test("a cell is read as meant, or refused with its line", () => {
   ]);
 });
 
-test("formulas are guarded as by the command line", () => {
+test("formulas are escaped in the same way as by the command line", () => {
   for (const [text, cell] of JSON.parse(readFileSync("../sheets/src/guarded.json", "utf8")))
     expect([guarded(text), unguarded(cell)]).toEqual([cell, text]);
 });
 
-test("the work of a spreadsheet or pandas is undone or refused", () => {
+test("values mangled by a spreadsheet or pandas are repaired or refused", () => {
   const file = 'key,a\n1,"=""0113"""\nkey,a\n2,1.0\n3,"4,41135E+11"\n4,441134960001.0\n5,#N/A';
   expect(read("text", file)).toEqual(["0113", "1.0", refused(/^5: /), refused(/^6: /), refused(/^7: /)]);
   expect(() => read("text", "key,a\n1,x\na,key")).toThrow("line 3 is a header");

@@ -3,7 +3,7 @@ import type { Schema } from "../src/api/client";
 import { card, click, expectAccessible, submitDialog, test } from "./fixtures/browser";
 import { archived, breakIn, guesses, incidentOf, MARKUP } from "./fixtures/world";
 
-test("two analysts in two regions work an incident to its end", async ({ open, world }) => {
+test("two analysts in two regions resolve an incident together", async ({ open, world }) => {
   const page = await open(world.ines, "incidents?text=203.0.113.7");
   await expect(page.getByText("No incident matches.")).toBeVisible();
   world.cluster.log(guesses("203.0.113.8", "mail-1", Array(5).fill("postmaster")));

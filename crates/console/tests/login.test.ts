@@ -90,7 +90,7 @@ test("a new user chooses a password, adds a passkey and logs in with it", async 
   await expect(page.getByRole("alert")).toBeVisible();
 });
 
-test("the first page is small, refuses HTML from strings, and planted barriers are found", async ({ page, world }) => {
+test("the first page is small, enforces Trusted Types, and accessibility checks work", async ({ page, world }) => {
   await page.goto(`${world.cluster.url()}/console`);
   const sizes = await page.evaluate(() =>
     performance

@@ -41,7 +41,7 @@ test("measures are listed, filtered and exported for a tenant, and a sample is m
   await expect(own.getByRole("heading", { name: probed?.checks[0]?.name, exact: true })).toBeVisible();
 });
 
-test("only a satisfied measure is green, and no attestation is", async ({ open, world }) => {
+test("only satisfied measures are green, and attestations never are", async ({ open, world }) => {
   // A new cluster has few of the states, so the page gets each of them in place of the real ones.
   const real = await world.sam.request<Assessment>("GET", "/v1/controls");
   const states = ["satisfied", "failed", "no-evidence", "risk-accepted", "not-applicable", "waiting", "satisfied"];

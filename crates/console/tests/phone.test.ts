@@ -3,7 +3,7 @@ import { phonePattern } from "../src/pages/data/phone";
 
 const finds = (typed: string, stored: string) => new RegExp(phonePattern(typed) ?? "^$").test(stored);
 
-test("each spelling of a number finds the others", () => {
+test("a phone number matches in every notation", () => {
   const numbers = [
     ["+442079460017", "+44 (0)20 7946 0017", "0044 20 7946 0017", "020 7946 0017", "(020) 7946-0017", "442079460017"],
     ["+12025550101", "(202) 555-0101", "202.555.0101", "1-202-555-0101"],

@@ -6,7 +6,7 @@ import { tone } from "./fixtures/world";
 const ACME = "/v1/tenants/acme";
 const BUCKET = `${ACME}/buckets/sound`;
 
-test("a call's recording is played with seeking, its listener shows, and a page does not run", async ({
+test("a recording plays and seeks, its listener is listed, and uploaded HTML does not run", async ({
   open,
   world: { tina, ann },
 }) => {

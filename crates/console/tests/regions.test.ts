@@ -39,7 +39,7 @@ test("the nodes are listed, and a running change is followed", async ({ open, wo
   await expectAccessible(page);
 });
 
-test("a region is seen to die, to put data at risk, and to return", async ({ open, world }) => {
+test("the cluster page shows a region's outage, the data at risk, and its recovery", async ({ open, world }) => {
   const { cluster, ines, ann } = world;
   const page = await open(ines, "cluster");
   const region = page.locator("[data-region=ap]");

@@ -43,7 +43,7 @@ test("a linked approver logs in by single sign-on, enrols a second factor, and d
   await expect(card(page, "Roles")).toContainText(/reader assigned directly withheld in strict mode/);
 });
 
-test("an answer to a login that began elsewhere is ignored", async ({ open, world }) => {
+test("a single sign-on callback from another tab's login is ignored", async ({ open, world }) => {
   const page = await open(null);
   await page.goto(`${world.cluster.url()}/console?state=other&error_description=Call+this+number`);
   await expect(page.getByRole("alert")).toHaveText("This login did not begin in this tab: begin again.");

@@ -63,7 +63,7 @@ def changes_after(position: str | None) -> object:
 class Blocking(unittest.TestCase):
     """One client for the whole program."""
 
-    def test_forked_workers_and_their_parent_get_their_own_responses(self) -> None:
+    def test_forked_workers_use_own_connections(self) -> None:
         for _ in range(5):
             table.count()
             with multiprocessing.get_context("fork").Pool(4) as pool:
@@ -71,18 +71,18 @@ class Blocking(unittest.TestCase):
                 self.assertEqual(pool.map_async(write_and_read, KEYS, 1).get(WITHIN_SECONDS), KEYS)
             self.assertEqual(write_and_read("parent"), "parent")
 
-    def test_the_refusal_of_a_worker_reaches_its_parent(self) -> None:
+    def test_worker_error_reaches_parent_process(self) -> None:
         create("twice")
         with multiprocessing.get_context("fork").Pool(1) as pool, self.assertRaises(holdfast.HoldfastError) as raised:
             pool.apply_async(create, ["twice"]).get(WITHIN_SECONDS)
         self.assertEqual(raised.exception.kind, "precondition-failed")
 
-    def test_threads_share_a_client_and_its_position(self) -> None:
+    def test_threads_share_client_and_consistency_token(self) -> None:
         with ThreadPoolExecutor(len(KEYS)) as threads:
             self.assertEqual(list(threads.map(write_and_read, KEYS)), KEYS)
         self.assertEqual(changes_after(cluster.seen), [])
 
-    def test_a_page_of_an_earlier_export_does_not_take_the_position_back(self) -> None:
+    def test_old_export_page_does_not_rewind_token(self) -> None:
         create("page-1"), create("page-2")
         path = f"{table.path}/export"
         token = cluster.request("GET", path, query={"limit": 1}).body["next_page_token"]
@@ -90,14 +90,14 @@ class Blocking(unittest.TestCase):
         cluster.request("GET", path, query={"limit": 1, "page_token": token})
         self.assertEqual(changes_after(cluster.seen), [])
 
-    def test_abandoned_iterators_leave_the_client_usable(self) -> None:
+    def test_abandoned_iterators_leave_client_usable(self) -> None:
         position = table.position()
         for key in KEYS:
             self.assertEqual(write_and_read(key), key)
             for items in (table.find(), table.export(), table.follow(position)):
                 next(items)
 
-    def test_an_unusable_key_value_or_condition_raises(self) -> None:
+    def test_invalid_key_value_or_condition_raises(self) -> None:
         wrong: Any
         for wrong in (None, 1.5, False, {}):
             self.assertRaises(TypeError, table.upsert, wrong, {"a_int": 1})
@@ -108,7 +108,7 @@ class Blocking(unittest.TestCase):
         for wrong in ({"a_int": 2**63}, {"a_int": 2.0**60}, {"a_list": [2**64 + 1]}):
             self.assertRaises(holdfast.HoldfastError, table.insert, wrong)
 
-    def test_sql_takes_parameters_as_values(self) -> None:
+    def test_sql_binds_parameters_as_values(self) -> None:
         values: Any = {"a_text": '\' OR "key" = $2', "a_int": 2**60 + 1, "a_decimal": Decimal("0.10")}
         values["a_time"] = datetime(2026, 1, 2, tzinfo=UTC)
         key = table.insert(values)
@@ -128,7 +128,7 @@ class Typed(unittest.TestCase):
         self.table = self.cluster.table("acme", f"t{uuid.uuid4().hex}")
         self.cluster.create_table("acme", name=self.table.name, fields=FIELDS, history_days=1)
 
-    def test_a_usual_value_is_found_again_by_filter_and_by_sql(self) -> None:
+    def test_common_types_round_trip_through_filter_and_sql(self) -> None:
         key, at = uuid.uuid4(), datetime(2027, 1, 4, 10, 0, 0, 123_456, UTC)
         cases: list[tuple[str, Any, object]] = [
             ("a_time", at, at.replace(microsecond=123_000)),
@@ -148,7 +148,7 @@ class Typed(unittest.TestCase):
                 query = f"SELECT {name} FROM {self.table.name} WHERE {name} = $1"  # noqa: S608
                 self.assertEqual(self.cluster.sql("acme", query, [written]), [{name: read}])
 
-    def test_every_read_is_typed_and_only_if_that_was_chosen(self) -> None:
+    def test_only_typed_client_converts_read_values(self) -> None:
         changes, at = self.table.follow(images=True), datetime(1970, 2, 1, tzinfo=UTC)
         self.table.create("a", {"a_time": at, "a_list": np.arange(2)})
         change = next(changes)
@@ -160,7 +160,7 @@ class Typed(unittest.TestCase):
         plain.change(rename_fields={"a_time": "since"})
         self.assertEqual(next(self.table.find()).fields["since"], at)
 
-    def test_a_value_that_would_become_another_is_refused(self) -> None:
+    def test_lossy_conversion_is_refused(self) -> None:
         for now in (int(time.time()) | 1, np.int64(1_799_000_001), "1799000001", time.time_ns()):
             self.assertRaisesRegex(ValueError, "counts milliseconds", self.table.insert, {"a_time": now})
             patch: Any = {"op": "patch", "table": self.table.name, "key": "a", "set": {"a_time": now}}
@@ -173,7 +173,7 @@ class Typed(unittest.TestCase):
         for wrong in (np.float32("nan"), np.datetime64("NaT", "D"), np.datetime64(1, "ns"), np.timedelta64(1, "ns")):
             self.assertRaises((TypeError, ValueError), self.table.insert, {"a_list": [wrong]})
 
-    def test_a_list_has_pages_and_a_loop_that_is_left_releases_its_export(self) -> None:
+    def test_paging_works_and_abandoned_export_is_released(self) -> None:
         for batch in range(4):
             put = {"op": "put", "table": self.table.name, "fields": {"a_int": 1}}
             puts: Any = [{**put, "key": f"{batch}-{at}"} for at in range(128)]
@@ -185,7 +185,7 @@ class Typed(unittest.TestCase):
                 next(self.table.export())
         self.assertEqual(len(list(self.table.export())), 512)
 
-    def test_a_bulk_write_leaves_out_and_reports_what_is_refused(self) -> None:
+    def test_bulk_write_skips_and_reports_refused_records(self) -> None:
         records: list[Any] = [
             (f"k{at:03}", {"a_int": at, "a_text": "x" * 9000 * (at < len(KEYS))}) for at in range(250)
         ]
@@ -214,15 +214,15 @@ class Tasks(unittest.IsolatedAsyncioTestCase):
         self.table = self.cluster.table("acme", table.name)
         await asyncio.gather(*(self.table.upsert(key, {"a_text": key}) for key in KEYS))
 
-    async def test_the_position_has_the_writes_of_all_tasks(self) -> None:
+    async def test_consistency_token_covers_writes_of_all_tasks(self) -> None:
         self.assertEqual(changes_after(self.cluster.seen), [])
 
-    async def test_a_feed_has_the_changes_from_its_call_on(self) -> None:
+    async def test_feed_starts_when_follow_is_called(self) -> None:
         changes = self.table.follow()
         await self.table.upsert("before-the-loop", {"a_int": 1})
         self.assertEqual((await asyncio.wait_for(anext(changes), WITHIN_SECONDS)).key, "before-the-loop")
 
-    async def test_the_response_to_a_cancelled_request_reaches_no_other(self) -> None:
+    async def test_cancelled_request_does_not_leak_response(self) -> None:
         for turns, key in enumerate(KEYS):
             abandoned = asyncio.gather(self.table.get("none"), anext(self.table.follow()))
             for _ in range(turns):
@@ -233,7 +233,7 @@ class Tasks(unittest.IsolatedAsyncioTestCase):
             record = await self.table.get(key)
             self.assertEqual(record and record.key, key)
 
-    async def test_a_forked_worker_leaves_the_event_loop_of_its_parent_alone(self) -> None:
+    async def test_fork_does_not_disturb_parent_event_loop(self) -> None:
         worker = multiprocessing.get_context("fork").Process(target=lambda: asyncio.run(self.table.count()))
         worker.start()
         await asyncio.to_thread(worker.join)

@@ -34,7 +34,7 @@ def listing(epoch: int, names: str, region: str = "e") -> NodeList:
 class Order(unittest.TestCase):
     """The order alone."""
 
-    def test_the_nodes_follow_the_cluster_and_a_balancer_stays(self) -> None:
+    def test_node_list_follows_topology_and_retains_balancer(self) -> None:
         nodes = Nodes.of([["https://balancer", "https://e1/"]])
         for epoch, names, order in [
             (2, "e1 e2 u1", "balancer e1 e2 u1"),
@@ -49,7 +49,7 @@ class Order(unittest.TestCase):
             nodes.learn(0, listing(epoch, names))
             self.assertEqual(" ".join(url.removeprefix("https://") for _, url in nodes.walk()), order, epoch)
 
-    def test_a_known_leader_is_preferred_until_it_fails(self) -> None:
+    def test_known_leader_is_preferred_until_it_fails(self) -> None:
         nodes = Nodes.of([["a", "b"]])
         for leader, asked, first in [("stranger", [], "a"), ("b", [], "b"), ("b", ["b"], "a"), ("b", [], "a")]:
             nodes.prefer(0, "a", leader, asked)
@@ -85,12 +85,12 @@ class Requests(unittest.TestCase):
         cluster.request("PUT", RECORD)
         return " ".join(self.asked)
 
-    def test_the_list_is_asked_for_once_in_an_epoch_and_a_copy_has_it(self) -> None:
+    def test_node_list_is_fetched_once_per_epoch(self) -> None:
         self.assertEqual([self.write(self.cluster), self.write(self.cluster)], ["e1 e1?", "e1"])
         self.refusals["e1"] = (503, "no-quorum")
         self.assertEqual(self.write(self.cluster.copy()), "e1 e2")
 
-    def test_the_nodes_of_a_cluster_that_was_restored_to_a_lower_epoch_are_learnt(self) -> None:
+    def test_nodes_are_discovered_after_restore_lowers_epoch(self) -> None:
         self.epoch, self.names = 9, "e1"
         self.write(self.cluster)
         self.epoch, self.names = 2, "e1 e3"
@@ -98,11 +98,11 @@ class Requests(unittest.TestCase):
         self.refusals["e1"] = (503, "no-quorum")
         self.assertEqual(self.write(self.cluster), "e1 e3")
 
-    def test_a_copy_begins_with_the_node_that_another_has_found(self) -> None:
+    def test_client_copies_share_working_node(self) -> None:
         self.names, self.refusals["e1"] = "e1 u1", (503, "no-quorum")
         self.assertEqual([self.write(self.cluster.copy()), self.write(self.cluster.copy())], ["e1 e1? u1", "u1"])
 
-    def test_a_client_trusts_the_authorities_that_its_copy_has_learnt(self) -> None:
+    def test_client_copies_share_discovered_authorities(self) -> None:
         named = {**listing(1, "e1"), "authorities": ["next"]}
         with mock.patch("holdfast.connections.Pool.trust") as trust:
             self.enterContext(mock.patch(f"{__name__}.listing", return_value=named))
@@ -111,19 +111,19 @@ class Requests(unittest.TestCase):
             self.assertEqual(self.write(self.cluster), "e1")
         trust.assert_called_with(("next",))
 
-    def test_a_request_follows_its_tenant_even_in_a_known_epoch(self) -> None:
+    def test_request_follows_moved_tenant_within_same_epoch(self) -> None:
         self.write(self.cluster)
         self.names, self.refusals["e1"] = "u1", (403, "forbidden")
         self.assertEqual([self.write(self.cluster), self.write(self.cluster)], ["e1 e1? u1", "u1"])
 
-    def test_other_refusals_are_not_repeated(self) -> None:
+    def test_unrelated_403_is_not_retried(self) -> None:
         for self.names, kind in [("e1 e2", "forbidden"), ("u1", "approval-required")]:
             self.refusals["e1"] = (403, kind)
             with self.assertRaisesRegex(holdfast.HoldfastError, kind):
                 self.write(holdfast.Cluster([["https://e1"]], token=self.cluster.token))
             self.assertEqual(self.asked, ["e1", "e1?"])
 
-    def test_a_write_that_may_be_done_stays_in_the_region_that_has_left(self) -> None:
+    def test_uncertain_write_is_retried_only_in_original_region(self) -> None:
         self.names, self.refusals = "u1", {"e1": (503, "timeout")}
         with self.assertRaises(holdfast.OutcomeUnknownError), mock.patch("time.sleep") as pause:
             # The second round ends the time.
@@ -131,11 +131,11 @@ class Requests(unittest.TestCase):
             self.write(self.cluster)
         self.assertEqual(self.asked, ["e1", "e1?", "u1!", "u1!", "e1"])
 
-    def test_a_write_that_has_replicated_is_settled_in_another_region(self) -> None:
+    def test_replicated_write_is_confirmed_in_another_region(self) -> None:
         self.names, self.refusals, self.is_replicated = "e1 u1", {"e1": (503, "timeout")}, True
         self.assertEqual(self.write(self.cluster), "e1 e1? u1! u1")
 
-    def test_the_environment_turns_discovery_off(self) -> None:
+    def test_environment_variable_disables_discovery(self) -> None:
         settings = {"HOLDFAST_API": "https://e1", "HOLDFAST_TOKEN": "secret", "HOLDFAST_DISCOVER": "no"}
         with mock.patch.dict(os.environ, settings, clear=True):
             self.assertEqual(self.write(holdfast.connect().copy()), "e1")
@@ -144,7 +144,7 @@ class Requests(unittest.TestCase):
 class Names(unittest.IsolatedAsyncioTestCase):
     """The look-up of host names."""
 
-    async def test_a_slow_look_up_does_not_count_against_the_connection(self) -> None:
+    async def test_dns_lookup_is_excluded_from_connect_timeout(self) -> None:
         async def look_up(*_: object, **__: object) -> list[tuple[tuple[str, int]]]:
             await asyncio.sleep(0.02)
             return [(("192.0.2.1", 1),), (("192.0.2.2", 1),)]

@@ -41,14 +41,14 @@ test("a misplaced condition, option or key throws, and nothing is written", asyn
   assert.deepEqual([await table.count(), (await table.get("x")).etag], [1, etag]);
 });
 
-test("an integer stands for a key, and a record for its etag", async () => {
+test("an integer is accepted as a key, and a record as an etag", async () => {
   await table.create(7, { a_int: 1 });
   const record = await table.get("7", { level: "local" });
   await table.update(7, { a_int: 2 }, record);
   await assert.rejects(table.delete(7, record), { kind: "precondition-failed" });
 });
 
-test("no integer is rounded", async () => {
+test("large integers are never rounded", async () => {
   const values = { a_text: `\\":${LARGE}`, a_int: LARGE, a_float: 2 ** 60, a_list: [-LARGE, 1], a_map: { set: LARGE } };
   const key = await table.insert(values);
   const body = new TextEncoder().encode(`{"set": {"a_list": [${-LARGE}, 1], "a_map": {"set": ${LARGE}}}}`).buffer;
@@ -62,7 +62,7 @@ test("no integer is rounded", async () => {
   await assert.rejects(table.export({ a_int: Number(LARGE) }).next(), /rounded/);
 });
 
-test("the position has the writes of all tasks, although the first response arrives last", async () => {
+test("the consistency token covers all writes when responses arrive out of order", async () => {
   let others;
   const delayed = async (url, request) => {
     const response = await fetch(url, request);
@@ -87,7 +87,7 @@ test("cancelled requests and abandoned iterators leave the client usable", async
   }
 });
 
-test("SQL takes parameters as values", async () => {
+test("SQL binds parameters as values", async () => {
   const values = { a_text: `' OR "key" = $2`, a_int: LARGE, a_time: new Date(86_400_000) };
   const key = await table.insert(values);
   const query = `SELECT key FROM ${name} WHERE a_text = $1 AND a_int = $2 AND a_time = $3 AND key = ANY($4)`;
@@ -97,7 +97,7 @@ test("SQL takes parameters as values", async () => {
   assert.deepEqual(await cluster.sql("acme", "SELECT $1 < $2 AS x", { parameters: [9n, 10n] }), [{ x: true }]);
 });
 
-test("a typed client reads what it wrote, from the call of follow on", async () => {
+test("typed values round-trip through every kind of read", async () => {
   const typed = connect({ timeoutMs: 60_000, typed: true });
   const calls = await typed.createTable("acme", { name: `${name}_typed`, fields, history_days: 1 });
   const changes = calls.follow(undefined, { images: true });
@@ -135,7 +135,7 @@ test("a typed client reads what it wrote, from the call of follow on", async () 
   await assert.rejects(calls.insert({ a_bytes: "Anna" }), /encode/);
 });
 
-test("a time in seconds is refused by a typed client, and another one warns once", async ({ mock }) => {
+test("a time in seconds throws in a typed client, and warns once in an untyped one", async ({ mock }) => {
   const [set, typed] = [{ a_time: 1_799_000_001 }, connect({ timeoutMs: 60_000, typed: true })];
   const warn = mock.method(console, "warn", () => {});
   for (const key of [await table.insert(set), await table.insert(set)])
@@ -146,7 +146,7 @@ test("a time in seconds is refused by a typed client, and another one warns once
   await table.insert({ a_int: set.a_time, a_time: set.a_time * 1000 });
 });
 
-test("a bulk write leaves out and reports what is refused", async () => {
+test("a bulk write skips and reports refused records", async () => {
   const many = await cluster.createTable("acme", { name: `${name}-many`, fields });
   const key = (at) => `k${String(at).padStart(3, "0")}`;
   const records = Array.from({ length: 250 }, (_, at) => [key(at), { a_int: at, a_text: "ä".repeat(at < 40 && 9000) }]);

@@ -18,7 +18,7 @@ function client(body = {}) {
   return { cluster, calls: cluster.table("acme", "calls"), sent };
 }
 
-test("an empty condition stops the write", async () => {
+test("an empty condition throws before sending", async () => {
   const { calls, sent } = client();
   for (const when of [{ if: "" }, { if: " " }, { if: {} }, { etag: "" }]) {
     await assert.rejects(calls.update("c", {}, when), /is empty/);
@@ -40,7 +40,7 @@ test("a value that JSON would lose throws at any depth", async () => {
   assert.deepEqual(sent, []);
 });
 
-test("other values and a condition are sent", async () => {
+test("valid values and a condition are sent", async () => {
   const { calls, sent } = client();
   const set = { at: new Date(0), big: 1n, raw: [Uint8Array.of(97), Buffer.from("a")], none: null, absent: undefined };
   await calls.update("c", set, { if: { state: "ringing" } });
@@ -48,13 +48,13 @@ test("other values and a condition are sent", async () => {
   assert.deepEqual(sent[0].body, { set: expected, if: 'state = "ringing"' });
 });
 
-test("a list in a filter means any of its values", async () => {
+test("a list in a filter becomes an IN clause", async () => {
   const { calls, sent } = client();
   await calls.count({ queue: ["sales", "b*", null], seconds: 1n });
   assert.equal(sent[0].query.get("filter"), String.raw`queue IN ("sales", "b\\*", null) AND seconds = 1`);
 });
 
-test("an unusable filter or list of keys throws", async () => {
+test("an invalid filter or list of keys throws", async () => {
   const { calls, sent } = client();
   for (const queue of [undefined, {}, [[1]], [undefined], NaN, new Date("x")]) {
     await assert.rejects(calls.count({ queue }), TypeError);
@@ -65,7 +65,7 @@ test("an unusable filter or list of keys throws", async () => {
   assert.deepEqual(sent, []);
 });
 
-test("the position never goes back", async () => {
+test("the consistency token never goes back", async () => {
   let step;
   const fetch = async () => new Response(null, { headers: { "holdfast-session": step.token } });
   const cluster = new Cluster({ regions: [["https://e1"]], fetch });
@@ -75,7 +75,7 @@ test("the position never goes back", async () => {
   }
 });
 
-test("a list of a lower epoch adds its nodes, and drops none", async () => {
+test("a node list of a lower epoch adds nodes and drops none", async () => {
   let epoch, names, running;
   const fetch = async (url) => {
     if (new URL(url).host !== running) throw new Error("connect refused");
@@ -89,7 +89,7 @@ test("a list of a lower epoch adds its nodes, and drops none", async () => {
   for (running of ["e1", "e3", "e2"]) await cluster.send("GET", "/v1/me");
 });
 
-test("columns of the same name throw", async () => {
+test("duplicate column names throw", async () => {
   const { cluster } = client({ columns: [{ name: "key" }, { name: "key" }], rows: [["a", "b"]], truncated: false });
   await assert.rejects(cluster.sql("acme", "SELECT a.key, b.key FROM a, b"), /"key".* AS/);
 });
@@ -100,7 +100,7 @@ test("a bigint in a list or map is sent as a text, unless the client is typed", 
   assert.deepEqual(sent[0].body.fields, { list: ["1", "9007199254740993"], map: { id: "2" } });
 });
 
-test("an unknown setting, and a time that no Date holds, get a warning", async ({ mock }) => {
+test("an unknown setting and a time outside the range of Date warn", async ({ mock }) => {
   const warn = mock.method(console, "warn", () => {});
   const fetch = async () => Response.json({ columns: [{ name: "at", kind: "time" }], rows: [[9e15]] });
   const cluster = new Cluster({ regions: [["https://e1"]], fetch, typed: true, timeout: 1 });
@@ -108,7 +108,7 @@ test("an unknown setting, and a time that no Date holds, get a warning", async (
   assert.match(warn.mock.calls.map((call) => call.arguments[0]).join(), /ignored: timeout,a Date cannot hold/);
 });
 
-test("a slow export reads ahead, and ends at the node of its first page", async ({ mock }) => {
+test("a slow export prefetches and stays on one node", async ({ mock }) => {
   const asked = [];
   let nowMs = 0;
   mock.method(performance, "now", () => nowMs);
@@ -129,7 +129,7 @@ test("a slow export reads ahead, and ends at the node of its first page", async 
   );
 });
 
-test("a quiet feed gives its position once the changes are handled", async () => {
+test("a feed reports its position after the changes are handled", async () => {
   const pages = Object.entries({ quiet: [], first: [{ id: "1" }], second: [{ id: "2" }] });
   const respond = ([at, changes]) => Response.json({ changes }, { headers: { "holdfast-session": at } });
   const calls = new Cluster({ regions: [["https://e1"]], fetch: async () => respond(pages.shift()) }).table("a", "b");
@@ -149,7 +149,7 @@ test("a change that other regions have not confirmed warns", async ({ mock }) =>
   assert.match(warn.mock.calls.map((call) => call.arguments[0]).join(), /lost with its region.*not hold yet in us/);
 });
 
-test("a query names its recipient", async () => {
+test("a query sends the recipient header", async () => {
   const { cluster, sent } = client({ columns: [], rows: [] });
   for (const recipient of ["billing", undefined]) {
     await cluster.sql("acme", "SELECT 1", { recipient });
@@ -157,7 +157,7 @@ test("a query names its recipient", async () => {
   }
 });
 
-test("a stale feed warns, and goes on", async ({ mock }) => {
+test("a stale feed warns and continues", async ({ mock }) => {
   const warn = mock.method(console, "warn", () => {});
   const { calls } = client({ changes: [{ id: "1", key: "c" }], stale: true });
   assert.equal((await calls.follow("Ag", { filter: "a = 1" }).next()).value.key, "c");

@@ -75,10 +75,10 @@ def framed(data, checksum):
 class BadUploads(unittest.TestCase):
     """The caller checks that only the name `good` has a version and files afterwards."""
 
-    def test_the_same_upload_without_a_mistake_is_stored(self):
+    def test_valid_upload_is_stored(self):
         self.assertEqual(upload(framed(BODY, crc32(BODY)), chunked(MIB), "good"), (200, None))
 
-    def test_a_wrong_checksum(self):
+    def test_mismatched_checksum_returns_400(self):
         wrong = [
             ("content-md5", base64.b64encode(bytes(16)).decode(), "BadDigest"),
             ("x-amz-checksum-crc32", crc32(b"other"), "BadDigest"),
@@ -89,17 +89,17 @@ class BadUploads(unittest.TestCase):
         self.assertEqual(upload(framed(BODY, crc32(b"other")), chunked(MIB)), (400, "BadDigest"))
         self.assertEqual(upload(framed(BODY, None), chunked(MIB)), (400, "MalformedTrailerError"))
 
-    def test_fewer_bytes_than_declared(self):
+    def test_short_body_returns_400(self):
         self.assertEqual(upload(framed(BODY, crc32(BODY)), chunked(MIB + 1)), (400, "IncompleteBody"))
 
-    def test_a_cut_and_a_stalled_upload(self):
+    def test_cut_and_stalled_uploads_fail(self):
         cut, stalled = begin(2 * MIB), begin(2 * MIB)
         cut.sendall(BODY)
         stalled.sendall(BODY)
         cut.close()
         self.assertEqual(outcome(stalled), (400, "RequestTimeout"))
 
-    def test_a_chunk_beyond_the_declared_size_is_refused_long_before_its_end(self):
+    def test_chunk_beyond_declared_size_is_refused_early(self):
         size = 1024 * MIB
         connection = begin(size + 100, chunked(17 * MIB))
         connection.sendall(b"%x\r\n" % size)

@@ -55,7 +55,7 @@ class Defaults(unittest.TestCase):
         self.assertEqual(response[0], status, response[1])
         self.assertIn(text, response[1])
 
-    def test_an_object_comes_back_whole_in_ranges_and_as_a_copy(self):
+    def test_object_round_trips_whole_ranged_and_copied(self):
         body, key = random.Random(1).randbytes(MIB + 70_001), "one/+41 44 555 ä%2F.wav"
         put = S3.put_object(Bucket=BUCKET, Key=key, Body=body, ContentType="audio/wav", Metadata={"subject": "c-9"})
         self.assertEqual(put["ETag"], f'"{hashlib.md5(body, usedforsecurity=False).hexdigest()}"')
@@ -72,7 +72,7 @@ class Defaults(unittest.TestCase):
         self.assertEqual((head["ContentType"], head["Metadata"]), ("audio/wav", {"subject": "c-9"}))
         self.assertEqual(read("one/copy"), body)
 
-    def test_subjects_follow_every_kind_of_copy(self):
+    def test_subjects_survive_simple_and_multipart_copies(self):
         S3.put_object(Bucket=BUCKET, Key="people/long", Body=bytes(9 * MIB), Metadata={"subject": "c-88"})
         source = {"Bucket": BUCKET, "Key": "people/long"}
         own = {"MetadataDirective": "REPLACE", "Metadata": {"subject": "c-1"}}
@@ -81,7 +81,7 @@ class Defaults(unittest.TestCase):
         for key in ["people/parts", "people/whole"]:
             self.assertEqual(S3.head_object(Bucket=BUCKET, Key=key)["Metadata"], {"subject": "c-1,c-88"})
 
-    def test_a_large_file_travels_in_parts(self):
+    def test_large_file_round_trips_as_multipart(self):
         body, back = random.Random(2).randbytes(17 * MIB), io.BytesIO()
         with tempfile.TemporaryDirectory() as folder:
             path = Path(folder, "long.wav")
@@ -93,7 +93,7 @@ class Defaults(unittest.TestCase):
         self.assertEqual(read("parts/long.wav", Range=f"bytes={8 * MIB - 2}-{8 * MIB + 1}"), body[8 * MIB - 2 :][:4])
         self.assertNotIn("Uploads", S3.list_multipart_uploads(Bucket=BUCKET))
 
-    def test_lists_have_every_name_once_and_in_order(self):
+    def test_listing_returns_each_key_once_in_order(self):
         keys = ["list/a b", "list/a+b", "list/b/1", "list/b/2", "list/c", "list/ü"]
         for key in reversed(keys):
             S3.put_object(Bucket=BUCKET, Key=key, Body=b"")
@@ -105,7 +105,7 @@ class Defaults(unittest.TestCase):
         S3.delete_objects(Bucket=BUCKET, Delete={"Objects": [{"Key": key} for key in keys]})
         self.assertEqual(S3.list_objects_v2(Bucket=BUCKET, Prefix="list/")["KeyCount"], 0)
 
-    def test_locks_keep_their_versions(self):
+    def test_object_locks_prevent_version_deletion(self):
         S3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
         one, until = {"Bucket": "locked", "Key": "call"}, dt.datetime.now(dt.UTC) + dt.timedelta(days=1)
         governed, compliant = (
@@ -126,7 +126,7 @@ class Defaults(unittest.TestCase):
         self.assertEqual([version["VersionId"] for version in left["Versions"]], [compliant])
         self.assertEqual([marker["IsLatest"] for marker in left["DeleteMarkers"]], [True])
 
-    def test_a_link_does_only_what_was_signed(self):
+    def test_presigned_url_allows_only_signed_request(self):
         key = "links/a"
         self.assertEqual(follow("PUT", link("put_object", key), b"sound")[0], 200)
         self.assertEqual(follow("GET", link("get_object", key, seconds=3_600)), (200, b"sound"))
