@@ -23,11 +23,7 @@ fuzz_target!(|text: &str| {
     let request =
         Question { tenants: Tenants::one("acme"), audit: Tenants::All.into(), span: Span::ALL, ask: sql, rows_max: 50 };
     let limits = Limits { memory_bytes: 16 << 20, time: Duration::from_secs(2) };
-    let result = search::run(
-        ARCHIVE.snapshot(&request.tenants, request.span),
-        &request,
-        limits,
-        &Arc::new(Progress::default()),
-    );
+    let result =
+        search::run(ARCHIVE.snapshot(&request.tenants, request.span), &request, limits, &Arc::new(Progress::default()));
     assert!(!format!("{result:?}").contains(SECRET) || text.contains(SECRET), "another tenant's event leaked");
 });

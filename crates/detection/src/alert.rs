@@ -120,7 +120,7 @@ impl Alert {
             hash.part(id.as_bytes());
         }
         Self {
-            id: AlertId::of(hash),
+            id: AlertId::from_hasher(hash),
             tenant,
             rule,
             severity,

@@ -68,5 +68,5 @@ pub(crate) fn text_of(event: &impl Matched, name: &str) -> Option<String> {
     let mut hash = Digest::new("holdfast long text 1");
     hash.part(text.as_bytes());
     let begin = &text[..text.floor_char_boundary(TEXT_BYTES_MAX / 2)];
-    Some(format!("{begin}\u{2026}{}", EventId::of(hash)))
+    Some(format!("{begin}\u{2026}{}", EventId::from_hasher(hash)))
 }

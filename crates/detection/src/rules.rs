@@ -411,7 +411,7 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
             }
         }
     }
-    header.reference.semantic_hash = SemanticHash::of(hash);
+    header.reference.semantic_hash = SemanticHash::from_hasher(hash);
     let alerts = true;
     let feeds_others = false;
     Ok(CorrelationPlan {

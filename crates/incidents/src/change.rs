@@ -240,7 +240,7 @@ impl Change {
         let mut hash = Digest::new("holdfast incident change 1");
         let json = serde_json::to_vec(self).expect("change has only string keys and finite numbers");
         hash.part(&json);
-        ChangeId::of(hash)
+        ChangeId::from_hasher(hash)
     }
     /// Records the commit time. If the change's clock was more than [`AHEAD_MS_MAX`] ahead of it, the commit time is
     /// used instead, so that nobody can date an alarm into the future or make all later changes sort before this one.

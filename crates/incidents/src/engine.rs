@@ -384,5 +384,5 @@ fn replaced(incident: &Incident, kind: &ChangeKind) -> Option<String> {
 fn incident_id_for(alert: AlertId) -> IncidentId {
     let mut hash = Digest::new("holdfast incident 1");
     hash.part(alert.as_bytes());
-    IncidentId::of(hash)
+    IncidentId::from_hasher(hash)
 }

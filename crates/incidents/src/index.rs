@@ -102,7 +102,7 @@ impl IncidentIndex {
         let mut hash = Digest::new("holdfast incident version 1");
         self.get(id)?.add_to(&mut hash);
         self.survivor(id)?.add_to(&mut hash);
-        Some(VersionId::of(hash))
+        Some(VersionId::from_hasher(hash))
     }
     /// Returns the incident that contains an alert.
     pub fn home(&self, alert: AlertId) -> Option<IncidentId> {

@@ -71,7 +71,7 @@ impl Mute {
             Subject::Rule(rule) => hash.part(b"rule").part(rule.as_bytes()),
         };
         hash.part(self.tenant.as_deref().unwrap_or_default().as_bytes());
-        MuteId::of(hash)
+        MuteId::from_hasher(hash)
     }
 
     /// Checks the end, the reason and the rule's id.

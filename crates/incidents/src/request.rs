@@ -58,7 +58,7 @@ impl IncidentCommand {
                 for alert in &alerts {
                     hash.part(alert.as_bytes());
                 }
-                ChangeKind::Split { alerts, into: IncidentId::of(hash) }
+                ChangeKind::Split { alerts, into: IncidentId::from_hasher(hash) }
             }
             Self::Undo { change } => ChangeKind::Undone { change },
             Self::Suppress { until_ms } => ChangeKind::Suppressed { until_ms },

@@ -141,7 +141,7 @@ impl Inspection {
 ///
 /// Digits may be grouped by single spaces or hyphens. A card number consists of whole groups, begins with a digit that
 /// issuers use, and has a valid check digit.
-pub fn card_length(bytes: &[u8]) -> Option<usize> {
+fn card_length(bytes: &[u8]) -> Option<usize> {
     if !(b'2'..=b'6').contains(bytes.first()?) {
         return None;
     }
@@ -185,9 +185,9 @@ pub fn luhn(digits: &[u8]) -> bool {
     sum.is_multiple_of(10)
 }
 
-/// Like [`card_length`], but below 16 digits only for American Express and Diners Club. Otherwise one telephone number
-/// or IMEI in ten would be masked.
-fn issued_card_length(bytes: &[u8]) -> Option<usize> {
+/// Returns the length of the card number at the beginning. Below 16 digits, only American Express and Diners Club
+/// count. Otherwise one telephone number or IMEI in ten would be masked.
+pub fn issued_card_length(bytes: &[u8]) -> Option<usize> {
     let length = card_length(bytes)?;
     let digits = bytes[..length].iter().filter(|byte| byte.is_ascii_digit()).count();
     matches!((digits, bytes[0], bytes[1]), (16.., _, _) | (15, b'3', b'4' | b'7') | (14, b'3', b'0' | b'6' | b'8'))

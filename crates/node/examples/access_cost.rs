@@ -89,7 +89,7 @@ async fn main() -> Result<()> {
 /// Creates a strict tenant whose policy has attestations and separations, and returns a caller who is in two of its
 /// groups. All its people are copies of `template`.
 async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
-    let draft = || AuditDraft::new(audit::Action::AccessConcept);
+    let draft = || AuditDraft::new(audit::Action::AccessPolicy);
     let name = "acme".to_owned();
     let allowed_regions = vec![node.region.id];
     let create = ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: draft() };

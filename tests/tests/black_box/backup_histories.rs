@@ -232,7 +232,10 @@ async fn misdated_and_forked_chains_of_earlier_releases_are_found() {
             json.replace(part["state"]["audit_root"].as_str().unwrap(), &"0".repeat(64))
         })
     });
-    fails(&holdfast(&["backups", "verify", "--config", &config, "--identity", &key]), "not the one that was backed up");
+    fails(
+        &holdfast(&["backups", "verify", "--config", &config, "--identity", &key]),
+        "differs from the one that was backed up",
+    );
     until("the time of the last backup has come", async || (now().await > last_moment(&site)).then_some(())).await;
     site.bed.restart("eu-1").await;
     back_up(&site.bed, &site.admin);

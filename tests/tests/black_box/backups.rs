@@ -272,7 +272,7 @@ async fn a_restored_table_takes_the_living_one_s_place_with_its_rules_and_withou
     owner.post(&format!("{CONTACTS}/restore"), json!({})).await.is(200);
     back_up(&bed, &admin);
     for dry_run in [&["--dry-run"][..], &[]] {
-        fails(&restore(dry_run), "holds another moment");
+        fails(&restore(dry_run), "is from another time");
     }
     erase("contacts", "late").await;
     owner.get(&format!("{CONTACTS}-restored/records/late")).await.is(404);

@@ -140,7 +140,7 @@ fn rules_that_are_refused_or_not_tested_fail_their_tests_and_correlations_are_ex
     write("bad.yml", "title: A\nlogsource: {}\ndetection:\n  one: {a|expand: '%home%'}\n  condition: not one\n");
     let output = holdfast(&["rules", "test", &rules]);
     assert!(
-        !output.status.success() && said(&output).contains("bad.yml:4: nothing is given for the placeholder %home%"),
+        !output.status.success() && said(&output).contains("bad.yml:4: placeholder %home% has no values"),
         "{}",
         said(&output)
     );

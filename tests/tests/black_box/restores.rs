@@ -215,7 +215,7 @@ async fn a_restore_that_is_cut_off_goes_on_and_regions_of_different_moments_do_n
     let needed = files(Path::new(&bed.path("backups"))).into_iter().find(is_needed).unwrap();
     fs::rename(&needed, bed.path("aside")).unwrap();
     for more in [&["--at", &at, "--dry-run"][..], &["--at", &at]] {
-        fails(&restore(&bed, "eu-1", more), "the last moment before this damage");
+        fails(&restore(&bed, "eu-1", more), "the last point in time before this damage");
     }
     fails(&holdfast(&["start", "--config", &bed.config("eu-1"), "--first"]), "a restore into this folder");
     fs::rename(bed.path("aside"), needed).unwrap();

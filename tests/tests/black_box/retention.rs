@@ -120,7 +120,7 @@ async fn a_region_that_was_away_too_long_gets_a_snapshot() {
     let in_gap = model::Value::Time(after_gap["moment_ms"].as_i64().unwrap() - 1).to_text_json();
     destroy(&mut bed, "us-1");
     let options = ["--at", in_gap.as_str().unwrap(), "--accept-gap"];
-    fails(&restore(&bed, "us-1", &options[..2]), "choose a moment up to");
+    fails(&restore(&bed, "us-1", &options[..2]), "choose a time up to");
     assert!(done(&restore(&bed, "us-1", &options)).contains("have a gap"));
     bed.assert_no_panic();
 }

@@ -69,12 +69,7 @@ async fn a_trial_is_filled_and_leaves_nothing() {
     for (who, may) in [(agent, [0].as_slice()), (&client, &[0, 2]), (auditor, &[2]), (&analyst, &[3])] {
         for (at, path) in paths.iter().enumerate() {
             let answer = who.get(path).await;
-            assert_eq!(
-                answer.status.is_success(),
-                may.contains(&at),
-                "{path} with access to {may:?}: {}",
-                answer.text
-            );
+            assert_eq!(answer.status.is_success(), may.contains(&at), "{path} with access to {may:?}: {}", answer.text);
         }
     }
     assert_eq!(analyst.get("/v1/settings").await.is(200).json()["version"], 1, "exceptions can be saved");

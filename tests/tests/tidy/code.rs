@@ -185,7 +185,7 @@ fn editions(tree: &Tree) -> Vec<String> {
     let is_allowed =
         |path: &str| ["/compat.rs", "machine/src/log/entry.rs", "raft/clocks.rs"].iter().any(|end| path.ends_with(end));
     let names = |text: &str| {
-        let mut rests = text.split("Edition::").skip(1).map(str::as_bytes);
+        let mut rests = text.split("FeatureVersion::").skip(1).map(str::as_bytes);
         rests.any(
             |rest| matches!(rest, [first, second, ..] if first.is_ascii_uppercase() && second.is_ascii_lowercase()),
         )
@@ -203,7 +203,7 @@ fn switches(tree: &Tree) -> Vec<String> {
         let item = text.split_once(start).and_then(|(_, rest)| rest.split_once("\n}")).unwrap_or_default().0;
         item.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("//")).collect::<Vec<_>>()
     };
-    let editions = code("pub enum Edition {");
+    let editions = code("pub enum FeatureVersion {");
     let [.., previous, newest] = editions[..] else { return vec![format!("{path}: lists no feature versions")] };
     let has = |line: &str, edition: &str| line.ends_with(&edition.replace(',', ";"));
     let old = code("pub mod since {").into_iter().filter(|line| line.contains("const ") && !has(line, newest));
@@ -217,15 +217,15 @@ fn switches(tree: &Tree) -> Vec<String> {
 #[test]
 fn switches_last_for_one_release() {
     clean(&switches(&Tree::repository()));
-    let compat = "pub enum Edition {\nOld,\nLast,\nNew,\n}\npub mod since {\nconst A: Edition = Last;\n\
-                  const B: Edition = New;\n}\nconst OLDEST_PEER: Self = Self::Old;";
+    let compat = "pub enum FeatureVersion {\nOld,\nLast,\nNew,\n}\npub mod since {\nconst A: FeatureVersion = Last;\n\
+                  const B: FeatureVersion = New;\n}\nconst OLDEST_PEER: Self = Self::Old;";
     finds(switches, &[("crates/machine/src/compat.rs", compat)], &["const A", "OLDEST_PEER"]);
 }
 
 #[test]
 fn editions_are_named_in_one_place() {
     clean(&editions(&Tree::repository()));
-    finds(editions, &[("crates/store/src/a.rs", "edition >= Edition::Third")], &["a.rs"]);
+    finds(editions, &[("crates/store/src/a.rs", "version >= FeatureVersion::Third")], &["a.rs"]);
 }
 
 #[test]

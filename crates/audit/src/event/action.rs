@@ -166,15 +166,15 @@ actions! {
     /// An administrator's credentials were replaced by somebody with access to a node's machine.
     UserRecover = "user.recover",
     /// A service account was created.
-    ProgramCreate = "program.create",
+    ServiceAccountCreate = "program.create",
     /// The owner, roles, networks or expiry of a service account were changed, or it was disabled or enabled.
-    ProgramUpdate = "program.update",
+    ServiceAccountUpdate = "program.update",
     /// A service account got a new secret.
-    ProgramSecret = "program.secret",
+    ServiceAccountSecret = "program.secret",
     /// The secret of a service account expires soon.
-    ProgramExpiring = "program.expiring",
+    ServiceAccountExpiring = "program.expiring",
     /// The owner of a service account has left or is disabled: it needs a new owner and a new secret.
-    ProgramOrphaned = "program.orphaned",
+    ServiceAccountOrphaned = "program.orphaned",
     /// An account fetched the access key for S3 of its session or secret.
     CredentialsCreate = "credentials.create",
     /// Somebody asked for access.
@@ -202,7 +202,7 @@ actions! {
     /// A grant was used for the first time within a day.
     AccessUse = "access.use",
     /// Somebody was notified that an access request or grant needs their action.
-    AccessNotice = "access.notice",
+    AccessNotification = "access.notice",
     /// Requests and grants that had ended long ago were purged. The values list their numbers.
     AccessPurge = "access.purge",
     /// Somebody reviewed a log.
@@ -210,7 +210,7 @@ actions! {
     /// A review of access or of a log is overdue.
     AccessOverdue = "access.overdue",
     /// The access policy of a tenant was replaced.
-    AccessConcept = "access.concept",
+    AccessPolicy = "access.concept",
     /// The superior or other profile data of a person was changed.
     AccessPerson = "access.person",
     /// One person did something that strict mode refuses, or that needs a second person there. The fields name its
@@ -343,15 +343,15 @@ actions! {
     /// The burst that an alert reported goes on.
     AlertExtended = "alert.extended",
     /// A match record was sent to the node that evaluates correlations across regions.
-    TupleSent = "tuple.sent",
+    MatchRecordSent = "tuple.sent",
     /// The stored state of detection could not be read and was discarded.
     DetectionStateLost = "detection.state_lost",
     /// A sink rejected a notification permanently.
-    NoticeRefused = "notice.refused",
+    NotificationRefused = "notice.refused",
     /// A sink rejected a page.
-    CallRefused = "call.refused",
+    PageRefused = "call.refused",
     /// A rejected notification was sent again or dropped.
-    NoticeUpdate = "notice.update",
+    NotificationUpdate = "notice.update",
     /// External events were accepted.
     Ingest = "ingest",
     /// Dead letters were dropped.
@@ -397,7 +397,7 @@ actions! {
     /// A rule was disabled.
     RuleDisable = "rule.disable",
     /// A rule was promoted to active before its shadow phase had ended.
-    RuleCharge = "rule.charge",
+    RulePromote = "rule.charge",
     /// Another region has sent nothing for too long.
     ReplicationSilence = "replication.silence",
     /// A write was refused, because too much of its tenant's changes has not left the region.

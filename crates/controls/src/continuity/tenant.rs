@@ -102,7 +102,7 @@ impl Continuity {
         let secret = service.rotate(&account.login, now_ms, &*self.node.world.entropy);
         let version = self.node.control().profile(account.id).version + 1;
         let profile = Profile { program: Some(service), reviewed_ms: Some(now_ms), version, ..Profile::default() };
-        let draft = self.own_draft(who, audit::Action::ProgramSecret, format!("programs/{}", account.login));
+        let draft = self.own_draft(who, audit::Action::ServiceAccountSecret, format!("programs/{}", account.login));
         self.keep_drill_account(account, profile, draft).await?;
         Ok((secret, expires_ms))
     }

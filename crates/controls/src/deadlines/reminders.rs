@@ -79,7 +79,7 @@ pub fn drafts(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
         match &one.report {
             Some(Report::Secret(resource)) if is_ahead && days < SECRET_DAYS => {
                 drafts.push(draft(
-                    audit::Action::ProgramExpiring,
+                    audit::Action::ServiceAccountExpiring,
                     one.tenant,
                     resource,
                     format!("the secret ends in {days} days"),
@@ -88,7 +88,7 @@ pub fn drafts(control: &Control, node: NodeId, now_ms: u64) -> Vec<AuditDraft> {
             }
             Some(Report::Orphan(resource)) => {
                 let why = "it needs a new owner or a new secret".into();
-                drafts.push(draft(audit::Action::ProgramOrphaned, one.tenant, resource, why));
+                drafts.push(draft(audit::Action::ServiceAccountOrphaned, one.tenant, resource, why));
             }
             Some(Report::Review { resource, .. }) if is_urgent => {
                 drafts.push(draft(

@@ -253,7 +253,7 @@ impl Fixture<'_> {
         }
         concept.version += 1;
         let command = |draft| ControlCommand::SetConcept { tenant: tenant.id, concept, draft };
-        Some(self.mend(Action::AccessConcept, "access/concept".into(), command))
+        Some(self.mend(Action::AccessPolicy, "access/concept".into(), command))
     }
 
     /// Returns the fixture's own requests for an actor, oldest first.

@@ -228,7 +228,9 @@ impl Observed {
 fn kept(place: Place, period: &Period) -> ProcessingActivity {
     ProcessingActivity {
         operation: format!("keep:{}", place.name()),
-        retention: period.kept_ms.map_or_else(|| place.duties().retention.text().replace('`', ""), duration::format),
+        retention: period
+            .kept_ms
+            .map_or_else(|| place.obligations().retention.text().replace('`', ""), duration::format),
         differences: Vec::from_iter(period.is_exceeded().then(|| "kept longer than agreed".to_owned())),
         ..ProcessingActivity::default()
     }

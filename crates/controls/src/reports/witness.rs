@@ -127,7 +127,8 @@ async fn decide(node: &Node, region: &Region, request: &Request, checkpoint: &Ch
         }
         return Ok(Response::Refused(why));
     }
-    let note = Note::parse(&request.checkpoint).map_err(|error| internal("cannot parse verified checkpoint", &error))?;
+    let note =
+        Note::parse(&request.checkpoint).map_err(|error| internal("cannot parse verified checkpoint", &error))?;
     let note = cosign(note, &own_key(node)?, &node.audit_signer(), node.world.clock.wall_ms() / SECOND_MS).to_string();
     let history = request.history;
     let size = checkpoint.size;

@@ -332,7 +332,7 @@ pub(crate) fn names(rule: &RuleReference) -> [Name; 2] {
     ["holdfast correlation state 1", "holdfast correlation bursts 1"].map(|domain| {
         let mut hash = Digest::new(domain);
         hash.part(rule.id.as_bytes()).part(rule.semantic_hash.as_bytes());
-        *EventId::of(hash).as_bytes()
+        *EventId::from_hasher(hash).as_bytes()
     })
 }
 
@@ -341,7 +341,7 @@ fn name_of(group: &GroupKey) -> Name {
     for part in group {
         hash.part(part.as_bytes());
     }
-    *EventId::of(hash).as_bytes()
+    *EventId::from_hasher(hash).as_bytes()
 }
 
 /// The decoded rows of one key: its own, its entries and its bursts.

@@ -83,7 +83,7 @@ pub fn coverage_degraded(tenant: Arc<str>, now_ms: u64, subject: &str, text: Str
     let mut hash = Digest::new("holdfast coverage degraded 1");
     hash.part(subject.as_bytes()).part(&now_ms.to_le_bytes());
     let event = EventSummary {
-        id: EventId::of(hash),
+        id: EventId::from_hasher(hash),
         time_ms: now_ms,
         class_uid: 0,
         activity_id: 0,
@@ -94,7 +94,7 @@ pub fn coverage_degraded(tenant: Arc<str>, now_ms: u64, subject: &str, text: Str
     let reference = RuleReference {
         id: COVERAGE_DEGRADED.into(),
         title: "Coverage degraded: the detector forgot state".into(),
-        semantic_hash: SemanticHash::of(Digest::new(COVERAGE_DEGRADED)),
+        semantic_hash: SemanticHash::from_hasher(Digest::new(COVERAGE_DEGRADED)),
         tags: Vec::new(),
     };
     let key = BTreeMap::from([("rule".to_owned(), subject.to_owned())]);

@@ -74,7 +74,7 @@ impl Quotas {
 fn name((hour, tenant, rule): &Key) -> [u8; 16] {
     let mut hash = Digest::new("holdfast detector quota 1");
     hash.part(&hour.to_le_bytes()).part(tenant.as_bytes()).part(rule.as_bytes());
-    *EventId::of(hash).as_bytes()
+    *EventId::from_hasher(hash).as_bytes()
 }
 
 /// Returns the only alert about a rule's quota in an hour. It is the same whichever event exceeded the quota.
@@ -91,7 +91,7 @@ fn quota_alert(alerts_max: u32, alert: &Alert) -> Alert {
     let rule = RuleReference {
         id: QUOTA_RULE.into(),
         title: "Tenant's alert quota exceeded".into(),
-        semantic_hash: SemanticHash::of(Digest::new(QUOTA_RULE)),
+        semantic_hash: SemanticHash::from_hasher(Digest::new(QUOTA_RULE)),
         tags: Vec::new(),
     };
     let key = BTreeMap::from([("rule".to_owned(), alert.rule.id.to_string()), ("hour".to_owned(), hour.to_string())]);

@@ -402,7 +402,7 @@ fn identity(event: &impl Matched) -> Option<EventId> {
         Some(uid) => {
             let mut hash = Digest::new("holdfast event by its source 1");
             hash.part(uid.as_bytes());
-            Some(EventId::of(hash))
+            Some(EventId::from_hasher(hash))
         }
         None if event.head().sequence.is_none() => Some(event.head().id),
         None => None,

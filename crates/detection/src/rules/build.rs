@@ -89,7 +89,7 @@ impl Builder {
             plan.feeds.iter_mut().for_each(|feed| feed.group_fields.insert(0, vec![TENANT_FIELD.to_owned()]));
             let mut hash = Digest::new("holdfast sigma correlation for tenants 1");
             hash.part(plan.header.reference.semantic_hash.as_bytes()).part(owner.as_bytes());
-            plan.header.reference.semantic_hash = SemanticHash::of(hash);
+            plan.header.reference.semantic_hash = SemanticHash::from_hasher(hash);
         }
     }
 

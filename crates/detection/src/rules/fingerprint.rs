@@ -33,7 +33,7 @@ impl RuleSet {
                 hash.part(rule.as_bytes());
             });
         }
-        SemanticHash::of(hash)
+        SemanticHash::from_hasher(hash)
     }
 
     /// Returns the rules and correlations that are new or have another semantic hash than in `other`, with all rules
@@ -77,7 +77,7 @@ pub(super) fn fingerprint(mut rules: Vec<(&str, SemanticHash)>) -> SemanticHash 
     for (id, meaning) in rules {
         hash.part(id.as_bytes()).part(meaning.as_bytes());
     }
-    SemanticHash::of(hash)
+    SemanticHash::from_hasher(hash)
 }
 
 /// Adds the properties of a rule, without its description and its position in the file.

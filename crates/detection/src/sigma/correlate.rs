@@ -52,7 +52,7 @@ pub(super) fn correlation(file: &Arc<str>, line: u32, root: &Mapping, value: &Va
     let generate = flag(root, "generate")? || flag(body, "generate")?;
     let mut hash = Digest::new("holdfast sigma correlation 1");
     hash.part(canonical(Some(value)).as_bytes());
-    let header = header(file, line, root, SemanticHash::of(hash))?;
+    let header = header(file, line, root, SemanticHash::from_hasher(hash))?;
     Ok(Correlation { header, kind, rules, group_by: list("group-by")?, aliases, defaults, timespan_ms, generate })
 }
 

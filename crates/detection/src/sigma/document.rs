@@ -134,7 +134,7 @@ fn rule(file: &Arc<str>, line: u32, root: &Mapping, ctx: &mut ParseContext<'_>) 
         extras.push(Extra { kind: ExtraKind::Pipeline, selection });
     }
     ctx.effect.add_to_hash(&mut hash);
-    let header = header(file, line, root, SemanticHash::of(hash))?;
+    let header = header(file, line, root, SemanticHash::from_hasher(hash))?;
     let no_extras = Vec::new();
     let carries = None;
     let mut rule =
@@ -164,6 +164,6 @@ fn filter(
     };
     let mut hash = Digest::new("holdfast sigma filter 1");
     hash.part(canonical(Some(body)).as_bytes());
-    let header = header(file, line, root, SemanticHash::of(hash))?;
+    let header = header(file, line, root, SemanticHash::from_hasher(hash))?;
     Ok(Filter { header, source, target, body: Arc::new(Body { fields: filter.clone(), text: text.to_owned() }) })
 }

@@ -20,7 +20,7 @@ impl Effect {
         for part in parts {
             hash.part(part.as_bytes());
         }
-        self.0.insert(SemanticHash::of(hash));
+        self.0.insert(SemanticHash::from_hasher(hash));
     }
 
     /// Records an added condition.

@@ -85,7 +85,7 @@ impl Rule {
         let mut hash = Digest::new("holdfast sigma rule filtered 1");
         hash.part(self.header.reference.semantic_hash.as_bytes());
         hash.part(filter.header.reference.semantic_hash.as_bytes());
-        self.header.reference.semantic_hash = SemanticHash::of(hash);
+        self.header.reference.semantic_hash = SemanticHash::from_hasher(hash);
     }
 
     /// Returns the number of filters that narrow it.

@@ -64,7 +64,7 @@ pub async fn store(node: &Node, sinks: &[Arc<dyn Sink>], all: Vec<Notification>)
         }
         let sent = Notification { to: node.email_addresses(&notice.to), ..notice.clone() };
         if sinks.iter().any(|sink| sink.wants(&sent)) {
-            let draft = draft(node, audit::Action::AccessNotice, notice.key.clone());
+            let draft = draft(node, audit::Action::AccessNotification, notice.key.clone());
             let draft = AuditDraft { tenant: Some(notice.tenant.clone()), user: None, ..draft };
             node.keep_json(platform::NOTICES, notice.key.clone(), Condition::BeAbsent, &notice, draft).await?;
         }

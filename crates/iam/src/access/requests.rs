@@ -46,7 +46,7 @@ impl Workflow {
         if policy.version < self.node.control().access.concept(who.session.tenant()).version {
             return Err(outdated());
         }
-        let draft = self.node.draft(who, audit::Action::AccessConcept);
+        let draft = self.node.draft(who, audit::Action::AccessPolicy);
         let draft = described(draft, "access/concept".into(), &serde_json::json!(policy));
         let command = ControlCommand::SetConcept { tenant: who.session.tenant(), concept: compiled, draft };
         match self.node.submit(&command).await? {

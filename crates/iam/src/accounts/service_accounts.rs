@@ -63,7 +63,7 @@ impl Accounts {
         check_separation(&self.node, &account)?;
         let values = serde_json::json!({"owner": owner, "tenant": request.tenant, "grants": request.grants,
             "expires_ms": program.expires_ms, "networks": request.networks});
-        let draft = described(self.node.draft(who, audit::Action::ProgramCreate), resource, &values);
+        let draft = described(self.node.draft(who, audit::Action::ServiceAccountCreate), resource, &values);
         let profile = Profile { program: Some(program), ..Profile::default() };
         self.node.command(&ControlCommand::KeepUser { account, profile, draft }, "user or program").await?;
         self.secret_view(&request.name, secret)
@@ -136,7 +136,7 @@ impl Accounts {
         account.disabled = changes.disabled.unwrap_or(account.disabled);
         // The epoch is the account's version. Changes of the profile alone leave it as it is.
         account.epoch += u32::from(account != **known);
-        let draft = described(self.node.draft(who, audit::Action::ProgramUpdate), resource, &values);
+        let draft = described(self.node.draft(who, audit::Action::ServiceAccountUpdate), resource, &values);
         self.store_service_account(account, profile, draft).await?;
         let control = self.node.control();
         let changed = control.user(name).and_then(|account| self.service_account_view(&control, account));
@@ -180,7 +180,8 @@ impl Accounts {
                 "the service account's owner is disabled or has left: change the owner first",
             ));
         }
-        let draft = AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::ProgramSecret) };
+        let draft =
+            AuditDraft { resource: Some(resource), ..self.node.draft(who, audit::Action::ServiceAccountSecret) };
         let draft = AuditDraft { fields: Vec::from_iter(revokes.then(|| "revoke".to_owned())), ..draft };
         self.next_secret(name, revokes, draft).await
     }

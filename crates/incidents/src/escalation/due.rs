@@ -184,5 +184,5 @@ fn id_of(state: &State, slot: &Slot<'_>, target: &str, channel: &Channel) -> Not
     };
     hash.part(&slot.round.to_le_bytes()).part(&slot.step.to_le_bytes()).part(target.as_bytes());
     hash.part(channel.kind().as_bytes());
-    NotificationId::of(hash)
+    NotificationId::from_hasher(hash)
 }

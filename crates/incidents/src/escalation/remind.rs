@@ -113,5 +113,5 @@ fn id_of(incident: IncidentId, clock: &Clock, mark: Mark, target: &str, channel:
     let mut hash = Digest::new("holdfast reminder 1");
     hash.part(incident.as_bytes()).part(kind).part(clock.subject.as_bytes()).part(&clock.due_ms.to_le_bytes());
     hash.part(&mark.quarters().to_le_bytes()).part(target.as_bytes()).part(channel.kind().as_bytes());
-    NotificationId::of(hash)
+    NotificationId::from_hasher(hash)
 }

@@ -134,7 +134,7 @@ impl TicketChange {
     pub fn key(&self, ticket: TicketId) -> String {
         let mut hash = Digest::new("holdfast ticket change 1");
         hash.part(&serde_json::to_vec(self).expect("change has only string keys and finite numbers"));
-        format!("{ticket}/{:016x}-{:05}-{}", self.hlc.bits(), self.region.get(), TicketId::of(hash))
+        format!("{ticket}/{:016x}-{:05}-{}", self.hlc.bits(), self.region.get(), TicketId::from_hasher(hash))
     }
 }
 
@@ -207,7 +207,7 @@ pub struct Ticket {
 pub fn ticket_id(incident: IncidentId, queue: &str) -> TicketId {
     let mut hash = Digest::new("holdfast ticket 1");
     hash.part(incident.as_bytes()).part(queue.as_bytes());
-    TicketId::of(hash)
+    TicketId::from_hasher(hash)
 }
 
 impl Ticket {

@@ -95,11 +95,7 @@ fn nothing_is_done_to_an_incident_that_is_not_as_it_was_seen() {
     command(&mut engine, NOW_MS + 2, b.id, IncidentCommand::Merge { from: a.id }).unwrap();
     let merged = engine.incidents().version(a.id).unwrap();
     command(&mut engine, NOW_MS + 3, b.id, IncidentCommand::Acknowledge).unwrap();
-    assert_eq!(
-        act_as_seen(&mut engine, merged),
-        Err(Refusal::Changed),
-        "a change of the survivor changes the version"
-    );
+    assert_eq!(act_as_seen(&mut engine, merged), Err(Refusal::Changed), "a change of the survivor changes the version");
 }
 
 #[test]

@@ -88,7 +88,7 @@ impl Consequences {
         for orphan in owned.filter_map(|(id, _)| control.users.get(id)) {
             self.exposed.push(orphan.id);
             self.drafts.extend((!orphan.disabled).then(|| AuditDraft {
-                action: audit::Action::ProgramOrphaned,
+                action: audit::Action::ServiceAccountOrphaned,
                 tenant: control.tenants.get(&orphan.tenant).map(|tenant| tenant.name.clone()),
                 resource: Some(format!("programs/{}", orphan.login)),
                 values: None,

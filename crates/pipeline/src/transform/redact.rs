@@ -17,7 +17,7 @@ use copies::Copies;
 use events::event::{Fields, PARSER_FIELD};
 use events::normalise::shipper::MESSAGES;
 use events::source::text;
-use model::sensitive::card_length;
+use model::sensitive::issued_card_length;
 use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
@@ -290,19 +290,12 @@ fn mask_cards(text: &str) -> Option<String> {
     (copied > 0).then(|| masked + &text[copied..])
 }
 
-/// Returns the length of the card number that begins at a position. One telephone number in ten has a card's check
-/// digit too, so numbers after a `+` are none, and below 16 digits only those of American Express and Diners Club.
+/// Returns the length of the card number that begins at a position. Digits after a `+` are a telephone number.
 fn card_at(bytes: &[u8], at: usize) -> Option<usize> {
     if bytes[..at].last().is_some_and(|before| before.is_ascii_digit() || *before == b'+') {
         return None;
     }
-    let length = card_length(&bytes[at..])?;
-    let digits = bytes[at..at + length].iter().filter(|byte| byte.is_ascii_digit()).count();
-    matches!(
-        (digits, bytes[at], bytes[at + 1]),
-        (16.., _, _) | (15, b'3', b'4' | b'7') | (14, b'3', b'0' | b'6' | b'8')
-    )
-    .then_some(length)
+    issued_card_length(&bytes[at..])
 }
 
 #[cfg(test)]

@@ -31,7 +31,8 @@ impl Run {
         send(Route::CreateBucket, json!({"name": "calls", "object_lock": true})).await?;
         let grants = json!([{"role": "agent", "tables": {"files": null, "calls": null}}]);
         let program =
-            send(Route::CreateProgram, json!({"name": "archivist", "tenant": ARCHIVE, "grants": grants})).await?;
+            send(Route::CreateServiceAccount, json!({"name": "archivist", "tenant": ARCHIVE, "grants": grants}))
+                .await?;
         let mut archive = self.archive.lock();
         archive.admin = admin;
         archive.agent = program.body["secret"].as_str().unwrap_or_default().to_owned();

@@ -25,7 +25,7 @@ impl Client {
             let name = format!("{tenant}-reader{number}");
             let body =
                 json!({"name": name, "tenant": tenant, "grants": [{"role": "reader", "tables": {"notes": FIELDS}}]});
-            let call = self.as_admin(Route::CreateProgram.call(&[])).json(body);
+            let call = self.as_admin(Route::CreateServiceAccount.call(&[])).json(body);
             let Outcome::Done(created) = self.run.send(node, &call).await else { continue };
             let secret = created.body["secret"].as_str().unwrap_or_default();
             // Watch only nodes that have accepted the secret: others may refuse it because they are behind.
@@ -33,7 +33,7 @@ impl Client {
             for node in self.run.nodes(self.tenant().regions()) {
                 accepting.extend((self.try_secret(node, secret).await == Some(true)).then_some(node));
             }
-            let call = self.as_admin(Route::ChangeProgram.call(&[&name])).json(json!({"disabled": true}));
+            let call = self.as_admin(Route::ChangeServiceAccount.call(&[&name])).json(json!({"disabled": true}));
             if let Outcome::Done(_) = self.run.send(node, &call).await {
                 self.watch(&accepting, secret).await;
             }

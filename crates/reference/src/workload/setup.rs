@@ -141,7 +141,7 @@ pub async fn accounts(run: &mut Run) -> Result<(), String> {
         let admin = person(run, &run.admin, name, "tenant-admin").await?;
         let agent = person(run, &admin, name, "agent").await?;
         let body = json!({"name": format!("{name}-auditor"), "tenant": name, "grants": [{"role": "auditor"}]});
-        let program = run.must_send(FIRST, &Route::CreateProgram.call(&[]).bearer(&admin).json(body)).await?;
+        let program = run.must_send(FIRST, &Route::CreateServiceAccount.call(&[]).bearer(&admin).json(body)).await?;
         let auditor = program.body["secret"].as_str().unwrap_or_default().to_owned();
         let model = Mutex::new(Model { skew: run.settings.skew, ..Model::default() });
         let regions = Mutex::new(regions);

@@ -96,7 +96,7 @@ pub(crate) fn match_transaction(node: &Node, matched: &MatchRecord) -> Option<Tr
     }
     let json = serde_json::to_string(matched).ok()?;
     let key = format!("{}-{}", matched.event, &blake3::hash(matched.rule.as_bytes()).to_hex()[..16]);
-    let draft = draft(node, audit::Action::TupleSent, format!("tuples/{key}"));
+    let draft = draft(node, audit::Action::MatchRecordSent, format!("tuples/{key}"));
     Some(record(platform::TUPLES, key, Condition::BeAbsent, vec![(ONLY, Merge::Lww, Value::Text(json))], draft))
 }
 

@@ -50,7 +50,7 @@ impl Detection {
         let what = format!("detection/rules/{id}");
         may_manage(&self.node, who, &what).await?;
         let done = self.promote_rule(who, id, request).await;
-        self.node.audit_refusal(who, audit::Action::RuleCharge, what, done).await
+        self.node.audit_refusal(who, audit::Action::RulePromote, what, done).await
     }
 
     /// Returns the status of all shards and streams of the region. Fails if an audit log cannot be reached.

@@ -135,7 +135,7 @@ impl Detection {
         // There is one record for each rule, so that a new request replaces the previous one.
         let key = format!("{PROMOTION_PREFIX}{}", &blake3::hash(reference.id.as_bytes()).to_hex()[..32]);
         let resource = Some(format!("detection/rules/{}", reference.id));
-        let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::RuleCharge) };
+        let draft = AuditDraft { resource, ..self.node.draft(who, audit::Action::RulePromote) };
         self.node.keep_json(platform::POLICIES, key, Condition::Nothing, &promotion, draft).await?;
         self.rule_detail(None, &reference.id)
     }

@@ -213,7 +213,7 @@ pub struct ErasurePlace {
 
 impl From<Place> for ErasurePlace {
     fn from(place: Place) -> Self {
-        let rule = place.duties().erasure;
+        let rule = place.obligations().erasure;
         Self { place: place.name().into(), erased: rule.is_enforced(), detail: rule.text().into() }
     }
 }

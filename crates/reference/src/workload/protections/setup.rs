@@ -55,7 +55,7 @@ async fn program(run: &Run, node: Node) -> Result<String, String> {
     let admin = &run.protected.admin;
     let grants = json!([{"role": "agent", "tables": {TABLES[0]: null, TABLES[1]: null}}]);
     let body = json!({"name": name, "tenant": PROTECTED, "grants": grants, "networks": NETWORKS});
-    let created = run.must_send(node, &Route::CreateProgram.call(&[]).bearer(admin).json(body)).await?;
+    let created = run.must_send(node, &Route::CreateServiceAccount.call(&[]).bearer(admin).json(body)).await?;
     run.must_send(node, &entry("application", &name, json!({"purpose": "support"})).bearer(admin)).await?;
     Ok(created.body["secret"].as_str().unwrap_or_default().to_owned())
 }

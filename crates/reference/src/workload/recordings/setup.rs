@@ -76,7 +76,7 @@ impl Client {
     async fn program(&self, name: &str, grants: Value) -> Result<String, String> {
         let tenant = self.tenant();
         let body = json!({"name": format!("{}-{name}", tenant.name), "tenant": tenant.name, "grants": grants});
-        let call = self.as_admin(Route::CreateProgram.call(&[])).json(body);
+        let call = self.as_admin(Route::CreateServiceAccount.call(&[])).json(body);
         let created = self.run.must_send(self.run.first_node(tenant.home()), &call).await?;
         Ok(created.body["secret"].as_str().unwrap_or_default().to_owned())
     }

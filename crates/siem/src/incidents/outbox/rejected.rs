@@ -115,10 +115,11 @@ pub(super) fn refused(node: &Node, sink: &str, item: &Item) -> ApiResult<Vec<Tra
         tracing::error!(sink, key = oldest.key, "too many notifications were rejected: the oldest is lost");
         node.metrics.notices.with_label_values(&[sink, "lost"]).inc();
         let why = Some(format!("more than {REJECTED_MAX} were refused"));
-        let draft = AuditDraft { refused: why, ..draft(node, audit::Action::NoticeRefused, String::new()) };
+        let draft = AuditDraft { refused: why, ..draft(node, audit::Action::NotificationRefused, String::new()) };
         writes.push(transact(vec![RejectedNotification::delete(sink, &oldest.key)], draft));
     }
-    let action = if rejected.topic == Topic::Page { audit::Action::CallRefused } else { audit::Action::NoticeRefused };
+    let action =
+        if rejected.topic == Topic::Page { audit::Action::PageRefused } else { audit::Action::NotificationRefused };
     let draft = AuditDraft { refused: Some(rejected.reason.clone()), ..draft(node, action, String::new()) };
     writes.push(transact(vec![rejected.put()?], draft));
     Ok(writes)

@@ -110,7 +110,7 @@ impl Incidents {
             |rejected: &&RejectedNotification| wanted.as_ref().is_none_or(|wanted| wanted.contains(&rejected.key));
         let operations = stored.iter().filter(is_wanted).map(operation).collect::<ApiResult<Vec<RecordOperation>>>()?;
         for some in operations.chunks(AT_ONCE) {
-            self.node.keep_all(some.to_vec(), self.node.draft(who, audit::Action::NoticeUpdate)).await?;
+            self.node.keep_all(some.to_vec(), self.node.draft(who, audit::Action::NotificationUpdate)).await?;
         }
         Ok(NoticesDone { count: operations.len() as u64 })
     }

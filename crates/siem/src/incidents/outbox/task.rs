@@ -375,7 +375,7 @@ impl<'a> NotificationSender<'a> {
             .json_records::<RejectedNotification>(platform::REFUSED, &RejectedNotification::record_key(sink, prefix));
         let rejections = found.unwrap_or_default().into_iter().map(|(_, _, rejection)| rejection);
         for rejection in rejections.filter(is_done) {
-            let draft = draft(node, audit::Action::NoticeUpdate, String::new());
+            let draft = draft(node, audit::Action::NotificationUpdate, String::new());
             self.writes.push(transact(vec![RejectedNotification::delete(sink, &rejection.key)], draft));
         }
     }

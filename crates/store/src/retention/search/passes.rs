@@ -75,7 +75,7 @@ impl Search {
                 | Place::Accounts
                 | Place::Objects
                 | Place::Backups => {
-                    assert!(!place.duties().search.is_enforced(), "the inventory promises a search of {place:?}");
+                    assert!(!place.obligations().search.is_enforced(), "the inventory promises a search of {place:?}");
                     None
                 }
             };
