@@ -29,7 +29,7 @@ pub struct Bootstrap {
 
 /// Returns a node's socket address. Clusters on this machine use no host names.
 pub fn local(address: &Address) -> Result<SocketAddr> {
-    address.socket().with_context(|| format!("{address} is not an IP address"))
+    address.socket_address().with_context(|| format!("{address} is not an IP address"))
 }
 
 /// A cluster's folder and processes.

@@ -98,7 +98,7 @@ impl Lab {
     /// Replaces the cluster's description after its nodes have changed, and writes `cluster.toml` for every node.
     pub fn describe(&mut self, binary: &Path, text: &str) -> Result<()> {
         self.description = Cluster::parse(text).map_err(|error| anyhow::anyhow!("{error}"))?;
-        self.nodes.retain(|name, _| self.description.node_named(name).is_some());
+        self.nodes.retain(|name, _| self.description.node_by_name(name).is_some());
         for (_, node) in self.description.nodes() {
             self.nodes
                 .entry(node.name.clone())
@@ -178,7 +178,7 @@ impl Lab {
     }
 
     async fn health(&self, name: &str) -> Result<(), String> {
-        let (_, node) = self.description.node_named(name).ok_or("no such node")?;
+        let (_, node) = self.description.node_by_name(name).ok_or("no such node")?;
         let answer = self.health.get(format!("http://{}/readyz", node.metrics)).send().await;
         match answer {
             Ok(answer) if answer.status().is_success() => Ok(()),
@@ -189,7 +189,7 @@ impl Lab {
 
     /// Waits until a node reports that it can be stopped safely.
     pub async fn stoppable(&self, name: &str, within: Duration) -> Result<()> {
-        let (_, node) = self.description.node_named(name).context("no such node")?;
+        let (_, node) = self.description.node_by_name(name).context("no such node")?;
         let began = Instant::now();
         loop {
             let reason = match self.health.get(format!("http://{}/stoppable", node.metrics)).send().await {
@@ -206,7 +206,7 @@ impl Lab {
 
     /// Returns the names of a region's nodes.
     pub fn nodes_of(&self, region: &str) -> Vec<String> {
-        let region = self.description.region_named(region);
+        let region = self.description.region_by_name(region);
         region.map(|region| region.nodes.iter().map(|node| node.name.clone()).collect()).unwrap_or_default()
     }
 

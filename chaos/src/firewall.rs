@@ -81,8 +81,8 @@ pub async fn run(binary: &Path, options: &Firewall) -> Result<ExitCode> {
 async fn drill(binary: &Path, lab: &mut Lab) -> Result<()> {
     connect_machines(lab)?;
     let (_, first) = lab.description().nodes().next().context("the cluster has no nodes")?;
-    let api = first.api.socket().context("the node's API address is not an IP address")?;
-    let metrics = first.metrics.socket().context("the node's metrics address is not an IP address")?;
+    let api = first.api.socket_address().context("the node's API address is not an IP address")?;
+    let metrics = first.metrics.socket_address().context("the node's metrics address is not an IP address")?;
     let unused = SocketAddr::new(api.ip(), UNUSED_PORT);
     println!("without rules:");
     expect(&[(MANAGEMENT, unused), (APPLICATION, metrics), (OUTSIDE, api)], Attempt::Refused).await?;

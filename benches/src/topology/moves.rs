@@ -92,7 +92,7 @@ pub async fn run(
     let mut operator = Operator::start(binary, folder, rules, ("eu", GROUPS), 1).await?;
     operator.add_node("eu-4").await?;
     let tenancy = operator.tenancies[0].clone();
-    let home = operator.lab.description.home().get();
+    let home = operator.lab.description.home_group().get();
     let source = (home + 1) % GROUPS;
     let target = (home + 2) % GROUPS;
     let move_to = |group: u16| json!({"type": "move_partition", "tenant": tenancy.tenant, "group": group});

@@ -140,7 +140,7 @@ impl Operator {
     /// Returns the nodes, once no change runs, none joins, and each has deleted the replicas that it has lost.
     pub async fn settled(&mut self) -> Result<Vec<Node>> {
         let deadline = Instant::now() + SETTLED_WITHIN;
-        let home = self.lab.description.home().get();
+        let home = self.lab.description.home_group().get();
         let is_settled = |node: &Node| {
             node.state != "joining" && node.holds.iter().all(|group| *group == home || node.groups.contains(group))
         };

@@ -99,7 +99,7 @@ impl State {
     }
 
     fn slow_down(&mut self, node: String) -> Result<()> {
-        let (_, described) = self.site.lab.description().node_named(&node).context("the node is not described")?;
+        let (_, described) = self.site.lab.description().node_by_name(&node).context("the node is not described")?;
         self.slow = Some(Cut::beyond_rate(described.link.port)?);
         if self.site.running().contains(&node) { Ok(()) } else { self.site.lab.restart(&[node]) }
     }

@@ -156,7 +156,7 @@ fn copy_paused(site: &mut Site, name: &str, from: &Path, to: &Path) -> Result<()
 }
 
 fn port(site: &Site, name: &str) -> Result<u16> {
-    Ok(site.lab.description().node_named(name).context("no such node")?.1.link.port)
+    Ok(site.lab.description().node_by_name(name).context("no such node")?.1.link.port)
 }
 
 fn isolate(site: &Site, name: &str) -> Result<Cut> {
@@ -178,7 +178,7 @@ async fn await_end(node: &mut NodeProcess) -> Result<i32> {
 
 /// Waits until the status, as a node shows it to Prometheus, is critical about a region that does not respond.
 async fn await_alarm(site: &Site, asked: &str, region: &str) -> Result<()> {
-    let (_, node) = site.lab.description().node_named(asked).context("no such node")?;
+    let (_, node) = site.lab.description().node_by_name(asked).context("no such node")?;
     let client = reqwest::Client::builder().no_proxy().build()?;
     let until = Instant::now() + ALARM_WITHIN;
     let series = format!("holdfast_status{{area=\"nodes\",place=\"{region}\"}} 3");

@@ -63,7 +63,7 @@ impl Site {
     }
 
     fn configure(&mut self, name: &str) -> Result<()> {
-        let (_, node) = self.lab.description().node_named(name).context("the node is not described")?;
+        let (_, node) = self.lab.description().node_by_name(name).context("the node is not described")?;
         fs::write(self.path(name, "pipeline.toml"), self.collector.pipeline(node))?;
         let mut config: toml::Table = toml::from_str(&fs::read_to_string(self.path(name, "node.toml"))?)?;
         // The initial nodes share the `ca.pem` of `holdfast init`, which must not change, so each gets a copy.
@@ -90,7 +90,7 @@ impl Site {
     }
 
     fn session(&self, node: &str, token: &str) -> Result<String> {
-        let (_, node) = self.lab.description().node_named(node).context("the node is not described")?;
+        let (_, node) = self.lab.description().node_by_name(node).context("the node is not described")?;
         Ok(format!("--api https://{} --ca bundle.pem --token={token}", node.api))
     }
 

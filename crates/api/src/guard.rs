@@ -19,7 +19,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, Either};
 use http::header::{AUTHORIZATION, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri};
-use model::id::Hex;
+use model::id::HexId;
 use std::convert::Infallible;
 use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
@@ -274,7 +274,7 @@ async fn run_handler(work: impl Future<Output = Result<Response, Infallible>>, i
 }
 
 fn hex(id: u128) -> HeaderValue {
-    HeaderValue::from_str(Hex::of(id).as_str()).expect("hex digits are visible ASCII")
+    HeaderValue::from_str(HexId::new(id).as_str()).expect("hex digits are visible ASCII")
 }
 
 /// Returns the method as a metric label. Unknown methods share one, so that clients cannot create new time series.

@@ -2,7 +2,7 @@
 
 use super::terms::Property;
 use model::cluster::{Node, PROTECTED_ZONE};
-use model::network::{Network, NotANetwork};
+use model::network::{Network, ParseNetworkError};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -175,9 +175,9 @@ impl Flow {
 }
 
 impl TryFrom<String> for Cidr {
-    type Error = NotANetwork;
+    type Error = ParseNetworkError;
 
-    fn try_from(text: String) -> Result<Self, NotANetwork> {
+    fn try_from(text: String) -> Result<Self, ParseNetworkError> {
         text.trim().parse().map(Self)
     }
 }

@@ -26,7 +26,7 @@ pub enum Rule {
     #[error("{0}")]
     Syntax(Box<str>),
     #[error("{0}")]
-    Duration(#[from] duration::NotADuration),
+    Duration(#[from] duration::ParseDurationError),
     #[error("the classes 0, 1, 2 and 3 must each be described once")]
     Classes,
     #[error("class {0} has no target for {1}")]

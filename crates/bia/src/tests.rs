@@ -165,7 +165,7 @@ fn the_firewall_passes_existing_flows_and_drops_the_rest() {
         text += &format!("api = '{host}:{id}1'\nmetrics = '{host}:{id}2'\n");
     }
     let cluster = Cluster::parse(&text).unwrap();
-    let rules = firewall(&Bia::parse(REAL).unwrap(), &cluster, cluster.node_named("n1").unwrap().1);
+    let rules = firewall(&Bia::parse(REAL).unwrap(), &cluster, cluster.node_by_name("n1").unwrap().1);
     let passed = rules.lines().filter_map(|line| Some(line.trim().split_once(" accept comment")?.0));
     let expected = [
         "ip6 saddr 2001:db8::2 udp dport 10",

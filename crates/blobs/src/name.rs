@@ -24,7 +24,7 @@ impl Id {
 
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(model::id::Hex::of(u128::from_be_bytes(self.0)).as_str())
+        f.write_str(model::id::HexId::new(u128::from_be_bytes(self.0)).as_str())
     }
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: the placement depends only on the topology and the slot, and is the same on every node and in every
 //! release. A new or removed node moves only its share of the slots.
 
-use model::topology::{COPIES, NodeState};
+use model::topology::{NodeState, REPLICATION_FACTOR};
 use model::{NodeId, RegionId, Topology};
 
 /// The fitness of a node for a slot, the best first.
@@ -25,7 +25,7 @@ pub fn ranked(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
     nodes.sort_by_cached_key(|node| (tier(topology, *node, slot), score(*node, slot)));
     let rack = |node: &NodeId| topology.members.get(node)?.rack.as_deref();
     let active = nodes.partition_point(|node| tier(topology, *node, slot) == Tier::Active);
-    for place in 1..COPIES.min(active) {
+    for place in 1..REPLICATION_FACTOR.min(active) {
         let (chosen, rest) = nodes[..active].split_at_mut(place);
         let is_apart = |node: &NodeId| rack(node).is_none() || chosen.iter().all(|other| rack(other) != rack(node));
         if let Some(next) = rest.iter().position(is_apart) {
@@ -49,7 +49,7 @@ pub fn eligible(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> 
 /// Returns the nodes of a region that should store a slot: three, or all [`eligible_nodes`] of a smaller region.
 pub fn holders(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
     let mut nodes = eligible(topology, region, slot);
-    nodes.truncate(COPIES);
+    nodes.truncate(REPLICATION_FACTOR);
     nodes
 }
 
@@ -59,8 +59,8 @@ pub const fn majority(holders: usize) -> usize {
 }
 
 fn tier(topology: &Topology, node: NodeId, slot: u8) -> Tier {
-    let is_shed = topology.extension.shed.get(&node).is_some_and(|slots| slots.contains(&slot));
-    match topology.state_of(node) {
+    let is_shed = topology.extension.shed_slots.get(&node).is_some_and(|slots| slots.contains(&slot));
+    match topology.node_state(node) {
         Some(NodeState::Active) if is_shed => Tier::Full,
         Some(NodeState::Active) => Tier::Active,
         Some(NodeState::Draining) => Tier::Draining,

@@ -361,7 +361,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         {
             let mut tail = self.shared.tail.lock();
             for entry in entries {
-                let bytes = codec::encode_sized(&entry, size_of_entry(&entry));
+                let bytes = codec::encode_with_capacity(&entry, size_of_entry(&entry));
                 total_bytes += bytes.len() as u64;
                 let index = entry.log_id.index();
                 tail.push(entry, bytes.len());

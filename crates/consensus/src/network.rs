@@ -57,7 +57,7 @@ pub(crate) struct Factory {
     group: GroupId,
     node: NodeId,
     append_deadline: Duration,
-    defect: model::Planted,
+    defect: model::PlantedDefect,
     sessions: Arc<AtomicU64>,
     shipping: Arc<Shipping>,
     pub commits: Arc<Commits>,
@@ -139,7 +139,7 @@ pub(crate) struct Network {
     forgotten: Arc<Forgotten>,
     /// Held by a large append until its response arrives. Later appends wait for it, in order.
     turn: Semaphore,
-    defect: model::Planted,
+    defect: model::PlantedDefect,
 }
 
 /// Increments a counter until it is dropped.
@@ -173,7 +173,7 @@ impl Network {
             }
             _ => 0,
         };
-        let request = Bytes::from(codec::encode_sized(request, HEAD_BYTES + size_bytes));
+        let request = Bytes::from(codec::encode_with_capacity(request, HEAD_BYTES + size_bytes));
         self.link.call(self.to(), Service::Raft, request, deadline).await
     }
 

@@ -4,7 +4,7 @@
 //! delay enables them.
 
 use crate::defects;
-use model::{GroupId, NodeId, Planted};
+use model::{GroupId, NodeId, PlantedDefect};
 use openraft::{Config, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -92,7 +92,7 @@ pub struct GroupOptions {
     /// Whether the group exists without this node. An empty replica then votes only after it has caught up.
     pub waits_to_be_added: bool,
     /// A bug planted for the simulator. `defect.has(..)` is always false in the product.
-    pub defect: Planted,
+    pub defect: PlantedDefect,
 }
 
 impl GroupOptions {
@@ -109,7 +109,7 @@ impl GroupOptions {
             syncs_commits: false,
             has_lost_log: false,
             waits_to_be_added: false,
-            defect: Planted::NONE,
+            defect: PlantedDefect::NONE,
         }
     }
 

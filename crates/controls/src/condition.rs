@@ -75,7 +75,9 @@ impl Finding {
 /// Returns the nodes that must have results: all but those that join or leave. A node that is down or fenced counts.
 pub(crate) fn established_nodes(topology: &Topology) -> Vec<&NodeConfig> {
     let nodes = established_regions(topology).into_iter().flat_map(|region| &region.nodes);
-    nodes.filter(|node| !matches!(topology.state_of(node.id), Some(NodeState::Joining | NodeState::Leaving))).collect()
+    nodes
+        .filter(|node| !matches!(topology.node_state(node.id), Some(NodeState::Joining | NodeState::Leaving)))
+        .collect()
 }
 
 /// Returns the regions that neither join nor leave.

@@ -45,7 +45,8 @@ pub(crate) fn verify(control: &Control, report: &str, wanted: &str, now_ms: u64)
     if stage != wanted {
         return Err(format!("it is not signed for the stage {wanted}"));
     }
-    let mut testers = control.register(TenantId::PLATFORM).open(kind::TESTER).filter(|one| one.is_valid(now_ms));
+    let mut testers =
+        control.register(TenantId::PLATFORM).open_entries(kind::TESTER).filter(|one| one.is_valid(now_ms));
     let tester = testers
         .find(|one| one.field("key") == key.to_base64())
         .ok_or("no registered tester has signed it: see `holdfast registers list tester`")?;

@@ -60,10 +60,10 @@ impl FieldMask {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::{Field, FieldKind, FieldState, Hlc, Merge, Origin, TableId, Value};
+    use model::{Field, FieldKind, FieldState, Hlc, MergeRule, Origin, TableId, Value};
 
     fn field(id: u16, name: &str) -> Field {
-        Field { id: FieldId::new(id), name: name.into(), kind: FieldKind::Text, merge: Merge::Lww }
+        Field { id: FieldId::new(id), name: name.into(), kind: FieldKind::Text, merge: MergeRule::Lww }
     }
     fn written(at: u64) -> FieldState {
         let stamp = Stamp { hlc: Hlc::new(at, 0), origin: Origin::default(), sequence: at };

@@ -5,7 +5,7 @@
 
 mod secret;
 
-pub use model::network::{Network, NotANetwork};
+pub use model::network::{Network, ParseNetworkError};
 pub use secret::{OVERLAP_MS, PREFIX, SECRET_MS, ServiceAccount, ServiceAccountSecret};
 
 use crate::session::{Claims, Holder};

@@ -22,7 +22,9 @@ pub use write::{
 };
 
 use crate::draft::AuditDraft;
-use model::{EvolvedFields, FieldId, Index, Merge, NodeId, PartitionId, RegionId, TableId, TenantId, VersionVector};
+use model::{
+    FieldHistories, FieldId, Index, MergeRule, NodeId, PartitionId, RegionId, TableId, TenantId, VersionVector,
+};
 use remove::{Fence, PurgeCommand};
 use replication::Change;
 use serde::{Deserialize, Serialize};
@@ -139,7 +141,7 @@ pub enum IndexCommand {
         /// The number of days for which earlier versions of records are kept; 0 for none.
         history_days: u16,
         /// The fields whose type or merge rule was changed.
-        evolved: EvolvedFields,
+        evolved: FieldHistories,
     },
     /// Indexes the next batch of existing records, or removes the next batch of entries of a dropped index.
     Build { tenant: TenantId, table: TableId },
@@ -156,9 +158,9 @@ pub struct CopyCommand {
     /// The new table. Earlier feature versions send `None` once the copy is complete.
     pub to: Option<TableId>,
     /// The fields to copy, with their merge rules and names.
-    pub fields: BTreeMap<FieldId, (Merge, String)>,
+    pub fields: BTreeMap<FieldId, (MergeRule, String)>,
     /// The fields whose type or merge rule was changed.
-    pub evolved: EvolvedFields,
+    pub evolved: FieldHistories,
     /// The version of the tables.
     pub schema_version: u32,
     /// The audit draft, with the new table as its resource. Each copied record gets its own entry.
@@ -268,7 +270,7 @@ pub struct IndexRange {
     pub descending: bool,
     pub conditions: Vec<model::index::Condition>,
     /// The fields whose type or merge rule was changed, as the caller knows them.
-    pub evolved: EvolvedFields,
+    pub evolved: FieldHistories,
     /// The highest number of records.
     pub limit: u32,
 }

@@ -20,7 +20,9 @@ use crate::state::values::{Applied, ProgressOfRegions, Values, Vectors};
 use crate::view::{View, stored};
 use arc_swap::ArcSwap;
 use model::codec::encode;
-use model::{Defect, GroupId, Hlc, Origin, PartitionId, Planted, Record, Stamp, TableId, TenantId, VersionVector};
+use model::{
+    Defect, GroupId, Hlc, Origin, PartitionId, PlantedDefect, Record, Stamp, TableId, TenantId, VersionVector,
+};
 use parking_lot::Mutex;
 use replication::join::Place;
 use replication::{Change, Conflict, Op, Position, Writer, convergence, evolve, merge, stamp};
@@ -119,7 +121,7 @@ pub struct DataMachine {
     pub(super) erased_bytes: AtomicU64,
     /// The states at the last marks, by their index in the log: see [`crate::checksum`].
     pub(super) marks: Mutex<BTreeMap<u64, Arc<dyn StateStore>>>,
-    defect: Planted,
+    defect: PlantedDefect,
     pub(super) sizes: Sizes,
 }
 
@@ -187,14 +189,14 @@ impl DataMachine {
             last_change: AtomicU64::new(0),
             erased_bytes: AtomicU64::new(0),
             marks: Mutex::default(),
-            defect: Planted::NONE,
+            defect: PlantedDefect::NONE,
             sizes: Sizes::default(),
         })
     }
 
     /// Plants a bug. **For tests only.**
     #[must_use]
-    pub fn planted(self, defect: Planted) -> Self {
+    pub fn planted(self, defect: PlantedDefect) -> Self {
         Self { defect, ..self }
     }
 

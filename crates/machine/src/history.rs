@@ -27,7 +27,7 @@ const REMOVED_AT_ONCE: usize = 8;
 pub type Version = (Hlc, Record);
 
 fn visible_state(record: &Record) -> impl Iterator<Item = impl PartialEq> {
-    record.visible().map(|(field, state)| (field, state.stamp(), state.value()))
+    record.visible_fields().map(|(field, state)| (field, state.stamp(), state.value()))
 }
 
 impl Step<'_> {
@@ -44,7 +44,7 @@ impl Step<'_> {
         let days = self.derived(tenant, table)?.history_days;
         let has_positions = self.edition >= replay::THIRD;
         let now = self.state.values.scalars.hlc;
-        if days == 0 || self.machine.has(defects::VERSION_LOST) && now.logic().is_multiple_of(2) {
+        if days == 0 || self.machine.has(defects::VERSION_LOST) && now.logical().is_multiple_of(2) {
             return Ok(None);
         }
         let prefix = keys::versions(tenant, table, key);

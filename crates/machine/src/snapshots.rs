@@ -88,7 +88,7 @@ impl DataMachine {
 pub fn end_for(tenant: &Tenant, origin: Origin, here: RegionId, ends: &Ends) -> Option<u64> {
     let others = tenant.allowed_regions.iter().filter(|region| **region != here);
     let each: Option<Vec<u64>> = others.map(|region| Some(ends.get(region)?.get(origin))).collect();
-    each.filter(|_| origin.region == here && tenant.allows(here))?.into_iter().max()
+    each.filter(|_| origin.region == here && tenant.allows_region(here))?.into_iter().max()
 }
 
 /// Returns the positions beyond `known` that this region (`here`) may adopt, because all effects up to them were
@@ -110,12 +110,12 @@ pub fn adoptable(
     let finished: Vec<_> = transfers.iter().filter(|(_, transfer)| transfer.next.is_none()).collect();
     let origins: BTreeSet<Origin> =
         finished.iter().flat_map(|(_, transfer)| transfer.positions.keys().copied()).collect();
-    let is_shared = |tenant: &&&Tenant| tenant.allows(here) && tenant.allowed_regions.len() > 1;
+    let is_shared = |tenant: &&&Tenant| tenant.allows_region(here) && tenant.allowed_regions.len() > 1;
     let mut adoptable = Positions::new();
     for origin in origins {
         let mut limits = Vec::new();
         for tenant in tenants.iter().filter(is_shared) {
-            let joined = furthest(&finished, origin, |region| tenant.allows(region));
+            let joined = furthest(&finished, origin, |region| tenant.allows_region(region));
             let complete_to = joined.sequence.max(known.get(origin));
             // A tenant that has all of its changes from this origin sets no limit.
             if end_for(tenant, origin, here, ends).is_none_or(|end| complete_to < end) {

@@ -39,7 +39,7 @@ use consensus::{Committed, Machine as _};
 use identity::{Account, Grant, Login, Role};
 use model::cluster::Cluster;
 use model::codec::{decode, encode};
-use model::{FieldId, GroupId, Hlc, Merge, Origin, RegionId, TableId, TenantId, UserId, Value};
+use model::{FieldId, GroupId, Hlc, MergeRule, Origin, RegionId, TableId, TenantId, UserId, Value};
 use parking_lot::Mutex;
 use proptest::prelude::*;
 use replication::Change;
@@ -198,7 +198,7 @@ impl Fixture {
     pub(super) fn value(&self, tenant: TenantId, key: &str, field: FieldId) -> Option<Value> {
         let found = self.machine.read_local(tenant, TABLE, &Select::Key(key.into())).unwrap();
         let (_, record) = found.records.first()?;
-        record.visible().find(|(id, _)| *id == field).map(|(_, state)| state.value())
+        record.visible_fields().find(|(id, _)| *id == field).map(|(_, state)| state.value())
     }
 }
 
@@ -244,7 +244,7 @@ pub(super) fn transact(tenant: TenantId, key: &str, condition: Condition, change
 }
 
 fn put(key: &str, value: &str) -> Command {
-    let change = OperationChange::Put(vec![(NAME, Merge::Lww, text(value))]);
+    let change = OperationChange::Put(vec![(NAME, MergeRule::Lww, text(value))]);
     Command::Transact(transact(TENANT, key, Condition::Nothing, change))
 }
 
@@ -287,9 +287,10 @@ fn a_refused_transaction_changes_nothing_and_is_recorded() {
     let absent = transact(TENANT, "a", Condition::Exist, OperationChange::Delete);
     assert_eq!(fixture.one(Command::Transact(absent)), Outcome::Refused(Refusal::NotFound(0)));
     fixture.one(put("a", "one"));
-    let mut both = transact(TENANT, "b", Condition::Nothing, OperationChange::Put(vec![(NAME, Merge::Lww, text("x"))]));
+    let mut both =
+        transact(TENANT, "b", Condition::Nothing, OperationChange::Put(vec![(NAME, MergeRule::Lww, text("x"))]));
     both.operations.extend(
-        transact(TENANT, "a", Condition::BeAbsent, OperationChange::Put(vec![(NAME, Merge::Lww, text("y"))]))
+        transact(TENANT, "a", Condition::BeAbsent, OperationChange::Put(vec![(NAME, MergeRule::Lww, text("y"))]))
             .operations,
     );
     assert_eq!(fixture.one(Command::Transact(both)), Outcome::Refused(Refusal::PreconditionFailed(1)));
@@ -307,7 +308,7 @@ fn commands_of_one_entry_see_each_other() {
             TENANT,
             "a",
             Condition::BeAbsent,
-            OperationChange::Put(vec![(NAME, Merge::Lww, text("x"))]),
+            OperationChange::Put(vec![(NAME, MergeRule::Lww, text("x"))]),
         ))
     };
     let outcomes = fixture.apply(&[create(), create()]);
@@ -336,9 +337,11 @@ fn a_retry_with_the_same_key_is_answered_and_not_done_again() {
 #[test]
 fn a_put_takes_away_what_it_leaves_out_but_only_what_its_writer_can_see() {
     let mut fixture = Fixture::new(1);
-    let both = OperationChange::Put(vec![(NAME, Merge::Lww, text("n")), (COUNT, Merge::Counter, Value::Int(3))]);
+    let both =
+        OperationChange::Put(vec![(NAME, MergeRule::Lww, text("n")), (COUNT, MergeRule::Counter, Value::Int(3))]);
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Nothing, both)));
-    let mut blind = transact(TENANT, "a", Condition::Exist, OperationChange::Put(vec![(NAME, Merge::Lww, text("m"))]));
+    let mut blind =
+        transact(TENANT, "a", Condition::Exist, OperationChange::Put(vec![(NAME, MergeRule::Lww, text("m"))]));
     blind.operations[0].seen = Some([NAME].into());
     fixture.one(Command::Transact(blind));
     assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(3)));
@@ -346,7 +349,7 @@ fn a_put_takes_away_what_it_leaves_out_but_only_what_its_writer_can_see() {
         TENANT,
         "a",
         Condition::Exist,
-        OperationChange::Put(vec![(NAME, Merge::Lww, text("m"))]),
+        OperationChange::Put(vec![(NAME, MergeRule::Lww, text("m"))]),
     )));
     assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(0)));
 }
@@ -354,16 +357,19 @@ fn a_put_takes_away_what_it_leaves_out_but_only_what_its_writer_can_see() {
 #[test]
 fn a_replaced_record_has_the_fields_it_was_given() {
     let mut fixture = Fixture::new(1);
-    let three =
-        vec![(NAME, Merge::Lww, text("n")), (CITY, Merge::Lww, text("c")), (COUNT, Merge::Counter, Value::Int(3))];
+    let three = vec![
+        (NAME, MergeRule::Lww, text("n")),
+        (CITY, MergeRule::Lww, text("c")),
+        (COUNT, MergeRule::Counter, Value::Int(3)),
+    ];
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Nothing, OperationChange::Put(three))));
-    let replace = |value| OperationChange::Put(vec![(NAME, Merge::Lww, value)]);
+    let replace = |value| OperationChange::Put(vec![(NAME, MergeRule::Lww, value)]);
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(text("m")))));
     assert_eq!(fixture.value(TENANT, "a", CITY), Some(Value::ABSENT));
     assert_eq!(fixture.value(TENANT, "a", COUNT), Some(Value::Int(0)), "an omitted counter is reset to zero");
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, replace(Value::Null))));
     assert_eq!(fixture.value(TENANT, "a", NAME), Some(Value::Null), "null is a value, unlike an absent field");
-    let back = OperationChange::Patch { set: vec![(CITY, Merge::Lww, text("d"))], increment: Vec::new() };
+    let back = OperationChange::Patch { set: vec![(CITY, MergeRule::Lww, text("d"))], increment: Vec::new() };
     fixture.one(Command::Transact(transact(TENANT, "a", Condition::Exist, back)));
     assert_eq!(fixture.value(TENANT, "a", CITY), Some(text("d")));
     fixture.edition = Edition::First;

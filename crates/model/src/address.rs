@@ -40,8 +40,8 @@ impl FromStr for Host {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
-        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-        if let Ok(ip) = bare.parse() {
+        let unbracketed = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+        if let Ok(ip) = unbracketed.parse() {
             return Ok(Self::Ip(ip));
         }
         let is_label = |label: &str| {
@@ -82,7 +82,7 @@ impl From<SocketAddr> for Address {
 
 impl Address {
     /// Returns the socket address, or `None` if the host name must be resolved first.
-    pub fn socket(&self) -> Option<SocketAddr> {
+    pub fn socket_address(&self) -> Option<SocketAddr> {
         match self.host {
             Host::Ip(ip) => Some(SocketAddr::new(ip, self.port)),
             Host::Name(_) => None,
@@ -101,7 +101,7 @@ impl fmt::Display for Host {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.socket() {
+        match self.socket_address() {
             Some(address) => address.fmt(f),
             None => write!(f, "{}:{}", self.host, self.port),
         }
@@ -132,7 +132,7 @@ impl From<Address> for String {
 }
 
 /// Returns the address at which a socket bound to `bound` is reached locally: `0.0.0.0` and `::` become loopback.
-pub fn loopback_if_any(bound: SocketAddr) -> SocketAddr {
+pub fn loopback_if_unspecified(bound: SocketAddr) -> SocketAddr {
     match bound.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => (std::net::Ipv4Addr::LOCALHOST, bound.port()).into(),
         IpAddr::V6(ip) if ip.is_unspecified() => (std::net::Ipv6Addr::LOCALHOST, bound.port()).into(),
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_they_are_written() {
+    fn addresses_round_trip_through_text() {
         for text in ["10.1.0.11:7400", "[2001:db8::11]:7400", "eu-1.example.com:7400", "node_1:1"] {
             assert_eq!(text.parse::<Address>().unwrap().to_string(), text);
         }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_could_reach_is_refused() {
+    fn malformed_addresses_are_rejected() {
         for text in
             ["", "10.1.0.11", "10.1.0.300:7400", "eu 1:7400", "eu-1:port", "eu-1:70000", ":7400", "a..b:1", "-a:1"]
         {

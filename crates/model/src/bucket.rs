@@ -1,7 +1,7 @@
 //! Buckets of recordings. A bucket is a table that only the `recordings` crate reads and writes, so that grants,
 //! residency, replication, retention periods and erasures apply to it as to any other table.
 
-use crate::{Field, FieldId, FieldKind, Index, Merge, Table, TableId};
+use crate::{Field, FieldId, FieldKind, Index, MergeRule, Table, TableId};
 use serde::{Deserialize, Serialize};
 
 /// The only field that a bucket declares, for grants and categories of data. No field of another table has this id.
@@ -103,29 +103,29 @@ pub struct LifecycleRule {
 }
 
 impl BucketLimits {
-    pub fn rules<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a LifecycleRule> {
+    pub fn matching_rules<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a LifecycleRule> {
         self.lifecycle.iter().filter(|rule| rule.is_enabled && name.starts_with(&rule.prefix))
     }
 
     /// Returns the shortest period that the matching rules set for an object name, in milliseconds.
-    pub fn time_ms(&self, name: &str, days: fn(&LifecycleRule) -> Option<u32>) -> Option<u64> {
-        self.rules(name).filter_map(days).min().map(|days| u64::from(days) * crate::duration::DAY_MS)
+    pub fn shortest_period_ms(&self, name: &str, days: fn(&LifecycleRule) -> Option<u32>) -> Option<u64> {
+        self.matching_rules(name).filter_map(days).min().map(|days| u64::from(days) * crate::duration::DAY_MS)
     }
 
     /// Checks that the limits are valid for a bucket with these settings.
     pub fn check(&self, settings: &BucketSettings) -> Result<(), &'static str> {
         let rules = || self.lifecycle.iter();
-        let times = |rule: &LifecycleRule| [rule.expire_days, rule.noncurrent_days, rule.abort_days];
+        let periods = |rule: &LifecycleRule| [rule.expire_days, rule.noncurrent_days, rule.abort_days];
         let ids: std::collections::BTreeSet<&str> = rules().map(|rule| rule.id.as_str()).collect();
         // S3 would only hide these versions, and a client must not lose them by surprise.
         let only_hides = |rule: &LifecycleRule| {
             rule.is_enabled
                 && rule.expire_days.is_some()
-                && self.rules(&rule.prefix).all(|other| other.noncurrent_days != Some(1))
+                && self.matching_rules(&rule.prefix).all(|other| other.noncurrent_days != Some(1))
         };
         Err(
             if rules()
-                .flat_map(times)
+                .flat_map(periods)
                 .chain([self.longest_lock_days])
                 .flatten()
                 .any(|days| !(1..=RETENTION_DAYS_MAX).contains(&days))
@@ -136,7 +136,7 @@ impl BucketLimits {
             } else if settings
                 .default_retention
                 .zip(self.longest_lock_days)
-                .is_some_and(|(default, most)| default.days > most)
+                .is_some_and(|(default, days_max)| default.days > days_max)
             {
                 "the default retention exceeds the bucket's longest lock"
             } else if ids.len() > 20
@@ -144,7 +144,7 @@ impl BucketLimits {
                 || rules().any(|rule| rule.id.len().max(rule.prefix.len()) > 255)
             {
                 "a bucket has at most 20 lifecycle rules, with distinct ids; an id or a prefix has at most 255 bytes"
-            } else if rules().any(|rule| times(rule) == [None; 3] && !rule.purges_markers) {
+            } else if rules().any(|rule| periods(rule) == [None; 3] && !rule.purges_markers) {
                 "a lifecycle rule has at least one action"
             } else if settings.versioning != Versioning::Off && rules().any(only_hides) {
                 "an expired version is purged, not hidden: with versioning, a lifecycle rule with Expiration needs \
@@ -158,12 +158,12 @@ impl BucketLimits {
 
 /// Checks a bucket's name against the rules of S3.
 pub fn check_name(name: &str) -> Result<(), &'static str> {
-    let is_end = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    let is_alphanumeric = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let is_label = |label: &str| {
         let bytes = label.as_bytes();
-        bytes.first().is_some_and(is_end)
-            && bytes.last().is_some_and(is_end)
-            && bytes.iter().all(|byte| is_end(byte) || *byte == b'-')
+        bytes.first().is_some_and(is_alphanumeric)
+            && bytes.last().is_some_and(is_alphanumeric)
+            && bytes.iter().all(|byte| is_alphanumeric(byte) || *byte == b'-')
     };
     if (3..=63).contains(&name.len()) && name.split('.').all(is_label) && name.parse::<std::net::Ipv4Addr>().is_err() {
         return Ok(());
@@ -174,7 +174,7 @@ pub fn check_name(name: &str) -> Result<(), &'static str> {
 
 /// Returns the only field that a bucket declares.
 pub fn field() -> Field {
-    Field { id: FIELD, name: "recording".into(), kind: FieldKind::Bytes, merge: Merge::Lww }
+    Field { id: FIELD, name: "recording".into(), kind: FieldKind::Bytes, merge: MergeRule::Lww }
 }
 
 /// Returns a bucket's only index, which orders rows by their sort key.

@@ -1,6 +1,6 @@
 //! Selected columns of many records, as encoded values in row order.
 //!
-//! Reports read millions of records, so [`Rows::push_stored`] copies values out of a stored record without building it.
+//! Reports read millions of records, so [`RowCollector::push_stored`] copies values out of a stored record without building it.
 
 use crate::codec::VERSION;
 use crate::{Decimal, FieldId, FieldState, Record, Stamp, Value};
@@ -39,8 +39,8 @@ impl<'a> Cell<'a> {
 
 /// The source of one column's value in the current record.
 #[derive(Clone)]
-enum Found {
-    Nothing,
+enum CellSource {
+    Missing,
     /// The byte range of the value in the stored record.
     Stored(Range<usize>),
     /// A decoded value, which has to be encoded again.
@@ -48,19 +48,19 @@ enum Found {
 }
 
 /// Collects records as rows of encoded cells.
-pub struct Rows {
+pub struct RowCollector {
     /// The field of each column, each at most once; `None` for the key.
     columns: Vec<Option<FieldId>>,
     /// The fields that the reader may see; `None` for all. A stored record with none of them is skipped.
     visible: Option<BTreeSet<FieldId>>,
-    found: Vec<Found>,
+    sources: Vec<CellSource>,
     pub cells: Vec<u8>,
     pub count: usize,
 }
 
-impl Rows {
+impl RowCollector {
     pub fn new(columns: Vec<Option<FieldId>>, visible: Option<BTreeSet<FieldId>>) -> Self {
-        Self { found: vec![Found::Nothing; columns.len()], columns, visible, cells: Vec::new(), count: 0 }
+        Self { sources: vec![CellSource::Missing; columns.len()], columns, visible, cells: Vec::new(), count: 0 }
     }
 
     /// Adds a record as its reader sees it, if it exists.
@@ -68,11 +68,11 @@ impl Rows {
         if !record.exists() {
             return;
         }
-        self.found.fill(Found::Nothing);
-        for (id, state) in record.visible() {
-            self.note(id, || Found::Merged(state.value()));
+        self.sources.fill(CellSource::Missing);
+        for (id, state) in record.visible_fields() {
+            self.set_source(id, || CellSource::Merged(state.value()));
         }
-        self.append(key, &[]);
+        self.append_row(key, &[]);
     }
 
     /// Adds an encoded record, if it exists for the reader. No field of its table may have changed type or merge rule.
@@ -81,14 +81,14 @@ impl Rows {
         let mut rest = stored.strip_prefix(&[VERSION])?;
         let mut exists = false;
         let mut stamp: &[u8] = &[];
-        self.found.fill(Found::Nothing);
+        self.sources.fill(CellSource::Missing);
         for _ in 0..take::<usize>(&mut rest)? {
             let id: FieldId = take(&mut rest)?;
             exists = exists || self.visible.as_ref().is_none_or(|visible| visible.contains(&id));
             if let Some(value) = rest.strip_prefix(&[REGISTER]) {
                 rest = value;
                 Cell::take(&mut rest)?;
-                let place = stored.len() - value.len()..stored.len() - rest.len();
+                let range = stored.len() - value.len()..stored.len() - rest.len();
                 // Fields that were written together have the same stamp, and comparing is faster than decoding.
                 if let Some(after) = rest.strip_prefix(stamp).filter(|_| !stamp.is_empty()) {
                     rest = after;
@@ -97,34 +97,34 @@ impl Rows {
                     take::<Stamp>(&mut rest)?;
                     stamp = &before[..before.len() - rest.len()];
                 }
-                self.note(id, || Found::Stored(place));
+                self.set_source(id, || CellSource::Stored(range));
             } else {
                 let state: FieldState = take(&mut rest)?;
-                self.note(id, || Found::Merged(state.value()));
+                self.set_source(id, || CellSource::Merged(state.value()));
             }
         }
         if take::<Option<Stamp>>(&mut rest)?.is_some() || !rest.is_empty() {
             return None;
         }
         if exists {
-            self.append(key, stored);
+            self.append_row(key, stored);
         }
         Some(())
     }
 
-    fn note(&mut self, id: FieldId, found: impl FnOnce() -> Found) {
+    fn set_source(&mut self, id: FieldId, source: impl FnOnce() -> CellSource) {
         if let Some(column) = self.columns.iter().position(|column| *column == Some(id)) {
-            self.found[column] = found();
+            self.sources[column] = source();
         }
     }
 
-    fn append(&mut self, key: &str, stored: &[u8]) {
-        for (column, found) in self.columns.iter().zip(&self.found) {
-            match (column, found) {
+    fn append_row(&mut self, key: &str, stored: &[u8]) {
+        for (column, source) in self.columns.iter().zip(&self.sources) {
+            match (column, source) {
                 (None, _) => put(&mut self.cells, &(TEXT, key)),
-                (_, Found::Nothing) => self.cells.push(NULL),
-                (_, Found::Stored(place)) => self.cells.extend_from_slice(&stored[place.clone()]),
-                (_, Found::Merged(value)) => put(&mut self.cells, value),
+                (_, CellSource::Missing) => self.cells.push(NULL),
+                (_, CellSource::Stored(range)) => self.cells.extend_from_slice(&stored[range.clone()]),
+                (_, CellSource::Merged(value)) => put(&mut self.cells, value),
             }
         }
         self.count += 1;
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_record_gives_the_cells_of_the_decoded_one() {
+    fn stored_and_decoded_records_give_same_cells() {
         let stamp = Stamp { sequence: 300, ..Stamp::default() };
         let price = Decimal::from(-12);
         let pairs = [
@@ -172,8 +172,8 @@ mod tests {
         let states = states.chain([FieldState::Extreme { candidates: [(stamp, Value::Int(5))].into() }]);
         let record = Record { fields: (0..).map(id).zip(states).collect(), tombstone: None };
         let columns: Vec<_> = (0..13).map(|number| Some(id(number))).chain([None]).collect();
-        let mut stored = Rows::new(columns.clone(), None);
-        let mut decoded = Rows::new(columns, None);
+        let mut stored = RowCollector::new(columns.clone(), None);
+        let mut decoded = RowCollector::new(columns, None);
         stored.push_stored("k", &encode(&record)).unwrap();
         decoded.push("k", &record);
         assert_eq!((stored.count, &stored.cells), (1, &decoded.cells));
@@ -188,16 +188,16 @@ mod tests {
             |sequence| FieldState::Register { value: Value::Int(1), stamp: Stamp { sequence, ..Stamp::default() } };
         let record =
             Record { fields: (0..).map(id).zip([1, 1, 129, 1, 129, 129].map(state)).collect(), tombstone: None };
-        let mut rows = Rows::new(vec![Some(id(5))], None);
+        let mut rows = RowCollector::new(vec![Some(id(5))], None);
         rows.push_stored("k", &encode(&record)).unwrap();
         assert_eq!(Cell::take(&mut rows.cells.as_slice()), Some(Cell::Int(1)));
     }
 
     #[test]
-    fn hidden_records_are_left_out_and_deleted_ones_left_to_the_caller() {
+    fn push_skips_hidden_and_deleted_records() {
         let state = FieldState::Register { value: Value::Int(1), stamp: Stamp::default() };
         let record = Record { fields: [(id(2), state)].into(), tombstone: None };
-        let mut rows = Rows::new(vec![None], Some([id(1)].into()));
+        let mut rows = RowCollector::new(vec![None], Some([id(1)].into()));
         assert_eq!(rows.push_stored("k", &encode(&record)), Some(()));
         let deleted = Record { tombstone: Some(Stamp::default()), ..record };
         assert_eq!(rows.push_stored("k", &encode(&deleted)), None);
@@ -209,7 +209,7 @@ mod tests {
         #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(0..12_u8, 0..40)) {
             let stored = [&[VERSION][..], &bytes].concat();
-            let _ = Rows::new(vec![Some(id(1)), None], None).push_stored("k", &stored);
+            let _ = RowCollector::new(vec![Some(id(1)), None], None).push_stored("k", &stored);
         }
     }
 }

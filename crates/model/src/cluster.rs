@@ -174,7 +174,7 @@ impl Cluster {
         }
         for link in &self.links {
             for end in [&link.from, &link.to] {
-                if self.region_named(end).is_none() {
+                if self.region_by_name(end).is_none() {
                     return invalid(format!("link names unknown region '{end}'"));
                 }
             }
@@ -185,13 +185,13 @@ impl Cluster {
     pub fn region(&self, id: RegionId) -> Option<&Region> {
         self.regions.iter().find(|region| region.id == id)
     }
-    pub fn region_named(&self, name: &str) -> Option<&Region> {
+    pub fn region_by_name(&self, name: &str) -> Option<&Region> {
         self.regions.iter().find(|region| region.name == name)
     }
     pub fn node(&self, id: NodeId) -> Option<(&Region, &Node)> {
         self.nodes().find(|(_, node)| node.id == id)
     }
-    pub fn node_named(&self, name: &str) -> Option<(&Region, &Node)> {
+    pub fn node_by_name(&self, name: &str) -> Option<(&Region, &Node)> {
         self.nodes().find(|(_, node)| node.name == name)
     }
     pub fn nodes(&self) -> impl Iterator<Item = (&Region, &Node)> {
@@ -201,7 +201,7 @@ impl Cluster {
         tenant.partition(self.partitions)
     }
     /// Returns the data group of the platform's own tenant, which holds a region's alerts, incidents and leased tasks.
-    pub fn home(&self) -> GroupId {
+    pub fn home_group(&self) -> GroupId {
         self.group(TenantId::PLATFORM)
     }
     /// Returns the data group that holds a tenant in every region.

@@ -24,14 +24,14 @@ pub enum CodecError {
 }
 
 /// The memory reserved for an encoded value of unknown size, in bytes.
-const USUAL_BYTES: usize = 128;
+const DEFAULT_CAPACITY_BYTES: usize = 128;
 
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    encode_sized(value, USUAL_BYTES)
+    encode_with_capacity(value, DEFAULT_CAPACITY_BYTES)
 }
 
 /// Encodes a value of about `size_bytes` bytes. A good estimate spares a large value from being copied while it grows.
-pub fn encode_sized<T: Serialize + ?Sized>(value: &T, size_bytes: usize) -> Vec<u8> {
+pub fn encode_with_capacity<T: Serialize + ?Sized>(value: &T, size_bytes: usize) -> Vec<u8> {
     let mut buffer = Vec::with_capacity(size_bytes);
     buffer.push(VERSION);
     encode_onto(value, buffer)
@@ -59,7 +59,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn trailing_bytes_and_other_versions_are_refused() {
+    fn decode_rejects_trailing_bytes_and_unknown_versions() {
         let mut bytes = encode(&7u32);
         assert_eq!(decode::<u32>(&bytes), Ok(7));
         bytes.push(0);
@@ -71,25 +71,26 @@ mod tests {
 
     #[test]
     fn variants_keep_their_numbers() {
-        use crate::{FieldKind as Kind, FieldState, Merge, Stamp, Value};
+        use crate::{FieldKind as Kind, FieldState, MergeRule, Stamp, Value};
         let values = (
             (Value::Null, Value::Bool(true), Value::Int(1), Value::Float(0.0)),
             (Value::Text("a".into()), Value::Bytes(vec![7]), Value::Time(1)),
         );
         assert_eq!(encode(&values), [1, 0, 1, 1, 2, 2, 3, 0, 0, 0, 0, 0, 0, 0, 0, 4, 1, b'a', 5, 1, 7, 6, 2]);
         let decimal = "-1.5".parse().unwrap();
-        let later = (Value::Date(-1), Value::Decimal(decimal), Value::List("[]".into()), Value::Map("{}".into()));
-        assert_eq!(encode(&later), [1, 7, 1, 8, 29, 1, 9, 2, b'[', b']', 10, 2, b'{', b'}']);
+        let newer_values =
+            (Value::Date(-1), Value::Decimal(decimal), Value::List("[]".into()), Value::Map("{}".into()));
+        assert_eq!(encode(&newer_values), [1, 7, 1, 8, 29, 1, 9, 2, b'[', b']', 10, 2, b'{', b'}']);
         assert_eq!(encode(&(Kind::Date, Kind::Decimal, Kind::List, Kind::Map)), [1, 6, 7, 8, 9]);
         let kinds = (Kind::Bool, Kind::Int, Kind::Float, Kind::Text, Kind::Bytes, Kind::Time);
         assert_eq!(encode(&kinds), [1, 0, 1, 2, 3, 4, 5]);
-        assert_eq!(encode(&(Merge::Lww, Merge::Counter, Merge::Max, Merge::Min)), [1, 0, 1, 2, 3]);
-        let none = std::collections::BTreeMap::new;
+        assert_eq!(encode(&(MergeRule::Lww, MergeRule::Counter, MergeRule::Max, MergeRule::Min)), [1, 0, 1, 2, 3]);
+        let empty = std::collections::BTreeMap::new;
         let stamp = Stamp::default();
         let states = [
             FieldState::Register { value: Value::Null, stamp },
             FieldState::Extreme { candidates: [(stamp, Value::Null)].into() },
-            FieldState::Counter { added: none(), removed: none(), stamp },
+            FieldState::Counter { added: empty(), removed: empty(), stamp },
         ];
         assert_eq!(states.map(|state| encode(&state)[1]), [0, 1, 2]);
     }

@@ -8,7 +8,7 @@ use std::fmt;
 
 /// The form in which the value of a field is compared. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Form {
+pub enum ColumnForm {
     Plain,
     /// A text without case and accents.
     Fold,
@@ -18,7 +18,7 @@ pub enum Form {
     Words,
 }
 
-impl Form {
+impl ColumnForm {
     const ALL: [Self; 4] = [Self::Plain, Self::Fold, Self::Each, Self::Words];
 
     /// Returns the name of the function that stands for the form; empty for `Plain`.
@@ -37,22 +37,22 @@ impl Form {
     }
 
     /// Checks that the form applies to a field of this kind.
-    pub fn suits(self, kind: FieldKind) -> Result<(), String> {
-        let needed = match self {
+    pub fn check_kind(self, kind: FieldKind) -> Result<(), String> {
+        let required = match self {
             Self::Plain => kind,
             Self::Fold | Self::Words => FieldKind::Text,
             Self::Each => FieldKind::List,
         };
-        match kind == needed {
+        match kind == required {
             true => Ok(()),
             false => {
-                Err(format!("{}() needs a {} field, and this is of kind {}", self.name(), needed.name(), kind.name()))
+                Err(format!("{}() needs a {} field, and this is of kind {}", self.name(), required.name(), kind.name()))
             }
         }
     }
 
     /// Converts a value to a form that is not multi-valued.
-    pub fn value(self, value: Value) -> Value {
+    pub fn convert(self, value: Value) -> Value {
         match (self, value) {
             (Self::Fold, Value::Text(text)) => Value::Text(fold(&text)),
             (_, value) => value,
@@ -60,14 +60,14 @@ impl Form {
     }
 
     /// Converts a value to any form.
-    pub fn values(self, value: Value) -> Vec<Value> {
+    pub fn expand(self, value: Value) -> Vec<Value> {
         let member = |member: Json| match member {
             Json::String(text) => Some(Value::Text(text)),
             Json::Number(_) | Json::Bool(_) => Some(Value::Text(member.to_string())),
             Json::Null | Json::Array(_) | Json::Object(_) => None,
         };
         match (self, value) {
-            (Self::Plain | Self::Fold, value) => vec![self.value(value)],
+            (Self::Plain | Self::Fold, value) => vec![self.convert(value)],
             (Self::Words, Value::Text(text)) => words(&text).into_iter().map(Value::Text).collect(),
             (Self::Each, Value::List(json)) => {
                 serde_json::from_str::<Vec<Json>>(&json).unwrap_or_default().into_iter().filter_map(member).collect()
@@ -83,7 +83,7 @@ impl Form {
 #[serde(try_from = "u32", into = "u32")]
 pub struct Column {
     pub field: FieldId,
-    pub form: Form,
+    pub form: ColumnForm,
     pub descending: bool,
 }
 
@@ -94,19 +94,19 @@ impl Column {
     }
 
     /// Returns whether both columns have the same values, in whichever direction.
-    pub fn is_like(self, other: Self) -> bool {
+    pub fn eq_ignore_direction(self, other: Self) -> bool {
         (self.field, self.form) == (other.field, other.form)
     }
 
     /// Returns the text form of the column, given the name of its field.
-    pub const fn named(self, field: &str) -> ColumnName<'_> {
+    pub const fn with_name(self, field: &str) -> ColumnName<'_> {
         ColumnName { field, form: self.form, descending: self.descending }
     }
 }
 
 impl From<FieldId> for Column {
     fn from(field: FieldId) -> Self {
-        Self { field, form: Form::Plain, descending: false }
+        Self { field, form: ColumnForm::Plain, descending: false }
     }
 }
 
@@ -120,7 +120,7 @@ impl TryFrom<u32> for Column {
     type Error = &'static str;
 
     fn try_from(bits: u32) -> Result<Self, Self::Error> {
-        let form = *Form::ALL.get((bits >> 17) as usize).ok_or("unknown column form")?;
+        let form = *ColumnForm::ALL.get((bits >> 17) as usize).ok_or("unknown column form")?;
         Ok(Self { field: FieldId::new(bits as u16), form, descending: bits & (1 << 16) != 0 })
     }
 }
@@ -129,7 +129,7 @@ impl TryFrom<u32> for Column {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ColumnName<'a> {
     pub field: &'a str,
-    pub form: Form,
+    pub form: ColumnForm,
     pub descending: bool,
 }
 
@@ -142,17 +142,17 @@ impl<'a> ColumnName<'a> {
             _ => (text.trim(), false),
         };
         let call = name.strip_suffix(')').and_then(|call| call.split_once('(')).and_then(|(function, field)| {
-            let form = Form::ALL[1..].iter().find(|form| form.name().eq_ignore_ascii_case(function))?;
+            let form = ColumnForm::ALL[1..].iter().find(|form| form.name().eq_ignore_ascii_case(function))?;
             Some((*form, field.trim()))
         });
-        let (form, field) = call.unwrap_or((Form::Plain, name));
+        let (form, field) = call.unwrap_or((ColumnForm::Plain, name));
         Self { field, form, descending }
     }
 
     /// Returns the column, given the id and kind of its field. The error says why records cannot be sorted by it.
-    pub fn column(self, field: FieldId, kind: FieldKind) -> Result<Column, String> {
-        self.form.suits(kind).map_err(|why| format!("'{self}': {why}"))?;
-        if self.form == Form::Plain && kind.is_nested() {
+    pub fn resolve(self, field: FieldId, kind: FieldKind) -> Result<Column, String> {
+        self.form.check_kind(kind).map_err(|reason| format!("'{self}': {reason}"))?;
+        if self.form == ColumnForm::Plain && kind.is_nested() {
             return Err(format!("'{self}': lists and maps have no order; each() indexes the members of a list"));
         }
         if self.form.is_multi_valued() && self.descending {
@@ -166,7 +166,7 @@ impl fmt::Display for ColumnName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let direction = if self.descending { " desc" } else { "" };
         match self.form {
-            Form::Plain => write!(f, "{}{direction}", self.field),
+            ColumnForm::Plain => write!(f, "{}{direction}", self.field),
             form => write!(f, "{}({}){direction}", form.name(), self.field),
         }
     }
@@ -178,13 +178,13 @@ mod tests {
     use crate::codec::{decode, encode};
 
     #[test]
-    fn a_plain_column_is_stored_as_its_field_and_no_other_is_taken_for_one() {
+    fn only_plain_column_encodes_as_field_id() {
         for field in [0, 1, 127, 128, 16_384, u16::MAX].map(FieldId::new) {
-            for (form, descending) in Form::ALL.into_iter().flat_map(|form| [(form, false), (form, true)]) {
+            for (form, descending) in ColumnForm::ALL.into_iter().flat_map(|form| [(form, false), (form, true)]) {
                 let column = Column { field, form, descending };
                 assert_eq!(decode::<Column>(&encode(&column)), Ok(column));
                 assert_eq!(decode::<FieldId>(&encode(&column)).ok(), column.is_plain().then_some(field));
-                assert_eq!(ColumnName::parse(&column.named("desc").to_string()), column.named("desc"));
+                assert_eq!(ColumnName::parse(&column.with_name("desc").to_string()), column.with_name("desc"));
             }
         }
     }

@@ -3,7 +3,7 @@
 //! A counter is split into accounts. [`crate::FieldState::Counter`] has two totals for each: `added`, its running
 //! total, and `removed`, the total that a deletion or a new value had seen. The value is the sum of the differences.
 //!
-//! Each account except [`Account::Base`] has one writer, so merging takes the total with the highest sequence.
+//! Each account except [`CounterAccount::Base`] has one writer, so merging takes the total with the highest sequence.
 //!
 //! Invariant: merging an account's totals is commutative and idempotent, so regions that have received the same changes
 //! compute the same value.
@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The totals of a counter, by account.
-pub type Totals = BTreeMap<Account, RunningTotal>;
+pub type Totals = BTreeMap<CounterAccount, RunningTotal>;
 
-/// A share of a counter. [`Account::Own`] is encoded like a bare `Origin`, which feature versions 1 and 2 store.
+/// A share of a counter. [`CounterAccount::Own`] is encoded like a bare `Origin`, which feature versions 1 and 2 store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "StoredAccount", try_from = "StoredAccount")]
-pub enum Account {
+pub enum CounterAccount {
     /// The increments of an origin, minus the stock that it has transferred to other regions.
     Own(Origin),
     /// The stock (units of a counter that never falls below zero) that an origin has transferred to a region.
@@ -38,16 +38,16 @@ pub struct RunningTotal {
 
 impl RunningTotal {
     /// Keeps the newer of the two. `total` breaks the tie between two regions that set a counter at the same time.
-    pub fn raise(&mut self, other: Self) {
+    pub fn merge(&mut self, other: Self) {
         if (other.sequence, other.total) > (self.sequence, self.total) {
             *self = other;
         }
     }
 }
 
-impl Account {
+impl CounterAccount {
     /// Returns the account's balance, after a deletion or a new value has subtracted `removed`.
-    pub fn left(self, added: RunningTotal, removed: RunningTotal) -> i64 {
+    pub fn balance(self, added: RunningTotal, removed: RunningTotal) -> i64 {
         match self {
             Self::Base if added.sequence > removed.sequence => added.total,
             Self::Base => 0,
@@ -77,24 +77,24 @@ impl Account {
     }
 }
 
-/// The stored form of an [`Account`]. The first number has the writer's region in bits 0 to 15, the variant in bits 16
+/// The stored form of an [`CounterAccount`]. The first number has the writer's region in bits 0 to 15, the variant in bits 16
 /// and 17, and the receiving region above; the second is the incarnation. postcard encodes all widths alike.
 #[derive(Serialize, Deserialize)]
 struct StoredAccount(u64, u16);
 
-impl From<Account> for StoredAccount {
-    fn from(account: Account) -> Self {
+impl From<CounterAccount> for StoredAccount {
+    fn from(account: CounterAccount) -> Self {
         let (kind, receiver) = match account {
-            Account::Own(_) => (0, 0),
-            Account::Handed(_, to) => (1, to.get()),
-            Account::Base => (2, 0),
+            CounterAccount::Own(_) => (0, 0),
+            CounterAccount::Handed(_, to) => (1, to.get()),
+            CounterAccount::Base => (2, 0),
         };
         let writer = account.writer().unwrap_or_default();
         Self(u64::from(writer.region.get()) | kind << 16 | u64::from(receiver) << 18, writer.incarnation)
     }
 }
 
-impl TryFrom<StoredAccount> for Account {
+impl TryFrom<StoredAccount> for CounterAccount {
     type Error = &'static str;
 
     fn try_from(StoredAccount(code, incarnation): StoredAccount) -> Result<Self, Self::Error> {
@@ -115,21 +115,21 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn nothing_is_left_of_increments_that_are_removed_before_they_arrive() {
-        let left = |total, sequence| {
-            Account::Own(Origin::default())
-                .left(RunningTotal { total, sequence }, RunningTotal { total: 30, sequence: 6 })
+    fn increments_removed_before_arrival_count_zero() {
+        let balance = |total, sequence| {
+            CounterAccount::Own(Origin::default())
+                .balance(RunningTotal { total, sequence }, RunningTotal { total: 30, sequence: 6 })
         };
-        assert_eq!([left(20, 2), left(30, 6), left(34, 7)], [0, 0, 4]);
+        assert_eq!([balance(20, 2), balance(30, 6), balance(34, 7)], [0, 0, 4]);
     }
 
     proptest! {
         #[test]
-        fn own_accounts_are_stored_as_origins_and_all_are_read_back(region: u16, incarnation: u16, to: u16) {
+        fn accounts_round_trip_and_own_encodes_as_origin(region: u16, incarnation: u16, to: u16) {
             let origin = Origin::new(RegionId::new(region), incarnation);
-            prop_assert_eq!(encode(&Account::Own(origin)), encode(&origin));
-            for account in [Account::Own(origin), Account::Handed(origin, RegionId::new(to)), Account::Base] {
-                prop_assert_eq!(decode::<Account>(&encode(&account)), Ok(account));
+            prop_assert_eq!(encode(&CounterAccount::Own(origin)), encode(&origin));
+            for account in [CounterAccount::Own(origin), CounterAccount::Handed(origin, RegionId::new(to)), CounterAccount::Base] {
+                prop_assert_eq!(decode::<CounterAccount>(&encode(&account)), Ok(account));
             }
         }
     }

@@ -21,18 +21,18 @@ pub struct Decimal {
 
 /// The text is not a decimal number, or has too many digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotDecimal;
+pub struct ParseDecimalError;
 
 impl Decimal {
     /// Returns the value scaled to [`SCALE_MAX`] decimal places, as an integer that sorts like it.
-    pub fn sortable(self) -> i128 {
+    pub fn sort_key(self) -> i128 {
         // Parsed values never saturate. Damaged stored ones may, and must not panic.
         let missing = u32::from(SCALE_MAX.saturating_sub(self.scale));
         self.digits.saturating_mul(10_i128.pow(missing))
     }
 
     pub fn cmp_value(self, other: Self) -> Ordering {
-        self.sortable().cmp(&other.sortable())
+        self.sort_key().cmp(&other.sort_key())
     }
 }
 
@@ -43,39 +43,39 @@ impl From<i64> for Decimal {
 }
 
 impl FromStr for Decimal {
-    type Err = NotDecimal;
+    type Err = ParseDecimalError;
 
     /// Parses `[sign]digits[.digits][e[sign]digits]`.
-    fn from_str(text: &str) -> Result<Self, NotDecimal> {
+    fn from_str(text: &str) -> Result<Self, ParseDecimalError> {
         let (number, exponent) = match text.split_once(['e', 'E']) {
-            Some((number, exponent)) => (number, exponent.parse::<i16>().map_err(|_| NotDecimal)?),
+            Some((number, exponent)) => (number, exponent.parse::<i16>().map_err(|_| ParseDecimalError)?),
             None => (text, 0),
         };
         let (is_negative, number) = match number.strip_prefix(['-', '+']) {
             Some(rest) => (number.starts_with('-'), rest),
             None => (false, number),
         };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        let mut digits: String = [whole, fraction].concat();
+        let (integer, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let mut digits: String = [integer, fraction].concat();
         let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
-        if !is_number || whole.is_empty() || (fraction.is_empty() && number.contains('.')) {
-            return Err(NotDecimal);
+        if !is_number || integer.is_empty() || (fraction.is_empty() && number.contains('.')) {
+            return Err(ParseDecimalError);
         }
         // The value is `digits / 10^scale`. A negative scale becomes trailing zeros.
-        let mut scale = i32::try_from(fraction.len()).map_err(|_| NotDecimal)? - i32::from(exponent);
+        let mut scale = i32::try_from(fraction.len()).map_err(|_| ParseDecimalError)? - i32::from(exponent);
         let significant = digits.trim_start_matches('0').len();
         if scale < 0 && significant > 0 {
             // The cap bounds the allocation; a capped number still fails the check below.
-            let zeros = usize::try_from(-scale).map_err(|_| NotDecimal)?;
+            let zeros = usize::try_from(-scale).map_err(|_| ParseDecimalError)?;
             digits.extend(std::iter::repeat_n('0', zeros.min(INTEGER_DIGITS_MAX + 1)));
         }
         scale = scale.max(0);
-        let significant = i32::try_from(digits.trim_start_matches('0').len()).map_err(|_| NotDecimal)?;
+        let significant = i32::try_from(digits.trim_start_matches('0').len()).map_err(|_| ParseDecimalError)?;
         if scale > i32::from(SCALE_MAX) || significant - scale > INTEGER_DIGITS_MAX as i32 {
-            return Err(NotDecimal);
+            return Err(ParseDecimalError);
         }
-        let magnitude: i128 = digits.parse().map_err(|_| NotDecimal)?;
-        let scale = u8::try_from(scale).map_err(|_| NotDecimal)?;
+        let magnitude: i128 = digits.parse().map_err(|_| ParseDecimalError)?;
+        let scale = u8::try_from(scale).map_err(|_| ParseDecimalError)?;
         Ok(Self { digits: if is_negative { -magnitude } else { magnitude }, scale })
     }
 }
@@ -84,10 +84,10 @@ impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scale = usize::from(self.scale);
         let digits = format!("{:0>width$}", self.digits.unsigned_abs(), width = scale + 1);
-        let (whole, fraction) = digits.split_at(digits.len() - scale);
+        let (integer, fraction) = digits.split_at(digits.len() - scale);
         let sign = if self.digits < 0 { "-" } else { "" };
         let point = if scale == 0 { "" } else { "." };
-        write!(f, "{sign}{whole}{point}{fraction}")
+        write!(f, "{sign}{integer}{point}{fraction}")
     }
 }
 
@@ -96,13 +96,13 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn read(text: &str) -> Option<String> {
+    fn round_trip(text: &str) -> Option<String> {
         text.parse::<Decimal>().ok().map(|decimal| decimal.to_string())
     }
 
     #[test]
-    fn digits_stay_as_they_were_written() {
-        let good = [
+    fn parse_preserves_written_digits() {
+        let cases = [
             ("12.50", "12.50"),
             ("-0.05", "-0.05"),
             ("+7", "7"),
@@ -113,34 +113,36 @@ mod tests {
             ("0e99", "0"),
             ("99999999999999999999.999999999999999999", "99999999999999999999.999999999999999999"),
         ];
-        for (text, written) in good {
-            assert_eq!(read(text).as_deref(), Some(written), "{text}");
+        for (text, expected) in cases {
+            assert_eq!(round_trip(text).as_deref(), Some(expected), "{text}");
         }
     }
 
     #[test]
-    fn other_texts_and_too_many_digits_are_refused() {
-        let many = format!("1{}", "0".repeat(INTEGER_DIGITS_MAX));
-        let fine = format!("0.{}1", "0".repeat(usize::from(SCALE_MAX)));
-        for text in ["", ".", "1.", ".5", "-", "1,5", "1 000", "0x1", "1e", "1e99999", "1e30", "NaN", &many, &fine] {
-            assert_eq!(read(text), None, "{text}");
+    fn parse_rejects_malformed_and_oversized_numbers() {
+        let too_large = format!("1{}", "0".repeat(INTEGER_DIGITS_MAX));
+        let too_precise = format!("0.{}1", "0".repeat(usize::from(SCALE_MAX)));
+        for text in
+            ["", ".", "1.", ".5", "-", "1,5", "1 000", "0x1", "1e", "1e99999", "1e30", "NaN", &too_large, &too_precise]
+        {
+            assert_eq!(round_trip(text), None, "{text}");
         }
     }
 
     proptest! {
         #[test]
-        fn numbers_sort_by_size(one in -100_000_i64..100_000, other in -100_000_i64..100_000, zeros in 0..4_usize) {
+        fn decimals_sort_by_value(a in -100_000_i64..100_000, b in -100_000_i64..100_000, zeros in 0..4_usize) {
             let text = |number: i64, zeros| format!("{number}.{}", "0".repeat(zeros + 1));
-            let left: Decimal = text(one, zeros).parse().unwrap();
-            let right: Decimal = text(other, 0).parse().unwrap();
-            prop_assert_eq!(left.cmp_value(right), one.cmp(&other));
+            let left: Decimal = text(a, zeros).parse().unwrap();
+            let right: Decimal = text(b, 0).parse().unwrap();
+            prop_assert_eq!(left.cmp_value(right), a.cmp(&b));
         }
 
         #[test]
         fn arbitrary_text_and_stored_bytes_never_panic(text in "[-+0-9.eE]{0,24}", digits: i128, scale: u8) {
-            let _ = read(&text);
+            let _ = round_trip(&text);
             let stored = Decimal { digits, scale };
-            let _ = (stored.to_string(), stored.sortable());
+            let _ = (stored.to_string(), stored.sort_key());
         }
     }
 }

@@ -7,10 +7,10 @@
 
 /// The defect that is planted in a node, if any. Without the feature `defects` it is empty and cannot be set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Planted(#[cfg(feature = "defects")] Option<Defect>);
+pub struct PlantedDefect(#[cfg(feature = "defects")] Option<Defect>);
 
 #[cfg(not(feature = "defects"))]
-impl Planted {
+impl PlantedDefect {
     /// No defect.
     pub const NONE: Self = Self();
 
@@ -22,7 +22,7 @@ impl Planted {
 }
 
 #[cfg(feature = "defects")]
-impl Planted {
+impl PlantedDefect {
     /// No defect.
     pub const NONE: Self = Self(None);
 
@@ -32,7 +32,7 @@ impl Planted {
 }
 
 #[cfg(feature = "defects")]
-impl<D: Into<Option<Defect>>> From<D> for Planted {
+impl<D: Into<Option<Defect>>> From<D> for PlantedDefect {
     fn from(defect: D) -> Self {
         Self(defect.into())
     }

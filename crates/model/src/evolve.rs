@@ -3,13 +3,13 @@
 //! Stored values are never rewritten, because other regions may still write by the old definition; reads convert them.
 //! Each new merge rule gets a new [`Slot`]: another field id in the same records. `replication::evolve` has an example.
 
-use crate::{Field, FieldId, FieldKind, Merge, Value};
+use crate::{Field, FieldId, FieldKind, MergeRule, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The history of a field whose type or merge rule was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Evolved {
+pub struct FieldHistory {
     /// All types that the field has had, the current one last.
     pub kinds: Vec<FieldKind>,
     /// The slots of its values in records, the current one last. The first one has the id of the field.
@@ -22,17 +22,17 @@ pub struct Evolved {
 pub struct Slot {
     /// The id in the records.
     pub id: FieldId,
-    pub merge: Merge,
+    pub merge: MergeRule,
     /// The latest type of its values.
     pub kind: FieldKind,
 }
 
 /// The changed fields of a table, by their ids.
-pub type EvolvedFields = BTreeMap<FieldId, Evolved>;
+pub type FieldHistories = BTreeMap<FieldId, FieldHistory>;
 
-impl Evolved {
+impl FieldHistory {
     /// Creates the history of a field that has not changed yet.
-    pub fn of(field: &Field) -> Self {
+    pub fn new(field: &Field) -> Self {
         let slot = Slot { id: field.id, merge: field.merge, kind: field.kind };
         Self { kinds: vec![field.kind], slots: vec![slot] }
     }
@@ -40,28 +40,28 @@ impl Evolved {
     /// Converts a value to `kind` through each type in between. A value of `kind` or a later type is returned as it is.
     pub fn convert(&self, value: Value, kind: FieldKind) -> Value {
         // A field can return to a type that it had, so the last occurrence of each counts.
-        let Some(to) = self.kinds.iter().rposition(|known| *known == kind) else { return value };
-        match self.kinds[..=to].iter().rposition(|known| Some(*known) == value.kind()) {
-            Some(from) => self.kinds[from + 1..=to].iter().fold(value, Value::converted),
+        let Some(to) = self.kinds.iter().rposition(|past_kind| *past_kind == kind) else { return value };
+        match self.kinds[..=to].iter().rposition(|past_kind| Some(*past_kind) == value.kind()) {
+            Some(from) => self.kinds[from + 1..=to].iter().fold(value, Value::convert_to),
             None => value,
         }
     }
 
     /// Changes the field's type or merge rule. If its values merge differently from now on, they get the slot
     /// `next_id`.
-    pub fn change(&mut self, next: FieldId, kind: FieldKind, merge: Merge) {
+    pub fn change(&mut self, next_id: FieldId, kind: FieldKind, merge: MergeRule) {
         if self.kinds.last() != Some(&kind) {
             self.kinds.push(kind);
         }
         match self.slots.last_mut() {
             // The slot can be reused: under `lww` the later write wins, whatever its type.
-            Some(present) if (present.merge, merge) == (Merge::Lww, Merge::Lww) => present.kind = kind,
-            _ => self.slots.push(Slot { id: next, merge, kind }),
+            Some(current) if (current.merge, merge) == (MergeRule::Lww, MergeRule::Lww) => current.kind = kind,
+            _ => self.slots.push(Slot { id: next_id, merge, kind }),
         }
     }
 
     /// Returns the slot of new values.
-    pub fn present(&self) -> Slot {
+    pub fn current_slot(&self) -> Slot {
         *self.slots.last().expect("field history has at least one slot")
     }
 }
@@ -106,7 +106,7 @@ impl Value {
 
     /// Converts the value to a type that [`FieldKind::can_become`] or [`FieldKind::parses_as`] allows; otherwise
     /// returns it unchanged.
-    fn converted(self, kind: &FieldKind) -> Self {
+    fn convert_to(self, kind: &FieldKind) -> Self {
         match (self, kind) {
             (Self::Null, _) => Self::Null,
             (Self::Text(text), kind) if FieldKind::Text.parses_as(*kind) => {
@@ -130,7 +130,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn every_value_has_a_counterpart_in_the_types_that_its_own_can_become() {
+    fn values_convert_to_every_compatible_kind() {
         let values = [
             (FieldKind::Bool, json!(true), "true"),
             (FieldKind::Int, json!(i64::MIN), "-9223372036854775808"),
@@ -147,28 +147,32 @@ mod tests {
             let value = Value::from_json(kind, &json).unwrap();
             assert_eq!(value.kind(), Some(kind));
             for other in FieldKind::ALL.into_iter().filter(|other| kind != *other && kind.can_become(*other)) {
-                let evolved = Evolved { kinds: vec![kind, other], slots: Vec::new() };
-                let found = evolved.convert(value.clone(), other);
-                assert_eq!(found.kind(), Some(other), "{value:?}");
-                assert!(other != FieldKind::Text || found == Value::Text(text.into()), "{found:?}");
-                assert_eq!(evolved.convert(found.clone(), kind), found, "nothing is converted back");
+                let history = FieldHistory { kinds: vec![kind, other], slots: Vec::new() };
+                let converted = history.convert(value.clone(), other);
+                assert_eq!(converted.kind(), Some(other), "{value:?}");
+                assert!(other != FieldKind::Text || converted == Value::Text(text.into()), "{converted:?}");
+                assert_eq!(history.convert(converted.clone(), kind), converted, "nothing is converted back");
             }
         }
-        let evolved = Evolved { kinds: vec![FieldKind::Date, FieldKind::Time, FieldKind::Text], slots: Vec::new() };
-        let convert = |value| evolved.convert(value, FieldKind::Text);
+        let history =
+            FieldHistory { kinds: vec![FieldKind::Date, FieldKind::Time, FieldKind::Text], slots: Vec::new() };
+        let convert = |value| history.convert(value, FieldKind::Text);
         assert_eq!(convert(Value::Date(1)), Value::Text("1970-01-02T00:00:00.000Z".into()));
         assert_eq!(convert(Value::Null), Value::Null);
         assert!(convert(Value::ABSENT).is_absent());
     }
 
     #[test]
-    fn a_text_that_is_no_number_reads_as_null_until_the_field_is_a_text_again() {
+    fn unparsable_text_reads_null_until_kind_reverts() {
         let text = |text: &str| Value::Text(text.into());
-        let mut evolved = Evolved { kinds: vec![FieldKind::Text, FieldKind::Int], slots: Vec::new() };
-        let found = ["12", "007", "x"].map(|one| evolved.convert(text(one), FieldKind::Int));
-        assert_eq!(found, [Value::Int(12), Value::Null, Value::Null]);
-        evolved.kinds.push(FieldKind::Text);
-        assert_eq!([text("x"), Value::Int(3)].map(|one| evolved.convert(one, FieldKind::Text)), [text("x"), text("3")]);
-        assert_eq!(evolved.convert(text("12"), FieldKind::Int), Value::Int(12), "a counter in between begins with it");
+        let mut history = FieldHistory { kinds: vec![FieldKind::Text, FieldKind::Int], slots: Vec::new() };
+        let converted = ["12", "007", "x"].map(|input| history.convert(text(input), FieldKind::Int));
+        assert_eq!(converted, [Value::Int(12), Value::Null, Value::Null]);
+        history.kinds.push(FieldKind::Text);
+        assert_eq!(
+            [text("x"), Value::Int(3)].map(|input| history.convert(input, FieldKind::Text)),
+            [text("x"), text("3")]
+        );
+        assert_eq!(history.convert(text("12"), FieldKind::Int), Value::Int(12), "a counter in between begins with it");
     }
 }

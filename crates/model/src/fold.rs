@@ -45,8 +45,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn case_and_accents_do_not_count() {
-        let folded = [
+    fn fold_removes_case_and_accents() {
+        let cases = [
             ("Änne A\u{308}NNE", "anne anne"),
             ("Straße STRAẞE", "strasse strasse"),
             ("Łukasz Dvořák", "lukasz dvorak"),
@@ -56,11 +56,11 @@ mod tests {
             ("Пётр Май", "петр маи\u{306}"),
             ("ﬁ Ａ１", "fi a1"),
         ];
-        for (text, expected) in folded {
+        for (text, expected) in cases {
             assert_eq!(fold(text), expected);
         }
-        for (one, other) in [("कुल", "कल"), ("ก็", "ก"), ("が", "か")] {
-            assert_ne!(fold(one), fold(other));
+        for (a, b) in [("कुल", "कल"), ("ก็", "ก"), ("が", "か")] {
+            assert_ne!(fold(a), fold(b));
         }
         assert_eq!(words("Anne-Marie  O'Müller, 3. OG"), ["anne", "marie", "o", "muller", "3", "og"]);
         assert_eq!(words("हिन्दी नाम").len(), 2);
@@ -69,7 +69,7 @@ mod tests {
     /// A later Unicode version assigns more characters. `fold` and `words` must continue to treat those as unassigned,
     /// or indexes retain entries that no write removes.
     #[test]
-    fn the_tables_are_those_with_which_indexes_were_built() {
+    fn unicode_version_matches_stored_indexes() {
         assert_eq!((unicode_normalization::UNICODE_VERSION, char::UNICODE_VERSION), ((18, 0, 0), (17, 0, 0)));
     }
 }

@@ -87,7 +87,7 @@ impl TenantId {
             let hash = blake3::hash(&self.get().to_be_bytes());
             u64::from_be_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
         };
-        let cached = usize::try_from(self.get()).ok().and_then(|at| HASHES.get(at));
+        let cached = usize::try_from(self.get()).ok().and_then(|index| HASHES.get(index));
         let hash = cached.map_or_else(hash, |cached| *cached.get_or_init(hash));
         PartitionId::new((hash % u64::from(partitions.max(1))) as u16)
     }
@@ -128,11 +128,11 @@ impl fmt::Debug for Origin {
 }
 
 /// A 128-bit id as 32 hexadecimal digits. Faster than `format!`, which matters because each request needs several.
-pub struct Hex([u8; 32]);
+pub struct HexId([u8; 32]);
 
-impl Hex {
+impl HexId {
     /// Returns the digits of an id, in lower case.
-    pub fn of(id: u128) -> Self {
+    pub fn new(id: u128) -> Self {
         let mut digits = [0; 32];
         hex::encode_to_slice(id.to_be_bytes(), &mut digits).expect("there are two digits for each byte");
         Self(digits)
@@ -158,7 +158,7 @@ impl SessionId {
 }
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(Hex::of(u128::from_be_bytes(self.0)).as_str())
+        f.write_str(HexId::new(u128::from_be_bytes(self.0)).as_str())
     }
 }
 impl fmt::Debug for SessionId {
@@ -172,14 +172,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hex_has_the_digits_of_the_formatter() {
+    fn hex_id_matches_std_formatting() {
         for id in [0, 0xA, 0x0123_4567_89AB_CDEF_FEDC_BA98_7654_3210, u128::MAX] {
-            assert_eq!(Hex::of(id).as_str(), format!("{id:032x}"));
+            assert_eq!(HexId::new(id).as_str(), format!("{id:032x}"));
         }
     }
 
     #[test]
-    fn a_partition_is_that_of_the_hash_whether_it_is_remembered_or_not() {
+    fn cached_and_uncached_partitions_match_hash() {
         for (id, partitions) in [0, 1, 4_095, 4_096, u64::MAX].into_iter().flat_map(|id| [(id, 64), (id, 1_000)]) {
             let hash = u64::from_be_bytes(*blake3::hash(&id.to_be_bytes()).as_bytes().first_chunk().unwrap());
             assert_eq!(u64::from(TenantId::new(id).partition(partitions).get()), hash % u64::from(partitions));

@@ -44,13 +44,13 @@ impl Index {
 
     /// Returns the full values of a record, as readers see it, in an index that is not multi-valued.
     pub fn values(&self, record: &Record) -> Vec<Value> {
-        self.fields.iter().map(|column| column.form.value(value_of(record, column.field))).collect()
+        self.fields.iter().map(|column| column.form.convert(field_value(record, column.field))).collect()
     }
 }
 
 /// A comparison with a value. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Compare {
+pub enum CompareOp {
     Equal,
     /// The value differs, or is null.
     NotEqual,
@@ -66,21 +66,21 @@ pub enum Compare {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Condition {
     pub field: FieldId,
-    pub compare: Compare,
+    pub compare: CompareOp,
     pub value: Value,
 }
 
 impl Condition {
     /// Returns whether a record satisfies the condition.
-    pub fn holds(&self, record: &Record) -> bool {
-        self.compare.holds(&value_of(record, self.field), &self.value)
+    pub fn matches(&self, record: &Record) -> bool {
+        self.compare.evaluate(&field_value(record, self.field), &self.value)
     }
 }
 
-impl Compare {
+impl CompareOp {
     /// Compares `actual` with `value`. Null equals only null, and is neither less nor greater than anything.
-    pub fn holds(self, found: &Value, value: &Value) -> bool {
-        let order = || order(found, value);
+    pub fn evaluate(self, actual: &Value, value: &Value) -> bool {
+        let order = || compare_values(actual, value);
         match self {
             Self::Equal => order() == Some(Ordering::Equal),
             Self::NotEqual => order() != Some(Ordering::Equal),
@@ -89,37 +89,37 @@ impl Compare {
             Self::Greater => order() == Some(Ordering::Greater),
             Self::GreaterOrEqual => matches!(order(), Some(Ordering::Greater | Ordering::Equal)),
             Self::Prefix => {
-                matches!((found, value), (Value::Text(text), Value::Text(start)) if text.starts_with(start))
+                matches!((actual, value), (Value::Text(text), Value::Text(prefix)) if text.starts_with(prefix))
             }
         }
     }
 }
 
 /// Compares two values of the same type.
-pub(crate) fn order(one: &Value, other: &Value) -> Option<Ordering> {
-    match (one, other) {
+pub(crate) fn compare_values(a: &Value, b: &Value) -> Option<Ordering> {
+    match (a, b) {
         (Value::Null, Value::Null) => Some(Ordering::Equal),
-        (Value::Bool(one), Value::Bool(other)) => Some(one.cmp(other)),
-        (Value::Int(one) | Value::Time(one), Value::Int(other) | Value::Time(other)) => Some(one.cmp(other)),
-        (Value::Float(one), Value::Float(other)) => one.partial_cmp(other),
-        (Value::Text(one), Value::Text(other)) => Some(one.cmp(other)),
-        (Value::Bytes(one), Value::Bytes(other)) => Some(one.cmp(other)),
-        (Value::Date(one), Value::Date(other)) => Some(one.cmp(other)),
-        (Value::Decimal(one), Value::Decimal(other)) => Some(one.cmp_value(*other)),
-        (Value::List(one), Value::List(other)) | (Value::Map(one), Value::Map(other)) => Some(one.cmp(other)),
+        (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
+        (Value::Int(a) | Value::Time(a), Value::Int(b) | Value::Time(b)) => Some(a.cmp(b)),
+        (Value::Float(a), Value::Float(b)) => a.partial_cmp(b),
+        (Value::Text(a), Value::Text(b)) => Some(a.cmp(b)),
+        (Value::Bytes(a), Value::Bytes(b)) => Some(a.cmp(b)),
+        (Value::Date(a), Value::Date(b)) => Some(a.cmp(b)),
+        (Value::Decimal(a), Value::Decimal(b)) => Some(a.cmp_value(*b)),
+        (Value::List(a), Value::List(b)) | (Value::Map(a), Value::Map(b)) => Some(a.cmp(b)),
         _ => None,
     }
 }
 
 /// Returns the value of a field as readers see it; null if there is none.
-pub fn value_of(record: &Record, field: FieldId) -> Value {
-    let found = record.visible().find(|(id, _)| *id == field).map(|(_, state)| state.value());
-    found.filter(|value| !value.is_absent()).unwrap_or(Value::Null)
+pub fn field_value(record: &Record, field: FieldId) -> Value {
+    let stored = record.visible_fields().find(|(id, _)| *id == field).map(|(_, state)| state.value());
+    stored.filter(|value| !value.is_absent()).unwrap_or(Value::Null)
 }
 
 /// Appends a type tag and the order-preserving encoding of a value. It is self-delimiting, so another value may follow.
 /// Numbers are big-endian with the sign bit flipped (negative floats: all bits), so that their bytes sort by value.
-pub fn append(bytes: &mut Vec<u8>, value: &Value) {
+pub fn append_value(bytes: &mut Vec<u8>, value: &Value) {
     bytes.push(type_tag(value));
     match value {
         Value::Null => {}
@@ -134,18 +134,18 @@ pub fn append(bytes: &mut Vec<u8>, value: &Value) {
             bytes.extend(sortable.to_be_bytes());
         }
         Value::Date(days) => bytes.extend((days.cast_unsigned() ^ (1 << 31)).to_be_bytes()),
-        Value::Decimal(value) => bytes.extend((value.sortable().cast_unsigned() ^ (1 << 127)).to_be_bytes()),
+        Value::Decimal(value) => bytes.extend((value.sort_key().cast_unsigned() ^ (1 << 127)).to_be_bytes()),
         Value::Text(text) | Value::List(text) | Value::Map(text) => append_text(bytes, text.as_bytes()),
         Value::Bytes(text) => append_text(bytes, text),
     }
 }
 
 /// Appends a value that is already converted to the column's form, inverted if the column is descending.
-pub fn append_in(bytes: &mut Vec<u8>, column: Column, value: &Value) {
-    let at = bytes.len();
-    append(bytes, value);
+pub fn append_column_value(bytes: &mut Vec<u8>, column: Column, value: &Value) {
+    let offset = bytes.len();
+    append_value(bytes, value);
     if column.descending {
-        invert(&mut bytes[at..]);
+        invert(&mut bytes[offset..]);
     }
 }
 
@@ -155,7 +155,7 @@ pub fn invert(bytes: &mut [u8]) {
 }
 
 /// Appends the type tag, which is the common prefix of all encoded values of this type.
-pub fn append_kind(bytes: &mut Vec<u8>, value: &Value) {
+pub fn append_type_tag(bytes: &mut Vec<u8>, value: &Value) {
     bytes.push(type_tag(value));
 }
 
@@ -166,7 +166,7 @@ pub fn append_prefix(bytes: &mut Vec<u8>, prefix: &str) {
 }
 
 /// Returns the exclusive upper bound of the keys with this prefix, or `None` if the prefix is all `0xff`.
-pub fn after_all(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
+pub fn prefix_end(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     while let Some(last) = bytes.pop() {
         if let Some(next) = last.checked_add(1) {
             bytes.push(next);
@@ -176,10 +176,10 @@ pub fn after_all(mut bytes: Vec<u8>) -> Option<Vec<u8>> {
     None
 }
 
-/// Returns the size of the first `count` values that [`append_in`] has encoded in `bytes`; `None` if there are fewer.
-pub fn values_size(bytes: &[u8], count: usize) -> Option<usize> {
-    (0..count).try_fold(0_usize, |at, _| {
-        let (tag, rest) = bytes.get(at..)?.split_first()?;
+/// Returns the size of the first `count` values that [`append_column_value`] has encoded in `bytes`; `None` if there are fewer.
+pub fn encoded_values_size(bytes: &[u8], count: usize) -> Option<usize> {
+    (0..count).try_fold(0_usize, |offset, _| {
+        let (tag, rest) = bytes.get(offset..)?.split_first()?;
         let inverted = if *tag > OVERFLOW_TAG { u8::MAX } else { 0 };
         // The numbers are those of `type_tag`.
         let size = match *tag ^ inverted {
@@ -190,7 +190,7 @@ pub fn values_size(bytes: &[u8], count: usize) -> Option<usize> {
             7 => 16,
             _ => rest.windows(2).position(|pair| pair == [inverted, inverted])? + 2,
         };
-        (size <= rest.len()).then_some(at + 1 + size)
+        (size <= rest.len()).then_some(offset + 1 + size)
     })
 }
 
@@ -234,35 +234,40 @@ mod tests {
 
     fn encoded(value: &Value) -> Vec<u8> {
         let mut bytes = Vec::new();
-        append(&mut bytes, value);
+        append_value(&mut bytes, value);
         bytes
     }
 
     #[test]
-    fn null_fulfils_no_comparison_but_equality_with_null() {
+    fn null_equals_only_null_and_is_unordered() {
         let record = |value| {
             let state = FieldState::Register { value, stamp: Stamp { sequence: 1, ..Stamp::default() } };
             Record { fields: [(FieldId::new(1), state)].into(), tombstone: None }
         };
-        let holds =
-            |compare, value, record: &Record| Condition { field: FieldId::new(1), compare, value }.holds(record);
+        let is_match =
+            |compare, value, record: &Record| Condition { field: FieldId::new(1), compare, value }.matches(record);
         let null = record(Value::Null);
         let absent = record(Value::ABSENT);
         let five = record(Value::Int(5));
         for empty in [&null, &absent] {
-            assert!(holds(Compare::Equal, Value::Null, empty) && holds(Compare::NotEqual, Value::Int(5), empty));
             assert!(
-                !holds(Compare::Less, Value::Int(5), empty) && !holds(Compare::GreaterOrEqual, Value::Int(5), empty)
+                is_match(CompareOp::Equal, Value::Null, empty) && is_match(CompareOp::NotEqual, Value::Int(5), empty)
+            );
+            assert!(
+                !is_match(CompareOp::Less, Value::Int(5), empty)
+                    && !is_match(CompareOp::GreaterOrEqual, Value::Int(5), empty)
             );
         }
-        assert!(holds(Compare::Greater, Value::Int(4), &five) && !holds(Compare::Greater, Value::Int(5), &five));
-        assert!(holds(Compare::Prefix, Value::Text("An".into()), &record(Value::Text("Anna".into()))));
+        assert!(
+            is_match(CompareOp::Greater, Value::Int(4), &five) && !is_match(CompareOp::Greater, Value::Int(5), &five)
+        );
+        assert!(is_match(CompareOp::Prefix, Value::Text("An".into()), &record(Value::Text("Anna".into()))));
     }
 
     #[test]
-    fn the_end_of_a_range_is_behind_all_keys_that_begin_like_it() {
-        assert_eq!(after_all(vec![1, 0xff]), Some(vec![2]));
-        assert_eq!(after_all(vec![0xff]), None);
+    fn prefix_end_carries_over_max_bytes() {
+        assert_eq!(prefix_end(vec![1, 0xff]), Some(vec![2]));
+        assert_eq!(prefix_end(vec![0xff]), None);
     }
 
     proptest! {
@@ -281,24 +286,24 @@ mod tests {
             pairs.push((days[0].clone(), days[1].clone()));
             let decimals = numbers.map(|number| Value::Decimal(format!("{number}.50").parse().unwrap()));
             pairs.push((decimals[0].clone(), decimals[1].clone()));
-            for (one, other) in pairs {
+            for (a, b) in pairs {
                 // Another value follows each, which must not change their order.
-                let follow = |value: &Value| [encoded(value), encoded(&Value::Int(numbers[0]))].concat();
-                prop_assert_eq!(follow(&one).cmp(&follow(&other)), order(&one, &other).unwrap(), "{:?} {:?}", one, other);
+                let with_suffix = |value: &Value| [encoded(value), encoded(&Value::Int(numbers[0]))].concat();
+                prop_assert_eq!(with_suffix(&a).cmp(&with_suffix(&b)), compare_values(&a, &b).unwrap(), "{:?} {:?}", a, b);
                 let descending = |value: &Value| {
                     let mut bytes = Vec::new();
-                    append_in(&mut bytes, Column { descending: true, ..FieldId::new(1).into() }, value);
+                    append_column_value(&mut bytes, Column { descending: true, ..FieldId::new(1).into() }, value);
                     bytes
                 };
-                let first = descending(&one);
-                let second = descending(&other);
-                prop_assert_eq!(second.cmp(&first), order(&one, &other).unwrap());
-                prop_assert_eq!(values_size(&[first.clone(), second].concat(), 1), Some(first.len()));
+                let first = descending(&a);
+                let second = descending(&b);
+                prop_assert_eq!(second.cmp(&first), compare_values(&a, &b).unwrap());
+                prop_assert_eq!(encoded_values_size(&[first.clone(), second].concat(), 1), Some(first.len()));
             }
-            let mut start = Vec::new();
-            append_prefix(&mut start, &texts[0]);
-            let whole = encoded(&Value::Text(texts[1].clone()));
-            prop_assert_eq!(whole.starts_with(&start), texts[1].starts_with(&texts[0]));
+            let mut prefix = Vec::new();
+            append_prefix(&mut prefix, &texts[0]);
+            let full = encoded(&Value::Text(texts[1].clone()));
+            prop_assert_eq!(full.starts_with(&prefix), texts[1].starts_with(&texts[0]));
         }
     }
 }

@@ -39,14 +39,14 @@ pub mod vector;
 
 pub use column::Column;
 pub use decimal::Decimal;
-pub use defect::{Defect, Planted};
-pub use evolve::{Evolved, EvolvedFields};
+pub use defect::{Defect, PlantedDefect};
+pub use evolve::{FieldHistories, FieldHistory};
 pub use id::{FieldId, GroupId, NodeId, Origin, PartitionId, RegionId, SessionId, TableId, TenantId, UserId};
 pub use index::Index;
 pub use network::Network;
 pub use record::{FieldState, Record, Stamp};
 pub use rule::FieldRule;
-pub use schema::{Field, FieldKind, Merge, Table};
+pub use schema::{Field, FieldKind, MergeRule, Table};
 pub use tenant::{Quota, Tenant};
 pub use time::Hlc;
 pub use topology::Topology;

@@ -15,11 +15,11 @@ pub struct Network {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("must be an IP address such as 10.1.2.3, or a network such as 10.1.0.0/16")]
-pub struct NotANetwork;
+pub struct ParseNetworkError;
 
 impl Network {
     /// Parses a network whose prefix length is required.
-    pub fn with_prefix(text: &str) -> Option<Self> {
+    pub fn parse_cidr(text: &str) -> Option<Self> {
         text.parse().ok().filter(|_| text.contains('/'))
     }
 
@@ -35,8 +35,8 @@ impl Network {
 }
 
 impl FromStr for Network {
-    type Err = NotANetwork;
-    fn from_str(text: &str) -> Result<Self, NotANetwork> {
+    type Err = ParseNetworkError;
+    fn from_str(text: &str) -> Result<Self, ParseNetworkError> {
         // The parser of `ipnet` differs from that of addresses: it accepts `010.0.0.0/8` and refuses `10.0.0.0/008`.
         let network = match text.split_once('/') {
             Some((address, prefix)) => {
@@ -44,7 +44,7 @@ impl FromStr for Network {
             }
             None => text.parse::<IpAddr>().ok().map(IpNet::from),
         };
-        network.map(|network| Self { address: network.addr(), prefix: network.prefix_len() }).ok_or(NotANetwork)
+        network.map(|network| Self { address: network.addr(), prefix: network.prefix_len() }).ok_or(ParseNetworkError)
     }
 }
 

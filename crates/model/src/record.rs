@@ -1,6 +1,6 @@
 //! Stored records: each field has the state that its merge rule needs.
 
-use crate::counter::{Account, Totals};
+use crate::counter::{CounterAccount, Totals};
 use crate::{FieldId, Hlc, Origin, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -56,22 +56,22 @@ impl FieldState {
                 candidates.first_key_value().map_or(Value::Null, |(_, value)| value.clone())
             }
             Self::Counter { .. } => {
-                let sum: i128 = self.parts().map(|(_, part)| i128::from(part)).sum();
+                let sum: i128 = self.balances().map(|(_, balance)| i128::from(balance)).sum();
                 Value::Int(sum.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
             }
         }
     }
     /// Returns the balance of each account of a counter, after deletions. The sum may exceed the 64-bit range, because
     /// regions count independently. Readers then see it clamped to that range.
-    pub fn parts(&self) -> impl Iterator<Item = (Account, i64)> {
+    pub fn balances(&self) -> impl Iterator<Item = (CounterAccount, i64)> {
         let totals = match self {
             Self::Counter { added, removed, .. } => Some((added, removed)),
             Self::Register { .. } | Self::Extreme { .. } => None,
         };
         totals.into_iter().flat_map(|(added, removed)| {
-            let of = |all: &Totals, account| all.get(account).copied().unwrap_or_default();
+            let total = |by_account: &Totals, account| by_account.get(account).copied().unwrap_or_default();
             let accounts = added.keys().chain(removed.keys().filter(|account| !added.contains_key(*account)));
-            accounts.map(move |account| (*account, account.left(of(added, account), of(removed, account))))
+            accounts.map(move |account| (*account, account.balance(total(added, account), total(removed, account))))
         })
     }
 }
@@ -88,10 +88,10 @@ pub struct Record {
 impl Record {
     /// The hidden field with the time at which a copied record was last written in its source. Declared fields start at
     /// 1.
-    pub const WRITTEN: FieldId = FieldId::new(0);
+    pub const WRITTEN_AT: FieldId = FieldId::new(0);
 
     /// Returns the visible fields: those written after the latest deletion.
-    pub fn visible(&self) -> impl Iterator<Item = (FieldId, &FieldState)> {
+    pub fn visible_fields(&self) -> impl Iterator<Item = (FieldId, &FieldState)> {
         self.fields
             .iter()
             .filter(|(_, state)| self.tombstone.is_none_or(|tombstone| state.stamp() > tombstone))
@@ -99,7 +99,7 @@ impl Record {
     }
     /// Returns whether the record has any visible fields.
     pub fn exists(&self) -> bool {
-        self.visible().next().is_some()
+        self.visible_fields().next().is_some()
     }
     /// Returns the stamp of the latest change, from which the entity tag is made.
     pub fn version(&self) -> Stamp {
@@ -107,9 +107,9 @@ impl Record {
         fields.max(self.tombstone).unwrap_or_default()
     }
     /// Returns the time from which retention counts: that of the latest change, unless it has only copied the record.
-    pub fn written(&self) -> Hlc {
+    pub fn written_at(&self) -> Hlc {
         let version = self.version();
-        match self.fields.get(&Self::WRITTEN) {
+        match self.fields.get(&Self::WRITTEN_AT) {
             Some(FieldState::Register { value: Value::Time(ms), stamp }) if *stamp == version => {
                 Hlc::new(u64::try_from(*ms).unwrap_or(0).min(version.hlc.wall_ms()), 0)
             }

@@ -13,9 +13,9 @@ use std::sync::Arc;
 /// entries are purged, and if there are none, new entries are refused.
 pub const ENTRIES_MAX: usize = 50_000;
 /// Maximum number of pieces of evidence that an entry retains per topic. The audit log has all of them.
-pub const EVIDENCE_KEPT: usize = 12;
+pub const EVIDENCE_PER_TOPIC_MAX: usize = 12;
 /// The time after which a person has to acknowledge an unchanged entry again.
-pub const ACKNOWLEDGEMENT_MS: u64 = 366 * DAY_MS;
+pub const ACKNOWLEDGEMENT_VALIDITY_MS: u64 = 366 * DAY_MS;
 
 /// The kinds of entries that the platform enforces.
 pub mod kind {
@@ -72,12 +72,12 @@ pub mod safeguard {
     /// Of the platform: a tenant's agreement bounds its retention, and decides who keeps its backups.
     pub const RETENTION: &str = "retention";
     /// The safeguards with which a safe cluster starts. Nodes before feature version 4 ignore them.
-    pub const SAFE: [&str; 4] = [BASELINE, BUDGETS, GRANTS, RETENTION];
+    pub const SAFE_DEFAULTS: [&str; 4] = [BASELINE, BUDGETS, GRANTS, RETENTION];
 }
 
 /// The part of an entry that people write, and that approvals and acknowledgements cover.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Content {
+pub struct EntryContent {
     pub kind: String,
     /// The name, unique in its kind.
     pub id: String,
@@ -113,8 +113,8 @@ pub struct Evidence {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
-    pub content: Content,
+pub struct RegisterEntry {
+    pub content: EntryContent,
     /// The number of the content's version, from 1.
     pub version: u32,
     /// The time of the first version, in Unix milliseconds.
@@ -134,26 +134,26 @@ pub struct Entry {
 }
 
 /// The kind and the id of an entry.
-pub type Key = (String, String);
+pub type EntryKey = (String, String);
 
 /// A change of a register. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegisterChange {
     /// Creates, replaces or reopens an entry. Its evidence stays; the same content changes nothing.
-    Put(Content),
-    Close(Key),
+    Put(EntryContent),
+    Close(EntryKey),
     /// Adds evidence, unless the entry has the same already.
-    Attest(Key, Evidence),
+    Attest(EntryKey, Evidence),
     /// Notes that a person has read this version.
-    Acknowledge(Key, u32, UserId),
+    Acknowledge(EntryKey, u32, UserId),
 }
 
 /// All entries of a tenant, by kind and id.
 #[derive(Clone, Debug, Default)]
-pub struct Register(BTreeMap<String, Arc<BTreeMap<String, Arc<Entry>>>>);
+pub struct Register(BTreeMap<String, Arc<BTreeMap<String, Arc<RegisterEntry>>>>);
 
-impl Content {
-    pub fn key(&self) -> Key {
+impl EntryContent {
+    pub fn key(&self) -> EntryKey {
         (self.kind.clone(), self.id.clone())
     }
 }
@@ -168,7 +168,7 @@ impl RegisterChange {
     }
 }
 
-impl Entry {
+impl RegisterEntry {
     /// Returns the entity tag of the content. Closing an entry leaves its version as it is.
     pub fn etag(&self) -> String {
         format!("{}{}", self.version, if self.is_open() { "" } else { "-closed" })
@@ -181,7 +181,7 @@ impl Entry {
 
     /// Returns the items of a field that is a list.
     pub fn list(&self, name: &str) -> impl Iterator<Item = &str> + use<'_> {
-        items(self.field(name))
+        split_list(self.field(name))
     }
 
     pub const fn is_open(&self) -> bool {
@@ -194,18 +194,18 @@ impl Entry {
     }
 
     /// Returns the evidence on a topic with the latest `dated_ms`.
-    pub fn latest(&self, topic: &str) -> Option<&Evidence> {
+    pub fn latest_evidence(&self, topic: &str) -> Option<&Evidence> {
         self.evidence.iter().rfind(|evidence| evidence.topic == topic)
     }
 
     /// Returns whether the latest evidence on a topic has passed and has not expired.
     pub fn is_attested(&self, topic: &str, now_ms: u64) -> bool {
-        self.latest(topic).is_some_and(|evidence| evidence.is_passed && now_ms < evidence.expires_ms)
+        self.latest_evidence(topic).is_some_and(|evidence| evidence.is_passed && now_ms < evidence.expires_ms)
     }
 
     /// Returns the time until which a person's acknowledgement of this version counts; 0 without one.
     pub fn acknowledged_until(&self, user: UserId) -> u64 {
-        self.acknowledged.get(&user).map_or(0, |at_ms| at_ms.saturating_add(ACKNOWLEDGEMENT_MS))
+        self.acknowledged.get(&user).map_or(0, |at_ms| at_ms.saturating_add(ACKNOWLEDGEMENT_VALIDITY_MS))
     }
 }
 
@@ -213,21 +213,21 @@ impl Register {
     pub const EMPTY: Self = Self(BTreeMap::new());
 
     /// Returns an entry, even a closed or expired one.
-    pub fn get(&self, kind: &str, id: &str) -> Option<&Arc<Entry>> {
+    pub fn get(&self, kind: &str, id: &str) -> Option<&Arc<RegisterEntry>> {
         self.0.get(kind)?.get(id)
     }
 
     /// Returns the entries of a kind by id, closed ones too.
-    pub fn of_kind(&self, kind: &str) -> impl Iterator<Item = &Arc<Entry>> + use<'_> {
+    pub fn entries_of_kind(&self, kind: &str) -> impl Iterator<Item = &Arc<RegisterEntry>> + use<'_> {
         self.0.get(kind).into_iter().flat_map(|entries| entries.values())
     }
 
     /// Returns the entries of a kind that are not closed, by id.
-    pub fn open(&self, kind: &str) -> impl Iterator<Item = &Arc<Entry>> + use<'_> {
-        self.of_kind(kind).filter(|entry| entry.is_open())
+    pub fn open_entries(&self, kind: &str) -> impl Iterator<Item = &Arc<RegisterEntry>> + use<'_> {
+        self.entries_of_kind(kind).filter(|entry| entry.is_open())
     }
 
-    pub fn entries(&self) -> impl Iterator<Item = &Arc<Entry>> {
+    pub fn entries(&self) -> impl Iterator<Item = &Arc<RegisterEntry>> {
         self.0.values().flat_map(|entries| entries.values())
     }
 
@@ -241,13 +241,13 @@ impl Register {
         }
     }
 
-    pub fn insert(&mut self, entry: Entry) {
+    pub fn insert(&mut self, entry: RegisterEntry) {
         let entries = Arc::make_mut(self.0.entry(entry.content.kind.clone()).or_default());
         entries.insert(entry.content.id.clone(), Arc::new(entry));
     }
 }
 
 /// Returns the items of a list that is separated by commas.
-pub fn items(list: &str) -> impl Iterator<Item = &str> {
+pub fn split_list(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }

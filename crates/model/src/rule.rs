@@ -3,7 +3,7 @@
 //! They apply to what clients write, in the region that takes the write. Values that are stored already, or that arrive
 //! from other regions, are never refused.
 
-use crate::{Field, FieldKind, Merge, TableId, Value};
+use crate::{Field, FieldKind, MergeRule, TableId, Value};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
@@ -35,16 +35,16 @@ pub struct FieldRule {
 
 impl FieldRule {
     /// Returns whether the field is a counter that never falls below zero.
-    pub fn is_floor(&self, merge: Merge) -> bool {
-        merge == Merge::Counter && self.minimum.is_some()
+    pub fn is_stock(&self, merge: MergeRule) -> bool {
+        merge == MergeRule::Counter && self.minimum.is_some()
     }
 
     /// Checks that the rules apply to the field and do not contradict each other.
-    pub fn suits(&self, field: &Field) -> Result<(), String> {
+    pub fn check_field(&self, field: &Field) -> Result<(), String> {
         let kind = field.kind;
-        let is_counter = field.merge == Merge::Counter;
+        let is_counter = field.merge == MergeRule::Counter;
         let has_length = matches!(kind, FieldKind::Text | FieldKind::Bytes) || kind.is_nested();
-        let faults = [
+        let checks = [
             (
                 is_counter
                     && *self != Self { minimum: Some(Value::Int(0)), ..Self::default() }
@@ -59,9 +59,9 @@ impl FieldRule {
                 (self.min_length.is_some() || self.max_length.is_some()) && !has_length,
                 "'min_length' and 'max_length' are for text, bytes, list and map",
             ),
-            (is_above(&self.minimum, &self.maximum), "'minimum' is above 'maximum', so that no value fits"),
+            (is_greater(&self.minimum, &self.maximum), "'minimum' is above 'maximum', so that no value fits"),
             (
-                self.min_length.zip(self.max_length).is_some_and(|(least, most)| least > most),
+                self.min_length.zip(self.max_length).is_some_and(|(min, max)| min > max),
                 "'min_length' is above 'max_length', so that no value fits",
             ),
             (self.pattern.is_some() && kind != FieldKind::Text, "'pattern' is for text"),
@@ -72,13 +72,15 @@ impl FieldRule {
             ),
             (self.allowed.len() > ALLOWED_MAX, "'enum' has more than 256 values"),
         ];
-        if let Some((_, fault)) = faults.iter().find(|(is_fault, _)| *is_fault) {
-            return Err((*fault).to_owned());
+        if let Some((_, message)) = checks.iter().find(|(is_violated, _)| *is_violated) {
+            return Err((*message).to_owned());
         }
         // The default is not checked against the pattern, because this crate has no regex engine.
-        let rest = Self { pattern: None, ..self.clone() };
+        let without_pattern = Self { pattern: None, ..self.clone() };
         match &self.default {
-            Some(default) => rest.check(default).map_err(|why| format!("its own 'default' is refused: {why}")),
+            Some(default) => {
+                without_pattern.check(default).map_err(|reason| format!("its own 'default' is refused: {reason}"))
+            }
             None => Ok(()),
         }
     }
@@ -88,8 +90,9 @@ impl FieldRule {
         if *value == Value::Null {
             return if self.required { Err("a value is required".into()) } else { Ok(()) };
         }
-        let compare_to = |limit: &Option<Value>| limit.as_ref().and_then(|limit| crate::index::order(value, limit));
-        let text = |value: &Option<Value>| value.as_ref().map(display).unwrap_or_default();
+        let compare_to =
+            |limit: &Option<Value>| limit.as_ref().and_then(|limit| crate::index::compare_values(value, limit));
+        let text = |value: &Option<Value>| value.as_ref().map(format_value).unwrap_or_default();
         if compare_to(&self.minimum) == Some(Ordering::Less) {
             return Err(format!("at least {}", text(&self.minimum)));
         }
@@ -97,23 +100,23 @@ impl FieldRule {
             return Err(format!("at most {}", text(&self.maximum)));
         }
         if self.min_length.is_some() || self.max_length.is_some() {
-            let length = length(value);
-            if let Some(least) = self.min_length.filter(|least| length < *least as usize) {
-                return Err(format!("the length is {length}; at least {least}"));
+            let length = value_length(value);
+            if let Some(min) = self.min_length.filter(|min| length < *min as usize) {
+                return Err(format!("the length is {length}; at least {min}"));
             }
-            if let Some(most) = self.max_length.filter(|most| length > *most as usize) {
-                return Err(format!("the length is {length}; at most {most}"));
+            if let Some(max) = self.max_length.filter(|max| length > *max as usize) {
+                return Err(format!("the length is {length}; at most {max}"));
             }
         }
-        let is_same = |one: &Value| crate::index::order(one, value) == Some(Ordering::Equal);
+        let is_same = |allowed: &Value| crate::index::compare_values(allowed, value) == Some(Ordering::Equal);
         if !self.allowed.is_empty() && !self.allowed.iter().any(is_same) {
-            return Err(format!("one of {}", self.allowed.iter().map(display).collect::<Vec<_>>().join(", ")));
+            return Err(format!("one of {}", self.allowed.iter().map(format_value).collect::<Vec<_>>().join(", ")));
         }
         Ok(())
     }
 }
 
-fn length(value: &Value) -> usize {
+fn value_length(value: &Value) -> usize {
     match value {
         Value::Text(text) => text.chars().count(),
         Value::Bytes(bytes) => bytes.len(),
@@ -126,15 +129,15 @@ fn length(value: &Value) -> usize {
 }
 
 /// Formats a value for an error message.
-fn display(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value.to_text_json() {
         serde_json::Value::String(text) => text,
         other => other.to_string(),
     }
 }
 
-fn is_above(one: &Option<Value>, other: &Option<Value>) -> bool {
-    one.as_ref().zip(other.as_ref()).and_then(|(one, other)| crate::index::order(one, other)) == Some(Ordering::Greater)
+fn is_greater(a: &Option<Value>, b: &Option<Value>) -> bool {
+    a.as_ref().zip(b.as_ref()).and_then(|(a, b)| crate::index::compare_values(a, b)) == Some(Ordering::Greater)
 }
 
 #[cfg(test)]
@@ -142,7 +145,7 @@ mod tests {
     use super::*;
     use crate::FieldId;
 
-    fn field(kind: FieldKind, merge: Merge) -> Field {
+    fn field(kind: FieldKind, merge: MergeRule) -> Field {
         Field { id: FieldId::new(1), name: "f".into(), kind, merge }
     }
 
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn values_outside_the_rules_are_refused_with_the_limit() {
+    fn violation_error_names_broken_limit() {
         let text = |text: &str| Value::Text(text.into());
         let age = FieldRule { minimum: int(0), maximum: int(150), required: true, ..FieldRule::default() };
         let code = FieldRule { min_length: Some(2), max_length: Some(3), ..FieldRule::default() };
@@ -168,32 +171,36 @@ mod tests {
             (&state, Value::Null, None),
             (&tags, Value::List("[1,2]".into()), Some("the length is 2; at most 1")),
         ];
-        for (rule, value, why) in cases {
-            assert_eq!(rule.check(&value).err().as_deref(), why, "{value:?}");
+        for (rule, value, reason) in cases {
+            assert_eq!(rule.check(&value).err().as_deref(), reason, "{value:?}");
         }
     }
 
     #[test]
-    fn rules_that_suit_no_field_are_refused() {
-        let with = |change: fn(&mut FieldRule)| {
+    fn inapplicable_and_contradictory_rules_are_rejected() {
+        let rule_with = |change: fn(&mut FieldRule)| {
             let mut rule = FieldRule::default();
             change(&mut rule);
             rule
         };
-        let floor = with(|rule| rule.minimum = int(0));
-        assert_eq!(floor.suits(&field(FieldKind::Int, Merge::Counter)), Ok(()));
-        assert!(floor.is_floor(Merge::Counter) && !floor.is_floor(Merge::Lww));
-        let wrong = [
-            (with(|rule| rule.minimum = int(1)), FieldKind::Int, Merge::Counter),
-            (floor, FieldKind::Text, Merge::Lww),
-            (with(|rule| rule.max_length = Some(1)), FieldKind::Int, Merge::Lww),
-            (with(|rule| rule.pattern = Some("a".into())), FieldKind::Int, Merge::Lww),
-            (with(|rule| (rule.maximum, rule.default) = (int(1), int(2))), FieldKind::Int, Merge::Lww),
-            (with(|rule| (rule.minimum, rule.maximum) = (int(5), int(1))), FieldKind::Int, Merge::Lww),
-            (with(|rule| (rule.min_length, rule.max_length) = (Some(5), Some(1))), FieldKind::Text, Merge::Lww),
+        let stock = rule_with(|rule| rule.minimum = int(0));
+        assert_eq!(stock.check_field(&field(FieldKind::Int, MergeRule::Counter)), Ok(()));
+        assert!(stock.is_stock(MergeRule::Counter) && !stock.is_stock(MergeRule::Lww));
+        let invalid = [
+            (rule_with(|rule| rule.minimum = int(1)), FieldKind::Int, MergeRule::Counter),
+            (stock, FieldKind::Text, MergeRule::Lww),
+            (rule_with(|rule| rule.max_length = Some(1)), FieldKind::Int, MergeRule::Lww),
+            (rule_with(|rule| rule.pattern = Some("a".into())), FieldKind::Int, MergeRule::Lww),
+            (rule_with(|rule| (rule.maximum, rule.default) = (int(1), int(2))), FieldKind::Int, MergeRule::Lww),
+            (rule_with(|rule| (rule.minimum, rule.maximum) = (int(5), int(1))), FieldKind::Int, MergeRule::Lww),
+            (
+                rule_with(|rule| (rule.min_length, rule.max_length) = (Some(5), Some(1))),
+                FieldKind::Text,
+                MergeRule::Lww,
+            ),
         ];
-        for (rule, kind, merge) in wrong {
-            assert!(rule.suits(&field(kind, merge)).is_err(), "{rule:?}");
+        for (rule, kind, merge) in invalid {
+            assert!(rule.check_field(&field(kind, merge)).is_err(), "{rule:?}");
         }
     }
 }

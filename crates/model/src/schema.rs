@@ -68,7 +68,7 @@ impl FieldKind {
     }
 
     /// Returns whether the first release can read values of this kind.
-    pub const fn is_of_first_release(self) -> bool {
+    pub const fn is_in_first_release(self) -> bool {
         !matches!(self, Self::Date | Self::Decimal | Self::List | Self::Map)
     }
 }
@@ -76,7 +76,7 @@ impl FieldKind {
 /// The rule that merges concurrent writes of a field in several regions. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Merge {
+pub enum MergeRule {
     /// The last write by (HLC, origin, sequence) wins. A concurrent write that loses becomes a conflict.
     #[default]
     Lww,
@@ -88,7 +88,7 @@ pub enum Merge {
     Min,
 }
 
-impl Merge {
+impl MergeRule {
     pub const ALL: [Self; 4] = [Self::Lww, Self::Counter, Self::Max, Self::Min];
 
     /// Returns the name used in the API and in errors.
@@ -109,11 +109,11 @@ pub struct Field {
     /// The name, unique in the table.
     pub name: String,
     pub kind: FieldKind,
-    pub merge: Merge,
+    pub merge: MergeRule,
 }
 
 /// The kinds that [`FieldKind::is_ordered`] accepts, for error messages.
-const ORDERED: &str = "int, float, decimal, time or date";
+const ORDERED_KINDS: &str = "int, float, decimal, time or date";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Table {
@@ -183,9 +183,9 @@ impl Table {
                 return Err(SchemaError::Duplicate { name: field.name.clone() });
             }
             let (merge, needs) = match field.merge {
-                Merge::Counter if field.kind != FieldKind::Int => ("counter", "int"),
-                Merge::Max if !field.kind.is_ordered() => ("max", ORDERED),
-                Merge::Min if !field.kind.is_ordered() => ("min", ORDERED),
+                MergeRule::Counter if field.kind != FieldKind::Int => ("counter", "int"),
+                MergeRule::Max if !field.kind.is_ordered() => ("max", ORDERED_KINDS),
+                MergeRule::Min if !field.kind.is_ordered() => ("min", ORDERED_KINDS),
                 _ => continue,
             };
             return Err(SchemaError::Merge { name: field.name.clone(), merge, needs });

@@ -10,7 +10,7 @@ pub const PAYMENT: &str = "payment";
 /// The category for which a recipient gets national insurance and social security numbers unmasked.
 pub const GOVERNMENT_ID: &str = "government-id";
 /// The start of the placeholder for a number, as in `[masked card]`.
-pub const MASKED: &str = "[masked ";
+pub const MASK_PREFIX: &str = "[masked ";
 /// The possible lengths of a card number, in digits (ISO/IEC 7812-1).
 const CARD_DIGITS: std::ops::RangeInclusive<usize> = 13..=19;
 /// The lengths of IBANs, each with the countries that use it (ISO 13616).
@@ -46,44 +46,44 @@ const PATTERNS: [Pattern; 4] = [
 ];
 
 /// Masks the numbers that a recipient is not allowed to receive.
-pub struct Inspection {
+pub struct Masker {
     patterns: Vec<Pattern>,
     /// The kinds of numbers that were masked so far.
-    pub found: BTreeSet<&'static str>,
+    pub masked_kinds: BTreeSet<&'static str>,
 }
 
-impl Inspection {
+impl Masker {
     /// Returns a masker for all categories except these, for which the recipient is registered.
     pub fn except<'a>(categories: impl IntoIterator<Item = &'a str>) -> Self {
         let allowed: Vec<&str> = categories.into_iter().collect();
         let patterns = PATTERNS.into_iter().filter(|(_, category, _)| !allowed.contains(category)).collect();
-        Self { patterns, found: BTreeSet::new() }
+        Self { patterns, masked_kinds: BTreeSet::new() }
     }
 
     /// Returns a masker that masks nothing.
-    pub fn none() -> Self {
+    pub fn disabled() -> Self {
         Self::except([PAYMENT, GOVERNMENT_ID])
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub fn is_disabled(&self) -> bool {
         self.patterns.is_empty()
     }
 
     /// Masks the numbers in a text. Returns whether there were any.
-    pub fn text(&mut self, text: &mut String) -> bool {
+    pub fn mask_text(&mut self, text: &mut String) -> bool {
         let bytes = text.as_bytes();
         let mut masked = String::new();
         let mut copied = 0;
-        let mut at = 0;
-        while at < bytes.len() {
-            let Some((name, length)) = self.number_at(bytes, at) else {
-                at += 1;
+        let mut offset = 0;
+        while offset < bytes.len() {
+            let Some((name, length)) = self.number_at(bytes, offset) else {
+                offset += 1;
                 continue;
             };
-            self.found.insert(name);
-            masked.extend([&text[copied..at], MASKED, name, "]"]);
-            at += length;
-            copied = at;
+            self.masked_kinds.insert(name);
+            masked.extend([&text[copied..offset], MASK_PREFIX, name, "]"]);
+            offset += length;
+            copied = offset;
         }
         if copied > 0 {
             *text = masked + &text[copied..];
@@ -92,21 +92,21 @@ impl Inspection {
     }
 
     /// Masks the numbers in all strings, numbers and keys of a JSON value. Returns whether there were any.
-    pub fn json(&mut self, value: &mut Value) -> bool {
+    pub fn mask_json(&mut self, value: &mut Value) -> bool {
         let mut is_masked = false;
         match value {
-            Value::String(text) => is_masked = self.text(text),
+            Value::String(text) => is_masked = self.mask_text(text),
             Value::Number(number) => {
                 let mut text = number.to_string();
-                is_masked = self.text(&mut text);
+                is_masked = self.mask_text(&mut text);
                 if is_masked {
                     *value = text.into();
                 }
             }
-            Value::Array(values) => values.iter_mut().for_each(|value| is_masked |= self.json(value)),
+            Value::Array(values) => values.iter_mut().for_each(|value| is_masked |= self.mask_json(value)),
             Value::Object(members) => {
                 for (mut name, mut value) in std::mem::take(members) {
-                    is_masked |= self.text(&mut name) | self.json(&mut value);
+                    is_masked |= self.mask_text(&mut name) | self.mask_json(&mut value);
                     members.insert(name, value);
                 }
             }
@@ -117,19 +117,19 @@ impl Inspection {
 
     /// Returns the kinds of numbers that were masked, separated by commas.
     pub fn summary(&self) -> String {
-        self.found.iter().copied().collect::<Vec<_>>().join(", ")
+        self.masked_kinds.iter().copied().collect::<Vec<_>>().join(", ")
     }
 
-    fn number_at(&self, bytes: &[u8], at: usize) -> Option<(&'static str, usize)> {
-        let (before, rest) = bytes.split_at(at);
-        let begins_word = match before {
+    fn number_at(&self, bytes: &[u8], offset: usize) -> Option<(&'static str, usize)> {
+        let (before, rest) = bytes.split_at(offset);
+        let starts_word = match before {
             // A line of JSON has escapes such as `\n`.
             [.., b'\\', _] | [] => true,
             // Digits after a decimal point are not a card number.
             [.., b'0'..=b'9', b'.'] => !rest[0].is_ascii_digit(),
             [.., last] => !last.is_ascii_alphanumeric(),
         };
-        if !begins_word || !rest[0].is_ascii_alphanumeric() {
+        if !starts_word || !rest[0].is_ascii_alphanumeric() {
             return None;
         }
         let ends_word = |length: &usize| !rest.get(*length).is_some_and(u8::is_ascii_alphanumeric);
@@ -146,33 +146,34 @@ fn card_length(bytes: &[u8]) -> Option<usize> {
         return None;
     }
     let mut digits = Vec::with_capacity(*CARD_DIGITS.end());
-    let mut found = None;
-    let mut at = 0;
-    while at < bytes.len() && digits.len() < *CARD_DIGITS.end() {
-        if bytes[at].is_ascii_digit() {
-            digits.push(bytes[at] - b'0');
-            let ends_group = !bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
+    let mut length = None;
+    let mut offset = 0;
+    while offset < bytes.len() && digits.len() < *CARD_DIGITS.end() {
+        if bytes[offset].is_ascii_digit() {
+            digits.push(bytes[offset] - b'0');
+            let ends_group = !bytes.get(offset + 1).is_some_and(u8::is_ascii_digit);
             // The last group has at least four digits: in `4111 1111 1111 1111 22` the number ends before `22`.
             if ends_group
                 && CARD_DIGITS.contains(&digits.len())
-                && luhn(&digits)
-                && bytes[at - 3..=at].iter().all(u8::is_ascii_digit)
+                && is_luhn_valid(&digits)
+                && bytes[offset - 3..=offset].iter().all(u8::is_ascii_digit)
             {
-                found = Some(at + 1);
+                length = Some(offset + 1);
             }
         } else {
-            let is_separator = matches!(bytes[at], b' ' | b'-') && bytes.get(at + 1).is_some_and(u8::is_ascii_digit);
+            let is_separator =
+                matches!(bytes[offset], b' ' | b'-') && bytes.get(offset + 1).is_some_and(u8::is_ascii_digit);
             if !is_separator {
                 break;
             }
         }
-        at += 1;
+        offset += 1;
     }
-    found
+    length
 }
 
 /// Verifies the check digit (ISO/IEC 7812-1, annex B).
-pub fn luhn(digits: &[u8]) -> bool {
+pub fn is_luhn_valid(digits: &[u8]) -> bool {
     let sum: u32 = digits
         .iter()
         .rev()
@@ -199,7 +200,7 @@ fn iban_length(bytes: &[u8]) -> Option<usize> {
     let is_country =
         |code: &str| first.is_ascii_alphabetic() && code.as_bytes().eq_ignore_ascii_case(&[*first, *second]);
     let (count, _) = IBAN_LENGTHS.iter().find(|(_, countries)| countries.split(' ').any(is_country))?;
-    let (iban, length) = compact(bytes, *count)?;
+    let (iban, length) = take_alphanumerics(bytes, *count)?;
     // ISO 7064, MOD 97-10: the first four characters go last, and the letters count from 10.
     let remainder = iban[4..].iter().chain(&iban[..4]).fold(0_u32, |remainder, byte| match byte {
         b'0'..=b'9' => (remainder * 10 + u32::from(byte - b'0')) % 97,
@@ -213,7 +214,7 @@ fn national_insurance_length(bytes: &[u8]) -> Option<usize> {
     if !bytes[0].is_ascii_alphabetic() || !matches!(bytes.get(2), Some(b' ' | b'0'..=b'9')) {
         return None;
     }
-    let (number, length) = compact(bytes, 9)?;
+    let (number, length) = take_alphanumerics(bytes, 9)?;
     let prefix = &number[..2];
     let digits = &number[2..8];
     let is_allocated = prefix.iter().all(|letter| letter.is_ascii_alphabetic() && !b"DFIQUV".contains(letter))
@@ -225,22 +226,23 @@ fn national_insurance_length(bytes: &[u8]) -> Option<usize> {
 /// Finds a number of the United States, `123-45-6789`. Without its hyphens it cannot be told from other numbers.
 fn social_security_length(bytes: &[u8]) -> Option<usize> {
     let number = bytes.get(..11)?;
-    let fits = |(at, byte): (usize, &u8)| if at == 3 || at == 6 { *byte == b'-' } else { byte.is_ascii_digit() };
+    let fits =
+        |(offset, byte): (usize, &u8)| if offset == 3 || offset == 6 { *byte == b'-' } else { byte.is_ascii_digit() };
     let is_unassigned = matches!(number, [b'9', ..] | [b'6', b'6', b'6', ..])
         || number.split(|byte| *byte == b'-').any(|group| group.iter().all(|digit| *digit == b'0'));
     (number.iter().enumerate().all(fits) && !is_unassigned).then_some(number.len())
 }
 
 /// Returns the first `count` letters and digits in upper case, and their length with the spaces or hyphens among them.
-fn compact(bytes: &[u8], count: usize) -> Option<(Vec<u8>, usize)> {
+fn take_alphanumerics(bytes: &[u8], count: usize) -> Option<(Vec<u8>, usize)> {
     let mut characters = Vec::with_capacity(count);
-    let mut at = 0;
+    let mut offset = 0;
     while characters.len() < count {
-        at += usize::from(matches!(bytes.get(at), Some(b' ' | b'-')));
-        characters.push(bytes.get(at).filter(|byte| byte.is_ascii_alphanumeric())?.to_ascii_uppercase());
-        at += 1;
+        offset += usize::from(matches!(bytes.get(offset), Some(b' ' | b'-')));
+        characters.push(bytes.get(offset).filter(|byte| byte.is_ascii_alphanumeric())?.to_ascii_uppercase());
+        offset += 1;
     }
-    Some((characters, at))
+    Some((characters, offset))
 }
 
 #[cfg(test)]
@@ -249,14 +251,14 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::json;
 
-    fn masked(allowed: &[&str], text: &str) -> String {
+    fn mask(allowed: &[&str], text: &str) -> String {
         let mut text = text.to_owned();
-        Inspection::except(allowed.iter().copied()).text(&mut text);
+        Masker::except(allowed.iter().copied()).mask_text(&mut text);
         text
     }
 
     #[test]
-    fn valid_numbers_are_masked_however_they_are_grouped() {
+    fn valid_numbers_are_masked_in_any_grouping() {
         let cases = [
             ("é4111 1111 1111 1111é, 340000000000009", "é[masked card]é, [masked card]"),
             (r"paid\n4111-1111-1111-1111", r"paid\n[masked card]"),
@@ -266,30 +268,30 @@ mod tests {
             ("ssn=219-09-9999.", "ssn=[masked social security number]."),
         ];
         for (text, expected) in cases {
-            assert_eq!(masked(&[], text), expected);
+            assert_eq!(mask(&[], text), expected);
         }
     }
 
     #[test]
-    fn wrong_check_digits_ids_and_telephone_numbers_stay() {
+    fn invalid_numbers_and_ids_are_not_masked() {
         let cards = ["4111111111111112", "af4111111111111111", "4111111111111111af", "0.4111111111111111"];
         let others = ["+4222222222222", "DE88370400440532013000", "QQ123456C", "GB123456A"];
         for text in cards.into_iter().chain(others).chain(["666-12-3456", "219-00-9999", "2026-12-18"]) {
-            assert_eq!(masked(&[], text), text);
+            assert_eq!(mask(&[], text), text);
         }
     }
 
     #[test]
-    fn a_recipient_gets_the_numbers_of_its_categories() {
+    fn allowed_categories_are_not_masked() {
         let text = "4111111111111111 and 219-09-9999";
-        assert_eq!(masked(&[PAYMENT], text), "4111111111111111 and [masked social security number]");
-        assert_eq!(masked(&[GOVERNMENT_ID], text), "[masked card] and 219-09-9999");
+        assert_eq!(mask(&[PAYMENT], text), "4111111111111111 and [masked social security number]");
+        assert_eq!(mask(&[GOVERNMENT_ID], text), "[masked card] and 219-09-9999");
     }
 
     #[test]
-    fn numbers_lists_and_names_of_json_are_masked() {
+    fn json_numbers_arrays_and_keys_are_masked() {
         let mut value = json!({"n": 4_111_111_111_111_111_u64, "list": ["219-09-9999", 5], "AB123456C": null});
-        assert!(Inspection::except([]).json(&mut value));
+        assert!(Masker::except([]).mask_json(&mut value));
         let expected = json!({"n": "[masked card]", "list": ["[masked social security number]", 5],
             "[masked national insurance number]": null});
         assert_eq!(value, expected);
@@ -297,9 +299,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_inspected_and_changes_only_with_a_finding(text in r"([0-9ABCDE +.\\é-]|DE89|NO93|4111){0,40}") {
+        fn mask_text_reports_whether_text_changed(text in r"([0-9ABCDE +.\\é-]|DE89|NO93|4111){0,40}") {
             let mut after = text.clone();
-            let is_masked = Inspection::except([]).text(&mut after);
+            let is_masked = Masker::except([]).mask_text(&mut after);
             prop_assert_eq!(is_masked, after != text);
         }
     }

@@ -45,7 +45,7 @@ impl Tenant {
         self.tables.iter().find(|table| table.name == name)
     }
     /// Returns whether `region` may store the tenant's data.
-    pub fn allows(&self, region: RegionId) -> bool {
+    pub fn allows_region(&self, region: RegionId) -> bool {
         self.allowed_regions.contains(&region)
     }
 }

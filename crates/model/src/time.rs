@@ -21,8 +21,8 @@ impl Hlc {
     pub const ZERO: Self = Self(0);
 
     /// Creates a reading from its two parts. Milliseconds beyond 48 bits are capped.
-    pub fn new(wall_ms: u64, logic: u16) -> Self {
-        Self(wall_ms.min((1 << 48) - 1) << 16 | u64::from(logic))
+    pub fn new(wall_ms: u64, logical: u16) -> Self {
+        Self(wall_ms.min((1 << 48) - 1) << 16 | u64::from(logical))
     }
     /// Creates a reading from its stored number.
     pub const fn from_bits(bits: u64) -> Self {
@@ -36,7 +36,7 @@ impl Hlc {
     pub const fn wall_ms(self) -> u64 {
         self.0 >> 16
     }
-    pub const fn logic(self) -> u16 {
+    pub const fn logical(self) -> u16 {
         self.0 as u16
     }
     /// Returns the next reading. An overflow of the counter carries over into the milliseconds.
@@ -51,7 +51,7 @@ impl Hlc {
 
 impl fmt::Display for Hlc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.wall_ms(), self.logic())
+        write!(f, "{}.{}", self.wall_ms(), self.logical())
     }
 }
 impl fmt::Debug for Hlc {
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advance_never_goes_back_and_never_repeats() {
+    fn advance_is_strictly_monotonic() {
         let last = Hlc::new(1_000, u16::MAX);
         assert!(last.advance(Hlc::new(900, 0)) > last);
         assert_eq!(last.advance(Hlc::new(900, 0)), Hlc::new(1_001, 0));

@@ -39,7 +39,7 @@ pub enum ValueError {
     Kind { expected: &'static str, found: &'static str },
     /// The number has a fractional part.
     #[error("{found} is not a whole number")]
-    NotWhole { found: String },
+    NotInteger { found: String },
     /// The number may have been rounded, because many JSON parsers use floating-point numbers.
     #[error("{found} may have been rounded: write it as text, or a whole number of up to 64 bits in digits only")]
     Rounded { found: String },
@@ -82,36 +82,36 @@ pub enum ValueError {
 }
 
 /// 2^53 - 1: up to here, every integer has an `f64` of its own.
-const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
+const SAFE_INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
 /// The number of significant digits that floating-point numbers keep.
-const EXACT_DIGITS: usize = 15;
+const SAFE_DIGITS_MAX: usize = 15;
 /// The zero point of times, in UTC.
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// Maximum number of characters of a rejected text in an error.
-const FOUND_CHARACTERS_MAX: usize = 64;
+const EXCERPT_CHARACTERS_MAX: usize = 64;
 
 /// Parses an integer in any form that clients write: `7`, `7.0`, `7e0`, or any of these as text.
-pub fn whole(json: &Json) -> Result<i128, ValueError> {
+pub fn parse_integer(json: &Json) -> Result<i128, ValueError> {
     match json {
-        Json::Number(number) => whole_number(number),
+        Json::Number(number) => number_to_integer(number),
         Json::String(text) => match serde_json::from_str::<serde_json::Number>(text) {
-            Ok(number) => whole_number(&number),
-            Err(_) => Err(ValueError::NotWhole { found: format!("'{}'", truncated(text)) }),
+            Ok(number) => number_to_integer(&number),
+            Err(_) => Err(ValueError::NotInteger { found: format!("'{}'", excerpt(text)) }),
         },
-        other => Err(ValueError::Kind { expected: "a whole number", found: json_name(other) }),
+        other => Err(ValueError::Kind { expected: "a whole number", found: describe_json(other) }),
     }
 }
 
-fn whole_number(number: &serde_json::Number) -> Result<i128, ValueError> {
+fn number_to_integer(number: &serde_json::Number) -> Result<i128, ValueError> {
     if let Some(number) = number.as_i64().map(i128::from).or_else(|| number.as_u64().map(i128::from)) {
         return Ok(number);
     }
     let float = number.as_f64().unwrap_or(f64::NAN);
     if float.fract() != 0.0 {
-        return Err(ValueError::NotWhole { found: number.to_string() });
+        return Err(ValueError::NotInteger { found: number.to_string() });
     }
     match float.abs() {
-        small if small <= EXACT_MAX => Ok(float as i128),
+        small if small <= SAFE_INTEGER_MAX => Ok(float as i128),
         large if large < i64::MAX as f64 => Err(ValueError::Rounded { found: number.to_string() }),
         _ => Err(ValueError::OutOfRange { found: number.to_string() }),
     }
@@ -120,15 +120,15 @@ fn whole_number(number: &serde_json::Number) -> Result<i128, ValueError> {
 /// Parses a time as milliseconds since 1970 UTC: from RFC 3339 with a time zone, or from an integer. Truncates
 /// fractions of a millisecond.
 pub fn parse_time(json: &Json) -> Result<i128, ValueError> {
-    let Json::String(text) = json else { return whole(json) };
-    if let Some(timestamp) = rfc_3339(text) {
+    let Json::String(text) = json else { return parse_integer(json) };
+    if let Some(timestamp) = parse_rfc_3339(text) {
         return Ok(timestamp);
     }
-    whole(json).map_err(|_| ValueError::NotTime { found: truncated(text) })
+    parse_integer(json).map_err(|_| ValueError::NotTime { found: excerpt(text) })
 }
 
 /// Accepts all of the year 9999, whose end many clients use for "never". `jiff::Timestamp` ends a day earlier.
-fn rfc_3339(text: &str) -> Option<i128> {
+fn parse_rfc_3339(text: &str) -> Option<i128> {
     let pieces = Pieces::parse(text).ok()?;
     let local = pieces.date().to_datetime(pieces.time()?).duration_since(EPOCH);
     let utc_offset = SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into());
@@ -139,44 +139,44 @@ fn rfc_3339(text: &str) -> Option<i128> {
 const FIRST_DAY: Date = Date::constant(0, 1, 1);
 
 /// Parses `YYYY-MM-DD` into days since 1970-01-01.
-fn date(text: &str) -> Result<i32, ValueError> {
+fn parse_date(text: &str) -> Result<i32, ValueError> {
     let has_length = text.len() == "2026-12-18".len();
     let date = has_length.then(|| text.parse::<Date>().ok()).flatten().filter(|date| *date >= FIRST_DAY);
     let days = date.map(|date| date.duration_since(EPOCH.date()).as_hours() / 24);
-    days.and_then(|days| i32::try_from(days).ok()).ok_or_else(|| ValueError::NotDate { found: truncated(text) })
+    days.and_then(|days| i32::try_from(days).ok()).ok_or_else(|| ValueError::NotDate { found: excerpt(text) })
 }
 
-fn date_of(days: i32) -> Option<Date> {
+fn date_from_days(days: i32) -> Option<Date> {
     EPOCH.date().checked_add(SignedDuration::from_hours(i64::from(days) * 24)).ok().filter(|date| *date >= FIRST_DAY)
 }
 
-fn decimal(text: &str) -> Result<Decimal, ValueError> {
-    text.trim().parse().map_err(|_| ValueError::NotDecimal { found: truncated(text) })
+fn parse_decimal(text: &str) -> Result<Decimal, ValueError> {
+    text.trim().parse().map_err(|_| ValueError::NotDecimal { found: excerpt(text) })
 }
 
 /// Converts a JSON number to a decimal, unless it has so many digits that the JSON parser may have rounded it.
 fn exact_decimal(number: &serde_json::Number) -> Result<Decimal, ValueError> {
     let text = number.to_string();
     let digits = text.split(['e', 'E']).next().unwrap_or_default().bytes().filter(u8::is_ascii_digit).count();
-    if number.is_f64() && digits > EXACT_DIGITS {
+    if number.is_f64() && digits > SAFE_DIGITS_MAX {
         return Err(ValueError::Rounded { found: text });
     }
-    decimal(&text)
+    parse_decimal(&text)
 }
 
 /// Rejects an integer that a float would round. Many languages print large floats as integers padded with zeros, so
 /// trailing zeros are ignored.
 pub fn check_float(number: &str) -> Result<(), ValueError> {
-    let whole = number.trim_start_matches(['-', '+', '0']);
-    let digits = whole.trim_end_matches('0');
-    if digits.len() <= EXACT_DIGITS || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+    let unsigned = number.trim_start_matches(['-', '+', '0']);
+    let digits = unsigned.trim_end_matches('0');
+    if digits.len() <= SAFE_DIGITS_MAX || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(());
     }
-    let is_printed = |float: f64| {
+    let prints_same = |float: f64| {
         let nearest = || format!("{float:.*e}", digits.len() - 1).replace('.', "");
-        float.is_finite() && (float.to_string() == whole || nearest().starts_with(digits))
+        float.is_finite() && (float.to_string() == unsigned || nearest().starts_with(digits))
     };
-    if whole.parse().is_ok_and(is_printed) { Ok(()) } else { Err(ValueError::Inexact { found: truncated(number) }) }
+    if unsigned.parse().is_ok_and(prints_same) { Ok(()) } else { Err(ValueError::Inexact { found: excerpt(number) }) }
 }
 
 /// Refuses JSON with an integer beyond 64 bits that the parser rounds. Once parsed, `30000000000000000001` is `3e19`.
@@ -188,7 +188,7 @@ pub fn check_integers(json: &[u8]) -> Result<(), ValueError> {
         is_escaped = *byte == b'\\' && !is_escaped;
         is_quoted || !matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E')
     });
-    let long = numbers.filter(|number| number.len() > EXACT_DIGITS).flat_map(std::str::from_utf8);
+    let long = numbers.filter(|number| number.len() > SAFE_DIGITS_MAX).flat_map(std::str::from_utf8);
     long.filter(|number| number.parse::<i64>().is_err() && number.parse::<u64>().is_err()).try_for_each(check_float)
 }
 
@@ -197,19 +197,21 @@ fn check_unrounded(json: &Json) -> Result<(), ValueError> {
     match json {
         Json::Array(items) => items.iter().try_for_each(check_unrounded),
         Json::Object(members) => members.values().try_for_each(check_unrounded),
-        Json::Number(number) if number.is_f64() && number.as_f64().is_some_and(|float| float.abs() > EXACT_MAX) => {
+        Json::Number(number)
+            if number.is_f64() && number.as_f64().is_some_and(|float| float.abs() > SAFE_INTEGER_MAX) =>
+        {
             Err(ValueError::Rounded { found: number.to_string() })
         }
         _ => Ok(()),
     }
 }
 
-fn truncated(text: &str) -> String {
-    text.chars().take(FOUND_CHARACTERS_MAX).collect()
+fn excerpt(text: &str) -> String {
+    text.chars().take(EXCERPT_CHARACTERS_MAX).collect()
 }
 
 /// Converts a number to 64 bits, if it fits.
-pub fn fitting(number: i128) -> Result<i64, ValueError> {
+pub fn to_i64(number: i128) -> Result<i64, ValueError> {
     i64::try_from(number).map_err(|_| ValueError::OutOfRange { found: number.to_string() })
 }
 
@@ -245,7 +247,7 @@ impl Value {
             Self::Float(value) => (*value).into(),
             Self::Text(value) => value.as_str().into(),
             Self::Bytes(value) => base64::engine::general_purpose::STANDARD.encode(value).into(),
-            Self::Date(days) => match date_of(*days) {
+            Self::Date(days) => match date_from_days(*days) {
                 Some(date) => date.to_string().into(),
                 None => (*days).into(),
             },
@@ -268,7 +270,7 @@ impl Value {
     }
 
     /// Like [`Value::from_json`], for a value of a record. Only the bounds of filters and rules may be rounded.
-    pub fn written(kind: crate::FieldKind, json: &Json) -> Result<Self, ValueError> {
+    pub fn from_json_exact(kind: crate::FieldKind, json: &Json) -> Result<Self, ValueError> {
         if kind == crate::FieldKind::Float && (json.is_i64() || json.is_u64()) {
             check_float(&json.to_string())?;
         }
@@ -279,20 +281,20 @@ impl Value {
     pub fn from_json(kind: crate::FieldKind, json: &Json) -> Result<Self, ValueError> {
         use crate::FieldKind as Kind;
         use base64::Engine as _;
-        let wrong = || ValueError::Kind { expected: expected(kind), found: json_name(json) };
+        let mismatch = || ValueError::Kind { expected: describe_kind(kind), found: describe_json(json) };
         let value = match (kind, json) {
             (_, Json::Null) => Self::Null,
             (Kind::Bool, Json::Bool(value)) => Self::Bool(*value),
-            (Kind::Int, Json::Number(_) | Json::String(_)) => Self::Int(fitting(whole(json)?)?),
-            (Kind::Time, Json::Number(_) | Json::String(_)) => Self::Time(fitting(parse_time(json)?)?),
-            (Kind::Float, number) => Self::Float(number.as_f64().filter(|n| n.is_finite()).ok_or_else(wrong)?),
+            (Kind::Int, Json::Number(_) | Json::String(_)) => Self::Int(to_i64(parse_integer(json)?)?),
+            (Kind::Time, Json::Number(_) | Json::String(_)) => Self::Time(to_i64(parse_time(json)?)?),
+            (Kind::Float, number) => Self::Float(number.as_f64().filter(|n| n.is_finite()).ok_or_else(mismatch)?),
             (Kind::Text, Json::String(text)) => Self::Text(text.clone()),
             (Kind::Bytes, Json::String(text)) => {
                 Self::Bytes(base64::engine::general_purpose::STANDARD.decode(text).map_err(|_| ValueError::NotBase64)?)
             }
-            (Kind::Date, Json::String(text)) => Self::Date(date(text)?),
+            (Kind::Date, Json::String(text)) => Self::Date(parse_date(text)?),
             (Kind::Decimal, Json::Number(number)) => Self::Decimal(exact_decimal(number)?),
-            (Kind::Decimal, Json::String(text)) => Self::Decimal(decimal(text)?),
+            (Kind::Decimal, Json::String(text)) => Self::Decimal(parse_decimal(text)?),
             (Kind::List, Json::Array(items)) => {
                 items.iter().try_for_each(check_unrounded)?;
                 Self::List(json.to_string())
@@ -312,7 +314,7 @@ impl Value {
                 | Kind::List
                 | Kind::Map,
                 _,
-            ) => return Err(wrong()),
+            ) => return Err(mismatch()),
         };
         let size_bytes = value.size_bytes();
         if size_bytes > limit::VALUE_BYTES_MAX {
@@ -323,7 +325,7 @@ impl Value {
 }
 
 /// Describes the JSON form of a kind's values, for error messages.
-const fn expected(kind: crate::FieldKind) -> &'static str {
+const fn describe_kind(kind: crate::FieldKind) -> &'static str {
     use crate::FieldKind as Kind;
     match kind {
         Kind::Bool => "true or false",
@@ -339,7 +341,7 @@ const fn expected(kind: crate::FieldKind) -> &'static str {
     }
 }
 
-fn json_name(json: &Json) -> &'static str {
+fn describe_json(json: &Json) -> &'static str {
     match json {
         Json::Null => "null",
         Json::Bool(_) => "a boolean",
@@ -357,13 +359,13 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::json;
 
-    fn read(kind: Kind, text: &str) -> Result<Value, String> {
+    fn parse(kind: Kind, text: &str) -> Result<Value, String> {
         Value::from_json(kind, &serde_json::from_str(text).unwrap()).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn a_whole_number_is_one_however_it_is_written() {
-        let good = [
+    fn integers_parse_from_any_notation() {
+        let cases = [
             ("1.0", 1),
             ("1e3", 1000),
             ("-0", 0),
@@ -375,14 +377,14 @@ mod tests {
             ("9007199254740993", 9_007_199_254_740_993),
             ("9007199254740991.0", 9_007_199_254_740_991),
         ];
-        for (text, number) in good {
-            assert_eq!(read(Kind::Int, text), Ok(Value::Int(number)), "{text}");
+        for (text, number) in cases {
+            assert_eq!(parse(Kind::Int, text), Ok(Value::Int(number)), "{text}");
         }
     }
 
     #[test]
-    fn a_number_that_is_refused_says_why() {
-        let wrong = [
+    fn invalid_integer_error_gives_reason() {
+        let cases = [
             ("1.5", "1.5 is not a whole number"),
             ("\"many\"", "'many' is not a whole number"),
             ("\"\"", "'' is not a whole number"),
@@ -395,15 +397,15 @@ mod tests {
             ("true", "expected a whole number, found a boolean"),
             ("[1]", "expected a whole number, found an array"),
         ];
-        for (text, why) in wrong {
-            let told = read(Kind::Int, text).unwrap_err();
-            assert!(told.contains(why), "{text}: {told}");
+        for (text, reason) in cases {
+            let error = parse(Kind::Int, text).unwrap_err();
+            assert!(error.contains(reason), "{text}: {error}");
         }
     }
 
     #[test]
-    fn a_time_is_a_number_or_rfc_3339() {
-        let good = [
+    fn time_parses_from_number_or_rfc_3339() {
+        let cases = [
             ("\"2026-12-18T01:00:00Z\"", 1_797_555_600_000),
             ("\"2026-12-18T02:00:00.123456+01:00\"", 1_797_555_600_123),
             ("\"2026-12-18 01:00:00z\"", 1_797_555_600_000),
@@ -413,18 +415,18 @@ mod tests {
             ("1797555600000.0", 1_797_555_600_000),
             ("\"1797555600000\"", 1_797_555_600_000),
         ];
-        for (text, ms) in good {
-            assert_eq!(read(Kind::Time, text), Ok(Value::Time(ms)), "{text}");
+        for (text, ms) in cases {
+            assert_eq!(parse(Kind::Time, text), Ok(Value::Time(ms)), "{text}");
         }
         for text in ["\"2026-12-18T01:00:00\"", "\"2026-12-18\"", "\"yesterday\"", "\"\""] {
-            let told = read(Kind::Time, text).unwrap_err();
-            assert!(told.contains("RFC 3339 with its zone"), "{text}: {told}");
+            let error = parse(Kind::Time, text).unwrap_err();
+            assert!(error.contains("RFC 3339 with its zone"), "{text}: {error}");
         }
-        assert!(read(Kind::Time, "{}").unwrap_err().contains("expected a time (RFC 3339"));
+        assert!(parse(Kind::Time, "{}").unwrap_err().contains("expected a time (RFC 3339"));
     }
 
     #[test]
-    fn text_is_for_those_who_ask() {
+    fn text_json_stringifies_integers_and_times() {
         let time = Value::Time(1_797_555_600_000);
         assert_eq!(
             (time.to_json(), time.to_text_json()),
@@ -438,58 +440,58 @@ mod tests {
     }
 
     #[test]
-    fn a_date_is_a_day_without_a_zone() {
+    fn date_accepts_only_plain_iso_days() {
         for (text, days) in [("1970-01-01", 0), ("2026-12-18", 20_805), ("1969-12-31", -1), ("0000-01-01", -719_528)] {
-            assert_eq!(read(Kind::Date, &format!("{text:?}")), Ok(Value::Date(days)), "{text}");
+            assert_eq!(parse(Kind::Date, &format!("{text:?}")), Ok(Value::Date(days)), "{text}");
             assert_eq!(Value::Date(days).to_json(), json!(text));
         }
         for text in ["2026-02-30", "18.12.2026", "2026-12-18T00:00:00Z", "20261218", "", "-000001-01-01"] {
-            assert!(read(Kind::Date, &format!("{text:?}")).unwrap_err().contains("is not a date"), "{text}");
+            assert!(parse(Kind::Date, &format!("{text:?}")).unwrap_err().contains("is not a date"), "{text}");
         }
         assert_eq!(Value::Date(i32::MAX).to_json(), json!(i32::MAX));
     }
 
     #[test]
-    fn a_decimal_keeps_its_digits() {
-        for (text, written) in
+    fn decimal_preserves_digits() {
+        for (text, formatted) in
             [("\"12.50\"", "12.50"), ("0.1", "0.1"), ("-3", "-3"), ("1e2", "100.0"), ("\" 7 \"", "7")]
         {
-            assert_eq!(read(Kind::Decimal, text).unwrap().to_json(), json!(written), "{text}");
+            assert_eq!(parse(Kind::Decimal, text).unwrap().to_json(), json!(formatted), "{text}");
         }
-        assert!(read(Kind::Decimal, "0.12345678901234567").unwrap_err().contains("rounded"));
-        assert!(read(Kind::Decimal, "\"12,50\"").unwrap_err().contains("such as 12.50"));
+        assert!(parse(Kind::Decimal, "0.12345678901234567").unwrap_err().contains("rounded"));
+        assert!(parse(Kind::Decimal, "\"12,50\"").unwrap_err().contains("such as 12.50"));
     }
 
     #[test]
-    fn lists_and_maps_are_json() {
+    fn lists_and_maps_round_trip_as_json() {
         let list = json!(["a", 1, null, {"b": [1.5]}]);
         let map = json!({"b": 1, "a": ["x"]});
         assert_eq!(Value::from_json(Kind::List, &list).unwrap().to_json(), list);
         assert_eq!(Value::from_json(Kind::Map, &map).unwrap().to_json(), map);
-        assert!(read(Kind::List, "{}").unwrap_err().contains("expected a list, found an object"));
-        assert!(read(Kind::Map, "{\"id\": [12345678901234567890123]}").unwrap_err().contains("rounded"));
+        assert!(parse(Kind::List, "{}").unwrap_err().contains("expected a list, found an object"));
+        assert!(parse(Kind::Map, "{\"id\": [12345678901234567890123]}").unwrap_err().contains("rounded"));
     }
 
     proptest! {
         #[test]
-        fn a_float_that_prints_as_an_integer_is_accepted(float in 1e15..1e17_f64, scale in 0..200) {
+        fn float_printed_as_integer_is_accepted(float in 1e15..1e17_f64, scale in 0..200) {
             let float = float.trunc() * 2_f64.powi(scale);
             prop_assert_eq!(check_float(&float.to_string()).and(check_float(&format!("{float:.0}"))), Ok(()));
         }
 
         #[test]
-        fn floats_keep_their_bits_also_in_lists_and_maps(any in -EXACT_MAX..EXACT_MAX, small in -1.0..1.0_f64, bits: u64) {
-            for number in [any, small, -0.0, f64::from_bits(bits)].into_iter().filter(|number| number.is_finite()) {
-                let Ok(Value::Float(found)) = read(Kind::Float, &format!("{number:?}")) else { panic!("{number}") };
-                prop_assert_eq!(found.to_bits(), number.to_bits());
+        fn floats_round_trip_bit_for_bit(large in -SAFE_INTEGER_MAX..SAFE_INTEGER_MAX, small in -1.0..1.0_f64, bits: u64) {
+            for number in [large, small, -0.0, f64::from_bits(bits)].into_iter().filter(|number| number.is_finite()) {
+                let Ok(Value::Float(parsed)) = parse(Kind::Float, &format!("{number:?}")) else { panic!("{number}") };
+                prop_assert_eq!(parsed.to_bits(), number.to_bits());
             }
-            for (kind, json) in [(Kind::List, json!([any, small])), (Kind::Map, json!({"a": any, "b": [small]}))] {
-                prop_assert_eq!(read(kind, &json.to_string()).unwrap().to_json(), json);
+            for (kind, json) in [(Kind::List, json!([large, small])), (Kind::Map, json!({"a": large, "b": [small]}))] {
+                prop_assert_eq!(parse(kind, &json.to_string()).unwrap().to_json(), json);
             }
         }
 
         #[test]
-        fn what_is_written_is_read_again(number: i64) {
+        fn integers_and_times_round_trip(number: i64) {
             for (kind, value) in [(Kind::Int, Value::Int(number)), (Kind::Time, Value::Time(number))] {
                 prop_assert_eq!(Value::from_json(kind, &value.to_json()), Ok(value.clone()));
                 prop_assert_eq!(Value::from_json(kind, &value.to_text_json()), Ok(value.clone()));

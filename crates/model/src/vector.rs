@@ -20,8 +20,8 @@ impl VersionVector {
     /// Raises `origin` to `sequence`. Never lowers it.
     pub fn raise(&mut self, origin: Origin, sequence: u64) {
         if sequence > 0 {
-            let known = self.0.entry(origin).or_insert(0);
-            *known = (*known).max(sequence);
+            let current = self.0.entry(origin).or_insert(0);
+            *current = (*current).max(sequence);
         }
     }
     /// Returns whether this vector is at least as high as `other` for every origin.
@@ -75,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn join_is_the_least_upper_bound(a in vector(), b in vector(), other in vector()) {
+        fn join_is_least_upper_bound(a in vector(), b in vector(), other in vector()) {
             let mut join = a.clone();
             join.join(&b);
             prop_assert!(join.covers(&a) && join.covers(&b));
@@ -83,7 +83,7 @@ mod tests {
         }
 
         #[test]
-        fn meet_is_the_greatest_lower_bound(a in vector(), b in vector(), other in vector()) {
+        fn meet_is_greatest_lower_bound(a in vector(), b in vector(), other in vector()) {
             let meet = a.meet(&b);
             prop_assert!(a.covers(&meet) && b.covers(&meet));
             prop_assert_eq!(meet.covers(&other), a.covers(&other) && b.covers(&other));

@@ -219,7 +219,7 @@ async fn start(folder: &Path) -> Result<Running> {
         journals: Arc::new(MemoryJournals::default()),
         disk: Disk::New,
         bootstrap: Some((SessionKey::generate(KeyId::FIRST, &SystemEntropy), account)),
-        defect: model::Planted::NONE,
+        defect: model::PlantedDefect::NONE,
         sizes: machine::Sizes::default(),
     };
     Ok(Running::start(start).await?)

@@ -14,7 +14,7 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::DAY_MS;
-use model::register::{Content, RegisterChange, kind};
+use model::register::{EntryContent, RegisterChange, kind};
 use replica::Node;
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::json;
@@ -99,7 +99,13 @@ async fn instruct(node: &Node, tenant: TenantId, login: &str, category: &str) ->
     let put = |kind: &str, id: &str, fields: &[(&str, &str)]| {
         let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let expires_ms = Some(node.now_ms() + 365 * DAY_MS);
-        RegisterChange::Put(Content { kind: kind.into(), id: id.into(), fields, expires_ms, ..Content::default() })
+        RegisterChange::Put(EntryContent {
+            kind: kind.into(),
+            id: id.into(),
+            fields,
+            expires_ms,
+            ..EntryContent::default()
+        })
     };
     let changes = vec![
         put(

@@ -10,7 +10,7 @@ use identity::{Account, Grant, Login, Role, SessionKey};
 use keyring::Secret;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use model::register::{Content, RegisterChange, kind, safeguard};
+use model::register::{EntryContent, RegisterChange, kind, safeguard};
 use model::{TenantId, UserId};
 use replica::Node;
 use replica::world::SystemEntropy;
@@ -162,10 +162,14 @@ async fn add_safeguards(node: &Node, topology: &topology::Manager, first: &First
     if node.control().settings_version() == 0 {
         node.submit(&crate::settings::first_version(&first.settings, draft(audit::Action::ConfigUpdate))?).await?;
     }
-    let entry =
-        |id: &str| Content { kind: kind::SAFEGUARD.into(), id: id.into(), title: id.into(), ..Content::default() };
-    let changes = safeguard::SAFE.map(|id| RegisterChange::Put(entry(id))).to_vec();
-    let fields = safeguard::SAFE.map(str::to_owned).to_vec();
+    let entry = |id: &str| EntryContent {
+        kind: kind::SAFEGUARD.into(),
+        id: id.into(),
+        title: id.into(),
+        ..EntryContent::default()
+    };
+    let changes = safeguard::SAFE_DEFAULTS.map(|id| RegisterChange::Put(entry(id))).to_vec();
+    let fields = safeguard::SAFE_DEFAULTS.map(str::to_owned).to_vec();
     let put = AuditDraft { resource: Some("registers/safeguard".into()), fields, ..draft(audit::Action::RegisterPut) };
     node.command(&ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft: put }, "safeguard").await?;
     if node.control().probe_tenant.is_none() {

@@ -423,7 +423,9 @@ impl Config {
         // A name may be of either family. `[::]` takes both, unless `bindv6only` is set, which refuses this address.
         let any = || if can_bind(Ipv4Addr::LOCALHOST.to_ipv6_mapped()) { any_v6 } else { any_v4 };
         let or_described = |given: Option<SocketAddr>, described: &Address| {
-            usable(given.or_else(|| described.socket()).unwrap_or_else(|| SocketAddr::new(any(), described.port)))
+            usable(
+                given.or_else(|| described.socket_address()).unwrap_or_else(|| SocketAddr::new(any(), described.port)),
+            )
         };
         Sockets {
             link: or_described(self.listen.link, &member.link),
@@ -460,7 +462,7 @@ impl Config {
         config.check().map_err(|reason| invalid(path, &reason))?;
         let cluster_text = read(&config.cluster)?;
         let cluster = Cluster::parse(&cluster_text).map_err(|error| invalid(&config.cluster, &error))?;
-        if cluster.node_named(&config.node).is_none() {
+        if cluster.node_by_name(&config.node).is_none() {
             let names: Vec<&str> = cluster.nodes().map(|(_, node)| node.name.as_str()).collect();
             let reason = format!("node '{}' is not in the cluster; it has {}", config.node, names.join(", "));
             return Err(invalid(path, &reason));

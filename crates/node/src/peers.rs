@@ -80,7 +80,9 @@ impl Router {
 
 /// Returns whether a peer is in another region, and neither of the two is fenced.
 fn is_other_region(node: &Node, peer: &Peer) -> bool {
-    let are_linked = node.known.with(|topology| topology.is_source(peer.region) && topology.is_source(node.region.id));
+    let are_linked = node
+        .known
+        .with(|topology| topology.is_replication_source(peer.region) && topology.is_replication_source(node.region.id));
     node.region.id != peer.region && are_linked
 }
 

@@ -64,7 +64,7 @@ async fn prove(
     let node = &recordings.node;
     store::residence::compare(node, tenant, from, &count).await?;
     // A new region checks each file as it arrives. In a region that stays, files may not have been read for weeks.
-    if node.control().tenants.get(&tenant).is_some_and(|owner| owner.allows(node.region.id)) {
+    if node.control().tenants.get(&tenant).is_some_and(|owner| owner.allows_region(node.region.id)) {
         recordings
             .repair
             .read_all(tenant, &count)

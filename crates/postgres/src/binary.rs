@@ -33,7 +33,7 @@ pub(crate) fn encode(oid: u32, text: &str) -> Option<Vec<u8>> {
             midnight(date)?.checked_add(clock(time)?)?.checked_sub(clock(offset)?)?.to_be_bytes().into()
         }
         types::INTERVAL => encode_interval(text)?,
-        _ => encode_array(types::element_of(oid)?, text)?,
+        _ => encode_array(types::element_oid(oid)?, text)?,
     })
 }
 
@@ -69,7 +69,7 @@ pub(crate) fn decode(oid: u32, bytes: &[u8]) -> Option<String> {
             let days = decode(types::INT4, &bytes[8..12])?;
             format!("{} months {days} days {micros} microseconds", decode(types::INT4, &bytes[12..])?)
         }
-        _ => decode_array(types::element_of(oid)?, bytes)?,
+        _ => decode_array(types::element_oid(oid)?, bytes)?,
     })
 }
 
@@ -164,7 +164,7 @@ fn decode_array(element: u32, mut bytes: &[u8]) -> Option<String> {
     };
     let elements =
         (0..count).map(|_| take_cell(&mut bytes)?.map_or(Some(None), |value| decode(element, value).map(Some)));
-    Some(array::print(&elements.collect::<Option<Vec<_>>>()?))
+    Some(array::format(&elements.collect::<Option<Vec<_>>>()?))
 }
 
 #[cfg(test)]

@@ -277,7 +277,7 @@ impl Connection {
             Command::Show(name) => return Ok(Some((show(settings, name.as_deref())?, None))),
             _ => return Ok(None),
         };
-        let session = port::Session {
+        let session = port::PortSession {
             parameter_types: portal.statement.parameter_types.clone(),
             is_described_only,
             settings: settings.all().map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned())).collect(),

@@ -46,7 +46,7 @@ pub(crate) async fn require_root_keys(node: &Node, tenant: &Tenant) -> Result<()
     }
     let cluster = node.cluster();
     let mut asking = Vec::new();
-    for (_, member) in cluster.nodes().filter(|(region, _)| tenant.allows(region.id)) {
+    for (_, member) in cluster.nodes().filter(|(region, _)| tenant.allows_region(region.id)) {
         asking.push(async { (&member.name, node.call(member.id, &HasRootKey).await.ok()) });
     }
     let all = join_all(asking).await;

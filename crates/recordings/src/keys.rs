@@ -10,8 +10,8 @@ use crate::rows::Rows;
 use blobs::{BlobName, Id};
 use keyring::{SealKey, Secret};
 use machine::command::Select;
-use model::index::value_of;
-use model::{FieldId, Merge, Record, TableId, Value, VersionVector};
+use model::index::field_value;
+use model::{FieldId, MergeRule, Record, TableId, Value, VersionVector};
 use replica::problems::internal;
 use replication::{FieldWrite, Op};
 
@@ -27,7 +27,7 @@ pub struct TenantKey {
 impl TenantKey {
     /// Decodes a record of [`TABLE`].
     pub fn of_record(key: &str, record: &Record) -> Option<Self> {
-        let Value::Bytes(secret) = value_of(record, SECRET) else { return None };
+        let Value::Bytes(secret) = field_value(record, SECRET) else { return None };
         Some(Self { id: Id::parse(key)?, key: SealKey::new(&Secret::from_bytes(secret.try_into().ok()?)) })
     }
 
@@ -45,7 +45,7 @@ impl TenantKey {
     /// Returns the operation that stores a new current key.
     pub(crate) async fn next(rows: &Rows<'_>) -> Result<Op> {
         // The step is random, so that two regions never choose one id.
-        let step = 1 + u128::from(rows.node.world.entropy.number());
+        let step = 1 + u128::from(rows.node.world.entropy.random_u64());
         let id = u128::from_be_bytes(Self::current(rows).await?.0.id.0).checked_sub(step);
         let id = id.ok_or_else(|| internal("cannot rotate tenant key: no lower id is left", &rows.tenant.id))?;
         Ok(Self::generate(rows, Id(id.to_be_bytes())).1)
@@ -53,7 +53,7 @@ impl TenantKey {
 
     fn generate(rows: &Rows<'_>, id: Id) -> (Self, Op) {
         let secret = Secret::generate(&*rows.node.world.entropy);
-        let write = FieldWrite::Set { value: Value::Bytes(secret.as_bytes().to_vec()), merge: Merge::Lww };
+        let write = FieldWrite::Set { value: Value::Bytes(secret.as_bytes().to_vec()), merge: MergeRule::Lww };
         (Self { id, key: SealKey::new(&secret) }, Op::upsert(TABLE, id.to_string(), vec![(SECRET, write)]))
     }
 

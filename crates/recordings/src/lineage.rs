@@ -5,7 +5,7 @@ use crate::row::{Body, Metadata, Version};
 use machine::control::Control;
 use machine::control::register::restriction_id;
 use machine::control::restriction::parse_id;
-use model::register::items;
+use model::register::split_list;
 use model::{TableId, TenantId};
 
 /// The stored header that lists a copy's sources, the nearest first. No request sets it, and no response shows it.
@@ -41,7 +41,7 @@ impl Metadata {
     }
 
     pub(crate) fn sources(&self) -> impl Iterator<Item = &str> {
-        self.headers.get(SOURCES).into_iter().flat_map(|list| items(list))
+        self.headers.get(SOURCES).into_iter().flat_map(|list| split_list(list))
     }
 }
 

@@ -7,9 +7,9 @@
 use blobs::Id;
 use model::bucket::{LockMode, SORT_FIELDS};
 use model::codec::{CodecError, decode, encode};
-use model::index::{TEXT_BYTES_MAX, append, value_of};
+use model::index::{TEXT_BYTES_MAX, append_value, field_value};
 use model::limit::VALUE_BYTES_MAX;
-use model::{FieldId, Merge, Record, RegionId, TableId, Value};
+use model::{FieldId, MergeRule, Record, RegionId, TableId, Value};
 use replication::{FieldWrite, Op, OpKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -249,7 +249,7 @@ pub fn index_key(sort_key: &[u8]) -> Vec<u8> {
     let mut key = Vec::new();
     let mut pieces = sort_key.chunks(TEXT_BYTES_MAX);
     for _ in 0..SORT_FIELDS {
-        append(&mut key, &pieces.next().map_or(Value::Null, |piece| Value::Bytes(piece.to_vec())));
+        append_value(&mut key, &pieces.next().map_or(Value::Null, |piece| Value::Bytes(piece.to_vec())));
     }
     key
 }
@@ -308,7 +308,7 @@ impl Row {
         if let (Self::Version(_), Some(Self::Version(_))) = (self, old) {
             fields.insert(REWRITTEN, Value::Null);
         }
-        let set = |(id, value)| (id, FieldWrite::Set { value, merge: Merge::Lww });
+        let set = |(id, value)| (id, FieldWrite::Set { value, merge: MergeRule::Lww });
         Op::upsert(table, self.key(), fields.into_iter().map(set).collect())
     }
 
@@ -324,7 +324,7 @@ impl Row {
 
     /// Decodes a record of a bucket that exists.
     pub fn of_record(record: &Record) -> Result<Self, CodecError> {
-        Self::of_fields(|id| value_of(record, id))
+        Self::of_fields(|id| field_value(record, id))
     }
 
     /// Decodes the row that an operation on a bucket writes. Returns `None` for a deletion.

@@ -31,7 +31,7 @@ pub fn has_blobs(control: &Control) -> bool {
 /// its archive.
 pub fn buckets(control: &Control, region: RegionId) -> BTreeSet<(TenantId, TableId)> {
     let is_kept = |(tenant, table): &(TenantId, TableId)| {
-        control.tenants.get(tenant).is_some_and(|owner| control.topology.receives(owner, region))
+        control.tenants.get(tenant).is_some_and(|owner| control.topology.replicates_to(owner, region))
             && !control.is_destroyed(Discarded::Tenant(*tenant))
             && !control.is_destroyed(Discarded::Table(*tenant, *table))
     };

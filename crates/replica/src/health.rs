@@ -37,7 +37,7 @@ impl Node {
             return not_ready(Unavailable::Starting, "the control plane has not been set up or read yet".into());
         }
         let topology = self.topology();
-        if !topology.state_of(self.local.id).is_some_and(|state| states.contains(&state)) {
+        if !topology.node_state(self.local.id).is_some_and(|state| states.contains(&state)) {
             return not_ready(Unavailable::ShuttingDown, "the node is drained, joining or being removed".into());
         }
         if !topology.is_serving(self.region.id) {

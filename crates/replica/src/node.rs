@@ -26,7 +26,7 @@ use machine::data::DataMachine;
 use machine::draft::AuditDraft;
 use machine::state::known_topology::KnownTopology;
 use model::cluster::{Cluster, Node as NodeConfig};
-use model::codec::{decode, encode, encode_sized};
+use model::codec::{decode, encode, encode_with_capacity};
 use model::sql::Dialect;
 use model::{GroupId, NodeId, TenantId};
 use parking_lot::Mutex;
@@ -192,7 +192,7 @@ impl Node {
         command: &Command,
     ) -> Result<Outcome, ProposeFailed> {
         let group = self.data.get(&group).ok_or(ProposeFailed::NoLeader)?;
-        let encoded = encode_sized(command, COMMAND_BYTES);
+        let encoded = encode_with_capacity(command, COMMAND_BYTES);
         if let Some(delay_ms) = self.known.with(|topology| topology.write_delay_ms(tenant))
             && matches!(command, Command::Write(_) | Command::Compare(_) | Command::Guarded(_) | Command::Exact(_))
         {

@@ -68,7 +68,7 @@ impl Node {
         }
         let control = self.control();
         let register = control.register(TenantId::PLATFORM);
-        register.open(kind::RECIPIENT).chain(register.open("nda")).any(|entry| {
+        register.open_entries(kind::RECIPIENT).chain(register.open_entries("nda")).any(|entry| {
             let mut times = entry.evidence.iter().map(|evidence| evidence.arrived_ms).chain([entry.changed_ms]);
             times.any(|at_ms| at_ms > observation.at_ms)
         })

@@ -87,8 +87,8 @@ impl Node {
     pub fn archive_keepers(&self) -> Vec<NodeId> {
         let topology = self.topology();
         let voters = topology.voters(self.region.id, self.home_id());
-        let is_shared = self.control().heals_by_default || topology.extension.healing.is_on.is_some();
-        if is_shared && voters.len() >= model::topology::COPIES {
+        let is_shared = self.control().heals_by_default || topology.extension.healing.is_enabled.is_some();
+        if is_shared && voters.len() >= model::topology::REPLICATION_FACTOR {
             voters.to_vec()
         } else {
             topology.nodes_in(self.region.id)

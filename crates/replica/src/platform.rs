@@ -9,7 +9,7 @@ use machine::command::{
 };
 use machine::control::platform::ONLY;
 use machine::draft::AuditDraft;
-use model::{FieldId, FieldState, Merge, Record, Stamp, TableId, TenantId, Value};
+use model::{FieldId, FieldState, MergeRule, Record, Stamp, TableId, TenantId, Value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -88,7 +88,7 @@ impl Node {
         table: TableId,
         key: String,
         condition: Condition,
-        set: Vec<(FieldId, Merge, Value)>,
+        set: Vec<(FieldId, MergeRule, Value)>,
         increment: Vec<(FieldId, i64)>,
         draft: AuditDraft,
     ) -> ApiResult<()> {
@@ -132,8 +132,8 @@ fn json(value: &impl Serialize) -> ApiResult<String> {
     serde_json::to_string(value).map_err(|error| internal("a record cannot be encoded as JSON", &error))
 }
 
-fn json_field(json: String) -> (FieldId, Merge, Value) {
-    (ONLY, Merge::Lww, Value::Text(json))
+fn json_field(json: String) -> (FieldId, MergeRule, Value) {
+    (ONLY, MergeRule::Lww, Value::Text(json))
 }
 
 /// Returns the name of an enum variant without fields, as it is stored.

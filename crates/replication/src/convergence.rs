@@ -6,7 +6,7 @@
 //! hidden fields, history of counters) is therefore not part of a digest.
 
 use crate::Digest;
-use model::counter::Account;
+use model::counter::CounterAccount;
 use model::{FieldId, FieldState, Record, Stamp, TableId, TenantId, Value, codec};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -77,13 +77,13 @@ enum CanonicalField<'a> {
     Register(&'a Value, Stamp),
     Extreme(&'a BTreeMap<Stamp, Value>),
     /// The remaining total by account after deletions.
-    Counter(BTreeMap<Account, i64>, Stamp),
+    Counter(BTreeMap<CounterAccount, i64>, Stamp),
 }
 
 /// Encodes a record identically in all regions with the same history. Returns `None` if readers see no record.
 pub fn canonical_row(tenant: TenantId, table: TableId, key: &str, record: &Record) -> Option<Vec<u8>> {
     let fields: BTreeMap<FieldId, CanonicalField<'_>> =
-        record.visible().map(|(id, state)| (id, canonical_field(state))).collect();
+        record.visible_fields().map(|(id, state)| (id, canonical_field(state))).collect();
     (!fields.is_empty()).then(|| codec::encode(&(tenant, table, key, fields)))
 }
 
@@ -92,7 +92,7 @@ fn canonical_field(state: &FieldState) -> CanonicalField<'_> {
         FieldState::Register { value, stamp } => CanonicalField::Register(value, *stamp),
         FieldState::Extreme { candidates } => CanonicalField::Extreme(candidates),
         FieldState::Counter { stamp, .. } => {
-            CanonicalField::Counter(state.parts().filter(|(_, left)| *left != 0).collect(), *stamp)
+            CanonicalField::Counter(state.balances().filter(|(_, left)| *left != 0).collect(), *stamp)
         }
     }
 }

@@ -19,13 +19,13 @@ use crate::conflict::{Conflict, Side};
 use crate::join::Place;
 use crate::merge::add_candidate;
 use crate::op::FieldWrite;
-use model::counter::{Account, RunningTotal};
-use model::{Evolved, EvolvedFields, FieldId, FieldState, Merge, Record, Stamp, Value, limit};
+use model::counter::{CounterAccount, RunningTotal};
+use model::{FieldHistories, FieldHistory, FieldId, FieldState, MergeRule, Record, Stamp, Value, limit};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Returns a record as readers see it: each changed field has one value, of its current type, under its own id.
-pub fn seen<'a>(record: &'a Record, evolved: &EvolvedFields) -> Cow<'a, Record> {
+pub fn seen<'a>(record: &'a Record, evolved: &FieldHistories) -> Cow<'a, Record> {
     if evolved.is_empty() {
         return Cow::Borrowed(record);
     }
@@ -40,7 +40,7 @@ pub fn seen<'a>(record: &'a Record, evolved: &EvolvedFields) -> Cow<'a, Record> 
 }
 
 /// Returns the fields that are null in `resolved` only because their text in `stored` does not fit their current type.
-pub fn unconverted(stored: &Record, seen: &Record, evolved: &EvolvedFields) -> impl Iterator<Item = FieldId> {
+pub fn unconverted(stored: &Record, seen: &Record, evolved: &FieldHistories) -> impl Iterator<Item = FieldId> {
     evolved.iter().filter_map(|(id, field)| {
         let FieldState::Register { value: Value::Null, stamp } = seen.fields.get(id)? else { return None };
         let mut states = field.slots.iter().filter_map(|slot| stored.fields.get(&slot.id));
@@ -49,7 +49,7 @@ pub fn unconverted(stored: &Record, seen: &Record, evolved: &EvolvedFields) -> i
 }
 
 /// Returns the state that a field would have if its current rule had merged all of its values.
-fn state(record: &Record, field: &Evolved) -> Option<FieldState> {
+fn state(record: &Record, field: &FieldHistory) -> Option<FieldState> {
     let is_visible = |state: &FieldState| record.tombstone.is_none_or(|tombstone| state.stamp() > tombstone);
     let mut found: Option<FieldState> = None;
     for slot in &field.slots {
@@ -64,36 +64,37 @@ fn state(record: &Record, field: &Evolved) -> Option<FieldState> {
     }
     Some(match found? {
         FieldState::Register { value, stamp } => {
-            FieldState::Register { value: field.convert(value, field.present().kind), stamp }
+            FieldState::Register { value: field.convert(value, field.current_slot().kind), stamp }
         }
         other => other,
     })
 }
 
 /// Merges the value of the older slots into `slot_state`, the state of the next slot, by the rule of that slot.
-fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> FieldState {
+fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: MergeRule) -> FieldState {
     let has_no_value = value.is_absent() || value == Value::Null;
     match (merge, own) {
-        (Merge::Lww, Some(own)) if own.stamp() >= stamp => own,
-        (Merge::Max | Merge::Min | Merge::Counter, Some(own)) if has_no_value => own,
-        (Merge::Lww, _) => FieldState::Register { value, stamp },
+        (MergeRule::Lww, Some(own)) if own.stamp() >= stamp => own,
+        (MergeRule::Max | MergeRule::Min | MergeRule::Counter, Some(own)) if has_no_value => own,
+        (MergeRule::Lww, _) => FieldState::Register { value, stamp },
         (_, None) if has_no_value => FieldState::Register { value, stamp },
-        (Merge::Max | Merge::Min, own) => {
+        (MergeRule::Max | MergeRule::Min, own) => {
             // `add_candidate` works on a map of fields, so the state is wrapped in one under an arbitrary id.
             let id = FieldId::new(0);
             let mut fields: BTreeMap<FieldId, FieldState> = own.into_iter().map(|own| (id, own)).collect();
             add_candidate(&mut fields, stamp, id, &value, merge);
             fields.remove(&id).expect("adding a candidate leaves the field in the map")
         }
-        (Merge::Counter, Some(own)) if value_set_after(&own, stamp).is_some() => own,
-        (Merge::Counter, own) => {
+        (MergeRule::Counter, Some(own)) if value_set_after(&own, stamp).is_some() => own,
+        (MergeRule::Counter, own) => {
             let (mut added, removed, latest) = match own {
                 Some(FieldState::Counter { added, removed, stamp }) => (added, removed, stamp),
                 _ => (BTreeMap::new(), BTreeMap::new(), Stamp::default()),
             };
             // The older value counts as an increment by the origin that wrote it.
-            let running =
-                added.entry(Account::Own(stamp.origin)).or_insert(RunningTotal { total: 0, sequence: stamp.sequence });
+            let running = added
+                .entry(CounterAccount::Own(stamp.origin))
+                .or_insert(RunningTotal { total: 0, sequence: stamp.sequence });
             running.total = running.total.wrapping_add(if let Value::Int(number) = value { number } else { 0 });
             FieldState::Counter { added, removed, stamp: latest.max(stamp) }
         }
@@ -103,7 +104,7 @@ fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: Merge) -> Fi
 /// Returns the value to which a counter was set after `write`, and which replaces that write's value.
 fn value_set_after(state: &FieldState, write: Stamp) -> Option<i64> {
     let FieldState::Counter { added, .. } = state else { return None };
-    added.get(&Account::Base).filter(|base| base.sequence > write.hlc.bits()).map(|base| base.total)
+    added.get(&CounterAccount::Base).filter(|base| base.sequence > write.hlc.bits()).map(|base| base.total)
 }
 
 /// Returns the conflicts between the slots of a field that have arisen since `old`. A merge cannot see them, because
@@ -111,7 +112,7 @@ fn value_set_after(state: &FieldState, write: Stamp) -> Option<i64> {
 pub fn conflicts(
     place: Place<'_>,
     (old, new): (Option<&Record>, &Record),
-    evolved: &EvolvedFields,
+    evolved: &FieldHistories,
     are_concurrent: impl Fn(Stamp, Stamp) -> bool,
 ) -> Vec<Conflict> {
     let known: Vec<_> = old.into_iter().flat_map(|old| replaced(place, old, evolved)).map(|one| one.id).collect();
@@ -121,18 +122,18 @@ pub fn conflicts(
 }
 
 /// Returns each value that readers do not see because another slot of its field has a later one.
-fn replaced(place: Place<'_>, record: &Record, evolved: &EvolvedFields) -> Vec<Conflict> {
+fn replaced(place: Place<'_>, record: &Record, evolved: &FieldHistories) -> Vec<Conflict> {
     let mut found = Vec::new();
     for field in evolved.values().filter(|field| field.slots.len() > 1) {
-        let state = |id: FieldId| record.visible().find(|(known, _)| *known == id).map(|(_, state)| state);
+        let state = |id: FieldId| record.visible_fields().find(|(known, _)| *known == id).map(|(_, state)| state);
         let slots: Vec<_> = field.slots.iter().filter_map(|slot| Some((slot, state(slot.id)?))).collect();
         for (at, (slot, own)) in slots.iter().enumerate() {
             // An absent value is a slot that `route_writes` has cleared.
             for (older_slot, older) in slots[..at].iter().filter(|(_, older)| !older.value().is_absent()) {
                 let value = match slot.merge {
-                    Merge::Lww => Some(own.value()),
-                    Merge::Counter => value_set_after(own, older.stamp()).map(Value::Int),
-                    Merge::Max | Merge::Min => None,
+                    MergeRule::Lww => Some(own.value()),
+                    MergeRule::Counter => value_set_after(own, older.stamp()).map(Value::Int),
+                    MergeRule::Max | MergeRule::Min => None,
                 };
                 if value.is_some() {
                     let lost_in = if older.stamp() < own.stamp() { older_slot.id } else { slot.id };
@@ -148,13 +149,13 @@ fn replaced(place: Place<'_>, record: &Record, evolved: &EvolvedFields) -> Vec<C
 
 /// Redirects the writes of changed fields to their newest slots. If the last write wins there, the older slots are
 /// cleared, so that the overwritten value does not stay in the record.
-pub fn route_writes(writes: &mut Vec<(FieldId, FieldWrite)>, old: Option<&Record>, evolved: &EvolvedFields) {
+pub fn route_writes(writes: &mut Vec<(FieldId, FieldWrite)>, old: Option<&Record>, evolved: &FieldHistories) {
     let mut replaced = Vec::new();
     for (id, _) in writes.iter_mut() {
         let Some(field) = evolved.get(id) else { continue };
-        let present = field.present();
+        let present = field.current_slot();
         *id = present.id;
-        if present.merge != Merge::Lww {
+        if present.merge != MergeRule::Lww {
             // The older slots still count towards a counter, maximum or minimum.
             continue;
         }
@@ -162,7 +163,7 @@ pub fn route_writes(writes: &mut Vec<(FieldId, FieldWrite)>, old: Option<&Record
             let state = old.and_then(|old| old.fields.get(&slot.id));
             matches!(state, Some(FieldState::Register { value, .. }) if !value.is_absent())
         });
-        let clear = || FieldWrite::Set { value: Value::ABSENT, merge: Merge::Lww };
+        let clear = || FieldWrite::Set { value: Value::ABSENT, merge: MergeRule::Lww };
         replaced.extend(registers.map(|slot| (slot.id, clear())));
     }
     replaced.truncate(limit::FIELDS_MAX.saturating_sub(writes.len()));

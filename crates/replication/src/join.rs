@@ -8,7 +8,7 @@
 use crate::conflict::{Conflict, Side};
 use crate::merge::{add_candidate, drop_hidden, raise};
 use model::counter::Totals;
-use model::{FieldId, FieldState, Merge, Record, Stamp, TableId, TenantId, Value, VersionVector};
+use model::{FieldId, FieldState, MergeRule, Record, Stamp, TableId, TenantId, Value, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A record as one region has it.
@@ -53,7 +53,7 @@ pub fn join(
     let mut ids: BTreeSet<FieldId> = ids(&one);
     ids.extend(more);
     for id in &ids {
-        let rule = if minima.contains(&(place.table, *id)) { Merge::Min } else { Merge::Max };
+        let rule = if minima.contains(&(place.table, *id)) { MergeRule::Min } else { MergeRule::Max };
         join_field(&mut joined, *id, (one, other), rule);
     }
     if let Some(tombstone) = joined.tombstone {
@@ -68,7 +68,7 @@ pub fn join(
 }
 
 /// Counters keep each account's newer total, extremes (`max`, `min`) pool their candidates, and the later `lww` wins.
-fn join_field(joined: &mut Record, id: FieldId, (one, other): (Copy<'_>, Copy<'_>), rule: Merge) {
+fn join_field(joined: &mut Record, id: FieldId, (one, other): (Copy<'_>, Copy<'_>), rule: MergeRule) {
     let left = one.field(id);
     let right = other.field(id);
     // A value that the other side lacks counts only if it is new there.

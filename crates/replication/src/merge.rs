@@ -16,8 +16,8 @@
 
 use crate::conflict::{Conflict, Side};
 use crate::op::{FieldWrite, Op, OpKind};
-use model::counter::{Account, RunningTotal, Totals};
-use model::{FieldId, FieldState, Merge, Record, Stamp, TenantId, Value, VersionVector};
+use model::counter::{CounterAccount, RunningTotal, Totals};
+use model::{FieldId, FieldState, MergeRule, Record, Stamp, TenantId, Value, VersionVector};
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
@@ -110,14 +110,15 @@ pub fn merge(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
         OpKind::Delete { observed } => {
             conflicts.extend(conflicts_of_delete(&before, writer, op));
             merge_delete(&mut record, writer.stamp, observed);
-            before.visible().map(|(id, _)| id).collect()
+            before.visible_fields().map(|(id, _)| id).collect()
         }
         OpKind::Purge { until, observed } => {
             merge_delete(&mut record, *until, observed);
-            before.visible().map(|(id, _)| id).collect()
+            before.visible_fields().map(|(id, _)| id).collect()
         }
     };
-    let seen = |record: &Record, id| record.visible().find(|(field, _)| *field == id).map(|(_, state)| state.value());
+    let seen =
+        |record: &Record, id| record.visible_fields().find(|(field, _)| *field == id).map(|(_, state)| state.value());
     let mut touched: Vec<FieldChange> = fields
         .into_iter()
         .map(|field| FieldChange { field, before: seen(&before, field), after: seen(&record, field) })
@@ -130,11 +131,11 @@ fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrit
     let is_deleted = record.tombstone.is_some_and(|tombstone| stamp <= tombstone);
     match write {
         FieldWrite::Set { .. } if is_deleted => {}
-        FieldWrite::Set { value, merge: merge @ (Merge::Max | Merge::Min) } => {
+        FieldWrite::Set { value, merge: merge @ (MergeRule::Max | MergeRule::Min) } => {
             add_candidate(&mut record.fields, stamp, id, value, *merge);
         }
         // `op::check` refuses a `Set` of a counter, so only `lww` gets here.
-        FieldWrite::Set { value, merge: Merge::Lww | Merge::Counter } => {
+        FieldWrite::Set { value, merge: MergeRule::Lww | MergeRule::Counter } => {
             let incoming = FieldState::Register { value: value.clone(), stamp };
             match record.fields.get_mut(&id) {
                 Some(FieldState::Register { stamp: written, .. }) if stamp < *written => {}
@@ -147,7 +148,7 @@ fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrit
         }
         FieldWrite::Increment { by } => {
             let (added, _, latest) = counter(&mut record.fields, id);
-            add_to_account(added, Account::Own(stamp.origin), stamp, *by);
+            add_to_account(added, CounterAccount::Own(stamp.origin), stamp, *by);
             *latest = stamp.max(*latest);
         }
         // Subtracts the observed totals. A new counter's value is an increment; otherwise the latest base value wins.
@@ -155,25 +156,25 @@ fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrit
             let (added, removed, latest) = counter(&mut record.fields, id);
             raise(removed, observed);
             match is_new {
-                true => add_to_account(added, Account::Own(stamp.origin), stamp, *to),
+                true => add_to_account(added, CounterAccount::Own(stamp.origin), stamp, *to),
                 false => added
-                    .entry(Account::Base)
+                    .entry(CounterAccount::Base)
                     .or_default()
-                    .raise(RunningTotal { total: *to, sequence: stamp.hlc.bits() }),
+                    .merge(RunningTotal { total: *to, sequence: stamp.hlc.bits() }),
             }
             *latest = stamp.max(*latest);
         }
         // Moves stock to an account of the region `to`; the sum stays the same.
         FieldWrite::Hand { to, amount } => {
             let (added, ..) = counter(&mut record.fields, id);
-            add_to_account(added, Account::Own(stamp.origin), stamp, amount.wrapping_neg());
-            add_to_account(added, Account::Handed(stamp.origin, *to), stamp, *amount);
+            add_to_account(added, CounterAccount::Own(stamp.origin), stamp, amount.wrapping_neg());
+            add_to_account(added, CounterAccount::Handed(stamp.origin, *to), stamp, *amount);
         }
     }
 }
 
 /// Adds to an account. Its total includes each change of its writer once, however often it arrives.
-fn add_to_account(added: &mut Totals, account: Account, stamp: Stamp, amount: i64) {
+fn add_to_account(added: &mut Totals, account: CounterAccount, stamp: Stamp, amount: i64) {
     let running = added.entry(account).or_default();
     if stamp.sequence > running.sequence {
         *running = RunningTotal { total: running.total.wrapping_add(amount), sequence: stamp.sequence };
@@ -183,7 +184,7 @@ fn add_to_account(added: &mut Totals, account: Account, stamp: Stamp, amount: i6
 /// Merges `totals` into `target`, keeping the newer total of each account.
 pub(crate) fn raise(known: &mut Totals, totals: &Totals) {
     for (account, running) in totals {
-        known.entry(*account).or_default().raise(*running);
+        known.entry(*account).or_default().merge(*running);
     }
 }
 
@@ -193,7 +194,7 @@ pub(crate) fn add_candidate(
     stamp: Stamp,
     id: FieldId,
     value: &Value,
-    rule: Merge,
+    rule: MergeRule,
 ) {
     let single = || FieldState::Extreme { candidates: BTreeMap::from([(stamp, value.clone())]) };
     match fields.get_mut(&id) {
@@ -248,10 +249,10 @@ fn counter(fields: &mut BTreeMap<FieldId, FieldState>, id: FieldId) -> (&mut Tot
 
 /// Returns the conflicts of an `lww` write with the current value and with a deletion, unless the writer had seen them.
 fn conflict_of_write(old: &Record, writer: Writer<'_>, op: &Op, field: FieldId, write: &FieldWrite) -> Vec<Conflict> {
-    let FieldWrite::Set { value, merge: Merge::Lww } = write else { return Vec::new() };
+    let FieldWrite::Set { value, merge: MergeRule::Lww } = write else { return Vec::new() };
     let incoming = Side { stamp: writer.stamp, value: Some(value.clone()) };
     let mut concurrent = Vec::new();
-    if let Some((_, FieldState::Register { value, stamp })) = old.visible().find(|(id, _)| *id == field) {
+    if let Some((_, FieldState::Register { value, stamp })) = old.visible_fields().find(|(id, _)| *id == field) {
         concurrent.push(Side { stamp: *stamp, value: Some(value.clone()) });
     }
     concurrent.extend(old.tombstone.map(|stamp| Side { stamp, value: None }));
@@ -268,7 +269,7 @@ fn conflict_of_write(old: &Record, writer: Writer<'_>, op: &Op, field: FieldId, 
 /// Returns the conflicts of a deletion with every visible `lww` value that its writer had not seen. Counters and
 /// extremes never conflict.
 fn conflicts_of_delete(old: &Record, writer: Writer<'_>, op: &Op) -> Vec<Conflict> {
-    let unseen = old.visible().filter_map(|(field, state)| match state {
+    let unseen = old.visible_fields().filter_map(|(field, state)| match state {
         FieldState::Register { value, stamp } if is_concurrent(writer, *stamp) => Some((field, value, stamp)),
         _ => None,
     });
@@ -288,13 +289,13 @@ fn is_concurrent(writer: Writer<'_>, stamp: Stamp) -> bool {
 }
 
 /// Returns whether `left` is at least as extreme as `right`. Null is the least extreme value under both rules.
-fn at_least(rule: Merge, one: &Value, other: &Value) -> bool {
+fn at_least(rule: MergeRule, one: &Value, other: &Value) -> bool {
     match (one, other) {
         (_, Value::Null) => true,
         (Value::Null, _) => false,
         _ => match rule {
-            Merge::Min => compare(one, other).is_le(),
-            Merge::Lww | Merge::Counter | Merge::Max => compare(one, other).is_ge(),
+            MergeRule::Min => compare(one, other).is_le(),
+            MergeRule::Lww | MergeRule::Counter | MergeRule::Max => compare(one, other).is_ge(),
         },
     }
 }

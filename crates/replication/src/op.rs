@@ -4,7 +4,7 @@
 //! schema.
 
 use model::counter::Totals;
-use model::{FieldId, Merge, RegionId, Stamp, TableId, Value, limit};
+use model::{FieldId, MergeRule, RegionId, Stamp, TableId, Value, limit};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,11 +41,11 @@ pub enum OpKind {
 /// A write of one field. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum FieldWrite {
-    /// Sets a value that is merged with concurrent values by `merge`, which is never [`Merge::Counter`].
+    /// Sets a value that is merged with concurrent values by `merge`, which is never [`MergeRule::Counter`].
     Set {
         value: Value,
         /// The merge rule of the field.
-        merge: Merge,
+        merge: MergeRule,
     },
     /// Increments a counter.
     Increment {
@@ -151,7 +151,7 @@ fn check_fields(index: usize, fields: &[(FieldId, FieldWrite)]) -> Result<(), Op
     }
     for (_, write) in fields {
         match write {
-            FieldWrite::Set { merge: Merge::Counter, .. } => return Err(OpError::SetOfCounter { index }),
+            FieldWrite::Set { merge: MergeRule::Counter, .. } => return Err(OpError::SetOfCounter { index }),
             FieldWrite::Set { value, .. } if value.size_bytes() > limit::VALUE_BYTES_MAX => {
                 return Err(OpError::Value { index });
             }

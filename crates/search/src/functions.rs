@@ -100,7 +100,7 @@ impl ScalarUDFImpl for Function {
                 Arc::new(texts.iter().map(evaluate).collect::<BooleanArray>())
             }
             (Kind::InNetwork, [network]) => {
-                let network = Network::with_prefix(network)
+                let network = Network::parse_cidr(network)
                     .ok_or_else(|| refusal(format!("'{network}' is not a network like 10.0.0.0/8")))?;
                 let evaluate = |text: Option<&str>| text?.parse().ok().map(|address| is_in(network, address));
                 Arc::new(texts.iter().map(evaluate).collect::<BooleanArray>())
@@ -180,7 +180,7 @@ struct Pattern(Vec<char>, Option<Network>);
 
 impl Pattern {
     fn new(text: &str) -> Self {
-        Self(text.to_lowercase().chars().collect(), Network::with_prefix(text))
+        Self(text.to_lowercase().chars().collect(), Network::parse_cidr(text))
     }
     fn matches_any(&self, value: &Value) -> bool {
         match value {
@@ -256,13 +256,12 @@ mod tests {
 
     #[test]
     fn networks_have_their_addresses() {
-        let has =
-            |network: &str, address: &str| is_in(Network::with_prefix(network).unwrap(), address.parse().unwrap());
+        let has = |network: &str, address: &str| is_in(Network::parse_cidr(network).unwrap(), address.parse().unwrap());
         assert!(has("10.0.0.0/8", "::ffff:10.0.0.1") && !has("10.0.0.0/8", "::ffff:11.0.0.1"));
         assert!(has("10.0.0.0/8", "10.255.0.1") && !has("10.0.0.0/8", "11.0.0.1"));
         assert!(has("0.0.0.0/0", "1.2.3.4") && has("::/0", "::1") && !has("::/0", "1.2.3.4"));
         assert!(has("2001:db8::/32", "2001:db8::1") && !has("2001:db8::/32", "2001:db9::1"));
-        assert!(Network::with_prefix("10.0.0.0/33").is_none());
+        assert!(Network::parse_cidr("10.0.0.0/33").is_none());
     }
 
     proptest! {
@@ -271,7 +270,7 @@ mod tests {
             name in "\\PC{0,12}", fields in "\\PC{0,80}", pattern in "[a*?]{0,12}", text in "[aA]{0,20}"
         ) {
             let _ = Finder::new(&name).value(&fields);
-            let _ = Network::with_prefix(&text);
+            let _ = Network::parse_cidr(&text);
             let regex = regex_of(&pattern);
             let expected = regex_fits(&regex, &text.to_lowercase());
             prop_assert_eq!(Pattern::new(&pattern).matches(&text), expected);

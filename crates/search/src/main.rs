@@ -8,7 +8,7 @@ use archive::ArchiveError;
 use archive::question::{Ask, Limits, Progress};
 use archive::searcher::{Counts, Message, PROGRESS_INTERVAL, Work, read_line, write_line};
 use model::sql::port::CatalogTable;
-use model::sql::{self, Batch, Query, Request, Scan, Schema};
+use model::sql::{self, ExecutorRequest, Query, RowBatch, Scan, TableSchema};
 use parking_lot::Mutex;
 use rustix::process::{DumpableBehavior, Resource, Rlimit, getppid, set_dumpable_behavior, setrlimit};
 use search::tables::Node;
@@ -24,7 +24,7 @@ const DATA_OVERHEAD_BYTES: u64 = 256 << 20;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
-    let is_for_tables = std::env::args_os().nth(1).is_some_and(|argument| argument == sql::ARGUMENT);
+    let is_for_tables = std::env::args_os().nth(1).is_some_and(|argument| argument == sql::SUBCOMMAND);
     let served = if is_for_tables { serve_tables() } else { serve() };
     match served {
         Ok(()) => ExitCode::SUCCESS,
@@ -84,19 +84,22 @@ fn run(work: &Work, input: StdinLock<'_>, progress: &Arc<Progress>) -> Result<ar
 
 fn serve_tables() -> io::Result<()> {
     let query: Query = sql::receive(&mut io::stdin())?;
-    limit_memory(Limits { memory_bytes: query.memory_bytes, time: query.time });
+    limit_memory(Limits { memory_bytes: query.memory_bytes, time: query.timeout });
     // Joins and functions build values that the engine does not account for.
     let limit = Some(DATA_OVERHEAD_BYTES + 2 * query.memory_bytes as u64);
     let _ = setrlimit(Resource::Data, Rlimit { current: limit, maximum: limit });
     // A failed allocation aborts, and a core dump would put records on the disk.
     set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
-    exit_after(query.time);
+    exit_after(query.timeout);
     exit_with_node();
     let node: Arc<dyn Node> = Arc::new(Pipes);
     let mut result = search::tables::run(&query, &node);
-    let cells =
-        result.as_mut().ok().and_then(|answer| answer.texts.as_mut()).map(|texts| std::mem::take(&mut texts.cells));
-    sql::send(&mut io::stdout(), &Request::Done(result))?;
+    let cells = result
+        .as_mut()
+        .ok()
+        .and_then(|answer| answer.text_result.as_mut())
+        .map(|texts| std::mem::take(&mut texts.cells));
+    sql::send(&mut io::stdout(), &ExecutorRequest::Done(result))?;
     cells.map_or(Ok(()), |cells| sql::write_frame(&mut io::stdout(), &cells))
 }
 
@@ -106,17 +109,17 @@ struct Pipes;
 
 impl Node for Pipes {
     fn catalog(&self) -> io::Result<Vec<CatalogTable>> {
-        sql::send(&mut io::stdout(), &Request::Catalog)?;
+        sql::send(&mut io::stdout(), &ExecutorRequest::Catalog)?;
         sql::receive(&mut io::stdin())
     }
 
-    fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>> {
-        sql::send(&mut io::stdout(), &Request::Tables(names))?;
+    fn tables(&self, names: Vec<String>) -> io::Result<Vec<TableSchema>> {
+        sql::send(&mut io::stdout(), &ExecutorRequest::Tables(names))?;
         sql::receive(&mut io::stdin())
     }
 
-    fn rows(&self, scan: &Scan) -> io::Result<(Batch, Vec<u8>)> {
-        sql::send(&mut io::stdout(), &Request::Rows(scan.clone()))?;
+    fn rows(&self, scan: &Scan) -> io::Result<(RowBatch, Vec<u8>)> {
+        sql::send(&mut io::stdout(), &ExecutorRequest::Rows(scan.clone()))?;
         Ok((sql::receive(&mut io::stdin())?, sql::read_frame(&mut io::stdin())?))
     }
 }
@@ -126,7 +129,7 @@ impl Node for Pipes {
 fn exit_after(time: Duration) {
     std::thread::spawn(move || {
         std::thread::sleep(time);
-        std::process::exit(sql::TIMEOUT_STATUS);
+        std::process::exit(sql::TIMEOUT_EXIT_CODE);
     });
 }
 

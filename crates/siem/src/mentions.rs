@@ -122,9 +122,9 @@ fn naming(node: &Node, table: TableId, owner: &Tenant, person: &Fingerprints) ->
     let prefix = format!("{}/", owner.id.get());
     let mut found = Vec::new();
     node.each_record(table, &prefix, |key, record| {
-        let mut values = record.visible().map(|(_, state)| without_author(state.value().to_json()));
+        let mut values = record.visible_fields().map(|(_, state)| without_author(state.value().to_json()));
         if record.exists() && (has(key[prefix.len()..].replace('/', "\"")) || values.any(has)) {
-            found.push((key, record.written().wall_ms()));
+            found.push((key, record.written_at().wall_ms()));
         }
     })?;
     Ok(found)

@@ -34,6 +34,6 @@ pub(crate) fn may_store_everywhere(node: &Node, tenant: TenantId, what: &str) ->
     let cluster = node.cluster();
     let is_bound = tenant != TenantId::PLATFORM && control.has_baseline();
     let Some(tenant) = control.tenants.get(&tenant).filter(|_| is_bound) else { return Ok(()) };
-    let Some(region) = cluster.regions.iter().find(|region| !tenant.allows(region.id)) else { return Ok(()) };
+    let Some(region) = cluster.regions.iter().find(|region| !tenant.allows_region(region.id)) else { return Ok(()) };
     Err(Problem::conflict(format!("{what} are stored in all regions, and allowed_regions lacks {}", region.name)))
 }

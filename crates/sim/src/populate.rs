@@ -9,7 +9,7 @@ use machine::control::retention::{Kept, RetentionChange};
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use model::{FieldKind, Merge, RegionId};
+use model::{FieldKind, MergeRule, RegionId};
 use std::time::Duration;
 
 /// Sets short retention times for changes and tombstones. They differ between seeds, so that a region that was cut off
@@ -45,10 +45,10 @@ pub async fn create(world: &World, seed: u64, is_hunt: bool) -> anyhow::Result<(
         let ControlOutcome::Tenant(tenant) = node.propose_control(&command).await? else {
             bail!("cannot create tenant")
         };
-        let text = |name: &str| (name.to_owned(), FieldKind::Text, Merge::Lww);
+        let text = |name: &str| (name.to_owned(), FieldKind::Text, MergeRule::Lww);
         let tables = [
             (CALLS, vec![text("owner"), text("note")]),
-            (METERS, vec![("n".to_owned(), FieldKind::Int, Merge::Counter)]),
+            (METERS, vec![("n".to_owned(), FieldKind::Int, MergeRule::Counter)]),
         ];
         for (name, fields) in tables {
             let draft = AuditDraft::new(audit::Action::TableCreate);

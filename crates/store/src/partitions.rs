@@ -35,7 +35,8 @@ pub async fn aligned(node: &Node) {
     loop {
         let change = propose::next_change(node, node.home());
         let topology = node.topology();
-        let is_placed = |partition: PartitionId| node.group_of_partition(partition) == topology.group_of(partition);
+        let is_placed =
+            |partition: PartitionId| node.group_of_partition(partition) == topology.partition_group(partition);
         if (0..node.shape.partitions).map(PartitionId::new).all(is_placed) {
             return;
         }

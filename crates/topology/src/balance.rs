@@ -10,7 +10,7 @@ use crate::place::{GROUP_BYTES_MIN, active_nodes, rack_mates, refill};
 use crate::plan::{Facts, Plan, Refusal, unsettle};
 use crate::relief;
 use crate::room::Room;
-use model::topology::COPIES;
+use model::topology::REPLICATION_FACTOR;
 use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub(crate) fn plan(facts: Facts<'_>) -> Plan {
         next.cluster.regions.iter().map(|region| region.id).filter(|id| next.is_serving(*id)).collect();
     for region in &regions {
         refill(&mut next, facts.survey, *region, None);
-        if active_nodes(&next, *region).len() > COPIES {
+        if active_nodes(&next, *region).len() > REPLICATION_FACTOR {
             let mut of_region = facts.survey.partition_bytes(&next, *region);
             of_region.values_mut().for_each(|size_bytes| *size_bytes += PARTITION_BYTES_MIN);
             sizes.insert(*region, of_region);
@@ -48,8 +48,8 @@ pub(crate) fn plan(facts: Facts<'_>) -> Plan {
     while move_partition(&mut next, &mut room, &sizes) {}
     let leaders: usize = regions.iter().map(|region| spread_leaders(&mut next, *region)).sum();
     unsettle(facts.topology, &mut next);
-    let groups = usize::from(next.groups());
-    let is_large = |region: &&RegionId| active_nodes(&next, **region).len() > COPIES * (groups - 1).max(1);
+    let groups = usize::from(next.group_count());
+    let is_large = |region: &&RegionId| active_nodes(&next, **region).len() > REPLICATION_FACTOR * (groups - 1).max(1);
     let large: Vec<String> = regions.iter().filter(is_large).map(|region| next.region_name(*region)).collect();
     let mut plan = Plan::new("rebalance".into(), next);
     plan.steps = relief.steps;
@@ -81,8 +81,12 @@ pub(crate) fn plan_partition(facts: Facts<'_>, partition: PartitionId, to: Group
     if partition == cluster.partition(TenantId::PLATFORM) {
         return Err("this partition has the platform's own records, and stays in the home group".into());
     }
-    if to.get() >= facts.topology.groups() {
-        return Err(format!("there is no group {}: the groups are 0 to {}", to.get(), facts.topology.groups() - 1));
+    if to.get() >= facts.topology.group_count() {
+        return Err(format!(
+            "there is no group {}: the groups are 0 to {}",
+            to.get(),
+            facts.topology.group_count() - 1
+        ));
     }
     let mut next = facts.topology.next();
     assign(&mut next, partition, to);
@@ -92,23 +96,23 @@ pub(crate) fn plan_partition(facts: Facts<'_>, partition: PartitionId, to: Group
 
 fn assign(next: &mut Topology, partition: PartitionId, to: GroupId) {
     if partition.group(next.cluster.groups) == to {
-        next.layout.moved.remove(&partition);
+        next.layout.moved_partitions.remove(&partition);
     } else {
-        next.layout.moved.insert(partition, to);
+        next.layout.moved_partitions.insert(partition, to);
     }
 }
 
 /// Returns the groups other than the home group. Only their voters store them.
 fn spread_groups(topology: &Topology) -> Vec<GroupId> {
-    topology.group_ids().filter(|group| *group != topology.cluster.home()).collect()
+    topology.group_ids().filter(|group| *group != topology.cluster.home_group()).collect()
 }
 
-/// Leaves each group [`COPIES`] voters in each region, in as many racks as possible.
+/// Leaves each group [`REPLICATION_FACTOR`] voters in each region, in as many racks as possible.
 fn spread_over_racks(next: &mut Topology, regions: &[RegionId], facts: Facts<'_>, room: &Room) {
     let spread = |topology: &Topology, region, size_bytes, mut voters: Vec<NodeId>| {
         while let Some(at) = (0..voters.len()).max_by_key(|at| rack_mates(topology, voters[*at], &voters)) {
             let worst = voters.remove(at);
-            if voters.len() >= COPIES {
+            if voters.len() >= REPLICATION_FACTOR {
                 continue;
             }
             let free = active_nodes(topology, region)
@@ -134,7 +138,7 @@ fn spread_over_racks(next: &mut Topology, regions: &[RegionId], facts: Facts<'_>
             );
             next.layout.replicas.insert((*region, group), voters);
         }
-        let own = next.layout.control.iter().copied().filter(|node| next.region_of(*node) == Some(*region));
+        let own = next.layout.control.iter().copied().filter(|node| next.node_region(*node) == Some(*region));
         control.extend(spread(next, *region, 0, own.collect()));
     }
     next.layout.control = control;
@@ -144,7 +148,7 @@ fn weights(topology: &Topology, sizes: &BTreeMap<PartitionId, u64>) -> BTreeMap<
     let mut weights: BTreeMap<GroupId, i128> =
         spread_groups(topology).into_iter().map(|id| (id, GROUP_BYTES_MIN.into())).collect();
     for (partition, size_bytes) in sizes {
-        weights.entry(topology.group_of(*partition)).and_modify(|weight| *weight += i128::from(*size_bytes));
+        weights.entry(topology.partition_group(*partition)).and_modify(|weight| *weight += i128::from(*size_bytes));
     }
     weights
 }
@@ -193,11 +197,11 @@ fn move_replica(
 
 /// Returns by how much the sum of the squared loads rises if a partition moves.
 fn cost(topology: &Topology, all: &[(RegionId, Loads)], sizes: &Sizes, partition: PartitionId, to: GroupId) -> i128 {
-    let from = topology.group_of(partition);
+    let from = topology.partition_group(partition);
     let mut cost = 0;
     for (region, loads) in all {
         let weight = i128::from(sizes[region].get(&partition).copied().unwrap_or(0));
-        let old = if from == topology.cluster.home() { &[][..] } else { topology.voters(*region, from) };
+        let old = if from == topology.cluster.home_group() { &[][..] } else { topology.voters(*region, from) };
         let new = topology.voters(*region, to);
         cost +=
             new.iter().filter(|node| !old.contains(node)).map(|node| weight * (weight + 2 * loads[node])).sum::<i128>();
@@ -238,7 +242,7 @@ fn empty_home(next: &mut Topology, room: &Room, sizes: &Sizes) {
         return;
     }
     for partition in movable(next, sizes) {
-        if next.group_of(partition) == next.cluster.home() {
+        if next.partition_group(partition) == next.cluster.home_group() {
             let all = all_loads(next, sizes);
             let best = spread_groups(next).into_iter().min_by_key(|to| {
                 (!fits(room, &arrivals(next, sizes, partition, *to)), cost(next, &all, sizes, partition, *to))

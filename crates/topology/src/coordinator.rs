@@ -18,7 +18,7 @@ use api::ApiResult;
 use machine::control::ControlCommand;
 use machine::control::topology::Update;
 use machine::draft::AuditDraft;
-use model::topology::{Change, NodeState, RegionState, Running};
+use model::topology::{ChangeKind, NodeState, RegionState, RunningChange};
 use model::{NodeId, Topology};
 use replica::call::{Call, Calls};
 use serde::{Deserialize, Serialize};
@@ -70,40 +70,41 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 }
 
 /// Plans a change, and checks the plan.
-pub(crate) fn plan(facts: Facts<'_>, change: &Change) -> Result<Plan, Refusal> {
+pub(crate) fn plan(facts: Facts<'_>, change: &ChangeKind) -> Result<Plan, Refusal> {
     let mut plan = match change {
-        Change::Admit(node) => nodes::plan_admit(facts, *node),
-        Change::Drain(node) => nodes::plan_drain(facts, *node),
-        Change::Undrain(node) => nodes::plan_undrain(facts, *node),
-        Change::RemoveNode { node, is_dead, allows_fewer_copies } => {
+        ChangeKind::Admit(node) => nodes::plan_admit(facts, *node),
+        ChangeKind::Drain(node) => nodes::plan_drain(facts, *node),
+        ChangeKind::Undrain(node) => nodes::plan_undrain(facts, *node),
+        ChangeKind::RemoveNode { node, is_dead, allows_fewer_copies } => {
             nodes::plan_remove(facts, *node, *is_dead, *allows_fewer_copies)
         }
-        Change::SetRack(node, rack) => nodes::plan_rack(facts, *node, rack.as_ref()),
-        Change::Rebalance => Ok(balance::plan(facts)),
-        Change::AddGroups(total) => crate::groups::plan(facts, *total),
-        Change::SetHealing(healing) => Ok(plan_healing(facts, *healing)),
-        Change::MovePartition(partition, to) => balance::plan_partition(facts, *partition, *to),
-        Change::MoveTenant(tenant, regions) => tenants::plan(facts, *tenant, regions),
-        Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_) => {
-            regions::plan(facts, change)
-        }
+        ChangeKind::SetRack(node, rack) => nodes::plan_rack(facts, *node, rack.as_ref()),
+        ChangeKind::Rebalance => Ok(balance::plan(facts)),
+        ChangeKind::AddGroups(total) => crate::groups::plan(facts, *total),
+        ChangeKind::SetHealing(healing) => Ok(plan_healing(facts, *healing)),
+        ChangeKind::MovePartition(partition, to) => balance::plan_partition(facts, *partition, *to),
+        ChangeKind::MoveTenant(tenant, regions) => tenants::plan(facts, *tenant, regions),
+        ChangeKind::FenceRegion(_)
+        | ChangeKind::UnfenceRegion(_)
+        | ChangeKind::ForgetRegion { .. }
+        | ChangeKind::RemoveRegion(_) => regions::plan(facts, change),
     }?;
     review(facts, &mut plan)?;
     Ok(plan)
 }
 
-fn plan_healing(facts: Facts<'_>, healing: model::topology::Healing) -> Plan {
+fn plan_healing(facts: Facts<'_>, healing: model::topology::HealingSettings) -> Plan {
     let mut next = facts.topology.next();
     let time = model::duration::format(healing.dead_after_ms);
     next.extension.healing = healing;
-    let (title, step) = match healing.is_on {
+    let (title, step) = match healing.is_enabled {
         Some(true) => {
             (format!("heal after {time}"), "rebuild the copies of dead nodes, add groups and rebalance unasked")
         }
         _ => ("pause healing".into(), "begin no change unasked; copies that are under way go on"),
     };
-    let has_more =
-        healing.is_on == Some(true) && next.layout.replicas.values().any(|all| all.len() > model::topology::COPIES);
+    let has_more = healing.is_enabled == Some(true)
+        && next.layout.replicas.values().any(|all| all.len() > model::topology::REPLICATION_FACTOR);
     let warning = "its first rebalance leaves each group three voters, which survive the loss of one node";
     Plan {
         steps: vec![step.into()],
@@ -113,31 +114,35 @@ fn plan_healing(facts: Facts<'_>, healing: model::topology::Healing) -> Plan {
 }
 
 /// Returns the update that starts a planned change, or that continues the running one under a new title.
-pub(crate) fn begin(facts: Facts<'_>, change: Change, plan: Plan, by: String) -> Update {
+pub(crate) fn begin(facts: Facts<'_>, change: ChangeKind, plan: Plan, by: String) -> Update {
     let Plan { title, mut update, .. } = plan;
     let id = update.topology.epoch;
     let before = facts.topology.layout.clone();
     update.topology.running = Some(match update.topology.running.take() {
-        Some(running) => Running { title, ..running },
-        None => Running { id, change, title, by, began_ms: facts.now_ms, stage: 0, before },
+        Some(running) => RunningChange { title, ..running },
+        None => {
+            RunningChange { id, change, title, author: by, started_ms: facts.now_ms, stage: 0, previous_layout: before }
+        }
     });
     update
 }
 
 /// Returns the update that cancels the running change. Groups then move back by themselves.
-pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refusal> {
+pub(crate) fn cancel(facts: Facts<'_>, running: &RunningChange) -> Result<Update, Refusal> {
     let mut update = match running.change {
-        Change::MoveTenant(..) => tenants::cancel(facts, running)?,
-        Change::SetHealing(_) => return Err("the change has taken effect already".into()),
-        Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_) => {
-            regions::cancel(facts, running)?
-        }
+        ChangeKind::MoveTenant(..) => tenants::cancel(facts, running)?,
+        ChangeKind::SetHealing(_) => return Err("the change has taken effect already".into()),
+        ChangeKind::FenceRegion(_)
+        | ChangeKind::UnfenceRegion(_)
+        | ChangeKind::ForgetRegion { .. }
+        | ChangeKind::RemoveRegion(_) => regions::cancel(facts, running)?,
         _ => {
             let mut next = facts.topology.next();
             // A node that was told to destroy its key gets no replica back.
-            if !matches!(running.change, Change::RemoveNode { .. }) || running.stage == 0 {
-                let mut layout = running.before.clone();
-                let founded = next.layout.replicas.iter().filter(|(key, _)| !running.before.replicas.contains_key(key));
+            if !matches!(running.change, ChangeKind::RemoveNode { .. }) || running.stage == 0 {
+                let mut layout = running.previous_layout.clone();
+                let founded =
+                    next.layout.replicas.iter().filter(|(key, _)| !running.previous_layout.replicas.contains_key(key));
                 layout.replicas.extend(founded.map(|(key, voters)| (*key, voters.clone())));
                 next.layout = layout;
             }
@@ -151,48 +156,49 @@ pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refu
     Ok(update)
 }
 
-async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
+async fn step(manager: &Manager, facts: Facts<'_>, running: &RunningChange) -> Step {
     let topology = facts.topology;
     let finish = || Step::finish(topology.next());
     match &running.change {
-        Change::Admit(node) => {
-            let lacking = match topology.region_of(*node).filter(|region| !topology.is_serving(*region)) {
+        ChangeKind::Admit(node) => {
+            let lacking = match topology.node_region(*node).filter(|region| !topology.is_serving(*region)) {
                 Some(region) => regions::lacking(manager, facts, region).await,
                 None => Vec::new(),
             };
             let silence = |old| manager.silent_since.lock().get(&old).map(Instant::elapsed).unwrap_or_default();
             nodes::step_admit(facts, running, *node, lacking, silence)
         }
-        Change::Drain(node) => {
+        ChangeKind::Drain(node) => {
             let files = recordings::drain_waits(&manager.node, facts, *node).await;
             nodes::step_drain(facts, *node).after(files.into_iter().collect())
         }
-        Change::Undrain(node) => Step::unless(
-            topology.region_of(*node).map(|region| region_waits(facts, region)).unwrap_or_default(),
+        ChangeKind::Undrain(node) => Step::unless(
+            topology.node_region(*node).map(|region| region_waits(facts, region)).unwrap_or_default(),
             finish,
         ),
-        Change::RemoveNode { node, is_dead, .. } => {
+        ChangeKind::RemoveNode { node, is_dead, .. } => {
             let waits = match running.stage {
                 0 => manager.waits(topology, Inquiry::for_step(&manager.node, facts).of_change(&running.change).await),
                 _ => Vec::new(),
             };
             nodes::step_remove(facts, running, *node, *is_dead).after(waits)
         }
-        Change::SetRack(..) | Change::SetHealing(_) => finish(),
-        Change::AddGroups(_) => crate::groups::step(facts),
-        Change::Rebalance => {
+        ChangeKind::SetRack(..) | ChangeKind::SetHealing(_) => finish(),
+        ChangeKind::AddGroups(_) => crate::groups::step(facts),
+        ChangeKind::Rebalance => {
             let waiting = [rebalance_waits(facts), recordings::relief_waits(&manager.node, facts).await].concat();
             Step::unless(waiting, || {
                 let mut next = topology.next();
-                next.extension.shed.retain(|_, slots| !slots.is_empty());
+                next.extension.shed_slots.retain(|_, slots| !slots.is_empty());
                 Step::finish(next)
             })
         }
-        Change::MovePartition(..) => Step::unless(partition_waits(facts), finish),
-        Change::MoveTenant(..) => tenants::step(manager, facts, running).await,
-        Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_) => {
-            regions::step(manager, facts, running).await
-        }
+        ChangeKind::MovePartition(..) => Step::unless(partition_waits(facts), finish),
+        ChangeKind::MoveTenant(..) => tenants::step(manager, facts, running).await,
+        ChangeKind::FenceRegion(_)
+        | ChangeKind::UnfenceRegion(_)
+        | ChangeKind::ForgetRegion { .. }
+        | ChangeKind::RemoveRegion(_) => regions::step(manager, facts, running).await,
     }
 }
 
@@ -208,13 +214,14 @@ fn rebalance_waits(facts: Facts<'_>) -> Vec<String> {
     }
     for ((region, group), voters) in topology.layout.replicas.iter().filter(|((of, _), _)| topology.is_serving(*of)) {
         for (node, _) in facts.survey.replicas(topology, *region, *group) {
-            if !topology.wanted_members(*region, *group).contains(&node) {
+            if !topology.target_members(*region, *group).contains(&node) {
                 waiting.push(format!("{} deletes its replica of group {}", topology.node_name(node), group.get()));
             }
         }
         let leader = facts.survey.leader(topology, *region, *group).map(|(node, _)| node);
-        let can_lead =
-            |node: &&NodeId| facts.survey.is_reachable(**node) && topology.state_of(**node) == Some(NodeState::Active);
+        let can_lead = |node: &&NodeId| {
+            facts.survey.is_reachable(**node) && topology.node_state(**node) == Some(NodeState::Active)
+        };
         if let Some(first) = voters.first().filter(can_lead).filter(|first| Some(**first) != leader) {
             waiting.push(format!("{} takes the lead of group {}", topology.node_name(*first), group.get()));
         }
@@ -224,7 +231,7 @@ fn rebalance_waits(facts: Facts<'_>) -> Vec<String> {
 
 /// Returns the nodes that wait for their admission. In a new region, the founder comes first.
 fn joining(topology: &Topology) -> Vec<NodeId> {
-    let is_due = |node: NodeId| match topology.region_of(node).and_then(|region| topology.regions.get(&region)) {
+    let is_due = |node: NodeId| match topology.node_region(node).and_then(|region| topology.regions.get(&region)) {
         None => true,
         Some(state) => *state == RegionState::Joining { founder: node },
     };
@@ -339,7 +346,7 @@ async fn admit(manager: &Manager, facts: Facts<'_>) -> ApiResult<Vec<String>> {
     let mut waiting = Vec::new();
     for node in joining(facts.topology) {
         let name = facts.topology.node_name(node);
-        let change = Change::Admit(node);
+        let change = ChangeKind::Admit(node);
         if !facts.survey.is_reachable(node) {
             waiting.push(format!("{name} has joined, and does not respond yet: start it"));
             continue;
@@ -353,7 +360,8 @@ async fn admit(manager: &Manager, facts: Facts<'_>) -> ApiResult<Vec<String>> {
                     resource(facts.topology.epoch + 1),
                     &plan.title,
                 );
-                let update = begin(facts, change, plan, token.map(|token| token.by.clone()).unwrap_or_default());
+                let update =
+                    begin(facts, change, plan, token.map(|token| token.created_by.clone()).unwrap_or_default());
                 return manager.commit(update, draft).await.map(|()| Vec::new());
             }
         }

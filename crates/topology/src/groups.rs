@@ -4,7 +4,7 @@
 
 use crate::place::{active_nodes, refill};
 use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
-use model::topology::{COPIES, GROUPS_MAX};
+use model::topology::{GROUPS_MAX, REPLICATION_FACTOR};
 use model::{GroupId, Topology};
 
 fn most(topology: &Topology) -> u16 {
@@ -14,14 +14,14 @@ fn most(topology: &Topology) -> u16 {
 /// Returns the number of groups with which the largest region can be even: one for each node, and the home group.
 pub(crate) fn wanted(topology: &Topology) -> u16 {
     let sizes = topology.cluster.regions.iter().map(|region| active_nodes(topology, region.id).len());
-    sizes.filter(|nodes| *nodes > COPIES).max().map_or(1, |nodes| most(topology).min(nodes as u16 + 1))
+    sizes.filter(|nodes| *nodes > REPLICATION_FACTOR).max().map_or(1, |nodes| most(topology).min(nodes as u16 + 1))
 }
 
 pub(crate) fn plan(facts: Facts<'_>, total: u16) -> Result<Plan, Refusal> {
     let topology = facts.topology;
     let mut next = facts.topology.next();
-    if total <= topology.groups() || total > most(topology) {
-        return Err(format!("the cluster has {} groups, and can grow to {}", topology.groups(), most(topology)));
+    if total <= topology.group_count() || total > most(topology) {
+        return Err(format!("the cluster has {} groups, and can grow to {}", topology.group_count(), most(topology)));
     }
     if let Some(region) = topology.regions.keys().next() {
         return Err(format!("region {} joins, leaves or is fenced", topology.region_name(*region)));
@@ -30,7 +30,8 @@ pub(crate) fn plan(facts: Facts<'_>, total: u16) -> Result<Plan, Refusal> {
         return Err(format!("the current groups are still changing: {reason}"));
     }
     let regions = || topology.cluster.regions.iter().map(|region| region.id);
-    let added = || regions().flat_map(|region| (topology.groups()..total).map(move |id| (region, GroupId::new(id))));
+    let added =
+        || regions().flat_map(|region| (topology.group_count()..total).map(move |id| (region, GroupId::new(id))));
     next.layout.replicas.extend(added().map(|group| (group, Vec::new())));
     regions().for_each(|region| refill(&mut next, facts.survey, region, None));
     for group in added() {

@@ -15,7 +15,7 @@ use crate::types::HealingView;
 use crate::{balance, coordinator, defects, groups};
 use futures::future::join_all;
 use machine::draft::AuditDraft;
-use model::topology::{COPIES, Change, HEALER, Member, NodeState, Outage};
+use model::topology::{ChangeKind, HEALING_AUTHOR, Member, NodeState, Outage, REPLICATION_FACTOR};
 use model::{NodeId, TenantId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -87,7 +87,8 @@ pub(crate) async fn run(manager: &Manager) {
         let control = node.control();
         let group = &node.control.group;
         // Before the adoption all nodes have all groups. Only recordings can then be rebuilt, on a fourth node.
-        let has_work = node.is_adopted() || control.topology.cluster.regions.iter().any(|one| one.nodes.len() > COPIES);
+        let has_work = node.is_adopted()
+            || control.topology.cluster.regions.iter().any(|one| one.nodes.len() > REPLICATION_FACTOR);
         let waiting = if has_work && control.heals() && group.is_leader() && group.is_led() {
             let new = || Healer { manager, seen: BTreeMap::new(), balanced: None, unbalanced: Vec::new() };
             healer.get_or_insert_with(new).round().await
@@ -121,7 +122,7 @@ impl Healer<'_> {
         let facts = Facts { control: &control, topology, survey: &survey, now_ms: node.world.clock.wall_ms() };
         self.observe(facts);
         let dead_after_ms = topology.extension.healing.dead_after_ms;
-        let cancelled = topology.finished.iter().rfind(|one| one.by == HEALER && one.is_cancelled);
+        let cancelled = topology.finished.iter().rfind(|one| one.author == HEALING_AUTHOR && one.is_cancelled);
         if let Some(one) =
             cancelled.filter(|one| facts.now_ms.abs_diff(one.ended_ms) < CANCELLED_FACTOR * dead_after_ms)
         {
@@ -160,7 +161,7 @@ impl Healer<'_> {
         let is_due = since.elapsed() >= Duration::from_millis(dead_after_ms);
         let time = model::duration::format(dead_after_ms);
         let state =
-            topology.state_of(id).filter(|_| topology.region_of(id).is_some_and(|one| topology.is_serving(one)));
+            topology.node_state(id).filter(|_| topology.node_region(id).is_some_and(|one| topology.is_serving(one)));
         match (state, is_up, topology.extension.outages.get(&id)) {
             (Some(NodeState::Active), false, _) if is_due => self
                 .evacuate(facts, id)
@@ -175,7 +176,7 @@ impl Healer<'_> {
                 Err("has failed twice within a day, and stays drained until `cluster undrain`".into())
             }
             (Some(NodeState::Draining), true, Some(Outage::First)) if is_due && topology.running.is_none() => self
-                .begin(facts, Change::Undrain(id), coordinator::plan(facts, &Change::Undrain(id))?)
+                .begin(facts, ChangeKind::Undrain(id), coordinator::plan(facts, &ChangeKind::Undrain(id))?)
                 .await
                 .map(|()| true),
             (Some(NodeState::Draining), true, Some(Outage::First)) => {
@@ -202,7 +203,7 @@ impl Healer<'_> {
         let facts = Facts { survey: &Survey::take(node, facts.topology, true).await, ..facts };
         let plan = outages::plan(facts, id)?;
         if facts.topology.is_adopted() {
-            return self.begin(facts, Change::Drain(id), plan).await;
+            return self.begin(facts, ChangeKind::Drain(id), plan).await;
         }
         if facts.control.controls_changes(TenantId::PLATFORM) {
             return Err("the cluster is not adopted, and that needs an approval".into());
@@ -214,7 +215,7 @@ impl Healer<'_> {
     /// Returns whether nothing has changed or failed for a while.
     fn is_calm(&self, Facts { topology, now_ms, .. }: Facts<'_>) -> bool {
         let calm_ms = topology.extension.healing.dead_after_ms / CALM_PARTS;
-        let mut active = self.seen.iter().filter(|(id, _)| topology.state_of(**id) == Some(NodeState::Active));
+        let mut active = self.seen.iter().filter(|(id, _)| topology.node_state(**id) == Some(NodeState::Active));
         topology.is_adopted()
             && topology.running.is_none()
             && topology.unsettled.is_empty()
@@ -226,30 +227,30 @@ impl Healer<'_> {
     async fn balance(&mut self, facts: Facts<'_>) -> Result<(), Refusal> {
         let topology = facts.topology;
         let wanted = groups::wanted(facts.topology);
-        if wanted > topology.groups() {
+        if wanted > topology.group_count() {
             return self
-                .begin(facts, Change::AddGroups(wanted), coordinator::plan(facts, &Change::AddGroups(wanted))?)
+                .begin(facts, ChangeKind::AddGroups(wanted), coordinator::plan(facts, &ChangeKind::AddGroups(wanted))?)
                 .await;
         }
-        let shape = (topology.members.clone(), topology.groups());
+        let shape = (topology.members.clone(), topology.group_count());
         let age = self.balanced.as_ref().filter(|(known, _)| *known == shape).map(|(_, at)| at.elapsed());
         if age.is_none_or(|age| age >= Duration::from_millis(topology.extension.healing.dead_after_ms)) {
             self.spread_data(facts, age.is_none()).await?;
             self.balanced = Some((shape, Instant::now()));
         } else if let Some(plan) = balance::plan_leaders(facts) {
-            self.begin(facts, Change::Rebalance, plan).await?;
+            self.begin(facts, ChangeKind::Rebalance, plan).await?;
         }
         Ok(())
     }
 
     async fn spread_data(&mut self, facts: Facts<'_>, is_reshaped: bool) -> Result<(), Refusal> {
-        let survey = Survey::for_plan(&self.manager.node, facts.topology, &Change::Rebalance).await;
+        let survey = Survey::for_plan(&self.manager.node, facts.topology, &ChangeKind::Rebalance).await;
         if let Some(id) = facts.survey.0.keys().find(|id| !survey.is_reachable(**id)) {
             return Err(format!("{} has not reported its sizes", facts.topology.node_name(*id)));
         }
         let facts = Facts { survey: &survey, ..facts };
         let full = Room::of(facts.topology, &survey).excess;
-        let planned = coordinator::plan(facts, &Change::Rebalance);
+        let planned = coordinator::plan(facts, &ChangeKind::Rebalance);
         let describe = |id: &NodeId| {
             let is_relieved = planned.as_ref().is_ok_and(|plan| relieves(facts.topology, &plan.update.topology, *id));
             let sequel = match is_relieved {
@@ -265,7 +266,7 @@ impl Healer<'_> {
                 if moves_data(facts.topology, &plan.update.topology)
                     && (is_needed || plan.bytes >= DRIFT_BYTES_MIN) =>
             {
-                self.begin(facts, Change::Rebalance, plan).await?
+                self.begin(facts, ChangeKind::Rebalance, plan).await?
             }
             Ok(_) => {}
             Err(reason) => self.unbalanced.push(format!("a rebalance is impossible: {reason}")),
@@ -274,15 +275,15 @@ impl Healer<'_> {
     }
 
     /// Commits a plan as a change of its own, or beside the running one.
-    async fn begin(&self, facts: Facts<'_>, change: Change, plan: Plan) -> Result<(), Refusal> {
+    async fn begin(&self, facts: Facts<'_>, change: ChangeKind, plan: Plan) -> Result<(), Refusal> {
         let title = plan.title.clone();
         let resource = coordinator::resource(plan.update.topology.epoch);
-        let values = serde_json::json!({"change": title, "steps": plan.steps, "by": HEALER}).to_string();
+        let values = serde_json::json!({"change": title, "steps": plan.steps, "by": HEALING_AUTHOR}).to_string();
         let draft = self.manager.system_draft(audit::Action::TopologyChange, resource, &title);
         let draft = AuditDraft { values: Some((None, Some(values))), ..draft };
         let update = match facts.topology.running {
             Some(_) => plan.update,
-            None => coordinator::begin(facts, change, plan, HEALER.into()),
+            None => coordinator::begin(facts, change, plan, HEALING_AUTHOR.into()),
         };
         self.manager.commit(update, draft).await.map_err(|problem| problem.to_string())?;
         tracing::info!(change = title, "healing started a change");
@@ -296,11 +297,11 @@ fn moves_data(before: &Topology, next: &Topology) -> bool {
         layout.replicas.values_mut().chain([&mut layout.control]).for_each(|voters| voters.sort());
         layout
     };
-    placed(before) != placed(next) || before.extension.shed != next.extension.shed
+    placed(before) != placed(next) || before.extension.shed_slots != next.extension.shed_slots
 }
 
 /// Returns whether a node gives up slots or votes.
 fn relieves(before: &Topology, next: &Topology, node: NodeId) -> bool {
     let votes = |topology: &Topology| topology.layout.replicas.values().filter(|all| all.contains(&node)).count();
-    votes(next) < votes(before) || before.extension.shed.get(&node) != next.extension.shed.get(&node)
+    votes(next) < votes(before) || before.extension.shed_slots.get(&node) != next.extension.shed_slots.get(&node)
 }

@@ -13,7 +13,7 @@ use machine::draft::AuditDraft;
 use model::address::Address;
 use model::cluster::{Node as NodeConfig, PROTECTED_ZONE, Region};
 use model::schema::check_name;
-use model::topology::{Change, JoinToken, Member, NodeState, RegionState};
+use model::topology::{ChangeKind, JoinToken, Member, NodeState, RegionState};
 use model::{GroupId, NodeId, RegionId, TenantId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -92,7 +92,7 @@ pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addres
             "the name {name} stays with what was removed, because the audit log has it: choose another"
         ));
     }
-    if next.cluster.node_named(&token.name).is_some() {
+    if next.cluster.node_by_name(&token.name).is_some() {
         return Err(format!("the cluster has a node {} already", token.name));
     }
     let last = next.members.keys().chain(next.former_nodes.keys()).max();
@@ -109,7 +109,7 @@ pub(crate) fn register(next: &mut Topology, token: &JoinToken, addresses: Addres
         let region = RegionId::new(last.map_or(1, |last| last.get().saturating_add(1)));
         next.cluster.regions.push(Region { id: region, name: token.region.clone(), incarnation: 0, nodes: vec![node] });
         next.regions.insert(region, RegionState::Joining { founder: id });
-        next.layout.replicas.extend((0..next.groups()).map(|group| ((region, GroupId::new(group)), vec![id])));
+        next.layout.replicas.extend((0..next.group_count()).map(|group| ((region, GroupId::new(group)), vec![id])));
     }
     let rack = token.rack.clone();
     let replaces = token.replaces;
@@ -159,7 +159,7 @@ impl Manager {
         let topology = node.topology();
         let now_ms = node.world.clock.wall_ms();
         let replaced = |old: &String| {
-            let found = topology.cluster.node_named(old).filter(|(region, _)| region.name == request.region);
+            let found = topology.cluster.node_by_name(old).filter(|(region, _)| region.name == request.region);
             found
                 .map(|(_, old)| old.id)
                 .ok_or_else(|| Problem::invalid("replaces", "the region has no node of this name"))
@@ -170,7 +170,7 @@ impl Manager {
             zone: PROTECTED_ZONE.into(),
             rack: request.rack.clone(),
             replaces: request.replaces.as_ref().map(replaced).transpose()?,
-            by: who.session.account().login.as_str().to_owned(),
+            created_by: who.session.account().login.as_str().to_owned(),
             expires_ms: now_ms + TOKEN_LIFETIME_MS,
             used_by: None,
         };
@@ -179,7 +179,7 @@ impl Manager {
         let id = register(&mut joined, &token, placeholders()?).map_err(Problem::conflict)?;
         survey.0.insert(id, Report::default());
         let facts = Facts { control: &control, topology: &joined, survey: &survey, now_ms };
-        let plan = self.plan_with_copies(facts, &Change::Admit(id)).await?;
+        let plan = self.plan_with_copies(facts, &ChangeKind::Admit(id)).await?;
         self.adopt(who).await?;
         let mut secret = [0; 32];
         node.world.entropy.fill(&mut secret);

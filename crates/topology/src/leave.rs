@@ -48,7 +48,7 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 /// Waits until this node has to leave, and flushes all that only it knows. The caller then stops serving clients,
 /// destroys the key and calls [`report_destroyed_keys`].
 pub async fn due(node: &Node) {
-    let is_due = || node.topology().state_of(node.local.id).is_none_or(|state| state == NodeState::Leaving);
+    let is_due = || node.topology().node_state(node.local.id).is_none_or(|state| state == NodeState::Leaving);
     let mut changes = node.known.changes();
     while !is_due() {
         let _ = changes.changed().await;
@@ -75,7 +75,7 @@ pub async fn flush(node: &Node) {
 /// Asks each peer once to record the destroyed keys. Returns whether one has. It needs no running node.
 pub async fn report(link: &dyn Link, topology: &Topology, own: NodeId, keys: &[String]) -> bool {
     let request = Destroyed(keys.to_vec());
-    let stays = |id: &&NodeId| **id != own && topology.state_of(**id) != Some(NodeState::Leaving);
+    let stays = |id: &&NodeId| **id != own && topology.node_state(**id) != Some(NodeState::Leaving);
     let peers: Vec<NodeId> = topology.members.keys().filter(stays).copied().collect();
     for peer in peers {
         if send(link, peer, &request).await == Ok(true) {

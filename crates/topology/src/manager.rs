@@ -41,7 +41,7 @@ pub struct Manager {
     pub(crate) unhealed: Mutex<Vec<String>>,
     pub(crate) fill: Mutex<Option<FillSample>>,
     /// The certificates in use, and the text of the API's; none in the simulator.
-    pub(crate) certificates: Mutex<Option<(model::topology::HeldCertificates, String)>>,
+    pub(crate) certificates: Mutex<Option<(model::topology::ActiveCertificates, String)>>,
 }
 
 /// The things that the coordinator waits for.
@@ -132,7 +132,8 @@ pub(crate) fn outdated() -> Problem {
 
 /// Returns the effects of an update that raise alerts. They go into its entry's `fields`: rules do not see values.
 fn hazards(before: &Topology, next: &Topology) -> Vec<String> {
-    let is_fenced = next.regions.keys().any(|region| before.is_source(*region) && !next.is_source(*region));
+    let is_fenced =
+        next.regions.keys().any(|region| before.is_replication_source(*region) && !next.is_replication_source(*region));
     let mut gone = next.former_regions.iter().filter(|(id, _)| !before.former_regions.contains_key(*id));
     let is_forgotten = gone.any(|(_, region)| region.cuts.is_some());
     let mut removed = next.former_nodes.iter().filter(|(id, _)| !before.former_nodes.contains_key(*id));

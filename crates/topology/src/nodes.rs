@@ -6,7 +6,7 @@
 use crate::place::{active_nodes, refill, refill_control};
 use crate::plan::{Facts, Plan, Refusal, Step, region_waits};
 use model::address::Host;
-use model::topology::{COPIES, Change, FormerNode, NodeState, Outage, Running};
+use model::topology::{ChangeKind, FormerNode, NodeState, Outage, REPLICATION_FACTOR, RunningChange};
 use model::{GroupId, NodeId, RegionId, Topology};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const DEAD_AFTER: Duration = Duration::from_secs(60);
 /// Returns the region and the name of a node.
 fn locate(topology: &Topology, node: NodeId) -> Result<(RegionId, String), Refusal> {
     let name = topology.node_name(node);
-    topology.region_of(node).map(|region| (region, name.clone())).ok_or(format!("{name} is not in the cluster"))
+    topology.node_region(node).map(|region| (region, name.clone())).ok_or(format!("{name} is not in the cluster"))
 }
 
 /// Sets the state of a node, unless it is leaving: it may have destroyed its key already.
@@ -56,7 +56,7 @@ pub(crate) fn plan_admit(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal
 /// Returns the next step of an admission. `catch_up_waits` lists what a new region has yet to fetch from the others.
 pub(crate) fn step_admit(
     facts: Facts<'_>,
-    running: &Running,
+    running: &RunningChange,
     node: NodeId,
     lacking: Vec<String>,
     silence: impl FnOnce(NodeId) -> Duration,
@@ -67,7 +67,7 @@ pub(crate) fn step_admit(
     let mut waiting = [region_waits(facts, region), lacking].concat();
     if waiting.is_empty()
         && !facts.topology.is_evacuated(node)
-        && !(follows(GroupId::CONTROL) && follows(facts.topology.cluster.home()))
+        && !(follows(GroupId::CONTROL) && follows(facts.topology.cluster.home_group()))
     {
         waiting.push(format!("{name} copies the control plane and the platform's records"));
     }
@@ -85,8 +85,9 @@ pub(crate) fn step_admit(
             let old = facts.topology.node_name(old);
             return Step::Wait(vec![format!("{old} does not respond, and is removed as dead within a minute")]);
         }
-        let change = Change::RemoveNode { node: old, is_dead, allows_fewer_copies: false };
-        next.running = Some(Running { change, stage: 0, before: next.layout.clone(), ..running.clone() });
+        let change = ChangeKind::RemoveNode { node: old, is_dead, allows_fewer_copies: false };
+        next.running =
+            Some(RunningChange { change, stage: 0, previous_layout: next.layout.clone(), ..running.clone() });
         Step::Advance(Box::new(next.into()), format!("{name} has the replicas of {}", facts.topology.node_name(old)))
     })
 }
@@ -94,7 +95,7 @@ pub(crate) fn step_admit(
 pub(crate) fn plan_drain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
     let (region, name) = locate(facts.topology, node)?;
     let mut next = facts.topology.next();
-    if next.state_of(node) != Some(NodeState::Active) {
+    if next.node_state(node) != Some(NodeState::Active) {
         return Err(format!("{name} is not active"));
     }
     set_state(&mut next, node, NodeState::Draining);
@@ -134,14 +135,14 @@ fn is_displaced(topology: &Topology, node: NodeId) -> bool {
 }
 
 pub(crate) fn step_drain(facts: Facts<'_>, node: NodeId) -> Step {
-    let moves = facts.topology.region_of(node).map(|region| region_waits(facts, region)).unwrap_or_default();
+    let moves = facts.topology.node_region(node).map(|region| region_waits(facts, region)).unwrap_or_default();
     Step::unless([moves, duties(facts, node)].concat(), || Step::finish(facts.topology.next()))
 }
 
 pub(crate) fn plan_undrain(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
     let (region, name) = locate(facts.topology, node)?;
     let mut next = facts.topology.next();
-    if next.state_of(node) != Some(NodeState::Draining) {
+    if next.node_state(node) != Some(NodeState::Draining) {
         return Err(format!("{name} is not drained"));
     }
     set_state(&mut next, node, NodeState::Active);
@@ -178,7 +179,8 @@ pub(crate) fn plan_remove(facts: Facts<'_>, node: NodeId, is_dead: bool, allows_
         return Err(format!("{name} has the last copy of region {region}: add a node, or remove the region"));
     }
     refill(&mut next, facts.survey, region, Some(node));
-    let copies = |topology: &Topology| topology.voters(region, topology.cluster.home()).len().min(COPIES);
+    let copies =
+        |topology: &Topology| topology.voters(region, topology.cluster.home_group()).len().min(REPLICATION_FACTOR);
     let had = copies(facts.topology);
     let left = copies(&next);
     let fewer =
@@ -207,7 +209,7 @@ pub(crate) fn dead_warnings(name: &str) -> [String; 2] {
 }
 
 /// Stage 0 moves everything off the node, and stage 1 waits for its key.
-pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_dead: bool) -> Step {
+pub(crate) fn step_remove(facts: Facts<'_>, running: &RunningChange, node: NodeId, is_dead: bool) -> Step {
     let mut next = facts.topology.next();
     let name = facts.topology.node_name(node);
     // A node that responds after all gets the time to hand its archive over, and to destroy its key.
@@ -218,7 +220,7 @@ pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_
         }
         // The node may have the only archive of events, which a node of the previous release copies.
         let others =
-            facts.topology.region_of(node).map(|region| active_nodes(facts.topology, region)).unwrap_or_default();
+            facts.topology.node_region(node).map(|region| active_nodes(facts.topology, region)).unwrap_or_default();
         let lacks = |other: &&NodeId| !is_dead && facts.survey.0.get(*other).is_some_and(|report| report.lacks_archive);
         if let Some(other) = others.iter().find(lacks) {
             return Step::Wait(vec![format!("{} copies the archive of events", facts.topology.node_name(*other))]);
@@ -238,7 +240,7 @@ pub(crate) fn step_remove(facts: Facts<'_>, running: &Running, node: NodeId, is_
 
 /// Takes a node out of the cluster, and keeps its record.
 pub(crate) fn strike_off(next: &mut Topology, node: NodeId, removed_ms: u64) {
-    let (Some(region), Some(member)) = (next.region_of(node), next.members.remove(&node)) else { return };
+    let (Some(region), Some(member)) = (next.node_region(node), next.members.remove(&node)) else { return };
     let name = next.node_name(node);
     let region = next.region_name(region);
     next.former_nodes.insert(node, FormerNode { name, region, removed_ms, destruction: member.destruction });
@@ -246,26 +248,26 @@ pub(crate) fn strike_off(next: &mut Topology, node: NodeId, removed_ms: u64) {
     next.layout.control.retain(|voter| *voter != node);
     next.layout.replicas.values_mut().for_each(|voters| voters.retain(|voter| *voter != node));
     next.extension.outages.remove(&node);
-    next.extension.shed.remove(&node);
+    next.extension.shed_slots.remove(&node);
     crate::trust::forget_node(next, node);
 }
 
 /// Restores the states of nodes after a cancellation. The caller has restored the layout.
-pub(crate) fn cancel(next: &mut Topology, running: &Running) {
+pub(crate) fn cancel(next: &mut Topology, running: &RunningChange) {
     let votes = |topology: &Topology, node| topology.layout.replicas.values().any(|voters| voters.contains(&node));
     match running.change {
         // As a joining node it would be admitted again at once.
-        Change::Admit(node) => {
+        ChangeKind::Admit(node) => {
             replaced_by(next, node).into_iter().for_each(|old| set_state(next, old, NodeState::Active));
             next.members.entry(node).and_modify(|member| member.replaces = None);
             set_state(next, node, NodeState::Draining);
         }
-        Change::Drain(node) => {
+        ChangeKind::Drain(node) => {
             next.extension.outages.remove(&node);
             set_state(next, node, NodeState::Active);
         }
-        Change::Undrain(node) => set_state(next, node, NodeState::Draining),
-        Change::RemoveNode { node, .. } if running.stage == 0 && votes(next, node) => {
+        ChangeKind::Undrain(node) => set_state(next, node, NodeState::Draining),
+        ChangeKind::RemoveNode { node, .. } if running.stage == 0 && votes(next, node) => {
             set_state(next, node, NodeState::Active);
         }
         _ => {}

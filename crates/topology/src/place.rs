@@ -4,7 +4,7 @@
 
 use crate::room::Room;
 use crate::survey::Survey;
-use model::topology::{COPIES, NodeState};
+use model::topology::{NodeState, REPLICATION_FACTOR};
 use model::{GroupId, NodeId, RegionId, Topology};
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub(crate) const GROUP_BYTES_MIN: u64 = 64 * 1024;
 
 pub(crate) fn active_nodes(topology: &Topology, region: RegionId) -> Vec<NodeId> {
     let nodes = topology.nodes_in(region).into_iter();
-    nodes.filter(|node| topology.state_of(*node) == Some(NodeState::Active)).collect()
+    nodes.filter(|node| topology.node_state(*node) == Some(NodeState::Active)).collect()
 }
 
 /// Returns how many of `others` are in the rack of a node. A node without a rack shares it with none.
@@ -22,7 +22,7 @@ pub(crate) fn rack_mates(topology: &Topology, node: NodeId, others: &[NodeId]) -
     others.iter().filter(|other| **other != node && rack(other).is_some() && rack(other) == rack(&node)).count()
 }
 
-/// Replaces the voters that are not active, and adds voters up to [`COPIES`], in the data groups of a region and in the
+/// Replaces the voters that are not active, and adds voters up to [`REPLICATION_FACTOR`], in the data groups of a region and in the
 /// control group. A draining node keeps a vote that no other can take, unless it is `evicted`.
 pub(crate) fn refill(next: &mut Topology, survey: &Survey, region: RegionId, evicted: Option<NodeId>) {
     let groups: Vec<GroupId> = next.group_ids().collect();
@@ -46,7 +46,7 @@ pub(crate) fn refill_control(next: &mut Topology, survey: &Survey, evicted: Opti
     let serving = next.cluster.regions.iter().map(|region| region.id).filter(|region| next.is_serving(*region));
     let of_region = |region| {
         let old: Vec<NodeId> =
-            next.layout.control.iter().copied().filter(|node| next.region_of(*node) == Some(region)).collect();
+            next.layout.control.iter().copied().filter(|node| next.node_region(*node) == Some(region)).collect();
         fill(next, survey, region, (&old, evicted), (&BTreeMap::new(), 0))
     };
     next.layout.control = serving.flat_map(of_region).collect();
@@ -62,7 +62,7 @@ fn fill(
     let active = active_nodes(topology, region);
     let disks = Room::of(topology, survey);
     let mut voters: Vec<NodeId> = old.iter().copied().filter(|node| active.contains(node)).collect();
-    while voters.len() < COPIES {
+    while voters.len() < REPLICATION_FACTOR {
         let free = active.iter().copied().filter(|node| !voters.contains(node));
         let cost = |node: &NodeId| {
             (
@@ -76,8 +76,8 @@ fn fill(
         let Some(best) = free.min_by_key(cost) else { break };
         voters.push(best);
     }
-    let stays = |node: &NodeId| topology.state_of(*node) == Some(NodeState::Draining) && Some(*node) != evicted;
-    let room = COPIES.saturating_sub(voters.len());
+    let stays = |node: &NodeId| topology.node_state(*node) == Some(NodeState::Draining) && Some(*node) != evicted;
+    let room = REPLICATION_FACTOR.saturating_sub(voters.len());
     voters.extend(old.iter().copied().filter(stays).take(room));
     voters
 }

@@ -8,7 +8,7 @@
 
 use crate::defects;
 use consensus::{Group, GroupStatus, MemberStep, Members};
-use model::topology::{Change, NodeState};
+use model::topology::{ChangeKind, NodeState};
 use model::{GroupId, NodeId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -112,7 +112,7 @@ async fn reconcile(node: &Node, group: &Group, mark: &mut Option<(u64, Instant)>
     let status = group.status();
     let id = group.id();
     let voters: BTreeSet<NodeId> = topology.voters(node.region.id, id).iter().copied().collect();
-    let wanted = topology.wanted_members(node.region.id, id);
+    let wanted = topology.target_members(node.region.id, id);
     let situation = Situation { node, topology: &topology, members: &members, status: &status, voters, wanted };
     if situation.voters.is_empty() || situation.is_in_place() {
         return true;
@@ -165,7 +165,7 @@ impl Situation<'_> {
     fn better_leader(&self) -> Option<NodeId> {
         let own = self.node.local.id;
         let topology = self.topology;
-        let is_active = |id: NodeId| topology.state_of(id) == Some(NodeState::Active);
+        let is_active = |id: NodeId| topology.node_state(id) == Some(NodeState::Active);
         let can_lead = |id: &NodeId| *id != own && self.members.voters.contains(id) && self.is_live(*id);
         let wanted = topology.voters(self.node.region.id, self.status.group);
         let most_complete = |id: &NodeId| (is_active(*id), self.status.matched.get(id).copied());
@@ -175,7 +175,7 @@ impl Situation<'_> {
         if !is_active(own) {
             return wanted.iter().copied().filter(|id| can_lead(id) && is_active(*id)).max_by_key(most_complete);
         }
-        let is_rebalanced = topology.running.as_ref().is_some_and(|running| running.change == Change::Rebalance);
+        let is_rebalanced = topology.running.as_ref().is_some_and(|running| running.change == ChangeKind::Rebalance);
         // A change of leader would interrupt the move of a partition.
         let is_moving = self.node.data.get(&self.status.group).is_none_or(|data| !data.machine.moving().is_empty());
         wanted.first().copied().filter(|id| is_rebalanced && !is_moving && can_lead(id) && is_active(*id))

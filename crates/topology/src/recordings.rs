@@ -5,7 +5,7 @@
 //! Invariant: a failed request for a backlog or for leftovers counts as unfinished work.
 
 use crate::plan::{Facts, Plan, size};
-use model::topology::{COPIES, Change};
+use model::topology::{ChangeKind, REPLICATION_FACTOR};
 use model::{NodeId, RegionId, TenantId};
 use replica::Node;
 use replica::backlog::{self, Amount, Arrears, Backlog, Leftovers, Scope};
@@ -59,7 +59,8 @@ pub(crate) async fn leftovers(node: &Node, facts: Facts<'_>, of: NodeId, counts_
 
 /// Returns the reason why a node that is drained is still needed.
 pub(crate) async fn drain_waits(node: &Node, facts: Facts<'_>, of: NodeId) -> Option<String> {
-    let region = facts.topology.region_of(of).filter(|region| !backlog::tenants(facts.control, *region).is_empty())?;
+    let region =
+        facts.topology.node_region(of).filter(|region| !backlog::tenants(facts.control, *region).is_empty())?;
     if facts.survey.is_reachable(of) {
         return leftovers(node, facts, of, true).await;
     }
@@ -72,7 +73,8 @@ pub(crate) async fn drain_waits(node: &Node, facts: Facts<'_>, of: NodeId) -> Op
 pub(crate) async fn relief_waits(node: &Node, facts: Facts<'_>) -> Vec<String> {
     let topology = facts.topology;
     let mut waiting = Vec::new();
-    let regions: BTreeSet<RegionId> = topology.extension.shed.keys().filter_map(|of| topology.region_of(*of)).collect();
+    let regions: BTreeSet<RegionId> =
+        topology.extension.shed_slots.keys().filter_map(|of| topology.node_region(*of)).collect();
     for of in regions.into_iter().flat_map(|region| facts.reachable(region)) {
         waiting.extend(leftovers(node, facts, of, true).await);
     }
@@ -101,18 +103,18 @@ async fn volumes(node: &Node, facts: Facts<'_>, region: RegionId) -> BTreeMap<No
 }
 
 /// Adds the bytes of recordings that a change copies to its plan, and warns of nodes without room for their share.
-pub(crate) async fn add_to_plan(node: &Node, facts: Facts<'_>, change: &Change, plan: &mut Plan) {
+pub(crate) async fn add_to_plan(node: &Node, facts: Facts<'_>, change: &ChangeKind, plan: &mut Plan) {
     let topology = facts.topology;
     let (from, mut to, tenant, gone) = match change {
-        Change::MoveTenant(id, to) => {
+        ChangeKind::MoveTenant(id, to) => {
             let old = facts.control.tenants.get(id).map_or(&[][..], |owner| &owner.allowed_regions);
             (old.first().copied(), to.iter().copied().filter(|one| !old.contains(one)).collect(), Some(*id), None)
         }
-        Change::Drain(id) | Change::RemoveNode { node: id, .. } => {
-            (topology.region_of(*id), Vec::new(), None, Some(*id))
+        ChangeKind::Drain(id) | ChangeKind::RemoveNode { node: id, .. } => {
+            (topology.node_region(*id), Vec::new(), None, Some(*id))
         }
-        Change::Admit(id) => {
-            (topology.region_of(*id), Vec::new(), None, topology.members.get(id).and_then(|one| one.replaces))
+        ChangeKind::Admit(id) => {
+            (topology.node_region(*id), Vec::new(), None, topology.members.get(id).and_then(|one| one.replaces))
         }
         _ => return,
     };
@@ -121,13 +123,13 @@ pub(crate) async fn add_to_plan(node: &Node, facts: Facts<'_>, change: &Change, 
     let bytes =
         |one: &Stored| tenant.map_or_else(|| one.bytes.values().sum(), |id| one.bytes.get(&id).copied().unwrap_or(0));
     let sources = volumes(node, facts, from).await;
-    let total = sources.values().map(bytes).sum::<u64>() / sources.len().clamp(1, COPIES) as u64;
+    let total = sources.values().map(bytes).sum::<u64>() / sources.len().clamp(1, REPLICATION_FACTOR) as u64;
     for region in to {
         let mut nodes = topology.nodes_in(region);
         let known = volumes(node, facts, region).await;
-        nodes.retain(|id| Some(*id) != gone && topology.state_of(*id) != Some(model::topology::NodeState::Draining));
+        nodes.retain(|id| Some(*id) != gone && topology.node_state(*id) != Some(model::topology::NodeState::Draining));
         for id in &nodes {
-            let share = total * nodes.len().min(COPIES) as u64 / nodes.len() as u64;
+            let share = total * nodes.len().min(REPLICATION_FACTOR) as u64 / nodes.len() as u64;
             let more = share.saturating_sub(known.get(id).map_or(0, bytes));
             plan.bytes += more;
             if known.get(id).is_some_and(|one| one.room < more) {

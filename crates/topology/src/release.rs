@@ -43,7 +43,7 @@ fn is_unwanted(node: &Node, data: &DataGroup) -> bool {
     let is_member = topology.members.contains_key(&node.local.id);
     is_member
         && data.group.status().last_log.is_some()
-        && !topology.wanted_members(node.region.id, id).contains(&node.local.id)
+        && !topology.target_members(node.region.id, id).contains(&node.local.id)
 }
 
 /// Runs until the node stops.

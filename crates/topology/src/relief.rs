@@ -6,7 +6,7 @@ use crate::place::{active_nodes, rack_mates};
 use crate::plan::{Facts, size};
 use crate::room::Room;
 use blobs::place::holders;
-use model::topology::COPIES;
+use model::topology::REPLICATION_FACTOR;
 use model::{GroupId, NodeId, RegionId, Topology};
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(crate) fn plan(facts: Facts<'_>, next: &mut Topology, room: &mut Room) -> Re
     let regions = facts.topology.cluster.regions.iter().map(|region| region.id);
     for region in regions.filter(|region| facts.topology.is_serving(*region)) {
         // Ids are random, so all slots are about equally large.
-        let slot_bytes = facts.survey.file_bytes(next, region).div_ceil(256 * COPIES as u64);
+        let slot_bytes = facts.survey.file_bytes(next, region).div_ceil(256 * REPLICATION_FACTOR as u64);
         for node in active_nodes(next, region) {
             let name = next.node_name(node);
             let Some(excess) = room.excess.get(&node).copied() else {
@@ -40,8 +40,8 @@ pub(crate) fn plan(facts: Facts<'_>, next: &mut Topology, room: &mut Room) -> Re
         }
     }
     // A node that gets its last slots back stays listed, so that the rebalance waits for their files.
-    let had_shed = |node: &NodeId| facts.topology.extension.shed.get(node).is_some_and(|slots| !slots.is_empty());
-    next.extension.shed.retain(|node, slots| !slots.is_empty() || had_shed(node));
+    let had_shed = |node: &NodeId| facts.topology.extension.shed_slots.get(node).is_some_and(|slots| !slots.is_empty());
+    next.extension.shed_slots.retain(|node, slots| !slots.is_empty() || had_shed(node));
     relief
 }
 
@@ -57,7 +57,10 @@ fn shed_slots(
     // Scattered, because nodes estimate their volume from their first slots.
     for slot in (0..=u8::MAX).map(u8::reverse_bits) {
         let before = holders(next, region, slot);
-        if freed >= excess || !before.contains(&node) || !next.extension.shed.entry(node).or_default().insert(slot) {
+        if freed >= excess
+            || !before.contains(&node)
+            || !next.extension.shed_slots.entry(node).or_default().insert(slot)
+        {
             continue;
         }
         let mut gaining = holders(next, region, slot);
@@ -67,7 +70,7 @@ fn shed_slots(
             gaining.into_iter().for_each(|to| room.take(to, slot_bytes));
             freed += slot_bytes;
         } else {
-            next.extension.shed.entry(node).or_default().remove(&slot);
+            next.extension.shed_slots.entry(node).or_default().remove(&slot);
         }
     }
     freed
@@ -77,7 +80,7 @@ fn shed_slots(
 fn take_slots_back(next: &mut Topology, room: &mut Room, node: NodeId, slot_bytes: u64) -> u64 {
     let mut count = 0;
     while room.fits_files(node, slot_bytes)
-        && next.extension.shed.get_mut(&node).is_some_and(|all| all.pop_last().is_some())
+        && next.extension.shed_slots.get_mut(&node).is_some_and(|all| all.pop_last().is_some())
     {
         room.take(node, slot_bytes);
         count += 1;
@@ -94,7 +97,7 @@ fn shed_replicas(
     mut excess: u64,
 ) -> Vec<GroupId> {
     // Every node has the home group, so its vote goes last.
-    let home = next.cluster.home();
+    let home = next.cluster.home_group();
     let size_of =
         |group: &GroupId| if *group == home { 0 } else { facts.survey.group_bytes(facts.topology, region, *group) };
     let mut groups = Vec::from_iter(next.group_ids());

@@ -15,7 +15,7 @@ use identity::Action;
 use machine::control::Control;
 use machine::control::topology::Update;
 use model::duration::{DAY_MS, SECOND_MS};
-use model::topology::{Change, KeyDestruction, Running};
+use model::topology::{ChangeKind, KeyDestruction, RunningChange};
 use model::{GroupId, TenantId};
 use replica::audit_log::record::described;
 use serde_json::json;
@@ -24,70 +24,70 @@ use std::sync::Arc;
 const EVIDENCE_BYTES_MAX: usize = 500;
 
 /// Translates the names in a change into ids.
-fn resolve(control: &Control, change: &TopologyChange) -> ApiResult<Change> {
+fn resolve(control: &Control, change: &TopologyChange) -> ApiResult<ChangeKind> {
     let cluster = &control.topology.cluster;
     let unknown =
         |what: &'static str, known: Vec<&str>| Problem::invalid(what, format!("must be one of {}", known.join(", ")));
     let node = |name: &String| {
-        let found = cluster.node_named(name).map(|(_, node)| node.id);
+        let found = cluster.node_by_name(name).map(|(_, node)| node.id);
         found.ok_or_else(|| unknown("node", cluster.nodes().map(|(_, node)| node.name.as_str()).collect()))
     };
     let region = |name: &String| {
-        let found = cluster.region_named(name).map(|region| region.id);
+        let found = cluster.region_by_name(name).map(|region| region.id);
         found.ok_or_else(|| unknown("region", cluster.regions.iter().map(|region| region.name.as_str()).collect()))
     };
     let tenant = |name: &String| control.tenant(name).map(|tenant| tenant.id).ok_or(Problem::not_found("tenant"));
     Ok(match change {
-        TopologyChange::Drain { node: name } => Change::Drain(node(name)?),
-        TopologyChange::Undrain { node: name } => Change::Undrain(node(name)?),
+        TopologyChange::Drain { node: name } => ChangeKind::Drain(node(name)?),
+        TopologyChange::Undrain { node: name } => ChangeKind::Undrain(node(name)?),
         TopologyChange::RemoveNode { node: name, dead, fewer_copies } => {
-            Change::RemoveNode { node: node(name)?, is_dead: *dead, allows_fewer_copies: *fewer_copies }
+            ChangeKind::RemoveNode { node: node(name)?, is_dead: *dead, allows_fewer_copies: *fewer_copies }
         }
         TopologyChange::SetRack { node: name, rack } => {
             let checked = rack.as_deref().map(model::schema::check_name).transpose();
             checked.map_err(|error| Problem::invalid("rack", error.to_string()))?;
-            Change::SetRack(node(name)?, rack.clone())
+            ChangeKind::SetRack(node(name)?, rack.clone())
         }
-        TopologyChange::Rebalance {} => Change::Rebalance,
-        TopologyChange::AddGroups { total } => Change::AddGroups(*total),
+        TopologyChange::Rebalance {} => ChangeKind::Rebalance,
+        TopologyChange::AddGroups { total } => ChangeKind::AddGroups(*total),
         TopologyChange::SetHealing { enabled, dead_after_ms } => {
             let dead_after_ms = dead_after_ms.unwrap_or(control.topology.extension.healing.dead_after_ms);
             if !(10 * SECOND_MS..=7 * DAY_MS).contains(&dead_after_ms) {
                 return Err(Problem::invalid("dead_after_ms", "between 10 seconds and 7 days"));
             }
-            Change::SetHealing(model::topology::Healing { is_on: Some(*enabled), dead_after_ms })
+            ChangeKind::SetHealing(model::topology::HealingSettings { is_enabled: Some(*enabled), dead_after_ms })
         }
         TopologyChange::MovePartition { tenant: name, group } => {
-            Change::MovePartition(cluster.partition(tenant(name)?), GroupId::new(*group))
+            ChangeKind::MovePartition(cluster.partition(tenant(name)?), GroupId::new(*group))
         }
         TopologyChange::MoveTenant { tenant: name, regions } => {
-            Change::MoveTenant(tenant(name)?, regions.iter().map(region).collect::<ApiResult<_>>()?)
+            ChangeKind::MoveTenant(tenant(name)?, regions.iter().map(region).collect::<ApiResult<_>>()?)
         }
-        TopologyChange::FenceRegion { region: name } => Change::FenceRegion(region(name)?),
-        TopologyChange::UnfenceRegion { region: name } => Change::UnfenceRegion(region(name)?),
+        TopologyChange::FenceRegion { region: name } => ChangeKind::FenceRegion(region(name)?),
+        TopologyChange::UnfenceRegion { region: name } => ChangeKind::UnfenceRegion(region(name)?),
         TopologyChange::ForgetRegion { region: name, accept_loss } => {
-            Change::ForgetRegion { region: region(name)?, accepts_loss: *accept_loss }
+            ChangeKind::ForgetRegion { region: region(name)?, accepts_loss: *accept_loss }
         }
-        TopologyChange::RemoveRegion { region: name } => Change::RemoveRegion(region(name)?),
+        TopologyChange::RemoveRegion { region: name } => ChangeKind::RemoveRegion(region(name)?),
     })
 }
 
-fn busy(running: &Running) -> Problem {
+fn busy(running: &RunningChange) -> Problem {
     Problem::conflict(format!("change {} ({}) is running: wait for it, or cancel it", running.id, running.title))
 }
 
 /// Returns whether a request asks for the running change again, whatever it allows.
-fn repeats(running: &Change, change: &Change) -> bool {
+fn repeats(running: &ChangeKind, change: &ChangeKind) -> bool {
     match (running, change) {
-        (Change::RemoveNode { node: one, .. }, Change::RemoveNode { node: other, .. }) => one == other,
-        (Change::ForgetRegion { region: one, .. }, Change::ForgetRegion { region: other, .. }) => one == other,
+        (ChangeKind::RemoveNode { node: one, .. }, ChangeKind::RemoveNode { node: other, .. }) => one == other,
+        (ChangeKind::ForgetRegion { region: one, .. }, ChangeKind::ForgetRegion { region: other, .. }) => one == other,
         _ => running == change,
     }
 }
 
 /// Adds the accepted losses to the title of a plan. Fails if a loss is certain and not accepted.
-fn accept_losses(plan: &mut Plan, change: &Change, accepted: &[String]) -> ApiResult<()> {
-    let accepts_all = matches!(change, Change::ForgetRegion { accepts_loss: true, .. });
+fn accept_losses(plan: &mut Plan, change: &ChangeKind, accepted: &[String]) -> ApiResult<()> {
+    let accepts_all = matches!(change, ChangeKind::ForgetRegion { accepts_loss: true, .. });
     let mut refused = Vec::new();
     for copy in &plan.only_copies {
         if accepts_all || accepted.contains(&copy.name) {
@@ -110,7 +110,7 @@ impl Manager {
     }
 
     /// Plans a change, and asks the nodes what it would delete for good.
-    pub(crate) async fn plan_with_copies(&self, facts: Facts<'_>, change: &Change) -> ApiResult<Plan> {
+    pub(crate) async fn plan_with_copies(&self, facts: Facts<'_>, change: &ChangeKind) -> ApiResult<Plan> {
         let mut plan = coordinator::plan(facts, change).map_err(Problem::conflict)?;
         crate::recordings::add_to_plan(&self.node, facts, change, &mut plan).await;
         Ok(Plan { only_copies: Inquiry::for_plan(&self.node, facts).of_change(change).await.copies, ..plan })
@@ -118,7 +118,7 @@ impl Manager {
 
     /// Plans a new change, or amends the running one: to accept the losses that it waits for, or to declare its node
     /// dead.
-    async fn plan_request(&self, facts: Facts<'_>, change: &Change) -> ApiResult<Plan> {
+    async fn plan_request(&self, facts: Facts<'_>, change: &ChangeKind) -> ApiResult<Plan> {
         let Some(running) = &facts.topology.running else { return self.plan_with_copies(facts, change).await };
         let leader = self.node.control.group.leader().filter(|_| repeats(&running.change, change));
         let obstacles = self.node.call(leader.ok_or_else(|| busy(running))?, &Obstacles(running.id)).await;
@@ -127,8 +127,8 @@ impl Manager {
         plan.only_copies = obstacles.unwrap_or_default();
         plan.only_copies.retain(|copy| !is_accepted(&running.title, &copy.name));
         plan.only_copies.iter_mut().for_each(|copy| copy.awaited = true);
-        if let Change::RemoveNode { node, is_dead: is_dead @ false, .. } = &mut amended.change
-            && matches!(change, Change::RemoveNode { is_dead: true, .. })
+        if let ChangeKind::RemoveNode { node, is_dead: is_dead @ false, .. } = &mut amended.change
+            && matches!(change, ChangeKind::RemoveNode { is_dead: true, .. })
             && !facts.survey.is_reachable(*node)
         {
             *is_dead = true;
@@ -228,7 +228,7 @@ impl Manager {
             if former.destruction.as_ref().is_some_and(KeyDestruction::is_effective) {
                 return Err(Problem::conflict("the destruction of this node's key or disk is on record already"));
             }
-            former.destruction = Some(KeyDestruction::Attested { at_ms, by: by.into(), evidence: evidence.into() });
+            former.destruction = Some(KeyDestruction::Attested { at_ms, author: by.into(), evidence: evidence.into() });
             Ok(())
         };
         let effects = vec![format!("record that the disk of node {} is destroyed: {evidence}", request.node)];

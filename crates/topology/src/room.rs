@@ -25,8 +25,11 @@ impl Room {
         let mut room = Self::default();
         let disk = |node| survey.0.get(&node).and_then(|one| Some((node, one.free_bytes?, one.disk_bytes?)));
         for region in &topology.cluster.regions {
-            let active =
-                region.nodes.iter().map(|node| node.id).filter(|id| topology.state_of(*id) == Some(NodeState::Active));
+            let active = region
+                .nodes
+                .iter()
+                .map(|node| node.id)
+                .filter(|id| topology.node_state(*id) == Some(NodeState::Active));
             let disks: Vec<_> = active.filter_map(disk).collect();
             let most_free = disks.iter().map(|(_, free, _)| *free).max().unwrap_or(0);
             for (node, free, size) in disks {

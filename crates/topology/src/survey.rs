@@ -3,7 +3,7 @@
 
 use crate::manager::Manager;
 use futures::future::join_all;
-use model::topology::Change;
+use model::topology::ChangeKind;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -94,11 +94,11 @@ impl Survey {
     }
 
     /// Takes the survey that the plan of a change needs. Listing recordings is slow, so only a rebalance does it.
-    pub async fn for_plan(node: &Node, topology: &Topology, change: &Change) -> Self {
+    pub async fn for_plan(node: &Node, topology: &Topology, change: &ChangeKind) -> Self {
         let mut survey = Self::take(node, topology, true).await;
         let mut asked = Vec::new();
         let measured = survey.0.iter_mut().filter(|(_, report)| report.disk_bytes.is_some());
-        for (id, report) in measured.filter(|_| matches!(change, Change::Rebalance)) {
+        for (id, report) in measured.filter(|_| matches!(change, ChangeKind::Rebalance)) {
             asked.push(async move {
                 if let Ok(stored) = node.call(*id, &Volume).await {
                     report.file_bytes = stored.bytes.values().sum();
@@ -116,7 +116,7 @@ impl Survey {
 
     /// Returns the replicas of a group. The region does not matter for control.
     pub fn replicas(&self, topology: &Topology, region: RegionId, group: GroupId) -> Vec<(NodeId, &Replica)> {
-        let is_of_region = |id: NodeId| group == GroupId::CONTROL || topology.region_of(id) == Some(region);
+        let is_of_region = |id: NodeId| group == GroupId::CONTROL || topology.node_region(id) == Some(region);
         let reports = self.0.iter().filter(|(id, _)| is_of_region(**id));
         reports.filter_map(|(id, report)| Some((*id, report.replicas.get(&group)?))).collect()
     }
@@ -137,7 +137,7 @@ impl Survey {
     /// Returns the size of each partition that has tenants in a region.
     pub fn partition_bytes(&self, topology: &Topology, region: RegionId) -> BTreeMap<PartitionId, u64> {
         let mut sizes = BTreeMap::<PartitionId, u64>::new();
-        let reports = self.0.iter().filter(|(id, _)| topology.region_of(**id) == Some(region));
+        let reports = self.0.iter().filter(|(id, _)| topology.node_region(**id) == Some(region));
         let replicas = reports.flat_map(|(_, report)| report.replicas.values());
         for (partition, size_bytes) in replicas.flat_map(|replica| &replica.partition_bytes) {
             let known = sizes.entry(*partition).or_default();
@@ -164,7 +164,7 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
     let mut replicas = BTreeMap::new();
     for data in node.data.values().filter(|data| data.group.applied().is_some()) {
         let mut partition_bytes = BTreeMap::<PartitionId, u64>::new();
-        for tenant in control.tenants.values().filter(|tenant| with_sizes && tenant.allows(node.region.id)) {
+        for tenant in control.tenants.values().filter(|tenant| with_sizes && tenant.allows_region(node.region.id)) {
             let partition = node.partition_of(tenant.id);
             if data.machine.owns(partition) {
                 *partition_bytes.entry(partition).or_default() += data.machine.tenant_bytes(tenant.id);

@@ -9,7 +9,7 @@ use crate::survey::{Led, Replica, Report, Survey};
 use blobs::place::holders;
 use machine::control::Control;
 use model::cluster::Cluster;
-use model::topology::{Change, JoinToken, Outage, Running};
+use model::topology::{ChangeKind, JoinToken, Outage, RunningChange};
 use model::{GroupId, NodeId, RegionId, TenantId, Topology};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,7 +48,7 @@ impl Case {
         };
         for number in 2..=count {
             let id = case.join(&format!("eu-{number}")).unwrap();
-            case.apply(&Change::Admit(id));
+            case.apply(&ChangeKind::Admit(id));
         }
         case
     }
@@ -58,16 +58,24 @@ impl Case {
         let region = "eu".into();
         let zone = "protected".into();
         let by = String::new();
-        let token =
-            JoinToken { name: name.into(), region, zone, rack: None, replaces: None, by, expires_ms: 0, used_by: None };
+        let token = JoinToken {
+            name: name.into(),
+            region,
+            zone,
+            rack: None,
+            replaces: None,
+            created_by: by,
+            expires_ms: 0,
+            used_by: None,
+        };
         register(&mut self.topology, &token, Addresses { link: address(1), api: address(2), metrics: address(3) })
     }
 
     fn report(&self, node: NodeId) -> Report {
         let mut report = Report { free_bytes: self.free_bytes, ..Report::default() };
         for partition in (1..=100).map(|tenant| self.topology.cluster.partition(TenantId::new(tenant))) {
-            let group = self.topology.group_of(partition);
-            if self.topology.wanted_members(EU, group).contains(&node) {
+            let group = self.topology.partition_group(partition);
+            if self.topology.target_members(EU, group).contains(&node) {
                 let replica = report.replicas.entry(group).or_insert(Replica { is_held: true, ..Replica::default() });
                 replica.size_bytes += TENANT_BYTES;
                 *replica.partition_bytes.entry(partition).or_default() += TENANT_BYTES;
@@ -90,7 +98,7 @@ impl Case {
         decide(Facts { control: &control, topology: &self.topology, survey: &survey, now_ms: 0 })
     }
 
-    fn plan(&self, change: &Change) -> Result<Plan, Refusal> {
+    fn plan(&self, change: &ChangeKind) -> Result<Plan, Refusal> {
         self.with_facts(|facts| coordinator::plan(facts, change))
     }
 
@@ -102,38 +110,38 @@ impl Case {
         (0..=u8::MAX).filter(|slot| holders(&self.topology, EU, *slot).contains(&NodeId::new(node))).count() as u64
     }
 
-    fn apply(&mut self, change: &Change) {
+    fn apply(&mut self, change: &ChangeKind) {
         self.topology = self.plan(change).unwrap().update.topology;
     }
 
-    fn refusal(&self, change: &Change) -> Refusal {
+    fn refusal(&self, change: &ChangeKind) -> Refusal {
         self.plan(change).err().unwrap()
     }
 }
 
-fn removal(node: u64, is_dead: bool, allows_fewer_copies: bool) -> Change {
-    Change::RemoveNode { node: NodeId::new(node), is_dead, allows_fewer_copies }
+fn removal(node: u64, is_dead: bool, allows_fewer_copies: bool) -> ChangeKind {
+    ChangeKind::RemoveNode { node: NodeId::new(node), is_dead, allows_fewer_copies }
 }
 
 #[test]
 fn each_of_six_nodes_holds_at_most_60_percent_and_a_second_plan_is_empty() {
     let mut case = Case::with_nodes(6);
-    case.apply(&Change::Rebalance);
+    case.apply(&ChangeKind::Rebalance);
     for node in case.topology.members.keys() {
         let held: u64 = case.report(*node).replicas.values().map(|replica| replica.size_bytes).sum();
         assert!(held <= 60 * TENANT_BYTES, "{node}: {held}");
     }
     assert!(case.topology.layout.replicas.values().all(|voters| voters.iter().collect::<BTreeSet<_>>().len() == 3));
-    assert_eq!(case.plan(&Change::Rebalance).unwrap().steps, Vec::<String>::new());
+    assert_eq!(case.plan(&ChangeKind::Rebalance).unwrap().steps, Vec::<String>::new());
 }
 
 #[test]
 fn the_copies_of_each_group_go_to_three_racks() {
     let mut case = Case::with_nodes(6);
     for node in 1..=6_u64 {
-        case.apply(&Change::SetRack(NodeId::new(node), Some(format!("r{}", node.div_ceil(2)))));
+        case.apply(&ChangeKind::SetRack(NodeId::new(node), Some(format!("r{}", node.div_ceil(2)))));
     }
-    case.apply(&Change::Rebalance);
+    case.apply(&ChangeKind::Rebalance);
     for group in (0..4).map(GroupId::new).chain([GroupId::CONTROL]) {
         let racks: BTreeSet<_> = case.topology.voters(EU, group).iter().map(|node| node.get().div_ceil(2)).collect();
         assert_eq!(racks.len(), 3, "{group}");
@@ -157,7 +165,7 @@ fn a_plan_that_loses_a_copy_or_a_quorum_or_fills_a_disk_is_refused() {
 fn a_drained_node_keeps_only_the_votes_that_no_other_can_take() {
     for (nodes, keeps) in [(3, true), (4, false)] {
         let mut case = Case::with_nodes(nodes);
-        case.apply(&Change::Drain(NodeId::new(1)));
+        case.apply(&ChangeKind::Drain(NodeId::new(1)));
         for group in (0..4).map(GroupId::new).chain([GroupId::CONTROL]) {
             let voters = case.topology.voters(EU, group);
             assert_eq!((voters.len(), voters.contains(&NodeId::new(1))), (3, keeps));
@@ -177,8 +185,8 @@ fn the_name_and_the_id_of_a_removed_node_are_not_used_again() {
 fn the_home_group_is_emptied_only_into_several_groups() {
     for (groups, is_emptied) in [(1, false), (2, false), (3, true)] {
         let mut case = Case::with_groups(groups, 6);
-        case.apply(&Change::Rebalance);
-        assert_eq!(!case.topology.layout.moved.is_empty(), is_emptied, "{groups} groups");
+        case.apply(&ChangeKind::Rebalance);
+        assert_eq!(!case.topology.layout.moved_partitions.is_empty(), is_emptied, "{groups} groups");
     }
 }
 
@@ -188,7 +196,7 @@ fn a_replaced_node_is_not_taken_for_dead_at_once_and_may_still_destroy_its_key()
     let old = NodeId::new(1);
     let new = case.join("eu-4").unwrap();
     case.topology.members.get_mut(&new).unwrap().replaces = Some(old);
-    case.apply(&Change::Admit(new));
+    case.apply(&ChangeKind::Admit(new));
     let topology = &case.topology;
     let control = Control::default();
     let mut report = Report::default();
@@ -202,14 +210,22 @@ fn a_replaced_node_is_not_taken_for_dead_at_once_and_may_still_destroy_its_key()
     let title = String::new();
     let by = String::new();
     let before = topology.layout.clone();
-    let running = Running { id: 1, change: Change::Admit(new), title, by, began_ms: 0, stage: 0, before };
+    let running = RunningChange {
+        id: 1,
+        change: ChangeKind::Admit(new),
+        title,
+        author: by,
+        started_ms: 0,
+        stage: 0,
+        previous_layout: before,
+    };
     assert!(matches!(
         step_admit(Facts { now_ms: 600_000, ..facts }, &running, new, Vec::new(), |_| Duration::from_secs(1)),
         Step::Wait(_)
     ));
     assert!(matches!(step_admit(facts, &running, new, Vec::new(), |_| Duration::from_secs(60)), Step::Advance(..)));
 
-    let running = Running { stage: 1, ..running };
+    let running = RunningChange { stage: 1, ..running };
     let back = Survey([(old, Report::default())].into());
     assert!(matches!(step_remove(Facts { survey: &back, ..facts }, &running, old, true), Step::Wait(_)));
     assert!(matches!(step_remove(facts, &running, old, true), Step::Finish(_)));
@@ -219,7 +235,7 @@ fn a_replaced_node_is_not_taken_for_dead_at_once_and_may_still_destroy_its_key()
 fn with_the_wanted_groups_each_further_node_adds_room() {
     for nodes in 4..=8 {
         let mut case = Case::with_groups(crate::groups::wanted(&Case::with_nodes(nodes).topology), nodes);
-        case.apply(&Change::Rebalance);
+        case.apply(&ChangeKind::Rebalance);
         let fullest = (1..=nodes).map(|node| case.held(node)).max().unwrap();
         assert!(fullest <= (330 / nodes + 1) * TENANT_BYTES, "{nodes}: {fullest}");
     }
@@ -228,33 +244,33 @@ fn with_the_wanted_groups_each_further_node_adds_room() {
 #[test]
 fn a_full_disk_is_relieved_and_not_filled_again() {
     let mut case = Case::with_groups(6, 5);
-    case.apply(&Change::Rebalance);
+    case.apply(&ChangeKind::Rebalance);
     let size = case.held(1) / 9 * 10;
     case.small_disk = Some(size);
     for _ in 0..4 {
-        case.apply(&Change::Rebalance);
+        case.apply(&ChangeKind::Rebalance);
         assert!(case.held(1) <= size / 4 * 3, "{} of {size}", case.held(1));
     }
     let held = case.held(1);
     case.small_disk = Some(held / 9 * 10 + 1_000);
-    case.apply(&Change::Drain(NodeId::new(2)));
+    case.apply(&ChangeKind::Drain(NodeId::new(2)));
     assert_eq!(case.held(1), held, "the replicas of another node go elsewhere");
 }
 
 #[test]
 fn a_disk_that_recordings_fill_gives_up_as_many_slots_as_it_must_and_gets_them_back() {
     let mut case = Case { slot_bytes: 100_000_000, ..Case::with_nodes(4) };
-    case.apply(&Change::Rebalance);
+    case.apply(&ChangeKind::Rebalance);
     let slots = case.slots(1);
     let held = case.held(1);
     let size = (slots * case.slot_bytes + held) / 9 * 10;
     case.small_disk = Some(size);
     for _ in 0..3 {
-        case.apply(&Change::Rebalance);
+        case.apply(&ChangeKind::Rebalance);
         let free_percent = case.report(NodeId::new(1)).free_bytes.unwrap() * 100 / size;
         assert_eq!((free_percent, case.held(1)), (25, held));
     }
-    let mut drained = case.plan(&Change::Drain(NodeId::new(2))).unwrap().update.topology;
+    let mut drained = case.plan(&ChangeKind::Drain(NodeId::new(2))).unwrap().update.topology;
     std::mem::swap(&mut case.topology, &mut drained);
     assert_eq!(case.slots(1), 256, "a full node is a better holder than a drained one");
     case.topology = drained;
@@ -262,7 +278,7 @@ fn a_disk_that_recordings_fill_gives_up_as_many_slots_as_it_must_and_gets_them_b
     case.down = [NodeId::new(1)].into();
     assert_eq!(case.with_facts(crate::balance::plan).update.topology.extension, case.topology.extension);
     case.down.clear();
-    case.apply(&Change::Rebalance);
+    case.apply(&ChangeKind::Rebalance);
     assert_eq!(case.slots(1), slots);
 }
 
@@ -270,12 +286,12 @@ fn a_disk_that_recordings_fill_gives_up_as_many_slots_as_it_must_and_gets_them_b
 fn a_full_disk_keeps_the_slots_that_no_other_node_can_take() {
     let mut case = Case { slot_bytes: 100_000_000, ..Case::with_nodes(3) };
     case.small_disk = Some(256 * case.slot_bytes / 9 * 10);
-    case.apply(&Change::Rebalance);
-    assert!(case.topology.extension.shed.is_empty());
+    case.apply(&ChangeKind::Rebalance);
+    assert!(case.topology.extension.shed_slots.is_empty());
     let mut case = Case { slot_bytes: 100_000_000, file_room: 150_000_000, ..Case::with_nodes(4) };
     case.small_disk = Some(case.slots(1) * case.slot_bytes / 9 * 10);
-    case.apply(&Change::Rebalance);
-    assert_eq!(case.topology.extension.shed[&NodeId::new(1)].len(), 3, "each other node has room for one");
+    case.apply(&ChangeKind::Rebalance);
+    assert_eq!(case.topology.extension.shed_slots[&NodeId::new(1)].len(), 3, "each other node has room for one");
 }
 
 #[test]
@@ -290,14 +306,14 @@ fn a_node_is_dead_only_if_it_fails_alone_and_nobody_reaches_it() {
 #[test]
 fn a_drain_beside_another_change_is_among_the_last_changes() {
     let mut case = Case::with_nodes(6);
-    let change = Change::Drain(NodeId::new(5));
+    let change = ChangeKind::Drain(NodeId::new(5));
     let plan = case.plan(&change).unwrap();
     case.topology = case.with_facts(|facts| coordinator::begin(facts, change, plan, "ada".into())).topology;
     case.down = [NodeId::new(1)].into();
     let next = case.with_facts(|facts| outages::plan(facts, NodeId::new(1))).unwrap().update.topology;
     let last = next.finished.last().unwrap();
     assert!(last.id == next.epoch && last.title.contains("which does not respond"), "{last:?}");
-    assert_eq!(next.running.unwrap().by, "ada");
+    assert_eq!(next.running.unwrap().author, "ada");
 }
 
 #[test]
@@ -313,6 +329,6 @@ fn a_dead_node_is_drained_if_there_is_room_and_for_good_if_it_flaps() {
         assert_eq!(case.topology.extension.outages[&node], outage);
         assert!(case.topology.layout.replicas.values().all(|voters| voters.len() == 3 && !voters.contains(&node)));
         assert_eq!(model::codec::decode(&model::codec::encode(&case.topology)).as_ref(), Ok(&case.topology));
-        case.apply(&Change::Undrain(node));
+        case.apply(&ChangeKind::Undrain(node));
     }
 }

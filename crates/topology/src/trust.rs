@@ -21,7 +21,7 @@ pub use signatures::store as store_signatures;
 use crate::manager::Manager;
 use api::ApiResult;
 use model::Topology;
-use model::topology::HeldCertificates;
+use model::topology::ActiveCertificates;
 use replica::call::Calls;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 }
 
 /// Records the certificates that this node uses now. `api_pem` is that of its API.
-pub fn hold(manager: &Manager, held: HeldCertificates, api_pem: String) {
+pub fn hold(manager: &Manager, held: ActiveCertificates, api_pem: String) {
     *manager.certificates.lock() = Some((held, api_pem));
 }
 
@@ -64,7 +64,7 @@ async fn round(manager: &Manager) -> ApiResult<()> {
 pub(crate) async fn adopt(manager: &Manager, next: &mut Topology) -> ApiResult<()> {
     let Some(held) = report::held(manager) else { return Ok(()) };
     let reports = report::collect(&manager.node, next).await;
-    next.trust.keys.extend(reports.iter().map(|(id, report)| (*id, report.held.link.key)));
+    next.trust.pinned_keys.extend(reports.iter().map(|(id, report)| (*id, report.held.link.key)));
     // An adoption that a second person has yet to approve must leave no key behind.
     if manager.node.control().controls_changes(model::TenantId::PLATFORM) {
         return Ok(());
@@ -79,12 +79,12 @@ pub(crate) async fn token_text(manager: &Manager, secret: &[u8; 32], region: &st
     let mut server = (manager.node.local.id, [0; 32]);
     if let Some(held) = report::held(manager) {
         server.1 = held.api.key;
-        if let Some(region) = topology.cluster.region_named(region).filter(|one| one.id != manager.node.region.id) {
+        if let Some(region) = topology.cluster.region_by_name(region).filter(|one| one.id != manager.node.region.id) {
             let reports = report::collect(&manager.node, &topology).await;
             let mut nodes = region
                 .nodes
                 .iter()
-                .filter(|one| topology.state_of(one.id) != Some(model::topology::NodeState::Joining));
+                .filter(|one| topology.node_state(one.id) != Some(model::topology::NodeState::Joining));
             let found = nodes.find_map(|one| Some((one.id, reports.get(&one.id)?.held.api.key)));
             server =
                 found.ok_or_else(|| api::Problem::conflict(format!("no node of region {} responds", region.name)))?;

@@ -10,7 +10,7 @@ use crate::types::{
 };
 use api::types::Who;
 use model::cluster::{Node as NodeConfig, Region};
-use model::topology::{Finished, FormerNode, JoinToken, KeyDestruction, NodeState, RegionState, Running};
+use model::topology::{FinishedChange, FormerNode, JoinToken, KeyDestruction, NodeState, RegionState, RunningChange};
 use model::{GroupId, TenantId, Topology};
 
 pub(crate) fn plan(topology: &Topology, plan: Plan) -> TopologyPlan {
@@ -56,13 +56,14 @@ impl Manager {
         // The epoch has to be that of the tenant's regions.
         let topology = &control.topology;
         let has_tenant = |region: &Region| {
-            tenant == TenantId::PLATFORM || control.tenants.get(&tenant).is_some_and(|tenant| tenant.allows(region.id))
+            tenant == TenantId::PLATFORM
+                || control.tenants.get(&tenant).is_some_and(|tenant| tenant.allows_region(region.id))
         };
         let serves = |(region, node): &(&Region, &NodeConfig)| {
             topology.is_serving(region.id)
                 && !topology.trust.revoked.contains(&node.id)
                 && has_tenant(region)
-                && topology.state_of(node.id) == Some(NodeState::Active)
+                && topology.node_state(node.id) == Some(NodeState::Active)
         };
         let mut nodes: Vec<_> = topology.cluster.nodes().filter(serves).collect();
         nodes.sort_by_key(|(region, _)| region.id != self.node.region.id);
@@ -114,18 +115,20 @@ fn node(topology: &Topology, survey: &Survey, region: &Region, node: &NodeConfig
         api: node.api.to_string(),
         reachable: report.is_some(),
         votes_in_control: topology.layout.control.contains(&node.id),
-        groups: (0..topology.groups()).filter(votes).collect(),
+        groups: (0..topology.group_count()).filter(votes).collect(),
         holds: having(|replica| replica.is_held),
         leads: having(|replica| replica.led.is_some()),
         record_bytes: report.map(|_| replicas().flat_map(|(_, replica)| replica.partition_bytes.values()).sum()),
     }
 }
 
-fn running(Running { id, title, by, began_ms, .. }: Running) -> TopologyChangeView {
+fn running(RunningChange { id, title, author: by, started_ms: began_ms, .. }: RunningChange) -> TopologyChangeView {
     TopologyChangeView { id, title, by, began_ms, ended_ms: None, cancelled: false }
 }
 
-fn finished(Finished { id, title, by, began_ms, ended_ms, is_cancelled }: Finished) -> TopologyChangeView {
+fn finished(
+    FinishedChange { id, title, author: by, started_ms: began_ms, ended_ms, is_cancelled }: FinishedChange,
+) -> TopologyChangeView {
     TopologyChangeView { id, title, by, began_ms, ended_ms: Some(ended_ms), cancelled: is_cancelled }
 }
 
@@ -146,7 +149,7 @@ fn removed(FormerNode { name, region, removed_ms, destruction }: FormerNode) -> 
     match destruction.filter(KeyDestruction::is_effective) {
         None => node,
         Some(KeyDestruction::Reported { at_ms, keys }) => RemovedNode { destroyed_ms: Some(at_ms), keys, ..node },
-        Some(KeyDestruction::Attested { at_ms, by, evidence }) => {
+        Some(KeyDestruction::Attested { at_ms, author: by, evidence }) => {
             RemovedNode { destroyed_ms: Some(at_ms), attested_by: Some(by), evidence: Some(evidence), ..node }
         }
     }

@@ -104,7 +104,7 @@ impl Authority {
 
     /// Creates an authority whose key the nodes keep. Its name is unique, because some clients choose a root by name.
     pub fn create_online(cluster: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
-        Self::named(cluster, &format!("CA {:08x}", entropy.number() >> 32), 0, now_ms, entropy)
+        Self::named(cluster, &format!("CA {:08x}", entropy.random_u64() >> 32), 0, now_ms, entropy)
     }
 
     fn named(

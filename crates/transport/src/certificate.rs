@@ -1,6 +1,6 @@
 //! Reads certificates: their key, their validity, and the authority that has signed them.
 
-use model::topology::{Fingerprint, Root};
+use model::topology::{Fingerprint, RootCertificate};
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::aws_lc_rs;
@@ -42,10 +42,10 @@ pub(crate) fn fingerprint(public_key: &[u8]) -> Fingerprint {
 }
 
 /// Returns the valid certificates in a PEM text. Everything else in it, such as private keys, is dropped.
-pub fn roots(pem: &str) -> Vec<Root> {
+pub fn roots(pem: &str) -> Vec<RootCertificate> {
     let root = |part: &str| {
         let certificate = format!("{}\n", &part[part.find(BEGIN)?..]);
-        Some(Root { key: Summary::of(&certificate)?.key, certificate })
+        Some(RootCertificate { key: Summary::of(&certificate)?.key, certificate })
     };
     pem.split_inclusive(END).filter_map(root).collect()
 }

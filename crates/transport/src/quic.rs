@@ -149,7 +149,7 @@ impl QuicLink {
             identity,
             feature_version: options.feature_version,
             allowed: options.allowed,
-            boot: options.entropy.number(),
+            boot: options.entropy.random_u64(),
             entropy: options.entropy,
             slots: Mutex::new(slots.map(|(node, address)| (node, Slot::new(node, Some(address)))).collect()),
             names: names::Names::of_system(),

@@ -109,7 +109,8 @@ impl Bed {
     fn claim_ports(&self) -> bool {
         const PORTS_PER_NODE: usize = 5;
         static CLAIMED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-        let links: Vec<u16> = self.cluster.nodes().filter_map(|(_, node)| Some(node.link.socket()?.port())).collect();
+        let links: Vec<u16> =
+            self.cluster.nodes().filter_map(|(_, node)| Some(node.link.socket_address()?.port())).collect();
         let mut ports = links.iter().take(1).flat_map(|first| *first..).take(PORTS_PER_NODE * links.len()).collect();
         let mut claimed = CLAIMED.lock().unwrap();
         let is_free = claimed.is_disjoint(&ports);
@@ -287,7 +288,7 @@ impl Bed {
 
     /// Sends a plain HTTP request to a node's address for metrics and health.
     pub async fn plain(&self, name: &str, path: &str) -> Option<(u16, String)> {
-        let (_, node) = self.cluster.node_named(name).expect("the node is described");
+        let (_, node) = self.cluster.node_by_name(name).expect("the node is described");
         let mut stream = TcpStream::connect(node.metrics.to_string()).await.ok()?;
         stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: node\r\n\r\n").as_bytes()).await.ok()?;
         let mut text = String::new();
@@ -298,15 +299,19 @@ impl Bed {
 
     /// Returns a client of a node, without a session.
     pub fn client(&self, name: &str) -> Client {
-        let (_, node) = self.cluster.node_named(name).expect("the node is described");
-        Client::new(node.api.socket().expect("an address of this machine"), Path::new(&self.path("ca.pem")), None)
+        let (_, node) = self.cluster.node_by_name(name).expect("the node is described");
+        Client::new(
+            node.api.socket_address().expect("an address of this machine"),
+            Path::new(&self.path("ca.pem")),
+            None,
+        )
     }
 
     /// Returns a client of a node that uses another source address of this machine.
     pub fn client_from(&self, name: &str, address: &str) -> Client {
-        let (_, node) = self.cluster.node_named(name).expect("the node is described");
+        let (_, node) = self.cluster.node_by_name(name).expect("the node is described");
         Client::new(
-            node.api.socket().expect("an address of this machine"),
+            node.api.socket_address().expect("an address of this machine"),
             Path::new(&self.path("ca.pem")),
             Some(address.parse().expect("an address")),
         )

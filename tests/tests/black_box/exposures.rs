@@ -46,7 +46,7 @@ async fn with_a_token_metrics_need_https_and_probes_do_not() {
     let bed = Bed::start_changed(&STRICT, protect).await;
     assert_eq!(bed.plain("eu-1", "/healthz").await.unwrap().0, 200);
     assert_eq!(bed.plain("eu-1", "/metrics").await.unwrap().0, 403);
-    let address = bed.cluster.node_named("eu-1").unwrap().1.metrics.socket().unwrap();
+    let address = bed.cluster.node_by_name("eu-1").unwrap().1.metrics.socket_address().unwrap();
     let scraper = Client::new(address, Path::new(&bed.path("ca.pem")), None);
     scraper.get("/readyz").await.is(200);
     assert_eq!(scraper.get("/metrics").await.is(401).header("www-authenticate"), "Bearer");

@@ -107,7 +107,7 @@ async fn five_nodes(operator: &mut Operator) {
 
 async fn rebalance(operator: &mut Operator) {
     // A rebalance moves every tenant out of the home group, so this one has a partition to move.
-    let home = operator.bed.cluster.home().get();
+    let home = operator.bed.cluster.home_group().get();
     operator.done(&format!("cluster move-partition {TENANT} --group {home} --yes")).await;
     let begun = operator.json("cluster rebalance --yes --no-wait").await;
     let id = begun["running"]["id"].as_u64().unwrap_or_else(|| panic!("no change is running: {begun:#}"));
@@ -155,7 +155,7 @@ async fn new_addresses(operator: &mut Operator) {
 
 async fn more_regions(operator: &mut Operator) {
     for region in ["us", "ap"] {
-        if operator.bed.cluster.region_named(region).is_none() {
+        if operator.bed.cluster.region_by_name(region).is_none() {
             operator.add_node(&format!("{region}-1"), &format!("--region {region}")).await;
             operator.wait().await;
         }

@@ -112,7 +112,7 @@ async fn hostile_requests_get_problems_and_never_a_server_error() {
 #[tokio::test]
 async fn garbage_on_every_port_disturbs_nobody() {
     let bed = Bed::start("eu", "1").await;
-    let (_, node) = bed.cluster.node_named("eu-1").unwrap();
+    let (_, node) = bed.cluster.node_by_name("eu-1").unwrap();
     let noise: Vec<u8> = (0..4096_u32).map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect();
     for address in [&node.api, &node.metrics].map(ToString::to_string) {
         for junk in [b"GET / HTTP/1.1\r\n\r\n".as_slice(), &noise, b"\x16\x03\x01\xff\xff", b"\0"] {

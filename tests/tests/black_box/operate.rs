@@ -103,7 +103,7 @@ fn a_check_and_a_start_judge_alike() {
     let node = bed.path("nodes/eu-1/node.toml");
     let before = std::fs::read_to_string(&node).unwrap();
     std::fs::write(bed.path("nodes/eu-1/a-file"), "").unwrap();
-    let (_, place) = bed.cluster.node_named("eu-1").unwrap();
+    let (_, place) = bed.cluster.node_by_name("eu-1").unwrap();
     let api = place.api.to_string();
     let syslog = format!("[detection]\nsyslog_tcp = \"{api}\"\n[keys]");
     for (from, to, words) in [
@@ -156,10 +156,10 @@ async fn a_renewed_certificate_is_used_and_a_stop_is_announced() {
         std::fs::write(bed.config("eu-1"), format!("{node}\n[stop]\nnotice_ms = 20000\n")).unwrap();
     };
     let mut bed = Bed::start_changed(&["--regions", "eu", "--nodes", "1"], announce).await;
-    let (_, node) = bed.cluster.node_named("eu-1").unwrap();
+    let (_, node) = bed.cluster.node_by_name("eu-1").unwrap();
     // This client trusts only the authority of another certificate for the same address. It can connect once that one
     // is in use.
-    let client = Client::new(node.api.socket().unwrap(), Path::new(&other.path("ca.pem")), None);
+    let client = Client::new(node.api.socket_address().unwrap(), Path::new(&other.path("ca.pem")), None);
     assert!(client.ask(reqwest::Method::GET, "/healthz").try_send().await.is_err());
     // Certificates are renewed, as after a year.
     let renewed = holdfast(&["renew", &other.path("")]);

@@ -82,7 +82,7 @@ fn command(program: &str) -> Command {
 }
 
 fn api_of(bed: &Bed) -> SocketAddr {
-    bed.cluster.node_named(NODE).unwrap().1.api.socket().unwrap()
+    bed.cluster.node_by_name(NODE).unwrap().1.api.socket_address().unwrap()
 }
 
 fn client(bed: &Bed, at: SocketAddr, from: &str) -> Client {

@@ -210,8 +210,8 @@ fn authorities(bed: &Bed) -> String {
 
 /// Returns a client of a node, without a session.
 fn client(bed: &Bed, name: &str) -> Client {
-    let (_, node) = bed.cluster.node_named(name).unwrap();
-    Client::new(node.api.socket().unwrap(), Path::new(&authorities(bed)), None)
+    let (_, node) = bed.cluster.node_by_name(name).unwrap();
+    Client::new(node.api.socket_address().unwrap(), Path::new(&authorities(bed)), None)
 }
 
 /// Logs a person in, who first changes the password if it has expired. Returns the token, once all nodes accept it.

@@ -229,7 +229,7 @@ fn clone(bed: &Bed, node: &str) {
     copy(&bed.path(&format!("nodes/{node}")), &bed.path("nodes/clone"));
     let config = bed.config("clone");
     edit(&config, "listen = \"127.0.0.1", "listen = \"127.0.0.2");
-    let (_, node) = bed.cluster.node_named(node).unwrap();
+    let (_, node) = bed.cluster.node_by_name(node).unwrap();
     let sockets = [("link", &node.link), ("api", &node.api), ("metrics", &node.metrics)];
     let listen = sockets.map(|(name, address)| format!("{name} = \"127.0.0.2:{}\"\n", address.port)).concat();
     fs::write(&config, fs::read_to_string(&config).unwrap() + "\n[listen]\n" + &listen).unwrap();

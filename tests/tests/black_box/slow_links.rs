@@ -59,8 +59,11 @@ async fn slow_path(target: SocketAddr) -> SocketAddr {
 async fn start_far_away(bed: &mut Bed, name: &str) {
     let mut own = bed.cluster.clone();
     for node in own.regions.iter_mut().flat_map(|region| &mut region.nodes) {
-        node.link =
-            if node.name == name { free_addresses().link } else { slow_path(node.link.socket().unwrap()).await.into() };
+        node.link = if node.name == name {
+            free_addresses().link
+        } else {
+            slow_path(node.link.socket_address().unwrap()).await.into()
+        };
     }
     fs::write(bed.path("far.toml"), own.to_toml()).unwrap();
     edit(&bed.config(name), "\ncluster = ", &format!("\ncluster = {:?} # ", bed.path("far.toml")));

@@ -285,7 +285,7 @@ async fn a_result_of_the_port_that_is_larger_than_a_frame_passes_a_node_without_
     for number in 0.. {
         tenant = format!("t{number}");
         let created = first.post("/v1/tenants", json!({ "name": tenant })).await.is(201).json();
-        if bed.cluster.group(model::TenantId::new(created["id"].as_u64().unwrap())) != bed.cluster.home() {
+        if bed.cluster.group(model::TenantId::new(created["id"].as_u64().unwrap())) != bed.cluster.home_group() {
             break;
         }
     }

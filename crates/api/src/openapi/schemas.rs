@@ -1,7 +1,7 @@
 //! Schemas generated from the data model, so that the document cannot list other values.
 
 use identity::Role;
-use model::{FieldKind, Merge};
+use model::{FieldKind, MergeRule};
 use utoipa::openapi::schema::{AdditionalProperties, Object, ObjectBuilder, Type};
 
 fn one_of<'a>(words: impl IntoIterator<Item = &'a str>, example: &str, description: &str) -> Object {
@@ -33,7 +33,7 @@ pub fn kind() -> Object {
 pub fn merge() -> Object {
     let description = "How concurrent writes of several regions merge: `lww` the later one, `counter` the sum of all \
         increments (only `int`), `max` and `min` the extreme (only `int`, `float`, `decimal`, `time` and `date`).";
-    one_of(Merge::ALL.map(Merge::name), "lww", description)
+    one_of(MergeRule::ALL.map(MergeRule::name), "lww", description)
 }
 
 /// The schema of a role.

@@ -90,7 +90,7 @@ impl Column {
             }
             (Self::Decimal(column, scales), value) => {
                 let number = if let Value::Decimal(it) = value { Some(*it) } else { None };
-                column.append_option(number.map(|number| number.sortable()));
+                column.append_option(number.map(|number| number.sort_key()));
                 scales.push(number.map(|number| number.to_string()).as_deref());
             }
         }

@@ -115,7 +115,7 @@ impl<'a> Buckets<'a> {
             let has_keys = !control.is_deleted(tenant) && !control.topology.residences.contains_key(&tenant);
             all.push(Bucket { space: engine.space(&part_name(group), &KEYSPACES)?, tenant, table, has_keys });
         }
-        let home = engine.space(&part_name(cluster.home()), &KEYSPACES)?;
+        let home = engine.space(&part_name(cluster.home_group()), &KEYSPACES)?;
         if !FileRow::page(&*home, Bound::Unbounded, 1)?.is_empty() {
             all.push(Bucket { space: home, tenant: ARCHIVE.0, table: ARCHIVE.1, has_keys: true });
         }
@@ -390,7 +390,7 @@ mod tests {
         let path = |number| folder.path().join(Folder(&catalog).file(blob(number).0.name, tag(1)));
         [2, 3].into_iter().for_each(|number| _ = std::fs::copy(path(1), path(number)).unwrap());
         let cipher = Arc::new(Identities::parse(IDENTITY).unwrap());
-        let defect = model::Planted::NONE;
+        let defect = model::PlantedDefect::NONE;
         let source = Source { catalog: catalog.clone(), cipher, at_ms: None, defect };
         let stored = Folder(&catalog).list(0..=u8::MAX).unwrap();
         let reader = Reader { source: &source, stored, last: Some(tag(1)), files: Some(&disk) };

@@ -134,13 +134,13 @@ impl Source {
         // The description is of the end of a backup, and the topology of the point in time itself.
         let cluster =
             Arc::new(if control.topology.is_adopted() { control.topology.cluster.clone() } else { described });
-        let here = cluster.region_named(&self.catalog.region).map(|region| region.id);
+        let here = cluster.region_by_name(&self.catalog.region).map(|region| region.id);
         let here =
             here.with_context(|| format!("region {} was not in the cluster at that time", self.catalog.region))?;
         let mut tables = at_end.tables_in(here);
         let has_left = |owner: &&Arc<Tenant>| {
-            let is_gone = at_end.tenants.get(&owner.id).is_some_and(|later| !later.allows(here));
-            owner.allows(here) && is_gone && at_end.topology.epoch > control.topology.epoch
+            let is_gone = at_end.tenants.get(&owner.id).is_some_and(|later| !later.allows_region(here));
+            owner.allows_region(here) && is_gone && at_end.topology.epoch > control.topology.epoch
         };
         let left: BTreeSet<TenantId> = control.tenants.values().filter(has_left).map(|owner| owner.id).collect();
         tables.extend(control.tables_in(here).into_iter().filter(|(tenant, _)| left.contains(tenant)));

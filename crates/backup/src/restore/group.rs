@@ -122,7 +122,7 @@ impl Source {
             // Apply this link's changes of how long tables keep earlier versions, for the tenants of this group.
             let history = plane.history.get(&index).filter(|_| !self.defect.has(defects::VERSIONS_NOT_RESTORED));
             for ((tenant, table), days) in history.into_iter().flatten() {
-                let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows(here.region));
+                let is_here = plane.control.tenants.get(tenant).is_some_and(|owner| owner.allows_region(here.region));
                 if is_here && chain.group_of(cluster.partition(*tenant), cluster.groups) == group {
                     rebuild.keep_versions(*tenant, *table, *days)?;
                 }

@@ -46,7 +46,7 @@ impl Source {
         cluster: &Cluster,
         wanted: impl Fn(&Control) -> Option<Tables>,
     ) -> anyhow::Result<Option<Latest>> {
-        let here = cluster.region_named(&self.catalog.region).context("the backup describes another cluster")?.id;
+        let here = cluster.region_by_name(&self.catalog.region).context("the backup describes another cluster")?.id;
         let is_skipped = |error: &io::Error| is_damage(error) || error.kind() == io::ErrorKind::PermissionDenied;
         self.last_where(cluster, is_skipped, |control| {
             wanted(control).is_some_and(|all| all.is_subset(&control.tables_in(here)))

@@ -67,7 +67,8 @@ impl Source {
                 && plane.control.is_bucket(*tenant, *table)
                 && plane.control.needs_latest(*tenant, *table)
         });
-        let here = plane.cluster.region_named(&self.catalog.region).context("the backup describes another cluster")?;
+        let here =
+            plane.cluster.region_by_name(&self.catalog.region).context("the backup describes another cluster")?;
         // If the region has lost its disks since, its last backups may not have the recordings at all.
         let latest = self.catalog.last_readable(self.catalog.numbers(0)?.context("there is no backup")?)?;
         for incarnation in BTreeSet::from([chain.last.incarnation, latest.map_or(u16::MAX, |last| last.incarnation)]) {

@@ -35,7 +35,7 @@ pub struct Source {
     /// The point in time to restore, in milliseconds since 1970; none for the last one.
     pub at_ms: Option<u64>,
     /// A bug that tests plant.
-    pub defect: model::Planted,
+    pub defect: model::PlantedDefect,
 }
 
 /// Receives the number of bytes of the backups that were read since the last call.

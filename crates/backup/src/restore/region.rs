@@ -143,7 +143,7 @@ pub fn rebuild(
         fill_archive(source, chain, archive, progress)?;
     }
     let mut notes = notes((&plane, &begun), &latest, cluster, region);
-    let home = target.engine.space(&part_name(cluster.home()), &KEYSPACES)?;
+    let home = target.engine.space(&part_name(cluster.home_group()), &KEYSPACES)?;
     if chain.archive.is_none() && recordings::archive::Head::read(&*home)?.is_none() {
         notes.push("The backups have no archive: only events that the region's log still had can be searched.".into());
     }
@@ -164,7 +164,7 @@ pub fn rebuild(
     let incarnation = incarnation + 1;
     Ok(Restored {
         number,
-        groups: begun.topology.groups(),
+        groups: begun.topology.group_count(),
         moment_ms,
         incarnation,
         full_ms,
@@ -218,14 +218,18 @@ fn notes((plane, begun): (&Plane, &Control), latest: &Latest, cluster: &Cluster,
     };
     for tenant in control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM) {
         let is_restored = |table: &model::Table| plane.tables.contains(&(tenant.id, table.id));
-        if tenant.allows(here) && !tenant.tables.iter().all(is_restored) && !latest.control.is_deleted(tenant.id) {
+        if tenant.allows_region(here) && !tenant.tables.iter().all(is_restored) && !latest.control.is_deleted(tenant.id)
+        {
             notes.push(format!(
                 "This backup lacks tables of tenant {}: unless another region has them, it needs `holdfast restore \
                  tenant` from an earlier one.",
                 tenant.name
             ));
         }
-        if !tenant.allows(here) && !tenant.tables.iter().any(is_restored) && !latest.control.is_deleted(tenant.id) {
+        if !tenant.allows_region(here)
+            && !tenant.tables.iter().any(is_restored)
+            && !latest.control.is_deleted(tenant.id)
+        {
             let regions = tenant.allowed_regions.iter().map(name).collect::<Vec<_>>().join(" or ");
             notes.push(match regions.is_empty() {
                 true => format!("Tenant {} has no region: `holdfast tenants move` gives it one.", tenant.name),
@@ -273,7 +277,7 @@ fn topology_notes(before: &Topology, cluster: &Cluster) -> Vec<String> {
     for region in before.cluster.regions.iter().filter(|region| cluster.region(region.id).is_none()) {
         notes.push(format!("Region {} is not in cluster.toml: such a cluster forgets it for good.", region.name));
     }
-    let is_fenced = |id: RegionId| before.cluster.region(id).is_some() && !before.is_source(id);
+    let is_fenced = |id: RegionId| before.cluster.region(id).is_some() && !before.is_replication_source(id);
     for region in cluster.regions.iter().filter(|region| is_fenced(region.id)) {
         notes.push(format!("Region {} was fenced: such a cluster lifts the fence, and takes its writes.", region.name));
     }
@@ -311,7 +315,7 @@ impl Restored {
     /// Returns why the region's data does not belong to the cluster that has this control plane, if it does not.
     pub fn misfit(&self, control: &Control) -> Option<String> {
         let local = &self.restore;
-        if self.groups > control.topology.groups() {
+        if self.groups > control.topology.group_count() {
             return Some(KNOWS_MORE.into());
         }
         // Without a restore of the cluster since these backups, the data fits if it is of the cluster's timeline.

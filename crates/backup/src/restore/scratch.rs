@@ -102,7 +102,7 @@ fn find(source: &Source, plane: &Plane, name: &str) -> anyhow::Result<Arc<Tenant
     let Some(table) = tenant.tables.iter().find(|table| !plane.tables.contains(&(tenant.id, table.id))) else {
         return Ok(Arc::clone(tenant));
     };
-    let regions = plane.cluster.regions.iter().filter(|region| tenant.allows(region.id));
+    let regions = plane.cluster.regions.iter().filter(|region| tenant.allows_region(region.id));
     let region = &source.catalog.region;
     let regions = regions.map(|one| one.name.clone()).collect::<Vec<_>>();
     if regions.contains(region) {
@@ -177,11 +177,12 @@ impl Scratch {
 
     /// Returns whether a record has a value of a person whom a later erasure has searched for.
     pub fn is_forgotten(&self, table: &Table, key: &str, record: &Record) -> bool {
-        let mut persons = covering(&self.latest, self.tenant.id, table.id, key, record.written().wall_ms()).peekable();
+        let mut persons =
+            covering(&self.latest, self.tenant.id, table.id, key, record.written_at().wall_ms()).peekable();
         let Some(identifiers) = persons.peek().map(|_| Identifiers::of(&self.latest, self.tenant.id, table.id)) else {
             return false;
         };
-        let values = record.visible().filter(|(_, state)| !matches!(state, FieldState::Counter { .. }));
+        let values = record.visible_fields().filter(|(_, state)| !matches!(state, FieldState::Counter { .. }));
         let values = values.map(|(id, state)| (table.field_by_id(id).map_or("", |field| &field.name), state.value()));
         let values = Vec::from_iter(values.filter(|(name, value)| identifiers.has(name, value)));
         persons.any(|person| {

@@ -27,8 +27,10 @@ impl Plan {
     /// Derives the schedule from the tenants that this region may hold.
     pub fn of(node: &Node, objectives: &Objectives) -> Self {
         let control = node.control();
-        let here =
-            control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM && tenant.allows(node.region.id));
+        let here = control
+            .tenants
+            .values()
+            .filter(|tenant| tenant.id != TenantId::PLATFORM && tenant.allows_region(node.region.id));
         Self::for_tenants(objectives, &here.map(|tenant| &**tenant).collect::<Vec<_>>())
     }
 

@@ -88,7 +88,7 @@ pub fn objection(node: &Node, region: RegionId, recipient: Option<&str>) -> Opti
     let control = node.control();
     let is_bound = |tenant: &Tenant| {
         let is_customer = Some(tenant.id) != control.probe_tenant && !control.is_deleted(tenant.id);
-        is_customer && tenant.allows(region) && control.needs_instructions(tenant.id)
+        is_customer && tenant.allows_region(region) && control.needs_instructions(tenant.id)
     };
     control.tenants.values().filter(|tenant| is_bound(tenant)).find_map(|tenant| {
         let reason = check(node, &control, recipient, tenant.id).err()?;

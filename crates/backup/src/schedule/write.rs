@@ -247,7 +247,7 @@ impl BackupWriter {
         if self.node.is_adopted() {
             let control = self.node.control();
             let groups = states.keys().filter(|id| **id != GroupId::CONTROL).count();
-            if groups != usize::from(control.topology.groups())
+            if groups != usize::from(control.topology.group_count())
                 || manifest.continues && self.last_states().count() > groups + 1
             {
                 return Err(delayed("groups are being added"));

@@ -120,7 +120,7 @@ impl Opening {
         // Without the keys of a handover, since that may have been made for the private key itself.
         let cipher = self.identities()?;
         let catalog = backups.catalog()?;
-        let alone = Source { catalog, cipher, at_ms: None, defect: model::Planted::NONE };
+        let alone = Source { catalog, cipher, at_ms: None, defect: model::PlantedDefect::NONE };
         match alone.is_strict(&cluster) {
             Ok(true) => bail!("{STRICT_MODE}"),
             Ok(false) => Ok(true),
@@ -129,7 +129,7 @@ impl Opening {
         }
     }
 
-    /// Opens the backups with the private key, or with the keys of a handover. `Planted::NONE`: no test bug is planted.
+    /// Opens the backups with the private key, or with the keys of a handover. `PlantedDefect::NONE`: no test bug is planted.
     pub fn source(&self, backups: &Backups) -> Result<Source> {
         let identities = self.identities()?;
         let catalog = backups.catalog()?;
@@ -145,7 +145,7 @@ impl Opening {
             );
             at_ms = subject.at_ms;
         }
-        Ok(Source { catalog, cipher: identities, at_ms, defect: model::Planted::NONE })
+        Ok(Source { catalog, cipher: identities, at_ms, defect: model::PlantedDefect::NONE })
     }
 }
 
@@ -206,7 +206,7 @@ impl Backups {
     pub fn catalog(&self) -> Result<Catalog> {
         let (store, cluster, region, signer) = match self.config()? {
             Some((config, cluster)) => {
-                let (region, _) = cluster.node_named(&config.node).context("the configuration was checked")?;
+                let (region, _) = cluster.node_by_name(&config.node).context("the configuration was checked")?;
                 let section = node::settings::with_stored_backup(config.clone())?.backup;
                 let store = match (&self.from, &section) {
                     (Some(from), _) => self.store(from)?,

@@ -255,7 +255,7 @@ fn restore_region(backups: &Backups, opening: &Opening, dry_run: bool, is_trial:
         println!("Start this node alone. It writes no backups, notifies nobody, and connects to no other node.");
         return Ok(());
     }
-    let (own, this) = cluster.node_named(&config.node).context("the configuration was checked")?;
+    let (own, this) = cluster.node_by_name(&config.node).context("the configuration was checked")?;
     // Operators compare these two counts between regions to find the newest backup of the control group.
     let (restores, entries) = restored.restore.knowledge.progress;
     // With several regions, only the node with the region's lowest id can rejoin a cluster from a restore.
@@ -287,7 +287,7 @@ fn hand_over(backups: &Backups, opening: &Opening, recipient: &str, out: &Path) 
         catalog: backups.catalog()?,
         cipher: identities.clone(),
         at_ms: backups.at,
-        defect: model::Planted::NONE,
+        defect: model::PlantedDefect::NONE,
     };
     backups.check_time(&source)?;
     let chain = source.region_chain()?;

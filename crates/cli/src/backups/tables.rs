@@ -195,7 +195,7 @@ impl<'a> Job<'a> {
         self.scratch.is_forgotten(self.table, key, record)
             || self.erased.get(key).is_some_and(|at_ms| {
                 *at_ms >= self.scratch.moment_ms
-                    || record.visible().any(|(_, state)| state.stamp().hlc.wall_ms() < *at_ms)
+                    || record.visible_fields().any(|(_, state)| state.stamp().hlc.wall_ms() < *at_ms)
             })
     }
 
@@ -238,7 +238,7 @@ impl<'a> Job<'a> {
         let path = self.path("transactions");
         let period_ms = self.scratch.last_retention_ms(self.table).filter(|_| !self.renews);
         let mut expired = 0;
-        let is_expired = |record: &Record| period_ms.is_some_and(|ms| record.written().wall_ms() + ms < now_ms());
+        let is_expired = |record: &Record| period_ms.is_some_and(|ms| record.written_at().wall_ms() + ms < now_ms());
         loop {
             let (mut records, next) = block_in_place(|| self.scratch.records(self.table, after))?;
             let erased: Vec<_> = records.extract_if(.., |(key, record)| self.is_erased(key, record)).collect();
@@ -298,7 +298,7 @@ impl<'a> Job<'a> {
     fn operations(&self, key: &str, record: &Record) -> Vec<(usize, Value)> {
         let mut parts: Vec<(usize, Map<String, Value>)> = Vec::new();
         for (name, value) in record
-            .visible()
+            .visible_fields()
             .filter_map(|(id, state)| Some((&self.table.field_by_id(id)?.name, state.value().to_json())))
         {
             if parts
@@ -317,7 +317,7 @@ impl<'a> Job<'a> {
                 _ => json!({"op": "patch", "table": self.name, "key": key, "set": fields}),
             };
             if !self.renews {
-                operation["written_ms"] = record.written().wall_ms().into();
+                operation["written_ms"] = record.written_at().wall_ms().into();
             }
             (size_bytes, operation)
         };

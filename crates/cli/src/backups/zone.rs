@@ -86,7 +86,7 @@ impl Zone {
             let cluster = cluster.into();
             let region = region.into();
             let catalog = Catalog { store, cluster, region, signer };
-            Ok(Source { catalog, cipher: self.identities()?, at_ms: None, defect: model::Planted::NONE })
+            Ok(Source { catalog, cipher: self.identities()?, at_ms: None, defect: model::PlantedDefect::NONE })
         };
         self.regions.iter().map(source).collect()
     }

@@ -83,7 +83,7 @@ fn read(stage: &Stage<'_>, source: &Source, folder: &Path, prefix: &str) -> Resu
     while after.is_some() {
         let (records, next) = scratch.records(table, after)?;
         for (key, record) in records.into_iter().filter(|(key, _)| key.starts_with(prefix)) {
-            let value = record.visible().next().map(|(_, state)| state.value().to_json());
+            let value = record.visible_fields().next().map(|(_, state)| state.value().to_json());
             found.extend(value.map(|value| (key, value)));
         }
         after = next;

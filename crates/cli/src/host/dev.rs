@@ -108,7 +108,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     let rules = Some(folder.join(stories::RULES)).filter(|rules| rules.is_dir());
     config.detection.rules = config.detection.rules.take().or(rules);
     let (_, node) =
-        cluster.node_named(NODE).with_context(|| format!("{}: not made by this command", folder.display()))?;
+        cluster.node_by_name(NODE).with_context(|| format!("{}: not made by this command", folder.display()))?;
     let api = format!("https://{}", node.api);
     let ready = format!("http://{}/readyz", node.metrics);
     recorder::listen(&mut config, node.metrics.port);

@@ -191,7 +191,7 @@ fn drills(facts: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
         return Ok(Finding::failed(format!("the latest drill {} has missed a target", missed.report.scenario)));
     }
     let is_proved = |report: &DrillReport| {
-        let mut releases = facts.control.register(TenantId::PLATFORM).open(kind::RELEASE);
+        let mut releases = facts.control.register(TenantId::PLATFORM).open_entries(kind::RELEASE);
         report.tester.as_ref().is_some_and(|tester| signed_report::is_trusted(facts.control, tester))
             && releases.any(|release| report.program.as_deref() == Some(release.field("sha256")))
             && !(report.is_short && facts.node.cluster().environment == Environment::Production)

@@ -11,7 +11,7 @@ use machine::command::Condition;
 use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
-use model::register::{Content, items, kind, safeguard};
+use model::register::{EntryContent, kind, safeguard, split_list};
 use model::{Tenant, TenantId};
 use replica::Node;
 use replica::audit_log::record::draft;
@@ -67,14 +67,14 @@ pub(super) fn applied(node: &Node) -> ApiResult<Option<(Applied, Bia)>> {
 /// Returns the ids of the approved and valid plans that name an analysis.
 pub(super) fn plans(node: &Node, bia: &Bia, now_ms: u64) -> Vec<String> {
     let control = node.control();
-    let valid = control.register(TenantId::PLATFORM).open(kind::PLAN).filter(|plan| plan.is_valid(now_ms));
+    let valid = control.register(TenantId::PLATFORM).open_entries(kind::PLAN).filter(|plan| plan.is_valid(now_ms));
     let based = valid.filter(|plan| plan.approved_by.is_some() && plan.field("bia").eq_ignore_ascii_case(bia.sha256()));
     based.map(|plan| plan.content.id.clone()).collect()
 }
 
 /// Refuses a plan that does not name the applied analysis, a recovery point without one, and an agreement
 /// without backups.
-pub fn check_entry(node: &Node, content: &Content) -> ApiResult<()> {
+pub fn check_entry(node: &Node, content: &EntryContent) -> ApiResult<()> {
     if content.kind == kind::SAFEGUARD && content.id == safeguard::RECOVERY_POINT && applied(node)?.is_none() {
         let why = "the limit comes from a business impact analysis: the platform runs `holdfast bia apply FILE` first";
         return Err(Problem::invalid("id", why));
@@ -96,9 +96,9 @@ pub fn check_entry(node: &Node, content: &Content) -> ApiResult<()> {
 
 /// Refuses an agreement that does not name the recipient and purpose of its regions' backups, because a backup contains
 /// all tenants of its region.
-fn check_backups(node: &Node, agreement: &Content) -> ApiResult<()> {
+fn check_backups(node: &Node, agreement: &EntryContent) -> ApiResult<()> {
     let control = node.control();
-    let list = |name: &str| items(agreement.fields.get(name).map_or("", String::as_str));
+    let list = |name: &str| split_list(agreement.fields.get(name).map_or("", String::as_str));
     for region in list("regions") {
         let Some(id) = backup::schedule::recipient::of_region(node, region) else { continue };
         let purpose = control.recipient(TenantId::PLATFORM, &id).map_or("", |found| found.purpose());

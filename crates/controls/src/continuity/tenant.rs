@@ -15,7 +15,7 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::cluster::Environment;
 use model::duration::HOUR_MS;
-use model::{FieldKind, Merge, TableId, Tenant, TenantId, UserId};
+use model::{FieldKind, MergeRule, TableId, Tenant, TenantId, UserId};
 use replica::problems::starting;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ impl Continuity {
         if tenant.table(TABLE).is_none() {
             let draft =
                 self.own_draft(who, audit::Action::TableCreate, format!("tenants/{DRILL_TENANT}/tables/{TABLE}"));
-            let fields = vec![("value".to_owned(), FieldKind::Text, Merge::Lww)];
+            let fields = vec![("value".to_owned(), FieldKind::Text, MergeRule::Lww)];
             let command = ControlCommand::CreateTable { tenant: tenant.id, name: TABLE.into(), fields, draft };
             self.node.command(&command, "table").await?;
         }

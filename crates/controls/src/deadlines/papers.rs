@@ -9,7 +9,7 @@ use api::ApiResult;
 use identity::Role;
 use identity::access::REVIEW_MS;
 use machine::control::register::REQUEST;
-use model::register::{Entry, kind};
+use model::register::{RegisterEntry, kind};
 use replica::Node;
 
 /// The kinds without which records are no longer processed, or sinks and backups refuse their recipient.
@@ -36,12 +36,12 @@ pub(super) fn survey(survey: &mut Survey<'_>) {
             ..found
         });
     }
-    for site in register.open(kind::SITE) {
-        if site.field("type") == "server" && site.latest(ENTRY_REVIEW).is_none() {
+    for site in register.open_entries(kind::SITE) {
+        if site.field("type") == "server" && site.latest_evidence(ENTRY_REVIEW).is_none() {
             survey.first_duty(visits(survey, site, site.created_ms.saturating_add(REVIEW_MS)));
         }
     }
-    register.open(kind::POLICY).for_each(|policy| acknowledgements(survey, policy));
+    register.open_entries(kind::POLICY).for_each(|policy| acknowledgements(survey, policy));
 }
 
 fn entry(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
@@ -67,8 +67,8 @@ fn entry(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
 }
 
 /// Returns the command for the next step of a data subject's request. Closing it is the last.
-fn subject_step(request: &Entry, id: &str) -> String {
-    let is_done = |step| request.latest(step).is_some();
+fn subject_step(request: &RegisterEntry, id: &str) -> String {
+    let is_done = |step| request.latest_evidence(step).is_some();
     let act = match request.field("right") {
         "erasure" => Some("erase"),
         "access" | "portability" => Some("export"),
@@ -93,7 +93,7 @@ fn evidence(survey: &Survey<'_>, one: &Due<'_>) -> Deadline {
     found.by(&survey.administrators, format!("holdfast registers attest {kind} {id} {topic} --file FILE"))
 }
 
-fn visits(survey: &Survey<'_>, site: &Entry, due_ms: u64) -> Deadline {
+fn visits(survey: &Survey<'_>, site: &RegisterEntry, due_ms: u64) -> Deadline {
     let id = quoted(&site.content.id);
     let actors = [&survey.auditors[..], &survey.administrators[..]].concat();
     let found = survey.deadline("evidence", format!("review the visits of the site {id}"), due_ms);
@@ -101,7 +101,7 @@ fn visits(survey: &Survey<'_>, site: &Entry, due_ms: u64) -> Deadline {
 }
 
 /// Lists a required policy for everybody, and any other for those who have acknowledged it before.
-fn acknowledgements(survey: &mut Survey<'_>, policy: &Entry) {
+fn acknowledgements(survey: &mut Survey<'_>, policy: &RegisterEntry) {
     let control = survey.control;
     let id = quoted(&policy.content.id);
     for person in control.accounts_in(survey.tenant.id).filter(|account| is_person(control, account)) {
@@ -135,14 +135,15 @@ pub(super) fn continuity(survey: &mut Survey<'_>, node: &Node) -> ApiResult<()> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::register::{Content, Evidence};
+    use model::register::{EntryContent, Evidence};
 
     #[test]
     fn an_erasure_is_asked_for_before_the_answer() {
         let next = |steps: &[&str]| {
-            let content = Content { fields: [("right".to_owned(), "erasure".to_owned())].into(), ..Content::default() };
+            let content =
+                EntryContent { fields: [("right".to_owned(), "erasure".to_owned())].into(), ..EntryContent::default() };
             let evidence = steps.iter().map(|step| Evidence { topic: (*step).into(), ..Evidence::default() }).collect();
-            subject_step(&Entry { content, evidence, ..Entry::default() }, "t-1")
+            subject_step(&RegisterEntry { content, evidence, ..RegisterEntry::default() }, "t-1")
         };
         assert_eq!(next(&[]), "holdfast subjects find t-1 VALUE");
         assert_eq!(next(&["find"]), "holdfast subjects erase t-1");

@@ -209,7 +209,7 @@ fn more(count: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::register::{Content, Entry, Register};
+    use model::register::{EntryContent, Register, RegisterEntry};
     use model::{Tenant, TenantId};
 
     #[test]
@@ -221,8 +221,8 @@ mod tests {
             let kind = "nda".into();
             let owner = "ann".into();
             let expires_ms = Some(days * DAY_MS);
-            let content = Content { kind, id: name.into(), owner, expires_ms, ..Content::default() };
-            register.insert(Entry { content, ..Entry::default() });
+            let content = EntryContent { kind, id: name.into(), owner, expires_ms, ..EntryContent::default() };
+            register.insert(RegisterEntry { content, ..RegisterEntry::default() });
         }
         let name = "acme".into();
         let allowed_regions = Vec::new();

@@ -49,7 +49,7 @@ impl<'a> Attempt<'a> {
     pub fn new(recordings: &'a Recordings, router: Router) -> Self {
         let node = &*recordings.node;
         // Letters only, so that it fits into every kind of name.
-        let run = node.world.entropy.number().to_be_bytes().map(|byte| char::from(b'a' + byte % 26));
+        let run = node.world.entropy.random_u64().to_be_bytes().map(|byte| char::from(b'a' + byte % 26));
         Self {
             node,
             recordings,

@@ -4,7 +4,7 @@ use super::canary::BUCKET;
 use super::cast::{ACTORS, Actor, Cast, Part};
 use machine::control::duty::DEVICE_TOPICS;
 use model::duration::DAY_MS;
-use model::register::{Content, Evidence, RegisterChange, kind, safeguard};
+use model::register::{EntryContent, Evidence, RegisterChange, kind, safeguard};
 
 /// The expiry of the entries that must have one: 2200-01-01.
 const NEVER_MS: u64 = 7_258_118_400_000;
@@ -29,7 +29,7 @@ const SHA256: &str = "0000000000000000000000000000000000000000000000000000000000
 /// Returns the changes that the register needs next. `regions` has the names of the tenant's regions.
 pub(super) fn changes(cast: &Cast, regions: &str) -> Vec<RegisterChange> {
     let register = cast.control.register(cast.tenant.id);
-    let is_stored = |content: &Content| {
+    let is_stored = |content: &EntryContent| {
         register.get(&content.kind, &content.id).is_some_and(|entry| entry.is_open() && entry.content == *content)
     };
     let missing = contents(cast, regions).into_iter().filter(|content| !is_stored(content));
@@ -54,14 +54,14 @@ fn people() -> impl Iterator<Item = &'static Actor> {
     ACTORS.iter().filter(|actor| actor.part != Part::Service)
 }
 
-fn contents(cast: &Cast, regions: &str) -> Vec<Content> {
-    let entry = |kind: &str, id: &str, fields: &[(&str, &str)]| Content {
+fn contents(cast: &Cast, regions: &str) -> Vec<EntryContent> {
+    let entry = |kind: &str, id: &str, fields: &[(&str, &str)]| EntryContent {
         kind: kind.into(),
         id: id.into(),
         title: format!("The {kind} {id} of the probes"),
         owner: cast.login("owner"),
         fields: fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
-        ..Content::default()
+        ..EntryContent::default()
     };
     let terms = [
         ("controller", "The probes"),
@@ -77,7 +77,7 @@ fn contents(cast: &Cast, regions: &str) -> Vec<Content> {
     let mut contents = vec![
         entry(kind::SAFEGUARD, safeguard::CHANGES, &[]),
         entry(kind::SAFEGUARD, safeguard::DEVICES, &[]),
-        Content { expires_ms: Some(NEVER_MS), ..entry(kind::AGREEMENT, kind::AGREEMENT_ID, &terms) },
+        EntryContent { expires_ms: Some(NEVER_MS), ..entry(kind::AGREEMENT, kind::AGREEMENT_ID, &terms) },
         entry(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")]),
         entry(kind::CATEGORIES, "secrets", &[("*", "payment")]),
         entry(kind::CATEGORIES, BUCKET, &[("*", "traffic")]),
@@ -89,7 +89,7 @@ fn contents(cast: &Cast, regions: &str) -> Vec<Content> {
         contents.push(entry(kind::RECIPIENT, id, &[&recipient[..], &[(name, value)][..]].concat()));
     }
     for (id, expires_ms) in RECIPIENTS {
-        contents.push(Content { expires_ms: Some(expires_ms), ..entry(kind::RECIPIENT, id, &recipient) });
+        contents.push(EntryContent { expires_ms: Some(expires_ms), ..entry(kind::RECIPIENT, id, &recipient) });
     }
     for actor in people() {
         contents.push(entry(kind::DEVICE, actor.name, &[("user", cast.login(actor.name).as_str())]));
@@ -110,7 +110,7 @@ fn evidence(cast: &Cast, (kind, id): (&str, &str), topic: &str, is_passed: bool)
         text: "Made up for the probes.".into(),
         is_passed,
         // The latest evidence counts, also if the clock that dated it was ahead.
-        dated_ms: entry.latest(topic).map_or(0, |latest| latest.dated_ms).max(cast.now_ms),
+        dated_ms: entry.latest_evidence(topic).map_or(0, |latest| latest.dated_ms).max(cast.now_ms),
         expires_ms: cast.now_ms + EVIDENCE_MS,
         ..Evidence::default()
     };

@@ -19,7 +19,7 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::bucket::BucketSettings;
 use model::duration::DAY_MS;
-use model::{FieldKind, Merge, UserId};
+use model::{FieldKind, MergeRule, UserId};
 use replica::Node;
 use replica::problems::failed_in_control;
 use serde_json::json;
@@ -130,7 +130,7 @@ impl Fixture<'_> {
     fn table(&self) -> Option<Mend> {
         let tenant = &self.cast.tenant;
         let (name, fields) = TABLES.into_iter().find(|(name, _)| tenant.table(name).is_none())?;
-        let fields = fields.iter().map(|(name, kind)| ((*name).to_owned(), *kind, Merge::Lww)).collect();
+        let fields = fields.iter().map(|(name, kind)| ((*name).to_owned(), *kind, MergeRule::Lww)).collect();
         let command = |draft| ControlCommand::CreateTable { tenant: tenant.id, name: name.into(), fields, draft };
         Some(self.mend(Action::TableCreate, format!("tenants/{}/tables/{name}", tenant.name), command))
     }

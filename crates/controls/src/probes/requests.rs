@@ -83,7 +83,7 @@ impl Prober {
         // This comes first also in a region without the tenant: it extends the agreement, which a move needs.
         keep_up(&self.node).await?;
         let control = self.node.control();
-        if !control.tenant(PROBE_TENANT).is_some_and(|tenant| tenant.allows(self.node.region.id)) {
+        if !control.tenant(PROBE_TENANT).is_some_and(|tenant| tenant.allows_region(self.node.region.id)) {
             return Err(Problem::conflict(unprobed(&control).unwrap_or_else(|| "this region does not serve".into())));
         }
         Attempt::new(&self.recordings, router.clone()).write_records().await;
@@ -114,7 +114,7 @@ pub(crate) fn unprobed(control: &Control) -> Option<String> {
     let tenant = control.tenants.get(&control.probe_tenant?)?;
     let topology = &control.topology;
     let serving = || topology.cluster.regions.iter().filter(|region| topology.is_serving(region.id));
-    let lacking = serving().find(|region| !tenant.allows(region.id))?;
+    let lacking = serving().find(|region| !tenant.allows_region(region.id))?;
     let all: Vec<&str> = serving().map(|region| region.name.as_str()).collect();
     Some(format!(
         "region {} lacks the tenant of the probes: run `holdfast tenants move {PROBE_TENANT} --regions {}`",

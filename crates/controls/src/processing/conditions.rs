@@ -6,7 +6,7 @@ use identity::{Account, Role};
 use machine::control::Control;
 use machine::control::transfer::{Recipient, SECURITY_EVENTS, has_adequacy_decision};
 use model::duration::DAY_MS;
-use model::register::{Content, Entry, kind, safeguard};
+use model::register::{EntryContent, RegisterEntry, kind, safeguard};
 use model::{Tenant, TenantId};
 
 pub(crate) const ALL: &[Condition] = &[
@@ -217,7 +217,7 @@ fn switch(facts: &Facts<'_>, name: &str) -> Finding {
 /// Checks the open recipients of a tenant's register, and those of the platform that its agreement names.
 fn each(facts: &Facts<'_>, tenant: &Tenant, check: impl Fn(Recipient<'_>) -> Result<(), String>) -> Finding {
     let control = facts.control;
-    let own = control.register(tenant.id).open(kind::RECIPIENT).map(|entry| entry.content.id.as_str());
+    let own = control.register(tenant.id).open_entries(kind::RECIPIENT).map(|entry| entry.content.id.as_str());
     let agreed = control.agreement(tenant.id).into_iter().flat_map(|agreement| agreement.list("recipients"));
     let mut count = 0;
     for id in own.chain(agreed).collect::<std::collections::BTreeSet<_>>() {
@@ -252,9 +252,9 @@ fn documented(
 }
 
 /// Checks that the entry which must name a document of a recipient, if any, has its hash in a field.
-fn check_document(recipient: Recipient<'_>, paper: Option<&Entry>, field: &str) -> Result<(), String> {
+fn check_document(recipient: Recipient<'_>, paper: Option<&RegisterEntry>, field: &str) -> Result<(), String> {
     match paper.filter(|paper| paper.field(field).is_empty()).map(|paper| &paper.content) {
-        Some(Content { kind, id, .. }) => Err(format!(
+        Some(EntryContent { kind, id, .. }) => Err(format!(
             "a paper of the recipient '{}' has no hash: set `{field}` of the {kind} {id}",
             recipient.entry.content.id
         )),
@@ -284,20 +284,21 @@ fn observed(facts: &Facts<'_>) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::register::{Content, Entry, Register};
-    use model::{Field, FieldId, FieldKind, Merge, Table, TableId};
+    use model::register::{EntryContent, Register, RegisterEntry};
+    use model::{Field, FieldId, FieldKind, MergeRule, Table, TableId};
 
     #[test]
     fn categories_that_a_swap_has_left_with_the_name_are_reported() {
         let detail = |classified: &str| {
-            let pan = Field { id: FieldId::new(1), name: "pan".into(), kind: FieldKind::Text, merge: Merge::Lww };
+            let pan = Field { id: FieldId::new(1), name: "pan".into(), kind: FieldKind::Text, merge: MergeRule::Lww };
             let calls = Table { id: TableId::new(2), name: "calls".into(), fields: vec![pan], version: 2 };
             let id = TenantId::new(1);
             let mut control = Control::default();
             let mut register = Register::default();
             let fields = [(classified.to_owned(), "payment".to_owned())].into();
-            let content = Content { kind: kind::CATEGORIES.into(), id: "calls".into(), fields, ..Content::default() };
-            register.insert(Entry { content, ..Entry::default() });
+            let content =
+                EntryContent { kind: kind::CATEGORIES.into(), id: "calls".into(), fields, ..EntryContent::default() };
+            register.insert(RegisterEntry { content, ..RegisterEntry::default() });
             control.registers.insert(id, register.into());
             control.former_names.insert((id, calls.id), ["copy".to_owned()].into());
             let tables = vec![calls];

@@ -8,7 +8,7 @@ use crate::types::{ProcessingActivity, ProcessingRecord, TenantProcessing};
 use api::ApiResult;
 use machine::control::Control;
 use machine::inventory::Place;
-use model::register::Entry;
+use model::register::RegisterEntry;
 use model::{Table, Tenant, TenantId, duration};
 use replica::ledger::{Amount, BACKUP, Days, Delivery, EXPORT, Use};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +30,7 @@ struct Observed {
 struct Instructions<'a> {
     control: &'a Control,
     tenant: &'a Tenant,
-    agreement: Option<&'a Entry>,
+    agreement: Option<&'a RegisterEntry>,
     now_ms: u64,
 }
 
@@ -78,7 +78,7 @@ impl Instructions<'_> {
     }
 
     fn names(&self, list: &str, item: &str) -> bool {
-        model::register::items(self.field(list)).any(|named| named == item)
+        model::register::split_list(self.field(list)).any(|named| named == item)
     }
 
     /// Returns the activity of storing a table.
@@ -184,12 +184,12 @@ impl Instructions<'_> {
     fn with(&self, mut activities: Vec<ProcessingActivity>) -> TenantProcessing {
         let none = || ProcessingActivity { operation: "none".into(), ..ProcessingActivity::default() };
         let unused = || ProcessingActivity { differences: vec!["agreed, but not observed".into()], ..none() };
-        for purpose in model::register::items(self.field("purposes")) {
+        for purpose in model::register::split_list(self.field("purposes")) {
             if activities.iter().all(|activity| activity.purpose != purpose) {
                 activities.push(ProcessingActivity { purpose: purpose.to_owned(), ..unused() });
             }
         }
-        for recipient in model::register::items(self.field("recipients")) {
+        for recipient in model::register::split_list(self.field("recipients")) {
             if activities.iter().all(|activity| activity.recipient != recipient) {
                 activities.push(self.to(recipient, unused()));
             }
@@ -237,6 +237,6 @@ fn kept(place: Place, period: &Period) -> ProcessingActivity {
 }
 
 /// Returns a name from an entry, with a suffix if the entry is sample data.
-fn marked(entry: &Entry, name: &str) -> String {
+fn marked(entry: &RegisterEntry, name: &str) -> String {
     if entry.content.is_sample { format!("{name} (sample)") } else { name.to_owned() }
 }

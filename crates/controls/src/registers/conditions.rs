@@ -5,7 +5,7 @@ use super::evidence::is_undated;
 use super::kinds::{self, ENQUIRY, SCAN, SERVER, VULNERABILITY};
 use crate::condition::{Condition, Facts, Finding, Test, people};
 use model::duration::DAY_MS;
-use model::register::{Entry, Evidence, Register, kind};
+use model::register::{Evidence, Register, RegisterEntry, kind};
 use model::{Tenant, TenantId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ fn has_left(facts: &Facts<'_>, login: &str) -> bool {
 
 fn certificate_terms(facts: &Facts<'_>) -> Finding {
     let latest_ms = facts.now_ms.saturating_add(CERTIFICATE_MS_MAX);
-    let certificates = platform(facts).open("certificate").filter(|one| one.field("standard") == "iso-27001");
+    let certificates = platform(facts).open_entries("certificate").filter(|one| one.field("standard") == "iso-27001");
     match certificates.filter(|one| one.is_valid(latest_ms)).count() {
         0 => Finding::passed("none ends later than it can"),
         count => Finding::failed(format!("certificates that end in more than three years: {count}")),
@@ -83,13 +83,13 @@ fn certificate_terms(facts: &Facts<'_>) -> Finding {
 }
 
 fn servers_registered(facts: &Facts<'_>) -> Finding {
-    let is_registered = |name: &str| platform(facts).open(SERVER).any(|server| server.field("node") == name);
+    let is_registered = |name: &str| platform(facts).open_entries(SERVER).any(|server| server.field("node") == name);
     let nodes = facts.node.cluster().nodes().count();
     let cluster = facts.node.cluster();
     let lacking = Vec::from_iter(cluster.nodes().map(|(_, node)| &*node.name).filter(|name| !is_registered(name)));
     match lacking.len() {
         0 => Finding::passed(format!("all {nodes} nodes are registered")),
-        _ if platform(facts).of_kind(SERVER).any(|server| lacking.contains(&server.field("node"))) => {
+        _ if platform(facts).entries_of_kind(SERVER).any(|server| lacking.contains(&server.field("node"))) => {
             Finding::failed("a node runs on a server whose entry is closed")
         }
         lacking => Finding::missing(format!("{lacking} of {nodes} nodes have no entry")),
@@ -98,20 +98,20 @@ fn servers_registered(facts: &Facts<'_>) -> Finding {
 
 fn vulnerabilities_in_time(facts: &Facts<'_>) -> Finding {
     let register = platform(facts);
-    let open = register.open(VULNERABILITY).count();
+    let open = register.open_entries(VULNERABILITY).count();
     // An empty register proves nothing unless the servers were scanned.
-    let mut scans = register.open(SERVER).map(|server| server.latest(SCAN)).peekable();
+    let mut scans = register.open_entries(SERVER).map(|server| server.latest_evidence(SCAN)).peekable();
     let is_recent = |scan: &Evidence| facts.now_ms < scan.expires_ms && !is_undated(scan);
     let is_scanned = scans.peek().is_some() && scans.all(|scan| scan.is_some_and(is_recent));
     // Closing an overdue finding of a scanner does not count until the next scan confirms it.
-    let is_hidden = |entry: &&Arc<Entry>| {
+    let is_hidden = |entry: &&Arc<RegisterEntry>| {
         let server = entry.field("component").split(' ').next().and_then(|id| register.get(SERVER, id));
-        let scan = server.filter(|server| server.is_open()).and_then(|server| server.latest(SCAN));
+        let scan = server.filter(|server| server.is_open()).and_then(|server| server.latest_evidence(SCAN));
         let was_overdue = |closed_ms: &u64| entry.content.expires_ms.is_some_and(|due_ms| due_ms <= *closed_ms);
         entry.closed_ms.filter(was_overdue).zip(scan).is_some_and(|(closed_ms, scan)| scan.arrived_ms < closed_ms)
     };
-    let hidden = register.of_kind(VULNERABILITY).filter(is_hidden).count();
-    match register.open(VULNERABILITY).filter(|entry| !entry.is_valid(facts.now_ms)).count() {
+    let hidden = register.entries_of_kind(VULNERABILITY).filter(is_hidden).count();
+    match register.open_entries(VULNERABILITY).filter(|entry| !entry.is_valid(facts.now_ms)).count() {
         0 if hidden > 0 => {
             Finding::failed(format!("overdue vulnerabilities that were closed without a new scan: {hidden}"))
         }
@@ -124,12 +124,12 @@ fn vulnerabilities_in_time(facts: &Facts<'_>) -> Finding {
 fn devices_registered(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let control = facts.control;
     let register = facts.control.register(tenant.id);
-    let users: BTreeSet<&str> = register.open(kind::DEVICE).map(|device| device.field("user")).collect();
+    let users: BTreeSet<&str> = register.open_entries(kind::DEVICE).map(|device| device.field("user")).collect();
     let without = people(control, tenant.id).filter(|one| !users.contains(one.login.as_str()) && facts.is_working(one));
     let without: BTreeSet<&str> = without.map(|account| account.login.as_str()).collect();
     match without.len() {
         0 => Finding::passed("everybody who works has a registered device"),
-        _ if register.of_kind(kind::DEVICE).any(|closed| without.contains(closed.field("user"))) => {
+        _ if register.entries_of_kind(kind::DEVICE).any(|closed| without.contains(closed.field("user"))) => {
             Finding::failed("somebody works on although the entry of their device is closed")
         }
         count => Finding::missing(format!("people who work without a registered device: {count}")),
@@ -137,8 +137,8 @@ fn devices_registered(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 }
 
 fn equipment_returned(facts: &Facts<'_>) -> Finding {
-    let devices = platform(facts).open(kind::DEVICE).count();
-    let users = platform(facts).open(kind::DEVICE).map(|device| device.field("user"));
+    let devices = platform(facts).open_entries(kind::DEVICE).count();
+    let users = platform(facts).open_entries(kind::DEVICE).map(|device| device.field("user"));
     match users.filter(|user| !user.is_empty() && has_left(facts, user)).count() {
         _ if devices == 0 => Finding::missing("no device is registered"),
         0 => Finding::passed(format!("{devices} devices are registered, and none is with a leaver")),
@@ -147,8 +147,8 @@ fn equipment_returned(facts: &Facts<'_>) -> Finding {
 }
 
 fn processes_owned(facts: &Facts<'_>) -> Finding {
-    let processes = platform(facts).open("process").count();
-    match platform(facts).open("process").filter(|process| has_left(facts, &process.content.owner)).count() {
+    let processes = platform(facts).open_entries("process").count();
+    match platform(facts).open_entries("process").filter(|process| has_left(facts, &process.content.owner)).count() {
         _ if processes == 0 => Finding::missing("no process is registered"),
         0 => Finding::passed(format!("all {processes} processes have an owner")),
         orphaned => Finding::failed(format!("the owners of {orphaned} of {processes} processes have left")),
@@ -172,7 +172,7 @@ fn agreement_clauses(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 }
 
 fn enquiries_answered(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
-    let waiting = || facts.control.register(tenant.id).open(ENQUIRY).filter(|enquiry| !is_answered(enquiry));
+    let waiting = || facts.control.register(tenant.id).open_entries(ENQUIRY).filter(|enquiry| !is_answered(enquiry));
     match waiting().filter(|enquiry| !enquiry.is_valid(facts.now_ms)).count() {
         0 => Finding::passed(format!("{} enquiries wait for an answer, and none is overdue", waiting().count())),
         overdue => Finding::failed(format!("{overdue} enquiries are past their deadline without an answer")),

@@ -6,7 +6,7 @@ use super::values::{self, Context, quoted, wrong};
 use crate::types::{RegisterEntryInput, RegisterEvidenceInput};
 use api::problem::Violation;
 use model::duration::MINUTE_MS;
-use model::register::{Content, Evidence, kind};
+use model::register::{EntryContent, Evidence, kind};
 use std::collections::BTreeMap;
 
 const ID_BYTES_MAX: usize = 128;
@@ -30,7 +30,7 @@ pub fn stored_id(kind: &Kind, id: &str) -> String {
     }
 }
 
-pub fn entry(ctx: &Context<'_>, kind: &Kind, id: &str, input: &RegisterEntryInput) -> Result<Content, Violation> {
+pub fn entry(ctx: &Context<'_>, kind: &Kind, id: &str, input: &RegisterEntryInput) -> Result<EntryContent, Violation> {
     let id = stored_id(kind, id);
     check_id(kind, &id).map_err(|reason| wrong("id", reason))?;
     let stored = ctx.stored(&kind.name, &id).map(|entry| &entry.content);
@@ -45,7 +45,7 @@ pub fn entry(ctx: &Context<'_>, kind: &Kind, id: &str, input: &RegisterEntryInpu
         (_, Some(ms)) if ms > EXPIRY_MS_MAX => return Err(wrong("expires", "this is not a time in milliseconds")),
         _ => {}
     }
-    let mut content = Content {
+    let mut content = EntryContent {
         kind: kind.name.clone(),
         title,
         owner: owner(ctx, input.owner.as_deref(), stored).map_err(|reason| wrong("owner", reason))?,
@@ -96,7 +96,7 @@ fn check_id(kind: &Kind, id: &str) -> Result<(), String> {
 }
 
 /// Returns the named owner; else the current one, the author, or the owner of the service account that writes.
-fn owner(ctx: &Context<'_>, named: Option<&str>, stored: Option<&Content>) -> Result<String, String> {
+fn owner(ctx: &Context<'_>, named: Option<&str>, stored: Option<&EntryContent>) -> Result<String, String> {
     let is_present = |login: &&str| ctx.person(login).is_some_and(|person| !person.disabled);
     if let Some(named) = named.map(|login| login.trim().to_lowercase()) {
         let reason = format!("{} is not the login of an enabled person of the tenant", quoted(&named));

@@ -3,14 +3,14 @@
 use super::kinds::{self, ANSWER, ENQUIRY};
 use crate::types::RegisterDueView;
 use model::duration::DAY_MS;
-use model::register::{Entry, Register};
+use model::register::{Register, RegisterEntry};
 
 /// The time before any deadline from which people are reminded: a monthly look still leaves over a week.
 pub const WARNING_MS: u64 = 40 * DAY_MS;
 
 /// The expiry of an entry, or of its evidence on a topic.
 pub struct Due<'a> {
-    pub entry: &'a Entry,
+    pub entry: &'a RegisterEntry,
     pub topic: Option<&'a str>,
     pub due_ms: u64,
     /// The time before `due_ms` from which it is due.
@@ -33,13 +33,16 @@ pub const fn warning_ms(period_ms: u64) -> u64 {
 }
 
 /// Returns whether an entry is an enquiry that has its answer, so that its deadline no longer counts.
-pub fn is_answered(entry: &Entry) -> bool {
-    entry.content.kind == ENQUIRY && entry.latest(ANSWER).is_some_and(|answer| answer.is_passed)
+pub fn is_answered(entry: &RegisterEntry) -> bool {
+    entry.content.kind == ENQUIRY && entry.latest_evidence(ANSWER).is_some_and(|answer| answer.is_passed)
 }
 
 /// Returns the latest evidence of an entry on each topic.
-pub fn latest(entry: &Entry) -> impl Iterator<Item = &model::register::Evidence> {
-    entry.evidence.iter().filter(move |one| entry.latest(&one.topic).is_some_and(|last| std::ptr::eq(last, *one)))
+pub fn latest(entry: &RegisterEntry) -> impl Iterator<Item = &model::register::Evidence> {
+    entry
+        .evidence
+        .iter()
+        .filter(move |one| entry.latest_evidence(&one.topic).is_some_and(|last| std::ptr::eq(last, *one)))
 }
 
 /// Returns the expiries of all open entries and of their latest evidence.
@@ -64,9 +67,9 @@ pub fn all(register: &Register, now_ms: u64) -> Vec<RegisterDueView> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::register::{Content, Evidence};
+    use model::register::{EntryContent, Evidence};
 
-    fn entry(kind: &str, expires_days: u64, topic: &str, dated_days: &[u64]) -> Entry {
+    fn entry(kind: &str, expires_days: u64, topic: &str, dated_days: &[u64]) -> RegisterEntry {
         let evidence = |days: &u64| Evidence {
             topic: topic.into(),
             is_passed: true,
@@ -75,8 +78,8 @@ mod tests {
             ..Evidence::default()
         };
         let expires_ms = Some(expires_days * DAY_MS);
-        let content = Content { kind: kind.into(), id: "a".into(), expires_ms, ..Content::default() };
-        Entry { content, evidence: dated_days.iter().map(evidence).collect(), ..Entry::default() }
+        let content = EntryContent { kind: kind.into(), id: "a".into(), expires_ms, ..EntryContent::default() };
+        RegisterEntry { content, evidence: dated_days.iter().map(evidence).collect(), ..RegisterEntry::default() }
     }
 
     #[test]
@@ -84,7 +87,7 @@ mod tests {
         let mut register = Register::default();
         register.insert(entry("device", 100, "patches", &[0, 10]));
         register.insert(entry(ENQUIRY, 1, ANSWER, &[0]));
-        register.insert(Entry { closed_ms: Some(0), ..entry("policy", 1, "review", &[0]) });
+        register.insert(RegisterEntry { closed_ms: Some(0), ..entry("policy", 1, "review", &[0]) });
         let due = |now_ms| all(&register, now_ms).iter().map(|one| one.due_ms / DAY_MS).collect::<Vec<_>>();
         assert_eq!(due(16 * DAY_MS - 1), [0_u64; 0]);
         assert_eq!(due(16 * DAY_MS), [18]);

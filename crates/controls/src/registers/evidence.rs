@@ -1,7 +1,7 @@
 //! Decides whether evidence counts for the measures. The safeguards accept any that has passed, so that no import locks
 //! people out.
 
-use model::register::{Entry, Evidence};
+use model::register::{Evidence, RegisterEntry};
 
 /// The suffix of the text of evidence that was imported without a date. Its stored form has no room for a flag.
 pub(super) const UNDATED: &str = "[undated]";
@@ -12,7 +12,7 @@ pub(crate) fn is_undated(evidence: &Evidence) -> bool {
 }
 
 /// Returns the latest failed evidence on a topic, unless somebody other than the entry's user has cleared it since.
-pub(crate) fn open_fault<'a>(entry: &'a Entry, topic: &str) -> Option<&'a Evidence> {
+pub(crate) fn open_fault<'a>(entry: &'a RegisterEntry, topic: &str) -> Option<&'a Evidence> {
     let counts = |one: &&Evidence| one.topic == topic && (!one.is_passed || one.by != entry.field("user"));
     entry.evidence.iter().rfind(counts).filter(|one| !one.is_passed)
 }
@@ -23,7 +23,7 @@ mod tests {
 
     #[test]
     fn only_somebody_else_clears_a_fault_of_a_device() {
-        let mut device = Entry::default();
+        let mut device = RegisterEntry::default();
         device.content.fields.insert("user".into(), "ann".into());
         let mut attest = |by: &str, is_passed| {
             device.evidence.push(Evidence { topic: "patches".into(), is_passed, by: by.into(), ..Evidence::default() });

@@ -17,7 +17,7 @@ use identity::Action;
 use machine::control::Control;
 use machine::control::tag::Tagged;
 use model::TenantId;
-use model::register::{Entry, Key, RegisterChange};
+use model::register::{EntryKey, RegisterChange, RegisterEntry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl Registers {
         };
         let mut found = BTreeMap::new();
         for tenant in tenants {
-            for entry in control.register(tenant).of_kind(&kind.name) {
+            for entry in control.register(tenant).entries_of_kind(&kind.name) {
                 if (has_closed || entry.is_open()) && sight.has(who, kind, entry) {
                     found.insert(format!("{}/{}", tenant.get(), entry.content.id), (tenant, kind, &**entry));
                 }
@@ -180,11 +180,11 @@ impl Registers {
         Context { control, tenant, author, now_ms, order: None }
     }
 
-    fn find(&self, tenant: TenantId, kind: &Kind, id: &str) -> Option<Arc<Entry>> {
+    fn find(&self, tenant: TenantId, kind: &Kind, id: &str) -> Option<Arc<RegisterEntry>> {
         self.node.control().register(tenant).get(&kind.name, id).cloned()
     }
 
-    fn open_key(&self, tenant: TenantId, kind: &Kind, id: &str) -> ApiResult<Key> {
+    fn open_key(&self, tenant: TenantId, kind: &Kind, id: &str) -> ApiResult<EntryKey> {
         let entry = self.find(tenant, kind, id).filter(|entry| entry.is_open());
         entry.map(|entry| entry.content.key()).ok_or(Problem::not_found("open entry"))
     }

@@ -9,7 +9,7 @@ use api::problem::{Problem, Unauthenticated};
 use api::types::Who;
 use identity::{Action, ScopeError};
 use model::TenantId;
-use model::register::{Entry, RegisterChange};
+use model::register::{RegisterChange, RegisterEntry};
 use std::sync::Arc;
 
 /// The part of a register that a caller sees.
@@ -23,7 +23,7 @@ pub enum Sight {
 }
 
 impl Sight {
-    pub fn has(self, who: &Who, kind: &Kind, entry: &Entry) -> bool {
+    pub fn has(self, who: &Who, kind: &Kind, entry: &RegisterEntry) -> bool {
         match self {
             Self::Whole => true,
             Self::Limited => kind.is_read_by_all || owns(who, entry),
@@ -130,7 +130,7 @@ impl Registers {
             RegisterChange::Attest(_, evidence) if evidence.is_passed => Some(evidence.topic.as_str()),
             RegisterChange::Put(_) | RegisterChange::Attest(..) | RegisterChange::Acknowledge(..) => return Ok(()),
         };
-        let is_own = |entry: &&Arc<Entry>| entry.is_open() && entry.field("user") == account.login.as_str();
+        let is_own = |entry: &&Arc<RegisterEntry>| entry.is_open() && entry.field("user") == account.login.as_str();
         let Some(entry) = control.register(account.tenant).get(&kind.name, id).filter(is_own) else { return Ok(()) };
         let mut topics = kind.topics.iter().filter(|one| topic.is_none_or(|topic| topic == one.name));
         if topics.any(|topic| open_fault(entry, &topic.name).is_some()) && control.controls_changes(account.tenant) {
@@ -170,7 +170,7 @@ impl Registers {
         let register = control.register(who.session.tenant());
         match id {
             Some(id) => register.get(&kind.name, id).is_some_and(|entry| owns(who, entry)),
-            None => register.of_kind(&kind.name).any(|entry| owns(who, entry)),
+            None => register.entries_of_kind(&kind.name).any(|entry| owns(who, entry)),
         }
     }
 }
@@ -184,6 +184,6 @@ pub fn require_complete_login(who: &Who) -> ApiResult<()> {
     }
 }
 
-fn owns(who: &Who, entry: &Entry) -> bool {
+fn owns(who: &Who, entry: &RegisterEntry) -> bool {
     entry.content.owner == who.session.account().login.as_str()
 }

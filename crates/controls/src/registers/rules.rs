@@ -8,13 +8,13 @@ use machine::control::retention::agreed_period;
 use machine::control::transfer::is_in_eea;
 use model::TenantId;
 use model::duration::DAY_MS;
-use model::register::{Content, items, kind, safeguard};
+use model::register::{EntryContent, kind, safeguard, split_list};
 
 /// The longest time for which a measure can be excepted.
 const EXCEPTION_MS_MAX: u64 = 366 * DAY_MS;
 
 /// Checks an entry whose fields are in their normal form, and completes it.
-pub fn apply(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<(), Violation> {
+pub fn apply(ctx: &Context<'_>, kind: &Kind, content: &mut EntryContent) -> Result<(), Violation> {
     match kind.name.as_str() {
         kind::AGREEMENT => agreement(ctx, content),
         kind::APPLICATION if ctx.account(&content.id).is_none() => {
@@ -49,12 +49,12 @@ pub fn apply(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<()
     }
 }
 
-fn field<'a>(content: &'a Content, name: &str) -> &'a str {
+fn field<'a>(content: &'a EntryContent, name: &str) -> &'a str {
     content.fields.get(name).map_or("", String::as_str)
 }
 
 /// Returns the time of a field that is a date, which must not be in the future.
-fn past(ctx: &Context<'_>, content: &Content, name: &str) -> Result<Option<u64>, Violation> {
+fn past(ctx: &Context<'_>, content: &EntryContent, name: &str) -> Result<Option<u64>, Violation> {
     // Allows one more day, because east of UTC it has already started.
     match dates::parse(field(content, name), None).ok() {
         Some(ms) if ms > ctx.now_ms.saturating_add(DAY_MS) => Err(wrong(name, "the date is in the future")),
@@ -62,7 +62,7 @@ fn past(ctx: &Context<'_>, content: &Content, name: &str) -> Result<Option<u64>,
     }
 }
 
-fn agreement(ctx: &Context<'_>, content: &mut Content) -> Result<(), Violation> {
+fn agreement(ctx: &Context<'_>, content: &mut EntryContent) -> Result<(), Violation> {
     past(ctx, content, "signed")?;
     let is_words = |name: &&str| !field(content, name).is_empty() && agreed_period(field(content, name)).is_none();
     if ctx.control.binds(ctx.tenant, safeguard::RETENTION)
@@ -75,7 +75,7 @@ fn agreement(ctx: &Context<'_>, content: &mut Content) -> Result<(), Violation> 
     }
     // A misspelt name would have the table purged.
     let is_table = |name: &str| ctx.control.all_tables(ctx.tenant).any(|table| table.name == name);
-    if let Some(name) = items(field(content, "kept_tables")).find(|name| !is_table(name)) {
+    if let Some(name) = split_list(field(content, "kept_tables")).find(|name| !is_table(name)) {
         return Err(wrong("kept_tables", format!("{} is not a table of the tenant", quoted(name))));
     }
     let limits = limits(content).map_err(|reason| wrong("limits", reason))?;
@@ -88,7 +88,7 @@ fn agreement(ctx: &Context<'_>, content: &mut Content) -> Result<(), Violation> 
 }
 
 /// Returns the limits in their normal form. The state machine would ignore a misspelt one, and so release too much.
-fn limits(content: &Content) -> Result<String, String> {
+fn limits(content: &EntryContent) -> Result<String, String> {
     let mut purposes = Vec::new();
     let mut limits = Vec::new();
     for limit in field(content, "limits").split(';').filter(|limit| !limit.trim().is_empty()) {
@@ -96,32 +96,32 @@ fn limits(content: &Content) -> Result<String, String> {
             limit.split_once(':').ok_or("write them as `billing: contact, payment; support: contact`")?;
         let purpose = purpose.trim();
         let named = named.to_lowercase();
-        if items(field(content, "purposes")).all(|known| known != purpose) {
+        if split_list(field(content, "purposes")).all(|known| known != purpose) {
             return Err(format!("{} is not one of the agreement's purposes", quoted(purpose)));
         }
         if purposes.contains(&purpose) {
             return Err(format!("the purpose {} is limited twice", quoted(purpose)));
         }
-        let is_unknown = |category: &&str| items(field(content, "categories")).all(|known| known != *category);
-        if let Some(category) = items(&named).find(is_unknown) {
+        let is_unknown = |category: &&str| split_list(field(content, "categories")).all(|known| known != *category);
+        if let Some(category) = split_list(&named).find(is_unknown) {
             return Err(format!("{} is not one of the agreement's categories", quoted(category)));
         }
         purposes.push(purpose);
-        limits.push(format!("{purpose}: {}", items(&named).collect::<Vec<_>>().join(", ")));
+        limits.push(format!("{purpose}: {}", split_list(&named).collect::<Vec<_>>().join(", ")));
     }
     Ok(limits.join("; "))
 }
 
-fn identifiers(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
+fn identifiers(ctx: &Context<'_>, content: &EntryContent) -> Result<(), Violation> {
     let table = ctx.control.tenants.get(&ctx.tenant).and_then(|tenant| tenant.table(&content.id));
     let table = table.ok_or_else(|| wrong("id", format!("{} is not a table of the tenant", quoted(&content.id))))?;
-    match items(field(content, "fields")).find(|name| table.field(name).is_none()) {
+    match split_list(field(content, "fields")).find(|name| table.field(name).is_none()) {
         Some(name) => Err(wrong("fields", format!("{} is not a field of the table {}", quoted(name), table.name))),
         None => Ok(()),
     }
 }
 
-fn categories(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
+fn categories(ctx: &Context<'_>, content: &EntryContent) -> Result<(), Violation> {
     let table = ctx.control.tenants.get(&ctx.tenant).and_then(|tenant| tenant.table_or_bucket(&content.id));
     let table = table.ok_or_else(|| wrong("id", format!("{} is not a table of the tenant", quoted(&content.id))))?;
     match ctx.control.unknown_field(ctx.tenant, table, content) {
@@ -130,7 +130,7 @@ fn categories(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
     }
 }
 
-fn exception(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
+fn exception(ctx: &Context<'_>, content: &EntryContent) -> Result<(), Violation> {
     if crate::catalogue::measure(&content.id).is_none() {
         return Err(wrong("id", format!("{} is not a measure: see `holdfast controls status`", quoted(&content.id))));
     }
@@ -138,7 +138,7 @@ fn exception(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
     if is_soon { Ok(()) } else { Err(wrong("expires", "an exception ends in the future, at most a year ahead")) }
 }
 
-fn recipient(content: &Content) -> Result<(), Violation> {
+fn recipient(content: &EntryContent) -> Result<(), Violation> {
     match field(content, "transfer_tool") {
         _ if is_in_eea(field(content, "country")) => Ok(()),
         "" => Err(wrong("transfer_tool", "a recipient outside the EEA needs one of adequacy, scc, bcr")),
@@ -149,9 +149,9 @@ fn recipient(content: &Content) -> Result<(), Violation> {
     }
 }
 
-fn safeguard(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
+fn safeguard(ctx: &Context<'_>, content: &EntryContent) -> Result<(), Violation> {
     let is_of_platform = [safeguard::AGREEMENTS, safeguard::RECIPIENTS, safeguard::RELEASES].contains(&&*content.id);
-    let is_safe = safeguard::SAFE.contains(&&*content.id);
+    let is_safe = safeguard::SAFE_DEFAULTS.contains(&&*content.id);
     if (is_of_platform || is_safe) && ctx.tenant != TenantId::PLATFORM {
         return Err(wrong("id", format!("only the platform has the safeguard {}", content.id)));
     }
@@ -167,7 +167,7 @@ fn safeguard(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
     }
 }
 
-fn recovery_point(ctx: &Context<'_>, content: &Content) -> Result<(), Violation> {
+fn recovery_point(ctx: &Context<'_>, content: &EntryContent) -> Result<(), Violation> {
     if ctx.tenant == TenantId::PLATFORM {
         return Err(wrong("id", "the platform's own records never wait for another region"));
     }
@@ -181,7 +181,7 @@ fn recovery_point(ctx: &Context<'_>, content: &Content) -> Result<(), Violation>
     if field(content, "mode").is_empty() { Err(wrong("mode", "give one of wait, refuse")) } else { Ok(()) }
 }
 
-fn sensor(content: &Content) -> Result<(), Violation> {
+fn sensor(content: &EntryContent) -> Result<(), Violation> {
     match ["min", "max"].map(|name| field(content, name).parse::<f64>().ok()) {
         [Some(min), Some(max)] if min > max => Err(wrong("max", "it is below min")),
         [None, None] => Err(wrong("max", "give min or max, or no reading is out of range; for an alarm, max=0")),
@@ -189,7 +189,7 @@ fn sensor(content: &Content) -> Result<(), Violation> {
     }
 }
 
-fn enquiry(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<(), Violation> {
+fn enquiry(ctx: &Context<'_>, kind: &Kind, content: &mut EntryContent) -> Result<(), Violation> {
     // An answer stays with its entry, and would count for another question.
     if ctx.stored(ENQUIRY, &content.id).is_some_and(|stored| stored.content.fields != content.fields) {
         return Err(wrong("question", "it cannot be changed: ask under a new id"));
@@ -200,7 +200,7 @@ fn enquiry(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<(), 
 }
 
 /// Sets the deadline. Nothing extends one: neither a lower severity, nor closing and reopening the entry.
-fn deadline(ctx: &Context<'_>, kind: &Kind, content: &mut Content) -> Result<(), Violation> {
+fn deadline(ctx: &Context<'_>, kind: &Kind, content: &mut EntryContent) -> Result<(), Violation> {
     let stored = ctx.stored(&kind.name, &content.id);
     let sightings = [past(ctx, content, "seen")?, stored.map(|entry| entry.created_ms)];
     let first_ms = sightings.into_iter().flatten().fold(ctx.now_ms, u64::min);

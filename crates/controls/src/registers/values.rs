@@ -7,7 +7,7 @@ use api::problem::Violation;
 use identity::Account;
 use machine::control::Control;
 use model::TenantId;
-use model::register::Entry;
+use model::register::RegisterEntry;
 
 pub const TEXT_CHARACTERS_MAX: usize = 2_000;
 /// The number of characters of a value that a message repeats.
@@ -27,16 +27,16 @@ impl<'a> Context<'a> {
     /// Removed regions and nodes count, so that the entries which name them can still be changed.
     fn is_region(&self, name: &str) -> bool {
         let topology = &self.control.topology;
-        topology.cluster.region_named(name).is_some() || topology.former_regions.values().any(|one| one.name == name)
+        topology.cluster.region_by_name(name).is_some() || topology.former_regions.values().any(|one| one.name == name)
     }
 
     fn is_node(&self, name: &str) -> bool {
         let topology = &self.control.topology;
-        topology.cluster.node_named(name).is_some() || topology.former_nodes.values().any(|one| one.name == name)
+        topology.cluster.node_by_name(name).is_some() || topology.former_nodes.values().any(|one| one.name == name)
     }
 
     /// Returns an entry, even a closed one.
-    pub fn stored(&self, kind: &str, id: &str) -> Option<&'a Entry> {
+    pub fn stored(&self, kind: &str, id: &str) -> Option<&'a RegisterEntry> {
         self.control.register(self.tenant).get(kind, id).map(|entry| &**entry)
     }
 

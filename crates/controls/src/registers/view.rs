@@ -4,7 +4,7 @@ use super::due;
 use super::kinds::{Expiry, Field, Kind};
 use crate::types::{RegisterEntryView, RegisterEvidenceView, RegisterFieldView, RegisterKindView};
 use machine::control::Control;
-use model::register::{Entry, Evidence};
+use model::register::{Evidence, RegisterEntry};
 use model::{TenantId, UserId};
 use replica::platform::word;
 
@@ -41,7 +41,7 @@ pub fn kind(kind: &Kind) -> RegisterKindView {
 
 pub fn entry(
     control: &Control,
-    (tenant, kind, entry): (TenantId, &Kind, &Entry),
+    (tenant, kind, entry): (TenantId, &Kind, &RegisterEntry),
     depth: Depth,
     now_ms: u64,
 ) -> RegisterEntryView {
@@ -83,7 +83,7 @@ pub fn entry(
     }
 }
 
-fn state(kind: &Kind, entry: &Entry, now_ms: u64) -> &'static str {
+fn state(kind: &Kind, entry: &RegisterEntry, now_ms: u64) -> &'static str {
     match (kind.expiry == Expiry::Deadline, entry.is_valid(now_ms)) {
         _ if !entry.is_open() => "closed",
         _ if due::is_answered(entry) => "answered",

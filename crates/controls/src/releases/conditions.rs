@@ -51,14 +51,15 @@ fn signers(facts: &Facts<'_>) -> Finding {
 
 fn known_errors(facts: &Facts<'_>) -> Finding {
     let register = facts.control.register(TenantId::PLATFORM);
-    let latest = register.open(kind::RELEASE).max_by_key(|one| one.changed_ms).map_or("", |one| &one.content.id);
+    let latest =
+        register.open_entries(kind::RELEASE).max_by_key(|one| one.changed_ms).map_or("", |one| &one.content.id);
     // The finding of a node names the release that it runs.
     let is_running = |release: &str| {
         let findings = established_nodes(&facts.control.topology).into_iter();
         let mut findings = findings.filter_map(|node| facts.node.observation("release", &node.name));
         findings.any(|one| one.detail.starts_with(&format!("runs the release {release} ")))
     };
-    let mut blocking = register.open("known-error").filter(|one| one.field("blocks") == "yes");
+    let mut blocking = register.open_entries("known-error").filter(|one| one.field("blocks") == "yes");
     match blocking.any(|one| ["", latest].contains(&one.field("release")) || is_running(one.field("release"))) {
         true => Finding::failed("a blocking error of the latest or of a running release is open"),
         false => Finding::passed("no blocking error of the latest or of a running release is open"),

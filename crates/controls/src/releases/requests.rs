@@ -12,7 +12,7 @@ use identity::Action;
 use keyring::mac::sha256;
 use machine::control::{Control, ControlCommand};
 use model::cluster::Environment;
-use model::register::{Content, Entry, RegisterChange, kind};
+use model::register::{EntryContent, RegisterChange, RegisterEntry, kind};
 use model::{TenantId, UserId};
 use replica::audit_log::record::described;
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ impl Releases {
         self.node.viewed(who, RESOURCE).await?;
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
-        let all = control.register(TenantId::PLATFORM).of_kind(kind::RELEASE);
+        let all = control.register(TenantId::PLATFORM).entries_of_kind(kind::RELEASE);
         let mut releases: Vec<_> = all.map(|release| view(&control, release, now_ms)).collect();
         releases.sort_by_key(|release| std::cmp::Reverse(release.signed_ms));
         Ok(ReleaseList { releases })
@@ -85,7 +85,7 @@ impl Releases {
 }
 
 /// Checks the reports, and returns the entry with their results and hashes.
-fn content(release: NewRelease, owner: &str) -> ApiResult<Content> {
+fn content(release: NewRelease, owner: &str) -> ApiResult<EntryContent> {
     let NewRelease { version, sha256: program, search_sha256, qa, staging, drills, sample } = release;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-+_~".contains(&byte);
     if !(1..=VERSION_BYTES_MAX).contains(&version.len()) || !version.bytes().all(is_allowed) {
@@ -124,7 +124,7 @@ fn content(release: NewRelease, owner: &str) -> ApiResult<Content> {
         ("tests", [tests("qa", &qa)?, tests("staging", &staging)?].join(", ")),
         ("drills", drills.iter().enumerate().map(drill).collect::<ApiResult<Vec<_>>>()?.join(", ")),
     ];
-    Ok(Content {
+    Ok(EntryContent {
         kind: kind::RELEASE.into(),
         title: format!("Holdfast {version}"),
         id: version,
@@ -138,15 +138,15 @@ fn content(release: NewRelease, owner: &str) -> ApiResult<Content> {
 /// Describes the entries that block the sign-off of releases; `None` if there are none.
 fn obstacle(control: &Control, now_ms: u64) -> Option<String> {
     let register = control.register(TenantId::PLATFORM);
-    let errors = register.open("known-error").filter(|error| error.field("blocks") == "yes");
+    let errors = register.open_entries("known-error").filter(|error| error.field("blocks") == "yes");
     let errors = errors.map(|one| format!("the known error {} blocks it ({})", one.content.id, one.content.owner));
-    let overdue = register.open("vulnerability").filter(|one| !one.is_valid(now_ms));
+    let overdue = register.open_entries("vulnerability").filter(|one| !one.is_valid(now_ms));
     let overdue = overdue.map(|one| format!("the vulnerability {} is overdue ({})", one.content.id, one.content.owner));
     let all: Vec<String> = errors.chain(overdue).take(OBSTACLES_MAX).collect();
     (!all.is_empty()).then(|| all.join(", and "))
 }
 
-fn view(control: &Control, release: &Entry, now_ms: u64) -> ReleaseView {
+fn view(control: &Control, release: &RegisterEntry, now_ms: u64) -> ReleaseView {
     let login = |id: Option<UserId>| id.and_then(|id| control.users.get(&id)).map(|account| account.login.to_string());
     let sample = release.content.is_sample.then_some("SAMPLE: the reports are made up");
     ReleaseView {

@@ -6,7 +6,7 @@ use crate::status::Assessor;
 use crate::types::{Assessment, MeasureGap};
 use api::ApiResult;
 use machine::control::Control;
-use model::register::{Entry, kind};
+use model::register::{RegisterEntry, kind};
 use model::{Tenant, TenantId};
 use replica::Node;
 use serde::{Deserialize, Serialize};
@@ -69,7 +69,7 @@ impl Dossier {
         let of_kind = |kind: &str| {
             let owners = [TenantId::PLATFORM].into_iter().chain(tenant.map(|tenant| tenant.id));
             let mut found = Vec::new();
-            for entry in owners.flat_map(|owner| control.register(owner).of_kind(kind)) {
+            for entry in owners.flat_map(|owner| control.register(owner).entries_of_kind(kind)) {
                 if entry.created_ms < period_ms.end && entry.closed_ms.is_none_or(|at_ms| at_ms >= period_ms.start) {
                     found.push(Arc::clone(entry));
                 }
@@ -80,7 +80,7 @@ impl Dossier {
         let certificates = of_kind("certificate");
         sub_processors.retain(|recipient| recipient.field("role") == "sub-processor");
         assessment.sample |= sub_processors.iter().chain(&certificates).any(|entry| entry.content.is_sample);
-        let shown = |entries: Vec<Arc<Entry>>, names: &[&str]| {
+        let shown = |entries: Vec<Arc<RegisterEntry>>, names: &[&str]| {
             Vec::from_iter(entries.iter().map(|entry| ThirdParty {
                 title: entry.content.title.clone(),
                 fields: names.iter().map(|name| ((*name).to_owned(), entry.field(name).to_owned())).collect(),

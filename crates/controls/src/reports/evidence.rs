@@ -12,7 +12,7 @@ use audit::evidence::{Bundle, FORMAT, Proof, Subject, commitment};
 use iam::audit::reader::LogReader;
 use machine::control::Control;
 use machine::draft::AuditDraft;
-use model::register::Entry;
+use model::register::RegisterEntry;
 use model::{GroupId, Tenant, TenantId, UserId};
 use replica::Node;
 use replica::audit_log::holder::Freshness;
@@ -33,7 +33,7 @@ pub(super) fn content(node: &Node, reader: TenantId, tenant: Option<&Tenant>, do
     let control = node.control();
     let owner = tenant.map_or(TenantId::PLATFORM, |tenant| tenant.id);
     let register = control.register(owner);
-    let own: Vec<&Arc<Entry>> =
+    let own: Vec<&Arc<RegisterEntry>> =
         register.entries().filter(|entry| !OF_SUBJECTS.contains(&entry.content.kind.as_str())).collect();
     let subject = Subject {
         cluster: node.cluster().name.clone(),
@@ -55,7 +55,7 @@ pub(super) fn content(node: &Node, reader: TenantId, tenant: Option<&Tenant>, do
     Ok(format!("{content:#}"))
 }
 
-fn entry(control: &Control, entry: &Entry) -> Value {
+fn entry(control: &Control, entry: &RegisterEntry) -> Value {
     let login = |user: Option<UserId>| control.users.get(&user?).map(|account| account.login.as_str().to_owned());
     let acknowledged: Value =
         entry.acknowledged.iter().filter_map(|(user, at_ms)| Some((login(Some(*user))?, *at_ms))).collect();

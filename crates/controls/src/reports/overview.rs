@@ -10,7 +10,7 @@ use identity::strict::Scope;
 use machine::control::Control;
 use machine::control::transfer::is_in_eea;
 use machine::inventory::Place;
-use model::register::{Entry, kind};
+use model::register::{RegisterEntry, kind};
 use model::{Tenant, TenantId};
 use replica::Node;
 use serde::{Deserialize, Serialize};
@@ -47,13 +47,15 @@ pub(super) struct Location {
 impl Overview {
     pub(super) fn gather(node: &Node, control: &Control, tenant: Option<&Tenant>) -> Self {
         let cluster = node.cluster();
-        let regions = cluster.regions.iter().filter(|region| tenant.is_none_or(|tenant| tenant.allows(region.id)));
+        let regions =
+            cluster.regions.iter().filter(|region| tenant.is_none_or(|tenant| tenant.allows_region(region.id)));
         let register = control.register(TenantId::PLATFORM);
         let mut locations = Vec::new();
         let mut backups = Vec::new();
         for region in regions.map(|region| region.name.as_str()) {
-            let sites = register.open(kind::SITE).filter(|site| site.list("regions").any(|name| name == region));
-            let mut sites: Vec<Option<&Entry>> = sites.map(|site| Some(&**site)).collect();
+            let sites =
+                register.open_entries(kind::SITE).filter(|site| site.list("regions").any(|name| name == region));
+            let mut sites: Vec<Option<&RegisterEntry>> = sites.map(|site| Some(&**site)).collect();
             sites.resize(sites.len().max(1), None);
             locations.extend(sites.into_iter().map(|site| Location::new(format!("Region {region}"), site)));
             let keeper = backup::schedule::recipient::of_region(node, region);
@@ -80,7 +82,7 @@ impl Overview {
 
 impl Location {
     /// Describes a site or a recipient.
-    fn new(data: String, entry: Option<&Entry>) -> Self {
+    fn new(data: String, entry: Option<&RegisterEntry>) -> Self {
         let stated = |text: Option<&str>| text.filter(|text| !text.is_empty()).unwrap_or(UNKNOWN).to_owned();
         let country = stated(entry.map(|entry| entry.field("country")));
         let safeguard = match entry.map(|entry| entry.field("transfer_tool")) {

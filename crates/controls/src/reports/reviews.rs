@@ -10,7 +10,7 @@ use iam::audit::reader::{LogReader, at_once};
 use identity::access::REVIEW_MS;
 use machine::control::Control;
 use model::duration::{DAY_MS, MINUTE_MS};
-use model::register::{EVIDENCE_KEPT, Entry};
+use model::register::{EVIDENCE_PER_TOPIC_MAX, RegisterEntry};
 use model::{Tenant, TenantId};
 use replica::Node;
 use serde::Serialize;
@@ -69,7 +69,7 @@ pub(super) fn missed(node: &Node, tenant: Option<&Tenant>, period_ms: &Range<u64
         let subject = subject(node, &control, tenant, &review);
         all.extend(subject.map(|subject| MissedReview { subject, ..review }));
     }
-    let of_sites = control.register(TenantId::PLATFORM).of_kind(SITE).flat_map(|site| of_site(site, now_ms));
+    let of_sites = control.register(TenantId::PLATFORM).entries_of_kind(SITE).flat_map(|site| of_site(site, now_ms));
     all.extend(of_sites.map(|review| match tenant {
         Some(_) => MissedReview { subject: "entry to a site of the platform".into(), ..review },
         None => review,
@@ -112,12 +112,12 @@ fn subject(node: &Node, control: &Control, reader: Option<&Tenant>, review: &Mis
 }
 
 /// Returns the times in which the last review of a site's entry log was too old. A review counts from its arrival.
-fn of_site(site: &Entry, now_ms: u64) -> Vec<MissedReview> {
+fn of_site(site: &RegisterEntry, now_ms: u64) -> Vec<MissedReview> {
     let reviews = site.evidence.iter().filter(|evidence| evidence.topic == ENTRY_REVIEW);
     let mut reviews: Vec<(u64, u64)> = reviews.map(|review| (review.arrived_ms, review.expires_ms)).collect();
     reviews.sort_unstable();
     // Before the oldest review that is kept there may have been others.
-    let mut due_ms = if reviews.len() < EVIDENCE_KEPT { site.created_ms + REVIEW_MS } else { reviews[0].0 };
+    let mut due_ms = if reviews.len() < EVIDENCE_PER_TOPIC_MAX { site.created_ms + REVIEW_MS } else { reviews[0].0 };
     let end_ms = site.closed_ms.unwrap_or(now_ms);
     let mut missed = Vec::new();
     for (done_ms, next_ms) in reviews.into_iter().filter(|(done, next)| done < next).chain([(end_ms, u64::MAX)]) {
@@ -154,10 +154,10 @@ mod tests {
             expires_ms: dated * DAY_MS + REVIEW_MS,
             ..Evidence::default()
         };
-        let site = Entry { evidence: vec![review(80, 80), review(170, 200)], ..Entry::default() };
+        let site = RegisterEntry { evidence: vec![review(80, 80), review(170, 200)], ..RegisterEntry::default() };
         assert_eq!(days(&of_site(&site, 250 * DAY_MS)), [(171, 200, false)]);
         assert_eq!(days(&of_site(&site, 300 * DAY_MS)), [(171, 200, false), (261, 300, true)]);
-        assert_eq!(days(&of_site(&Entry::default(), 92 * DAY_MS)), [(91, 92, true)]);
+        assert_eq!(days(&of_site(&RegisterEntry::default(), 92 * DAY_MS)), [(91, 92, true)]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use api::ApiResult;
 use machine::control::transfer::{has_adequacy_decision, is_in_eea};
 use model::TenantId;
 use model::duration::{self, DAY_MS};
-use model::register::{Entry, Register};
+use model::register::{Register, RegisterEntry};
 use std::sync::Arc;
 
 /// The time within which the keys of an erasure have to be destroyed.
@@ -120,10 +120,10 @@ fn register<'a>(facts: &Facts<'a>) -> &'a Register {
 /// passes.
 fn each_site(
     facts: &Facts<'_>,
-    only: fn(&Entry) -> bool,
-    test: impl Fn(&Entry) -> ApiResult<Option<Finding>>,
+    only: fn(&RegisterEntry) -> bool,
+    test: impl Fn(&RegisterEntry) -> ApiResult<Option<Finding>>,
 ) -> Finding {
-    let sites: Vec<&Arc<Entry>> = register(facts).open(SITE).filter(|site| only(site)).collect();
+    let sites: Vec<&Arc<RegisterEntry>> = register(facts).open_entries(SITE).filter(|site| only(site)).collect();
     let mut objections = Vec::new();
     for site in &sites {
         let found = test(site).unwrap_or_else(|_| Some(Finding::missing("its records cannot be read")));
@@ -142,7 +142,7 @@ fn worst(objections: impl IntoIterator<Item = Finding>) -> Option<Finding> {
 }
 
 fn regions(facts: &Facts<'_>) -> Finding {
-    let sites = || register(facts).open(SITE).filter(|site| is_server(site) && site.is_valid(facts.now_ms));
+    let sites = || register(facts).open_entries(SITE).filter(|site| is_server(site) && site.is_valid(facts.now_ms));
     let names = facts.control.topology.cluster.regions.iter().map(|region| region.name.as_str());
     let lacking: Vec<&str> =
         names.filter(|name| !sites().any(|site| site.list("regions").any(|at| at == *name))).collect();
@@ -151,14 +151,14 @@ fn regions(facts: &Facts<'_>) -> Finding {
         false => {
             let detail = format!("no valid server site names the region {}", lacking.join(", "));
             let has_ended =
-                register(facts).of_kind(SITE).any(|site| site.list("regions").any(|at| lacking.contains(&at)));
+                register(facts).entries_of_kind(SITE).any(|site| site.list("regions").any(|at| lacking.contains(&at)));
             if has_ended { Finding::failed(detail) } else { Finding::missing(detail) }
         }
     }
 }
 
 /// Data goes to a server site, and is read at a terminal site, as it does to a recipient in that country.
-fn transfer(site: &Entry) -> Option<Finding> {
+fn transfer(site: &RegisterEntry) -> Option<Finding> {
     let country = site.field("country");
     let is_assessed = !site.field("assessment_sha256").is_empty();
     match site.field("transfer_tool") {
@@ -172,7 +172,7 @@ fn transfer(site: &Entry) -> Option<Finding> {
     }
 }
 
-fn group(facts: &Facts<'_>, site: &Entry) -> Option<Finding> {
+fn group(facts: &Facts<'_>, site: &RegisterEntry) -> Option<Finding> {
     let policy = facts.control.access.concept(TenantId::PLATFORM);
     let Some(group) = policy.groups.get(site.field("group")) else {
         return Some(Finding::missing("it names no group of the platform's access policy"));
@@ -182,7 +182,7 @@ fn group(facts: &Facts<'_>, site: &Entry) -> Option<Finding> {
     is_automatic.then(|| Finding::failed("its group is granted without approvals"))
 }
 
-fn purposes(facts: &Facts<'_>, site: &Entry) -> Option<Finding> {
+fn purposes(facts: &Facts<'_>, site: &RegisterEntry) -> Option<Finding> {
     let policy = facts.control.access.concept(TenantId::PLATFORM);
     let Some(known) = policy.groups.get(site.field("group")) else { return group(facts, site) };
     if known.purposes.is_empty() || known.purposes.iter().any(|one| !SERVER_PURPOSES.contains(&one.as_str())) {
@@ -193,7 +193,7 @@ fn purposes(facts: &Facts<'_>, site: &Entry) -> Option<Finding> {
     (others > 0).then(|| Finding::failed(format!("{others} of its grants are for other purposes")))
 }
 
-fn factors(site: &Entry) -> Option<Finding> {
+fn factors(site: &RegisterEntry) -> Option<Finding> {
     match site.field("factors").parse::<f64>() {
         Ok(count) => (count < 2.0).then(|| Finding::failed("entry needs fewer than two factors")),
         Err(_) => Some(Finding::missing("it does not state its factors")),
@@ -201,7 +201,7 @@ fn factors(site: &Entry) -> Option<Finding> {
 }
 
 fn readers(facts: &Facts<'_>) -> Finding {
-    let is_watched = |site: &Entry| is_server(site) || !site.field("reader_silence").is_empty();
+    let is_watched = |site: &RegisterEntry| is_server(site) || !site.field("reader_silence").is_empty();
     each_site(facts, is_watched, |site| {
         Ok(worst(watch::readers(facts.node, site, facts.now_ms)?.iter().filter_map(|one| fault("reader", one))))
     })
@@ -214,7 +214,7 @@ fn sensors(facts: &Facts<'_>, quantities: &[&str]) -> Finding {
         let mut sensors = watch::sensors(facts.node, register(facts), site, facts.now_ms)?;
         sensors.retain(|sensor| quantities.is_empty() || quantities.iter().any(|one| measures(sensor, one)));
         let mut objections: Vec<Finding> = sensors.iter().filter_map(|sensor| fault("sensor", sensor)).collect();
-        for closed in register(facts).of_kind(SENSOR).filter(|one| one.field("site") == site.content.id) {
+        for closed in register(facts).entries_of_kind(SENSOR).filter(|one| one.field("site") == site.content.id) {
             let is_sought = quantities.is_empty() || quantities.contains(&closed.field("quantity"));
             if is_sought && watch::is_closed_but_alarming(facts.node, closed, facts.now_ms)? {
                 objections.push(Finding::failed(format!(
@@ -246,7 +246,7 @@ fn fault(kind: &str, device: &SiteDevice) -> Option<Finding> {
     }
 }
 
-fn entries(facts: &Facts<'_>, site: &Entry) -> ApiResult<Option<Finding>> {
+fn entries(facts: &Facts<'_>, site: &RegisterEntry) -> ApiResult<Option<Finding>> {
     let mismatch = ledger::latest(facts.node, &ledger::mismatch(&site.content.id))?;
     let is_unreviewed = mismatch.is_some_and(|mismatch| mismatch.at_ms >= reviewed_until(site));
     Ok(is_unreviewed.then(|| Finding::failed("a door has opened without a grant, and nobody has reviewed that")))
@@ -254,14 +254,15 @@ fn entries(facts: &Facts<'_>, site: &Entry) -> ApiResult<Option<Finding>> {
 
 fn badges(facts: &Facts<'_>) -> Finding {
     let register = register(facts);
-    if register.open(SITE).next().is_none() || register.of_kind(BADGE).next().is_none() {
+    if register.open_entries(SITE).next().is_none() || register.entries_of_kind(BADGE).next().is_none() {
         return Finding::missing("no site with badges is registered");
     }
     let Ok((absences, _)) = Absences::read(facts.node, facts.control) else {
         return Finding::missing("the audit log cannot be read");
     };
     let roster = Roster { control: facts.control, absences: &absences };
-    let all: Vec<_> = register.of_kind(BADGE).filter_map(|badge| roster.revocation(badge, facts.now_ms)).collect();
+    let all: Vec<_> =
+        register.entries_of_kind(BADGE).filter_map(|badge| roster.revocation(badge, facts.now_ms)).collect();
     let overdue =
         all.iter().filter(|one| one.closed_ms.is_none() && (one.leaver || one.due_ms <= facts.now_ms)).count();
     let delays = all.iter().filter(|one| one.closed_ms.is_some()).map(|one| one.delay_ms);
@@ -275,15 +276,17 @@ fn badges(facts: &Facts<'_>) -> Finding {
 }
 
 fn disposal(facts: &Facts<'_>) -> Finding {
-    let closed: Vec<_> = register(facts).of_kind("server").filter(|server| !server.is_open()).collect();
-    if let Some(server) = closed.iter().find(|server| server.latest("disposal").is_none_or(|one| !one.is_passed)) {
+    let closed: Vec<_> = register(facts).entries_of_kind("server").filter(|server| !server.is_open()).collect();
+    if let Some(server) =
+        closed.iter().find(|server| server.latest_evidence("disposal").is_none_or(|one| !one.is_passed))
+    {
         return Finding::failed(format!(
             "the server {} was closed without evidence of its disposal",
             server.content.id
         ));
     }
     let mut nodes = facts.control.topology.cluster.regions.iter().flat_map(|region| &region.nodes);
-    match nodes.find(|node| register(facts).open("server").all(|server| server.field("node") != node.name)) {
+    match nodes.find(|node| register(facts).open_entries("server").all(|server| server.field("node") != node.name)) {
         Some(node) => Finding::missing(format!("the node {} is no registered server", node.name)),
         None => Finding::passed(format!("{} servers were disposed of, each with evidence", closed.len())),
     }

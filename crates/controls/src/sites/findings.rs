@@ -10,7 +10,7 @@ use machine::control::retention::Kept;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::{self, DAY_MS, HOUR_MS, MINUTE_MS};
-use model::register::Entry;
+use model::register::RegisterEntry;
 use replica::Node;
 use replica::platform::word;
 
@@ -123,14 +123,14 @@ impl<'a> Findings<'a> {
         let serving = node.serving_regions();
         let rank = serving.iter().position(|region| *region == node.region.id).unwrap_or(serving.len());
         let turn_ms = self.now_ms.saturating_sub(rank as u64 * STAGGER_MS);
-        for site in register.open(SITE) {
+        for site in register.open_entries(SITE) {
             self.check_silence(site, is_cut_off)?;
         }
-        for badge in register.of_kind(BADGE) {
+        for badge in register.entries_of_kind(BADGE) {
             self.check_badge(badge, turn_ms)?;
         }
         if rank == 0 && !self.roster.control.retention.holds.contains_key(&TenantId::PLATFORM) {
-            let sites = register.of_kind(SITE).map(|site| site.content.id.as_str()).chain([NO_SITE]);
+            let sites = register.entries_of_kind(SITE).map(|site| site.content.id.as_str()).chain([NO_SITE]);
             let before_ms = self.kept_from_ms();
             for prefix in sites.map(ledger::visits).chain([ALARMS.to_owned()]) {
                 self.batch.expire(&prefix, before_ms)?;
@@ -139,7 +139,7 @@ impl<'a> Findings<'a> {
         Ok(())
     }
 
-    fn check_silence(&mut self, site: &Entry, is_cut_off: bool) -> ApiResult<()> {
+    fn check_silence(&mut self, site: &RegisterEntry, is_cut_off: bool) -> ApiResult<()> {
         let node = self.batch.node;
         let readers = watch::readers(node, site, self.now_ms)?.into_iter().map(|one| ("readers", one));
         let sensors = watch::sensors(node, self.roster.register(), site, self.now_ms)?;
@@ -157,7 +157,7 @@ impl<'a> Findings<'a> {
         Ok(())
     }
 
-    fn check_badge(&mut self, badge: &Entry, turn_ms: u64) -> ApiResult<()> {
+    fn check_badge(&mut self, badge: &RegisterEntry, turn_ms: u64) -> ApiResult<()> {
         let Some(revocation) = self.roster.revocation(badge, self.now_ms) else { return Ok(()) };
         let delay = duration::format(revocation.delay_ms);
         let cause = if revocation.leaver { "left" } else { "no grant" };

@@ -16,7 +16,7 @@ use machine::control::ControlCommand;
 use machine::control::platform::VISITS;
 use machine::draft::AuditDraft;
 use model::TenantId;
-use model::register::{Entry, Evidence, RegisterChange};
+use model::register::{Evidence, RegisterChange, RegisterEntry};
 use replica::Node;
 use replica::audit_log::record::described;
 use replica::platform::decode_record;
@@ -31,8 +31,8 @@ const LISTED_MAX: usize = 1_000;
 const SETTLED_MS: u64 = 2_000;
 
 /// Returns the end of the last review, or else the time at which the site was registered.
-pub(super) fn reviewed_until(site: &Entry) -> u64 {
-    site.latest(ENTRY_REVIEW).map_or(site.created_ms, |review| review.dated_ms)
+pub(super) fn reviewed_until(site: &RegisterEntry) -> u64 {
+    site.latest_evidence(ENTRY_REVIEW).map_or(site.created_ms, |review| review.dated_ms)
 }
 
 impl Sites {
@@ -45,7 +45,7 @@ impl Sites {
         Err(self.node.deny(who, resource.to_owned(), why, Problem::forbidden(why)).await)
     }
 
-    pub(super) fn find(&self, id: &str) -> ApiResult<Arc<Entry>> {
+    pub(super) fn find(&self, id: &str) -> ApiResult<Arc<RegisterEntry>> {
         let control = self.node.control();
         roster::find(control.register(TenantId::PLATFORM), SITE, id).cloned().ok_or(Problem::not_found("site"))
     }
@@ -113,7 +113,7 @@ impl Sites {
         Ok(seen)
     }
 
-    async fn summarise(&self, site: &Entry, period: Range<u64>) -> ApiResult<SiteReconciliation> {
+    async fn summarise(&self, site: &RegisterEntry, period: Range<u64>) -> ApiResult<SiteReconciliation> {
         let node = Arc::clone(&self.node);
         let id = site.content.id.clone();
         let joined = self.node.world.background.spawn_blocking(move || summarise(&node, id, &period)).await;

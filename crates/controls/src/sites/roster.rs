@@ -8,7 +8,7 @@ use identity::access::Access;
 use machine::control::Control;
 use model::TenantId;
 use model::duration::HOUR_MS;
-use model::register::{Entry, Register};
+use model::register::{Register, RegisterEntry};
 use std::sync::Arc;
 
 pub(super) use model::register::kind::{BADGE, SENSOR, SITE};
@@ -36,24 +36,26 @@ pub(super) struct Roster<'a> {
 /// The verdict on a visit, with the login of the person and the number of the grant.
 pub(super) type Judgement = (VisitVerdict, Option<String>, Option<u64>);
 
-pub(super) fn is_server(site: &Entry) -> bool {
+pub(super) fn is_server(site: &RegisterEntry) -> bool {
     site.field("type") == "server"
 }
 
 /// Returns whether the purpose of a grant opens a site.
-pub(super) fn is_for(site: &Entry, access: &Access) -> bool {
+pub(super) fn is_for(site: &RegisterEntry, access: &Access) -> bool {
     !is_server(site) || SERVER_PURPOSES.contains(&access.request.purpose.as_str())
 }
 
 /// Returns the grants of a site's group that are active now, whatever their purpose.
-pub(super) fn active<'a>(control: &'a Control, site: &Entry, now_ms: u64) -> Vec<&'a Arc<Access>> {
+pub(super) fn active<'a>(control: &'a Control, site: &RegisterEntry, now_ms: u64) -> Vec<&'a Arc<Access>> {
     let own = control.access.accesses.values().filter(|access| access.tenant == TenantId::PLATFORM);
     own.filter(|access| access.request.group == site.field("group") && access.is_active(now_ms)).collect()
 }
 
 /// Returns the entry with an id as a device spells it, in any case.
-pub(super) fn find<'a>(register: &'a Register, kind: &str, id: &str) -> Option<&'a Arc<Entry>> {
-    register.get(kind, id).or_else(|| register.of_kind(kind).find(|entry| entry.content.id.eq_ignore_ascii_case(id)))
+pub(super) fn find<'a>(register: &'a Register, kind: &str, id: &str) -> Option<&'a Arc<RegisterEntry>> {
+    register
+        .get(kind, id)
+        .or_else(|| register.entries_of_kind(kind).find(|entry| entry.content.id.eq_ignore_ascii_case(id)))
 }
 
 /// Replays the steps of a request, since its stage says nothing of earlier times.
@@ -74,13 +76,14 @@ impl<'a> Roster<'a> {
     }
 
     /// Returns the site with an id or a title as it was at a time, unless it was closed by then.
-    pub fn site(self, name: &str, at_ms: u64) -> Option<&'a Entry> {
-        let then = |site: &'a Arc<Entry>| {
+    pub fn site(self, name: &str, at_ms: u64) -> Option<&'a RegisterEntry> {
+        let then = |site: &'a Arc<RegisterEntry>| {
             Some(self.control.entry_at(site, at_ms))
                 .filter(|site| site.closed_ms.is_none_or(|closed_ms| at_ms < closed_ms))
         };
-        let is_titled = |site: &Entry| !name.is_empty() && site.content.title.to_lowercase() == name.to_lowercase();
-        let sites = || self.register().of_kind(SITE);
+        let is_titled =
+            |site: &RegisterEntry| !name.is_empty() && site.content.title.to_lowercase() == name.to_lowercase();
+        let sites = || self.register().entries_of_kind(SITE);
         find(self.register(), SITE, name)
             .and_then(then)
             .or_else(|| sites().filter_map(then).find(|site| is_titled(site)))
@@ -103,7 +106,7 @@ impl<'a> Roster<'a> {
     }
 
     /// Compares a use of a badge with the grants as they were at `at_ms`.
-    pub fn judge(self, swipe: &Swipe, site: Option<&Entry>, at_ms: u64) -> Judgement {
+    pub fn judge(self, swipe: &Swipe, site: Option<&RegisterEntry>, at_ms: u64) -> Judgement {
         let badge = swipe.badge.as_deref().and_then(|id| find(self.register(), BADGE, id));
         let badge = badge.map(|badge| self.control.entry_at(badge, at_ms));
         let named = swipe.person.as_deref().and_then(|login| self.person(login));
@@ -133,7 +136,7 @@ impl<'a> Roster<'a> {
         (verdict, holder.or(named).map(login), grant)
     }
 
-    fn permission(self, site: &Entry, person: &Account, at_ms: u64) -> (VisitVerdict, Option<u64>) {
+    fn permission(self, site: &RegisterEntry, person: &Account, at_ms: u64) -> (VisitVerdict, Option<u64>) {
         let own = self.control.access.of(person.id).filter(|access| access.request.group == site.field("group"));
         let held: Vec<_> = own.filter(|access| self.state(access, at_ms) == GrantState::Held).collect();
         match held.iter().find(|access| is_for(site, access)) {
@@ -144,15 +147,15 @@ impl<'a> Roster<'a> {
     }
 
     /// Returns whether a badge is for a site. One that names none is for all.
-    pub fn opens(badge: &Entry, site: &Entry) -> bool {
+    pub fn opens(badge: &RegisterEntry, site: &RegisterEntry) -> bool {
         badge.field("site").is_empty() || badge.list("site").any(|id| id == site.content.id)
     }
 
     /// Returns the revocation of a badge, if its holder's authorisation has ended while the badge was open.
-    pub fn revocation(self, badge: &Entry, now_ms: u64) -> Option<BadgeRevocation> {
+    pub fn revocation(self, badge: &RegisterEntry, now_ms: u64) -> Option<BadgeRevocation> {
         let holder = self.person(badge.field("user"))?;
         let at_ms = badge.closed_ms.unwrap_or(now_ms);
-        let sites: Vec<_> = self.register().of_kind(SITE).filter(|site| Self::opens(badge, site)).collect();
+        let sites: Vec<_> = self.register().entries_of_kind(SITE).filter(|site| Self::opens(badge, site)).collect();
         let mut is_held = false;
         let mut ended_ms = None;
         for access in self.control.access.of(holder.id) {

@@ -61,7 +61,8 @@ impl LeasedTask for Reconciler {
         let mut unconfirmed = 0_u32;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let first_ms = node.control().register(TenantId::PLATFORM).of_kind(SITE).map(|site| site.created_ms).min();
+            let first_ms =
+                node.control().register(TenantId::PLATFORM).entries_of_kind(SITE).map(|site| site.created_ms).min();
             let Some(first_ms) = first_ms else { continue };
             // The end is fixed first, so that the confirmed grants are at least as new as every event.
             let end = (node.world.clock.wall_ms(), streams::head(node, &stream(node)));

@@ -11,7 +11,7 @@ use api::types::Who;
 use identity::access::REVIEW_MS;
 use machine::control::platform::VISITS;
 use model::TenantId;
-use model::register::{Entry, Evidence};
+use model::register::{Evidence, RegisterEntry};
 use replica::Node;
 use replica::problems::internal;
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ impl Sites {
         self.require_platform(who, "sites").await?;
         permit_reading(&self.node, who, "sites").await?;
         self.node.viewed(who, "sites").await?;
-        let sites: Vec<_> = self.node.control().register(TenantId::PLATFORM).open(SITE).cloned().collect();
+        let sites: Vec<_> = self.node.control().register(TenantId::PLATFORM).open_entries(SITE).cloned().collect();
         Ok(SiteList { sites: if sites.is_empty() { Vec::new() } else { self.views(&sites)? } })
     }
 
@@ -35,7 +35,7 @@ impl Sites {
         Ok(self.views(&[site])?.remove(0))
     }
 
-    fn views(&self, sites: &[Arc<Entry>]) -> ApiResult<Vec<SiteView>> {
+    fn views(&self, sites: &[Arc<RegisterEntry>]) -> ApiResult<Vec<SiteView>> {
         let node = &*self.node;
         let control = self.node.control();
         let read = Absences::read(node, &control);
@@ -45,7 +45,7 @@ impl Sites {
     }
 }
 
-fn view(node: &Node, roster: Roster<'_>, site: &Entry, now_ms: u64) -> ApiResult<SiteView> {
+fn view(node: &Node, roster: Roster<'_>, site: &RegisterEntry, now_ms: u64) -> ApiResult<SiteView> {
     let grants = roster::active(roster.control, site, now_ms).into_iter().filter(|access| roster::is_for(site, access));
     let grants = grants.filter(|access| roster.control.unattested_since(access.user, now_ms).is_none());
     let people = grants.filter_map(|access| {
@@ -55,7 +55,7 @@ fn view(node: &Node, roster: Roster<'_>, site: &Entry, now_ms: u64) -> ApiResult
         Some(SiteGrant { id: access.id, user, purpose, why, until_ms: access.request.until_ms })
     });
     let latest: BTreeMap<&str, &Evidence> = site.evidence.iter().map(|one| (one.topic.as_str(), one)).collect();
-    let badges = roster.register().of_kind(BADGE).filter(|badge| Roster::opens(badge, site));
+    let badges = roster.register().entries_of_kind(BADGE).filter(|badge| Roster::opens(badge, site));
     let heard = node.json_records::<ledger::Latest>(VISITS, &ledger::readers(&site.content.id))?;
     Ok(SiteView {
         id: site.content.id.clone(),

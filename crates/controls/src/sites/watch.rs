@@ -6,7 +6,7 @@ use crate::types::{SiteDevice, SiteDeviceState};
 use api::ApiResult;
 use machine::control::platform::VISITS;
 use model::duration::{self, DAY_MS, HOUR_MS};
-use model::register::{Entry, Register};
+use model::register::{Register, RegisterEntry};
 use replica::Node;
 
 /// The name of a reader whose events name no door.
@@ -15,7 +15,7 @@ const READER_SILENCE_MS: u64 = DAY_MS;
 const SENSOR_SILENCE_MS: u64 = HOUR_MS;
 
 /// Returns the readers of a site. A terminal site has none unless it states how long they may be silent.
-pub(super) fn readers(node: &Node, site: &Entry, now_ms: u64) -> ApiResult<Vec<SiteDevice>> {
+pub(super) fn readers(node: &Node, site: &RegisterEntry, now_ms: u64) -> ApiResult<Vec<SiteDevice>> {
     let stated_ms = duration::parse(site.field("reader_silence")).ok();
     let Some(silence_ms) = stated_ms.or(is_server(site).then_some(READER_SILENCE_MS)) else { return Ok(Vec::new()) };
     let prefix = ledger::readers(&site.content.id);
@@ -35,9 +35,14 @@ pub(super) fn readers(node: &Node, site: &Entry, now_ms: u64) -> ApiResult<Vec<S
     Ok(readers)
 }
 
-pub(super) fn sensors(node: &Node, register: &Register, site: &Entry, now_ms: u64) -> ApiResult<Vec<SiteDevice>> {
+pub(super) fn sensors(
+    node: &Node,
+    register: &Register,
+    site: &RegisterEntry,
+    now_ms: u64,
+) -> ApiResult<Vec<SiteDevice>> {
     let mut sensors = Vec::new();
-    for entry in register.open(SENSOR).filter(|entry| entry.field("site") == site.content.id) {
+    for entry in register.open_entries(SENSOR).filter(|entry| entry.field("site") == site.content.id) {
         let stated = [entry.field("silence"), site.field("sensor_silence")];
         let silence_ms = stated.into_iter().find_map(|text| duration::parse(text).ok()).unwrap_or(SENSOR_SILENCE_MS);
         let latest = ledger::latest(node, &ledger::sensor(&entry.content.id))?;
@@ -53,7 +58,7 @@ pub(super) fn sensors(node: &Node, register: &Register, site: &Entry, now_ms: u6
 }
 
 /// Returns whether a sensor has reported a value out of its range since its entry was closed, and within the last hour.
-pub(super) fn is_closed_but_alarming(node: &Node, sensor: &Entry, now_ms: u64) -> ApiResult<bool> {
+pub(super) fn is_closed_but_alarming(node: &Node, sensor: &RegisterEntry, now_ms: u64) -> ApiResult<bool> {
     let Some(closed_ms) = sensor.closed_ms else { return Ok(false) };
     let since_ms = closed_ms.max(now_ms.saturating_sub(SENSOR_SILENCE_MS));
     let latest = ledger::latest(node, &ledger::sensor(&sensor.content.id))?.filter(|latest| latest.at_ms > since_ms);
@@ -61,7 +66,7 @@ pub(super) fn is_closed_but_alarming(node: &Node, sensor: &Entry, now_ms: u64) -
 }
 
 /// Describes a reading that is outside a sensor's range.
-pub(super) fn excess(sensor: &Entry, value: f64) -> Option<String> {
+pub(super) fn excess(sensor: &RegisterEntry, value: f64) -> Option<String> {
     let limit = |name: &str| sensor.field(name).parse::<f64>().ok();
     let below = limit("min").filter(|min| value < *min).map(|min| format!("below {min}"));
     let beyond = below.or(limit("max").filter(|max| value > *max).map(|max| format!("above {max}")))?;
@@ -69,13 +74,13 @@ pub(super) fn excess(sensor: &Entry, value: f64) -> Option<String> {
 }
 
 /// Returns the name of a device in the audit log. `kind` is `readers` or `sensors`.
-pub(super) fn resource(site: &Entry, kind: &str, name: &str) -> String {
+pub(super) fn resource(site: &RegisterEntry, kind: &str, name: &str) -> String {
     format!("sites/{}/{kind}/{name}", site.content.id)
 }
 
 /// Returns whether this region monitors a device. Among the regions that serve, that is the one which received its last
 /// event, or else the first of its site, or else the first of all.
-fn is_watched_here(node: &Node, site: &Entry, latest: Option<Latest>) -> bool {
+fn is_watched_here(node: &Node, site: &RegisterEntry, latest: Option<Latest>) -> bool {
     let serving = node.serving_regions();
     let cluster = node.cluster();
     let of_site = cluster.regions.iter().filter(|region| site.list("regions").any(|name| name == region.name));
@@ -85,7 +90,7 @@ fn is_watched_here(node: &Node, site: &Entry, latest: Option<Latest>) -> bool {
 
 fn device(
     node: &Node,
-    (site, kind, name): (&Entry, &str, &str),
+    (site, kind, name): (&RegisterEntry, &str, &str),
     latest: Option<Latest>,
     due_ms: u64,
     now_ms: u64,
@@ -111,7 +116,7 @@ mod tests {
 
     #[test]
     fn the_limits_of_a_sensor_belong_to_its_range() {
-        let mut sensor = Entry::default();
+        let mut sensor = RegisterEntry::default();
         let fields = [("quantity", "temperature"), ("min", "18"), ("max", "27.5")];
         sensor.content.fields = fields.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         assert_eq!([18.0, 27.5].map(|value| excess(&sensor, value)), [None, None]);

@@ -5,7 +5,7 @@ use crate::condition::Finding;
 use crate::registers::evidence::{is_undated, open_fault};
 use crate::registers::kinds;
 use identity::Account;
-use model::register::{Entry, Register};
+use model::register::{Register, RegisterEntry};
 use std::collections::BTreeMap;
 
 /// The requirements on the open entries of a kind.
@@ -22,8 +22,8 @@ pub(super) struct Demand<'a> {
 impl Demand<'_> {
     pub fn check(&self, register: &Register, now_ms: u64) -> Outcome {
         let mut aggregate = Aggregate::default();
-        for entry in register.open(self.kind).filter(|entry| self.selects(entry)) {
-            let evidence = self.topic.and_then(|topic| entry.latest(topic));
+        for entry in register.open_entries(self.kind).filter(|entry| self.selects(entry)) {
+            let evidence = self.topic.and_then(|topic| entry.latest_evidence(topic));
             let at_ms = Some(evidence.map_or(entry.changed_ms, |evidence| evidence.dated_ms));
             let finding = self.finding(entry, now_ms);
             aggregate.add(&entry.content.id, &Outcome { at_ms, is_sample: entry.content.is_sample, ..finding.into() });
@@ -31,17 +31,17 @@ impl Demand<'_> {
         aggregate.outcome("entries", "the register has no such entry")
     }
 
-    fn selects(&self, entry: &Entry) -> bool {
+    fn selects(&self, entry: &RegisterEntry) -> bool {
         let has = |field: &str, value: &str| entry.field(field) == value || entry.list(field).any(|item| item == value);
         self.only.iter().all(|(field, value)| has(field, value))
     }
 
-    fn finding(&self, entry: &Entry, now_ms: u64) -> Finding {
+    fn finding(&self, entry: &RegisterEntry, now_ms: u64) -> Finding {
         if let Some(expires_ms) = entry.content.expires_ms.filter(|expires_ms| *expires_ms <= now_ms) {
             return Finding::failed(format!("expired on {}", day(expires_ms)));
         }
         if let Some(topic) = self.topic {
-            let Some(evidence) = entry.latest(topic) else {
+            let Some(evidence) = entry.latest_evidence(topic) else {
                 return Finding::missing(format!("no evidence of {topic}"));
             };
             if let Some(fault) = open_fault(entry, topic) {
@@ -62,7 +62,7 @@ impl Demand<'_> {
     }
 }
 
-fn acknowledgements(entry: &Entry, readers: &[&Account], now_ms: u64) -> Finding {
+fn acknowledgements(entry: &RegisterEntry, readers: &[&Account], now_ms: u64) -> Finding {
     let lacking = readers.iter().filter(|reader| entry.acknowledged_until(reader.id) <= now_ms);
     let logins: Vec<&str> = lacking.map(|reader| reader.login.as_str()).collect();
     let named = logins[..logins.len().min(NAMED_MAX)].join(", ");
@@ -78,12 +78,12 @@ fn acknowledgements(entry: &Entry, readers: &[&Account], now_ms: u64) -> Finding
 mod tests {
     use super::*;
     use crate::types::CheckState::{self, Failed, Missing, Passed};
-    use model::register::{Content, Evidence};
+    use model::register::{EntryContent, Evidence};
 
-    fn site(evidence: Evidence) -> Entry {
+    fn site(evidence: Evidence) -> RegisterEntry {
         let fields = BTreeMap::from([("regions".to_owned(), "eu,us".to_owned())]);
-        let content = Content { kind: "site".into(), id: "bern".into(), fields, ..Content::default() };
-        Entry { content, evidence: vec![evidence], ..Entry::default() }
+        let content = EntryContent { kind: "site".into(), id: "bern".into(), fields, ..EntryContent::default() };
+        RegisterEntry { content, evidence: vec![evidence], ..RegisterEntry::default() }
     }
 
     fn inspection() -> Evidence {
@@ -93,7 +93,7 @@ mod tests {
         Evidence { topic: "fire".into(), is_passed: true, dated_ms, arrived_ms, expires_ms, ..Evidence::default() }
     }
 
-    fn state(entry: Entry, region: &str, now_ms: u64) -> CheckState {
+    fn state(entry: RegisterEntry, region: &str, now_ms: u64) -> CheckState {
         let mut register = Register::EMPTY;
         let only = BTreeMap::from([("regions".to_owned(), region.to_owned())]);
         register.insert(entry);
@@ -114,7 +114,7 @@ mod tests {
         expired.content.expires_ms = Some(1_010);
         assert_eq!(state(expired, "eu", 1_010), Failed);
         assert_eq!(state(site(Evidence { topic: "water".into(), ..inspection() }), "eu", 1_010), Missing);
-        assert_eq!(state(Entry { closed_ms: Some(1), ..site(inspection()) }, "eu", 1_010), Missing);
+        assert_eq!(state(RegisterEntry { closed_ms: Some(1), ..site(inspection()) }, "eu", 1_010), Missing);
         assert_eq!(state(site(inspection()), "ap", 1_010), Missing);
     }
 }

@@ -11,7 +11,7 @@ use crate::types::{CheckState, MeasureState};
 use api::ApiResult;
 use identity::Account;
 use machine::control::Control;
-use model::register::{Entry, kind};
+use model::register::{RegisterEntry, kind};
 use model::{Tenant, TenantId};
 use replica::Node;
 use replica::observation::Observation;
@@ -79,9 +79,9 @@ impl<'a> Round<'a> {
     }
 
     /// Returns a tenant's exception from a measure, if a second person has approved it and it has not reached its end.
-    pub fn exception(&self, measure: &Measure, tenant: TenantId) -> Option<(MeasureState, &'a Entry)> {
+    pub fn exception(&self, measure: &Measure, tenant: TenantId) -> Option<(MeasureState, &'a RegisterEntry)> {
         let control = self.facts.control;
-        let entry: &'a Entry = control.register(tenant).get(kind::EXCEPTION, &measure.id)?;
+        let entry: &'a RegisterEntry = control.register(tenant).get(kind::EXCEPTION, &measure.id)?;
         let is_in_force =
             entry.approved_by.is_some() && entry.content.expires_ms.is_some() && entry.is_valid(self.facts.now_ms);
         let state = match entry.field("decision") {

@@ -4,7 +4,7 @@ use super::outcome::day;
 use crate::condition::{Condition, Facts, Finding, Test};
 use model::duration::DAY_MS;
 use model::register::safeguard;
-use model::topology::{COPIES, KeyDestruction, NodeState, RegionState};
+use model::topology::{KeyDestruction, NodeState, REPLICATION_FACTOR, RegionState};
 use model::{NodeId, Tenant, Topology};
 use std::collections::BTreeSet;
 
@@ -65,12 +65,12 @@ fn copies(topology: &Topology) -> Finding {
     let mut least = None;
     for ((region, group), voters) in topology.layout.replicas.iter().filter(|((of, _), _)| topology.is_serving(*of)) {
         let mut active = topology.nodes_in(*region);
-        active.retain(|node| topology.state_of(*node) == Some(NodeState::Active));
+        active.retain(|node| topology.node_state(*node) == Some(NodeState::Active));
         let name = || format!("group {} of {}", group.get(), topology.region_name(*region));
-        if voters.len() < COPIES {
+        if voters.len() < REPLICATION_FACTOR {
             return Finding::failed(format!("copies of {}: {}", name(), voters.len()));
         }
-        if domains(topology, voters) < domains(topology, &active).min(COPIES) {
+        if domains(topology, voters) < domains(topology, &active).min(REPLICATION_FACTOR) {
             return Finding::failed(format!("copies of {} share a rack", name()));
         }
         least = least.into_iter().chain([voters.len()]).min();
@@ -87,8 +87,8 @@ fn settled(topology: &Topology, now_ms: u64) -> Finding {
         return Finding::failed(format!("region {} is fenced", topology.region_name(*region)));
     }
     // The title of a change may name a tenant.
-    match topology.running.as_ref().filter(|running| now_ms.saturating_sub(running.began_ms) > CHANGE_MS_MAX) {
-        Some(running) => Finding::failed(format!("change {} has run since {}", running.id, day(running.began_ms))),
+    match topology.running.as_ref().filter(|running| now_ms.saturating_sub(running.started_ms) > CHANGE_MS_MAX) {
+        Some(running) => Finding::failed(format!("change {} has run since {}", running.id, day(running.started_ms))),
         None => Finding::passed("no change is overdue, and no region is fenced"),
     }
 }
@@ -120,7 +120,7 @@ fn renewal(topology: &Topology) -> Finding {
     if trust.online.is_empty() {
         return Finding::missing("the cluster has no online authority, so certificates are renewed by hand");
     }
-    match topology.members.keys().find(|node| !trust.keys.contains_key(node) && !trust.revoked.contains(node)) {
+    match topology.members.keys().find(|node| !trust.pinned_keys.contains_key(node) && !trust.revoked.contains(node)) {
         Some(node) => Finding::missing(format!("the key of {} is not known yet", topology.node_name(*node))),
         None => Finding::passed("the cluster has an online authority, and the key of each node"),
     }

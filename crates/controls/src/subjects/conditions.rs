@@ -12,7 +12,7 @@ pub(crate) const ALL: &[Condition] = &[Condition {
 }];
 
 fn on_time(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
-    let open = || facts.control.register(tenant.id).open(KIND);
+    let open = || facts.control.register(tenant.id).open_entries(KIND);
     match open().filter(|request| !request.is_valid(facts.now_ms)).count() {
         0 => Finding::passed(format!("{} requests are open, and none is overdue", open().count())),
         overdue => Finding::failed(format!("{overdue} requests are overdue")),

@@ -39,7 +39,7 @@ pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
 pub(super) async fn lagging_regions(node: &Node, tenant: &Tenant) -> Vec<String> {
     let cluster = node.cluster();
     let request = Confirm(node.control.machine.audit_head().0);
-    let regions = cluster.regions.iter().filter(|region| tenant.allows(region.id));
+    let regions = cluster.regions.iter().filter(|region| tenant.allows_region(region.id));
     let asked: Vec<_> = regions.map(|region| lagging(node, region, &request)).collect();
     join_all(asked).await.into_iter().flatten().collect()
 }

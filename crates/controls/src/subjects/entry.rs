@@ -2,7 +2,7 @@
 
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
-use model::register::Entry;
+use model::register::RegisterEntry;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const KIND: &str = machine::control::register::REQUEST;
@@ -16,7 +16,7 @@ pub(super) fn due_ms(received_ms: u64) -> Option<u64> {
     received.checked_add(Span::new().months(1)).ok()?.timestamp().as_millisecond().try_into().ok()
 }
 
-pub(super) fn keys(request: &Entry) -> Keys {
+pub(super) fn keys(request: &RegisterEntry) -> Keys {
     serde_json::from_str(request.field("records")).unwrap_or_default()
 }
 

@@ -13,7 +13,7 @@ use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
 use machine::control::follow_up::{UNDONE, contains, each};
-use model::register::Entry;
+use model::register::RegisterEntry;
 use model::{Table, TableId, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,7 +33,7 @@ impl Subjects {
         &self,
         who: &Who,
         tenant: &Tenant,
-        request: &Entry,
+        request: &RegisterEntry,
         act: &SubjectAct,
     ) -> ApiResult<Option<Matches>> {
         let slot = (tenant.id, request.content.id.clone());
@@ -70,7 +70,7 @@ impl Subjects {
         &self,
         who: &Who,
         tenant: &Tenant,
-        request: &Entry,
+        request: &RegisterEntry,
         act: &SubjectAct,
     ) -> ApiResult<Option<Matches>> {
         let Some(matches) = self.revise(who, tenant, request, act).await? else { return Ok(None) };

@@ -7,7 +7,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use machine::control::Control;
 use machine::control::follow_up::{Fingerprints, Keys, Remains, contains, each, insert};
-use model::register::{Content, Entry};
+use model::register::{EntryContent, RegisterEntry};
 use model::{TableId, TenantId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -56,13 +56,13 @@ pub(super) struct Matches {
 }
 
 impl Matches {
-    pub fn of(request: &Entry) -> Self {
+    pub fn of(request: &RegisterEntry) -> Self {
         let added = || serde_json::from_str(request.field("records")).unwrap_or_default();
         serde_json::from_str(request.field(FIELD)).unwrap_or_else(|_| Self { added: added(), ..Self::default() })
     }
 
     /// Returns a request's content with these matches.
-    pub fn stored_in(&self, request: &Entry) -> Content {
+    pub fn stored_in(&self, request: &RegisterEntry) -> EntryContent {
         let mut content = request.content.clone();
         content.fields.insert("records".into(), serde_json::json!(self.included()).to_string());
         content.fields.remove(FIELD);

@@ -19,7 +19,7 @@ use axum::response::Response;
 use futures::future::join_all;
 use http::StatusCode;
 use identity::Action;
-use model::register::Entry;
+use model::register::RegisterEntry;
 use model::{GroupId, RegionId, Tenant};
 use replica::Node;
 use replica::release::Gate;
@@ -97,7 +97,7 @@ impl Subjects {
 }
 
 /// Returns a request if the session may see its readers, and audits that.
-async fn permitted(node: &Node, who: &Who, id: &str) -> ApiResult<(Arc<Tenant>, Arc<Entry>)> {
+async fn permitted(node: &Node, who: &Who, id: &str) -> ApiResult<(Arc<Tenant>, Arc<RegisterEntry>)> {
     let own = who.session.tenant();
     let resource = format!("subject-requests/{id}/readers");
     let tenant = node.own_tenant(who, &node.tenant_name(own).unwrap_or_default()).await?;
@@ -121,7 +121,7 @@ fn beginning(node: &Node, tenant: &Tenant, lost: &mut Vec<UnsearchedLog>) -> Pos
     let mut positions = Positions::new();
     for region in regions {
         if let Some(removed) = topology.former_regions.get(&region) {
-            lost.push(unsearched(node, region, "it was removed with its logs", Some(removed.at_ms)));
+            lost.push(unsearched(node, region, "it was removed with its logs", Some(removed.removed_ms)));
             continue;
         }
         if control.incarnations.get(&region).is_some_and(|incarnation| *incarnation > 0) {

@@ -19,7 +19,7 @@ use machine::control::destroy::Discarded;
 use machine::control::follow_up::{FollowUp, contains, each};
 use machine::control::register::restriction_id;
 use machine::control::{Control, ControlCommand};
-use model::register::{Content, Entry, Evidence, RegisterChange, kind};
+use model::register::{EntryContent, Evidence, RegisterChange, RegisterEntry, kind};
 use model::{TableId, Tenant};
 use replica::audit_log::record::described;
 use replica::ledger::Amount;
@@ -43,9 +43,9 @@ impl Subjects {
     pub async fn list(&self, who: &Who) -> ApiResult<SubjectRequestList> {
         let tenant = self.tenant(who)?;
         let control = self.node.control();
-        let mut requests: Vec<_> = control.register(tenant.id).of_kind(KIND).collect();
+        let mut requests: Vec<_> = control.register(tenant.id).entries_of_kind(KIND).collect();
         // A person who owns requests sees those, even without a role that reads the registers.
-        let is_own = |request: &&Arc<Entry>| request.content.owner == who.session.account().login.as_str();
+        let is_own = |request: &&Arc<RegisterEntry>| request.content.owner == who.session.account().login.as_str();
         if !self.is_administrator(who) && requests.iter().any(is_own) {
             self.node.own_tenant(who, &tenant.name).await?;
             requests.retain(is_own);
@@ -76,7 +76,8 @@ impl Subjects {
         let expires_ms = Some(expires_ms.ok_or_else(|| Problem::invalid("received_ms", "must not be in the future"))?);
         let title = format!("Request for {}", word(&right));
         let fields = [("right".to_owned(), word(&right))].into();
-        let content = Content { kind: KIND.into(), id: id.clone(), title, owner, fields, expires_ms, is_sample: false };
+        let content =
+            EntryContent { kind: KIND.into(), id: id.clone(), title, owner, fields, expires_ms, is_sample: false };
         self.store(who, &id, vec![RegisterChange::Put(content)], &format!("opened for {}", word(&right))).await
     }
 
@@ -109,9 +110,9 @@ impl Subjects {
     }
 
     /// Records the first refused erasure of a request's matches, so that a script which goes on does not close it.
-    async fn note_refusal(&self, who: &Who, request: &Entry) -> ApiResult<()> {
+    async fn note_refusal(&self, who: &Who, request: &RegisterEntry) -> ApiResult<()> {
         let has_matches = !keys(request).is_empty() || Matches::of(request).undecided() > 0;
-        if has_matches && request.latest(REFUSAL).is_none() && !is_erased(request) {
+        if has_matches && request.latest_evidence(REFUSAL).is_none() && !is_erased(request) {
             let text = "was refused the erasure";
             let evidence = Evidence { topic: REFUSAL.into(), ..self.step(who, SubjectStep::Erase, text) };
             let changes = vec![RegisterChange::Attest(request.content.key(), evidence)];
@@ -124,7 +125,7 @@ impl Subjects {
         &self,
         who: &Who,
         tenant: &Arc<Tenant>,
-        request: &Entry,
+        request: &RegisterEntry,
         act: &SubjectAct,
     ) -> ApiResult<SubjectRequest> {
         let control = self.node.control();
@@ -211,7 +212,7 @@ impl Subjects {
         &self,
         who: &Who,
         tenant: &Tenant,
-        request: &Entry,
+        request: &RegisterEntry,
         act: &SubjectAct,
     ) -> ApiResult<SubjectRequest> {
         let Some(matches) = self.revise(who, tenant, request, act).await? else {
@@ -271,7 +272,7 @@ impl Subjects {
         &self,
         who: &Who,
         tenant: &Tenant,
-        request: &Entry,
+        request: &RegisterEntry,
     ) -> ApiResult<BTreeMap<String, Vec<RecordView>>> {
         let before = self.place(tenant)?;
         let options = ReadOptions { level: Level::Linearizable, is_for_subject: true, ..ReadOptions::default() };
@@ -335,8 +336,8 @@ impl Subjects {
         Ok(self.view(who, &tenant, stored))
     }
 
-    fn view(&self, who: &Who, tenant: &Tenant, request: &Entry) -> SubjectRequest {
-        let Content { id, owner, expires_ms, .. } = request.content.clone();
+    fn view(&self, who: &Who, tenant: &Tenant, request: &RegisterEntry) -> SubjectRequest {
+        let EntryContent { id, owner, expires_ms, .. } = request.content.clone();
         let sees_keys = self.is_administrator(who) || owner == who.session.account().login.as_str();
         SubjectRequest {
             right: request.field("right").into(),
@@ -355,7 +356,7 @@ impl Subjects {
     }
 
     /// Returns the keys by table, without those that a search has found where the session may not read.
-    fn shown_keys(&self, who: &Who, tenant: &Tenant, request: &Entry) -> BTreeMap<String, BTreeSet<String>> {
+    fn shown_keys(&self, who: &Who, tenant: &Tenant, request: &RegisterEntry) -> BTreeMap<String, BTreeSet<String>> {
         let matches = Matches::of(request);
         let control = self.node.control();
         let mut all = matches.covered(&control, tenant.id);
@@ -401,7 +402,11 @@ fn refuse_removed(control: &Control, tenant: &Tenant, matches: &Matches) -> ApiR
 }
 
 /// Returns the keys to export by table, unless one is out of reach or another request restricts it.
-fn exportable(control: &Control, tenant: &Tenant, request: &Entry) -> ApiResult<Vec<(String, BTreeSet<String>)>> {
+fn exportable(
+    control: &Control,
+    tenant: &Tenant,
+    request: &RegisterEntry,
+) -> ApiResult<Vec<(String, BTreeSet<String>)>> {
     let matches = Matches::of(request);
     let id = &request.content.id;
     let included = matches.included();
@@ -433,7 +438,7 @@ fn exportable(control: &Control, tenant: &Tenant, request: &Entry) -> ApiResult<
 }
 
 /// Refuses a step that would be incomplete, or has nothing to do for a request with `count` records.
-fn check_step(request: &Entry, act: &SubjectAct, count: usize, is_reviewed: bool) -> ApiResult<()> {
+fn check_step(request: &RegisterEntry, act: &SubjectAct, count: usize, is_reviewed: bool) -> ApiResult<()> {
     let step = act.step;
     if step != SubjectStep::Find && (act.dry_run || !act.values.is_empty()) {
         return Err(Problem::invalid("step", "only `find` takes `values` and `dry_run`"));
@@ -445,7 +450,8 @@ fn check_step(request: &Entry, act: &SubjectAct, count: usize, is_reviewed: bool
         let matches = Matches::of(request);
         if is_reviewed { matches.require_complete() } else { matches.require_searched() }?;
     }
-    if step == SubjectStep::Close && !act.unerased && request.latest(REFUSAL).is_some() && !is_erased(request) {
+    if step == SubjectStep::Close && !act.unerased && request.latest_evidence(REFUSAL).is_some() && !is_erased(request)
+    {
         let advice = "repeat `holdfast subjects erase`, or close it with --unerased";
         return Err(Problem::conflict(format!("the erasure was refused, so nothing is erased: {advice}")));
     }
@@ -459,32 +465,32 @@ fn check_step(request: &Entry, act: &SubjectAct, count: usize, is_reviewed: bool
     let is_same = |earlier: &Evidence| {
         earlier.arrived_ms >= request.changed_ms && earlier.text.ends_with(&format!(" of {count} records"))
     };
-    if step == SubjectStep::Erase && request.latest(&word(&step)).is_some_and(is_same) {
+    if step == SubjectStep::Erase && request.latest_evidence(&word(&step)).is_some_and(is_same) {
         return Err(Problem::conflict("the erasure of these records has begun already: see `holdfast erasures list`"));
     }
     Ok(())
 }
 
-fn is_erased(request: &Entry) -> bool {
-    request.latest(&word(&SubjectStep::Erase)).is_some()
+fn is_erased(request: &RegisterEntry) -> bool {
+    request.latest_evidence(&word(&SubjectStep::Erase)).is_some()
 }
 
 /// Returns the restrictions that a request's records lack. The field `request` lists all requests that hold one.
-fn restrictions(control: &Control, tenant: &Tenant, request: &Entry) -> Vec<Content> {
+fn restrictions(control: &Control, tenant: &Tenant, request: &RegisterEntry) -> Vec<EntryContent> {
     let ids = keys(request)
         .into_iter()
         .flat_map(|(table, keys)| keys.into_iter().map(move |key| restriction_id(TableId::new(table), &key)));
     let register = control.register(tenant.id);
     let own = request.content.id.as_str();
-    let template = Content {
+    let template = EntryContent {
         kind: kind::RESTRICTION.into(),
         title: "Restricted record".into(),
         owner: request.content.owner.clone(),
         fields: [("request".to_owned(), request.content.id.clone())].into(),
-        ..Content::default()
+        ..EntryContent::default()
     };
     let lacking = |id: String| match register.get(kind::RESTRICTION, &id).filter(|one| one.is_open()) {
-        None => Some(Content { id, ..template.clone() }),
+        None => Some(EntryContent { id, ..template.clone() }),
         Some(one) if one.list("request").any(|holder| holder == own) => None,
         Some(one) => Some(held_by(one, &format!("{}, {own}", one.field("request")))),
     };
@@ -492,7 +498,7 @@ fn restrictions(control: &Control, tenant: &Tenant, request: &Entry) -> Vec<Cont
 }
 
 /// Ends a request's part in a restriction, which stays while another request holds it.
-fn lifted(restriction: &Entry, id: &str) -> RegisterChange {
+fn lifted(restriction: &RegisterEntry, id: &str) -> RegisterChange {
     let others: Vec<&str> = restriction.list("request").filter(|holder| *holder != id).collect();
     if others.is_empty() {
         RegisterChange::Close(restriction.content.key())
@@ -501,8 +507,8 @@ fn lifted(restriction: &Entry, id: &str) -> RegisterChange {
     }
 }
 
-fn held_by(restriction: &Entry, requests: &str) -> Content {
-    Content { fields: [("request".to_owned(), requests.to_owned())].into(), ..restriction.content.clone() }
+fn held_by(restriction: &RegisterEntry, requests: &str) -> EntryContent {
+    EntryContent { fields: [("request".to_owned(), requests.to_owned())].into(), ..restriction.content.clone() }
 }
 
 /// Returns the restrictions in force that a request has placed.
@@ -510,7 +516,7 @@ fn restricted<'a>(
     control: &'a Control,
     tenant: &Tenant,
     id: &'a str,
-) -> impl Iterator<Item = &'a Arc<Entry>> + use<'a> {
-    let open = control.register(tenant.id).open(kind::RESTRICTION);
+) -> impl Iterator<Item = &'a Arc<RegisterEntry>> + use<'a> {
+    let open = control.register(tenant.id).open_entries(kind::RESTRICTION);
     open.filter(move |one| one.list("request").any(|holder| holder == id))
 }

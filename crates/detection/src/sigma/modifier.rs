@@ -172,7 +172,7 @@ fn compile_text(
 ) -> Result<(), Reason> {
     match modifiers.special {
         Some(Special::Cidr) => {
-            matchers.push(Matcher::Cidr(Network::with_prefix(&text).ok_or(Reason::BadCidr { text })?));
+            matchers.push(Matcher::Cidr(Network::parse_cidr(&text).ok_or(Reason::BadCidr { text })?));
         }
         Some(Special::FieldReference) => {
             for name in ctx.event_names(&text) {

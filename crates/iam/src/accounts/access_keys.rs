@@ -36,7 +36,7 @@ impl Accounts {
         let mut asking = Vec::new();
         let mut all = BTreeMap::<String, Vec<String>>::new();
         for (region, member) in
-            cluster.nodes().filter(|(region, _)| tenant.as_ref().is_some_and(|own| own.allows(region.id)))
+            cluster.nodes().filter(|(region, _)| tenant.as_ref().is_some_and(|own| own.allows_region(region.id)))
         {
             asking.push(async { Some((region.name.clone(), self.node.call(member.id, &Endpoint).await.ok()??)) });
         }

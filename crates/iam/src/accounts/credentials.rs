@@ -17,7 +17,7 @@ use keyring::Secret;
 use machine::command::{Command, Condition, Found, Select};
 use machine::control::{ControlCommand, ControlOutcome, platform};
 use machine::draft::AuditDraft;
-use model::{FieldId, FieldState, Merge, Record, RegionId, TenantId, UserId, Value};
+use model::{FieldId, FieldState, MergeRule, Record, RegionId, TenantId, UserId, Value};
 use replica::problems::{failed, failed_in_control, starting};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -198,16 +198,20 @@ impl Accounts {
         let own = if is_of_another(owner, lockout.owner) { known.restarted() } else { known };
         let next = own.after_failure(self.node.world.clock.wall_ms(), &lockout.policy);
         let changes = [
-            (CLEARED, Merge::Max, known.cleared, next.cleared),
-            (SINCE_MS, Merge::Lww, known.since_ms, next.since_ms),
-            (LAST_MS, Merge::Max, known.last_ms, next.last_ms),
+            (CLEARED, MergeRule::Max, known.cleared, next.cleared),
+            (SINCE_MS, MergeRule::Lww, known.since_ms, next.since_ms),
+            (LAST_MS, MergeRule::Max, known.last_ms, next.last_ms),
         ];
         let changed = changes.into_iter().filter(|(_, _, old, new)| old != new);
         let mut set: Vec<_> =
             changed.map(|(field, merge, _, new)| (field, merge, Value::Int(new.cast_signed()))).collect();
         let source = if next.uncleared() == 1 || owner == address { address } else { Some(SEVERAL) };
         set.extend(
-            lockout.owner.or(source).filter(|new| owner != Some(*new)).map(|new| (OWNER, Merge::Lww, Value::Int(new))),
+            lockout
+                .owner
+                .or(source)
+                .filter(|new| owner != Some(*new))
+                .map(|new| (OWNER, MergeRule::Lww, Value::Int(new))),
         );
         self.node.keep(platform::FAILURES, key, Condition::Nothing, set, vec![(FAILED, 1)], draft).await
     }
@@ -231,7 +235,7 @@ impl Accounts {
         let known = self.failures(&key, from.and_then(|address| address_row(&secret, address).1))?;
         let uncleared: Vec<_> = known.counts().filter(|(_, count)| count.uncleared() > 0).collect();
         for (region, count) in uncleared {
-            let set = vec![(CLEARED, Merge::Max, Value::Int(count.restarted().cleared.cast_signed()))];
+            let set = vec![(CLEARED, MergeRule::Max, Value::Int(count.restarted().cleared.cast_signed()))];
             let draft = AuditDraft { action: audit::Action::LoginCounted, ..cause.clone() };
             self.node
                 .keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft)
@@ -348,7 +352,7 @@ impl Accounts {
         })?;
         // If two logins use the same code at once, the precondition accepts only the first.
         let condition = record.map_or(Condition::BeAbsent, |record| Condition::BeAt(vec![record.version()]));
-        let set = vec![(STEP, Merge::Max, Value::Int(step.get().cast_signed()))];
+        let set = vec![(STEP, MergeRule::Max, Value::Int(step.get().cast_signed()))];
         let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
         match self.node.keep(platform::FACTORS, key, condition, set, Vec::new(), draft).await {
             Err(Problem::Conflict { .. }) => Err(Problem::Unauthenticated(Unauthenticated::CodeUsed)),

@@ -15,7 +15,7 @@ use identity::{Account, RecoveryCode};
 use machine::command::{Condition, Select};
 use machine::control::{ControlCommand, platform};
 use machine::draft::AuditDraft;
-use model::{FieldId, Merge, UserId, Value};
+use model::{FieldId, MergeRule, UserId, Value};
 use replica::auth::session::owner_of;
 use replica::problems::starting;
 
@@ -182,8 +182,10 @@ impl Accounts {
             return Err(LoginProofError::Refused(why));
         }
         let condition = record.map_or(Condition::BeAbsent, |record| Condition::BeAt(vec![record.version()]));
-        let set =
-            vec![(CHALLENGE_MS, Merge::Max, Value::Int(challenge_ms)), (COUNTER, Merge::Max, Value::Int(counter))];
+        let set = vec![
+            (CHALLENGE_MS, MergeRule::Max, Value::Int(challenge_ms)),
+            (COUNTER, MergeRule::Max, Value::Int(counter)),
+        ];
         let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
         match self.node.keep(platform::PASSKEYS, key, condition, set, Vec::new(), draft).await {
             Err(Problem::Conflict { .. }) => Err(LoginProofError::Refused(USED)),

@@ -295,7 +295,7 @@ fn networks(named: &[String]) -> ApiResult<Vec<Network>> {
         return Err(Problem::invalid("networks", format!("at most {NETWORKS_MAX}")));
     }
     let parse = |(index, network): (usize, &String)| {
-        network.parse().map_err(|error: service_account::NotANetwork| {
+        network.parse().map_err(|error: service_account::ParseNetworkError| {
             Problem::invalid(format!("networks[{index}]"), error.to_string())
         })
     };

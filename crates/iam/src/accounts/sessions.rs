@@ -16,7 +16,7 @@ use identity::{Account, Profile, RecoveryCode, Session};
 use machine::command::Condition;
 use machine::control::{ControlCommand, ControlOutcome, platform};
 use machine::draft::AuditDraft;
-use model::{FieldId, Merge, TenantId, Value};
+use model::{FieldId, MergeRule, TenantId, Value};
 use replica::auth::confirmation::Honoured;
 use replica::auth::session::{cut_off, owner_of};
 use replica::problems::{failed_in_control, starting};
@@ -62,7 +62,7 @@ impl Accounts {
         let is_secret = self.node.control().profile(who.session.user()).program.is_some();
         let until_ms =
             who.session.expires_ms() + if is_secret { identity::service_account::LIFETIME_MS_MAX } else { 0 };
-        let set = vec![(UNTIL_MS, Merge::Max, Value::Int(until_ms.cast_signed()))];
+        let set = vec![(UNTIL_MS, MergeRule::Max, Value::Int(until_ms.cast_signed()))];
         let draft = self.node.draft(who, audit::Action::Logout);
         self.node
             .keep(platform::REVOCATIONS, who.session.id().to_string(), Condition::Nothing, set, Vec::new(), draft)
@@ -139,7 +139,7 @@ impl Accounts {
     pub async fn me(&self, who: &Who) -> ApiResult<Me> {
         let control = self.node.control();
         let login = who.session.account().login.as_str();
-        let requests = control.register(who.session.tenant()).open("request");
+        let requests = control.register(who.session.tenant()).open_entries("request");
         let subject_requests = requests.filter(|request| request.content.owner == login).count() as u64;
         Ok(Me {
             user: user_view(&self.node, who.session.account()),

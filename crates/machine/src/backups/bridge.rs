@@ -38,7 +38,7 @@ pub fn copy_of(
     let is_whole = presence.role.is_whole() || matches!(presence.role, Role::Filling(Fill { next: None, .. }));
     let whole =
         is_whole.then(|| if presence.copied.is_empty() { String::new() } else { digest(&encode(&presence.copied)) });
-    if owner.allows(here) {
+    if owner.allows_region(here) {
         return Ok(vec![whole.unwrap_or_else(|| digest(&encode(&presence)))]);
     }
     let absent =

@@ -2,7 +2,7 @@
 //! [`crate::retention::forget`]).
 
 use crate::draft::AuditDraft;
-use model::{EvolvedFields, FieldId, Hlc, NodeId, Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
+use model::{FieldHistories, FieldId, Hlc, NodeId, Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -89,7 +89,7 @@ pub struct Overdrawn {
     pub key: String,
     pub field: FieldId,
     /// The fields whose type or merge rule was changed.
-    pub evolved: EvolvedFields,
+    pub evolved: FieldHistories,
     pub draft: AuditDraft,
 }
 
@@ -98,7 +98,7 @@ pub struct Overdrawn {
 pub struct Due {
     pub field: FieldId,
     /// The fields whose type or merge rule was changed.
-    pub evolved: EvolvedFields,
+    pub evolved: FieldHistories,
     /// The changes that every region had before it raised its fence. The fence may not have protected a record whose
     /// time was written later, so that one stays.
     pub known: VersionVector,

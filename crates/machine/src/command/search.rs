@@ -1,7 +1,7 @@
 //! Searches: reads that need several ranges of indexes, a sort, or a filter that is more than a list of conditions.
 
 use model::filter::Filter;
-use model::{Column, EvolvedFields};
+use model::{Column, FieldHistories};
 use serde::{Deserialize, Serialize};
 
 /// A page of the records that fulfil a filter.
@@ -10,7 +10,7 @@ pub struct Search {
     pub plan: Plan,
     pub filter: Filter,
     /// The fields whose type or merge rule was changed, as the caller knows them.
-    pub evolved: EvolvedFields,
+    pub evolved: FieldHistories,
     /// The position after which to continue: the `more` of the previous page of the same plan, decoded.
     pub after: Option<Vec<u8>>,
     /// The highest number of records.
@@ -57,7 +57,7 @@ pub struct Span {
 pub struct TextOrder {
     pub columns: Vec<Column>,
     /// The fields whose type or merge rule was changed, as the caller knows them.
-    pub evolved: EvolvedFields,
+    pub evolved: FieldHistories,
     /// The part of the previous page's `more` after [`Self::MARK`], if that page ended among such records.
     pub next: Option<String>,
 }

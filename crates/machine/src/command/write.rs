@@ -2,7 +2,7 @@
 
 use crate::draft::AuditDraft;
 use model::filter::Filter;
-use model::{EvolvedFields, FieldId, Hlc, Merge, RegionId, Stamp, TableId, TenantId, Value};
+use model::{FieldHistories, FieldId, Hlc, MergeRule, RegionId, Stamp, TableId, TenantId, Value};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,11 +59,11 @@ pub struct KnownTable {
     /// The ids of the unique indexes.
     pub unique: Vec<u16>,
     /// The fields whose type or merge rule was changed.
-    pub evolved: EvolvedFields,
+    pub evolved: FieldHistories,
     /// Records last changed before this time have expired; zero if none expire.
     pub expires_before: Hlc,
     /// The values that new records get in the fields that the caller may not write.
-    pub hidden_defaults: Vec<(FieldId, Merge, Value)>,
+    pub hidden_defaults: Vec<(FieldId, MergeRule, Value)>,
     /// Whether new records need a value in a field that the caller may not write.
     pub requires_hidden: bool,
 }
@@ -94,7 +94,7 @@ pub struct Exact {
 }
 
 /// The changed fields of several tables.
-pub type EvolvedTables = BTreeMap<TableId, EvolvedFields>;
+pub type EvolvedTables = BTreeMap<TableId, FieldHistories>;
 
 /// Stock that a transaction lacks in its region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,7 +147,7 @@ pub fn record(
     table: TableId,
     key: String,
     condition: Condition,
-    set: Vec<(FieldId, Merge, Value)>,
+    set: Vec<(FieldId, MergeRule, Value)>,
     draft: AuditDraft,
 ) -> Transact {
     let resource = draft.resource.clone().unwrap_or_else(|| format!("platform/{}/{key}", table.get()));
@@ -182,16 +182,16 @@ pub struct RecordOperation {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum OperationChange {
     /// Replaces the fields that the caller may see; omitted ones are removed (set to null in feature version 1).
-    Put(Vec<(FieldId, Merge, Value)>),
+    Put(Vec<(FieldId, MergeRule, Value)>),
     /// Changes some fields.
     Patch {
-        set: Vec<(FieldId, Merge, Value)>,
+        set: Vec<(FieldId, MergeRule, Value)>,
         /// The amounts to add to counters.
         increment: Vec<(FieldId, i64)>,
     },
     /// Changes some fields, and creates the record if it does not exist. Used for the platform's own tables.
     Upsert {
-        set: Vec<(FieldId, Merge, Value)>,
+        set: Vec<(FieldId, MergeRule, Value)>,
         /// The amounts to add to counters.
         increment: Vec<(FieldId, i64)>,
     },
@@ -201,11 +201,11 @@ pub enum OperationChange {
     /// Changes some fields, and creates the record by the rules of its table if it does not exist. Since feature
     /// version 3.
     CreateOrPatch {
-        set: Vec<(FieldId, Merge, Value)>,
+        set: Vec<(FieldId, MergeRule, Value)>,
         /// The amounts to add to counters.
         increment: Vec<(FieldId, i64)>,
         /// The values that only a new record gets.
-        defaults: Vec<(FieldId, Merge, Value)>,
+        defaults: Vec<(FieldId, MergeRule, Value)>,
         /// A required field in which a new record would have no value.
         missing: Option<FieldId>,
     },

@@ -9,7 +9,7 @@ use crate::compat::since;
 use crate::keys;
 use crate::view::View;
 use model::codec::encode;
-use model::register::{Content, kind};
+use model::register::{EntryContent, kind};
 use model::{Field, FieldId, Table, TableId, TenantId};
 use std::sync::{Arc, LazyLock};
 
@@ -25,7 +25,7 @@ static NO_PAST: LazyLock<Past> = LazyLock::new(Past::default);
 pub struct Categories<'a> {
     table: &'a Table,
     pub(super) retired: &'a [Field],
-    pub(super) entry: Option<&'a Content>,
+    pub(super) entry: Option<&'a EntryContent>,
     pub(super) past: &'a Past,
 }
 
@@ -56,12 +56,12 @@ impl Control {
         known.all().filter(|(field, _)| had_name(field)).map(|(field, _)| field.name.as_str()).collect()
     }
 
-    pub(super) fn categories_named(&self, tenant: TenantId, table: &str) -> Option<&Content> {
+    pub(super) fn categories_named(&self, tenant: TenantId, table: &str) -> Option<&EntryContent> {
         self.register(tenant).get(kind::CATEGORIES, table).filter(|entry| entry.is_open()).map(|entry| &entry.content)
     }
 
     /// Returns a name in an entry of categories that is of no field of the table, current or retired.
-    pub fn unknown_field<'a>(&self, tenant: TenantId, table: &Table, entry: &'a Content) -> Option<&'a str> {
+    pub fn unknown_field<'a>(&self, tenant: TenantId, table: &Table, entry: &'a EntryContent) -> Option<&'a str> {
         let known = self.categories(tenant, table);
         let is_unknown = |name: &&str| *name != OTHERS && known.all().all(|(field, _)| field.name != *name);
         entry.fields.keys().map(String::as_str).find(is_unknown)
@@ -103,12 +103,12 @@ impl<'a> Categories<'a> {
 }
 
 /// Returns the category that an entry gives to a current field.
-pub(super) fn stated<'a>(entry: &'a Content, field: &Field) -> &'a str {
+pub(super) fn stated<'a>(entry: &'a EntryContent, field: &Field) -> &'a str {
     entry.fields.get(&field.name).or_else(|| entry.fields.get(OTHERS)).map_or(UNCLASSIFIED, String::as_str)
 }
 
 /// Gives retired fields the categories that an entry, which is about to be stored, newly states for their names.
-pub(super) fn reclassify(control: &mut Control, view: &mut View, tenant: TenantId, new: &Content) {
+pub(super) fn reclassify(control: &mut Control, view: &mut View, tenant: TenantId, new: &EntryContent) {
     let Some(table) = control.tenants.get(&tenant).and_then(|owner| owner.table(&new.id)) else { return };
     let known = control.categories(tenant, table);
     let old = control.register(tenant).get(kind::CATEGORIES, &new.id);
@@ -123,13 +123,13 @@ pub(super) fn reclassify(control: &mut Control, view: &mut View, tenant: TenantI
 
 /// Returns the entries of the tables that were made from the table of `new`, with the categories that it corrects. A
 /// field that has a category of its own there keeps it.
-pub(super) fn corrections(control: &Control, tenant: TenantId, new: &Content) -> Vec<(TableId, Content)> {
+pub(super) fn corrections(control: &Control, tenant: TenantId, new: &EntryContent) -> Vec<(TableId, EntryContent)> {
     let table = control.tenants.get(&tenant).and_then(|owner| owner.table(&new.id));
     let Some(table) = table.filter(|_| control.edition >= since::CORRECTED_COPIES) else { return Vec::new() };
     let correct = |copy: &Table| {
         let known = control.categories(tenant, copy);
-        let blank = || Content { id: copy.name.clone(), fields: Default::default(), ..new.clone() };
-        let before = known.entry.filter(|entry| !entry.fields.is_empty()).map_or_else(blank, Content::clone);
+        let blank = || EntryContent { id: copy.name.clone(), fields: Default::default(), ..new.clone() };
+        let before = known.entry.filter(|entry| !entry.fields.is_empty()).map_or_else(blank, EntryContent::clone);
         let mut entry = before.clone();
         let source = control.categories(tenant, table);
         for (field, old) in source.present().filter(|(field, old)| stated(new, field) != *old) {
@@ -146,7 +146,7 @@ pub(super) fn corrections(control: &Control, tenant: TenantId, new: &Content) ->
 }
 
 /// Replaces the entry that a dropped table has kept.
-pub(super) fn correct_dropped(control: &mut Control, view: &mut View, of: (TenantId, TableId), entry: Content) {
+pub(super) fn correct_dropped(control: &mut Control, view: &mut View, of: (TenantId, TableId), entry: EntryContent) {
     let past = control.pasts.get(&of).map_or(&*NO_PAST, |past| &**past).clone();
     put(control, view, of, Past { entry: Some(entry), ..past });
 }

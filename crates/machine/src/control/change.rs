@@ -11,7 +11,7 @@ use super::table::TableChange;
 use crate::draft::AuditDraft;
 use identity::access::Stage;
 use model::codec::encode;
-use model::register::{Content, Entry, RegisterChange, kind, safeguard};
+use model::register::{EntryContent, RegisterChange, RegisterEntry, kind, safeguard};
 use model::{TableId, TenantId, UserId};
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ impl Control {
 
     /// Returns whether a release is signed off. A grant that has merely expired voids no sign-off; one that was revoked
     /// or suspended does.
-    pub fn is_signed_off(&self, release: &Entry, now_ms: u64) -> bool {
+    pub fn is_signed_off(&self, release: &RegisterEntry, now_ms: u64) -> bool {
         let group = self.safeguard(TenantId::PLATFORM, safeguard::RELEASES).map(|entry| entry.field("group"));
         let Some((signer, group)) = release.approved_by.zip(group) else { return false };
         let signed_ms = release.changed_ms;
@@ -246,7 +246,7 @@ fn register(control: &Control, tenant: TenantId, changes: &[RegisterChange]) -> 
     (!guarded.is_empty()).then(|| Change { tenant, effects, plan: encode(&guarded), signers })
 }
 
-fn content_text(content: &Content) -> String {
+fn content_text(content: &EntryContent) -> String {
     let mut parts = vec![format!("owner {}", content.owner)];
     parts.extend(content.fields.iter().map(|(name, value)| format!("{name} = {value:?}")));
     parts.extend(content.expires_ms.map(|ms| format!("until {}", time(ms))));

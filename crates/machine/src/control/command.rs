@@ -11,7 +11,7 @@ use identity::access::{AccessPolicy, LogKind};
 use identity::strict::StrictChange;
 use identity::{Account, Profile, SessionKey};
 use model::register::RegisterChange;
-use model::{FieldKind, Merge, Quota, RegionId, TableId, TenantId, UserId};
+use model::{FieldKind, MergeRule, Quota, RegionId, TableId, TenantId, UserId};
 use serde::{Deserialize, Serialize};
 
 /// A command to the control plane. New variants go last.
@@ -37,7 +37,7 @@ pub enum ControlCommand {
         tenant: TenantId,
         name: String,
         /// The fields, in order.
-        fields: Vec<(String, FieldKind, Merge)>,
+        fields: Vec<(String, FieldKind, MergeRule)>,
         draft: AuditDraft,
     },
     /// Creates a user. The id is assigned when the command is applied.

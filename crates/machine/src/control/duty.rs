@@ -7,7 +7,7 @@
 use super::state::Control;
 use identity::Account;
 use identity::rights::Withheld;
-use model::register::{Entry, kind, safeguard};
+use model::register::{RegisterEntry, kind, safeguard};
 use std::sync::Arc;
 
 /// The evidence that each device of a person needs.
@@ -56,12 +56,14 @@ impl Control {
         times
     }
 
-    fn required_policies(&self, account: &Account) -> impl Iterator<Item = &Arc<Entry>> + use<'_> {
-        self.register(account.tenant).open(kind::POLICY).filter(|policy| policy.field("required") == "yes")
+    fn required_policies(&self, account: &Account) -> impl Iterator<Item = &Arc<RegisterEntry>> + use<'_> {
+        self.register(account.tenant).open_entries(kind::POLICY).filter(|policy| policy.field("required") == "yes")
     }
 
     /// Returns the open devices of a person.
-    pub fn devices<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = &'a Arc<Entry>> {
-        self.register(account.tenant).open(kind::DEVICE).filter(|device| device.field("user") == account.login.as_str())
+    pub fn devices<'a>(&'a self, account: &'a Account) -> impl Iterator<Item = &'a Arc<RegisterEntry>> {
+        self.register(account.tenant)
+            .open_entries(kind::DEVICE)
+            .filter(|device| device.field("user") == account.login.as_str())
     }
 }

@@ -49,7 +49,7 @@ impl Control {
 
     /// Returns whether [`Control::is_signed_off`] may need a grant.
     fn may_have_signed_off(&self, access: &Access) -> bool {
-        let mut releases = self.register(TenantId::PLATFORM).open(kind::RELEASE);
+        let mut releases = self.register(TenantId::PLATFORM).open_entries(kind::RELEASE);
         releases.any(|one| {
             one.approved_by == Some(access.user)
                 && one.changed_ms < access.request.until_ms

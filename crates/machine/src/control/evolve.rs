@@ -2,14 +2,20 @@
 
 use super::state::TableDetails;
 use super::table::names;
-use model::{Column, Evolved, FieldId, FieldKind, Merge, Table};
+use model::{Column, FieldHistory, FieldId, FieldKind, MergeRule, Table};
 
 /// The highest number of slots of a field: ids under which records store its values (see [`model::evolve`]).
 const SLOTS_MAX: usize = 16;
 
 impl TableDetails {
     /// Changes the type or merge rule of the field at index `at`. The error says why that is impossible and what to do.
-    pub(super) fn evolve(&mut self, table: &mut Table, at: usize, kind: FieldKind, merge: Merge) -> Result<(), String> {
+    pub(super) fn evolve(
+        &mut self,
+        table: &mut Table,
+        at: usize,
+        kind: FieldKind,
+        merge: MergeRule,
+    ) -> Result<(), String> {
         let next = self.next_field(table)?;
         let field = &mut table.fields[at];
         if (field.kind, field.merge) == (kind, merge) {
@@ -27,8 +33,8 @@ impl TableDetails {
                 kind.name()
             ));
         }
-        let evolved = self.evolved.entry(field.id).or_insert_with(|| Evolved::of(field));
-        let keeps_slot = (merge, evolved.present().merge) == (Merge::Lww, Merge::Lww);
+        let evolved = self.evolved.entry(field.id).or_insert_with(|| FieldHistory::new(field));
+        let keeps_slot = (merge, evolved.current_slot().merge) == (MergeRule::Lww, MergeRule::Lww);
         if !keeps_slot && evolved.slots.len() >= SLOTS_MAX {
             return Err(format!("'{}' has changed too often: add another field and copy the values", field.name));
         }
@@ -42,7 +48,7 @@ impl TableDetails {
             let fields = names(table, index);
             return Err(format!("the unique index on {fields} is in the way: drop it, and add it again afterwards"));
         }
-        let is_unsuited = |column: &Column| column.field == id && column.form.suits(kind).is_err();
+        let is_unsuited = |column: &Column| column.field == id && column.form.check_kind(kind).is_err();
         if let Some(index) = self.indexes.iter().find(|index| index.fields.iter().any(is_unsuited)) {
             return Err(format!("the index on {} does not suit the new type: drop it first", names(table, index)));
         }

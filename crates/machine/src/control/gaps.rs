@@ -66,7 +66,7 @@ impl Control {
             let mut fields = self.all_tables(tenant).filter(|one| one.id == table).flat_map(|one| &one.fields);
             details.is_strong
                 || details.indexes.iter().any(|index| index.unique)
-                || fields.any(|field| details.rules.get(&field.id).is_some_and(|rule| rule.is_floor(field.merge)))
+                || fields.any(|field| details.rules.get(&field.id).is_some_and(|rule| rule.is_stock(field.merge)))
                 || details.bucket.is_some_and(|bucket| bucket.has_lock)
         })
     }
@@ -78,7 +78,7 @@ impl Control {
             let moving = self.topology.residences.get(&id).and_then(|residence| residence.moving.as_ref());
             moving.is_some_and(|moving| moving.barrier.is_some() && moving.to.contains(&region))
         };
-        let tenants = self.tenants.values().filter(|owner| owner.allows(region) || is_filled(owner.id));
+        let tenants = self.tenants.values().filter(|owner| owner.allows_region(region) || is_filled(owner.id));
         let tables = tenants.flat_map(|owner| self.all_tables(owner.id).map(|table| (owner.id, table.id)));
         tables.filter(|(tenant, table)| self.gap(region, *tenant, *table) != Some(Gap::All)).collect()
     }
@@ -120,7 +120,8 @@ pub(super) fn change(control: &mut Control, view: &mut View, change: GapChange) 
 pub(super) fn open(control: &mut Control, view: &mut View, region: RegionId, restored: &Tables, can_catch_up: bool) {
     let exempt = [Some(TenantId::PLATFORM), control.probe_tenant, control.drill_tenant];
     let mut gaps = BTreeMap::new();
-    let receives = |owner: &&Arc<Tenant>| control.topology.receives(owner, region) && !exempt.contains(&Some(owner.id));
+    let receives =
+        |owner: &&Arc<Tenant>| control.topology.replicates_to(owner, region) && !exempt.contains(&Some(owner.id));
     for owner in control.tenants.values().filter(receives) {
         for of in control.all_tables(owner.id).map(|table| (owner.id, table.id)) {
             if !restored.contains(&of) {

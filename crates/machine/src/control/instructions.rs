@@ -8,7 +8,7 @@ use super::categories::Categories;
 use super::state::Control;
 use identity::rights::{Held, Withheld};
 use identity::{Account, Action, Grant, Role};
-use model::register::{Entry, items, kind, safeguard};
+use model::register::{RegisterEntry, kind, safeguard, split_list};
 use model::{FieldId, Table, TableId, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ impl Control {
     }
 
     /// Returns a tenant's agreement, even one that has ended.
-    pub fn agreement(&self, tenant: TenantId) -> Option<&Entry> {
+    pub fn agreement(&self, tenant: TenantId) -> Option<&RegisterEntry> {
         self.register(tenant).get(kind::AGREEMENT, kind::AGREEMENT_ID).map(|entry| &**entry)
     }
 
@@ -40,7 +40,7 @@ impl Control {
         // The form is `billing: contact, payment; analytics: traffic`.
         let mut limits = agreement.field("limits").split(';').filter_map(|limit| limit.split_once(':'));
         let limit = limits.find(|(name, _)| name.trim() == purpose).map(|(_, categories)| categories);
-        let is_within = |category: &&str| limit.is_none_or(|limit| items(limit).any(|named| named == *category));
+        let is_within = |category: &&str| limit.is_none_or(|limit| split_list(limit).any(|named| named == *category));
         Ok(agreement.list("categories").filter(is_within).collect())
     }
 

@@ -86,7 +86,7 @@ impl Control {
                 self.insert_entry(tenant, entry);
             }
             Some(b'A') => self.earlier_attestations.extend([stored::<(UserId, Arc<_>)>(value)?]),
-            Some(b'B') => self.earlier_entries.extend([stored::<(model::register::Key, Arc<_>)>(value)?]),
+            Some(b'B') => self.earlier_entries.extend([stored::<(model::register::EntryKey, Arc<_>)>(value)?]),
             Some(b'C') => self.pasts.extend([stored::<((TenantId, TableId), Arc<_>)>(value)?]),
             Some(b'V') => self.settings.extend([stored::<(u64, Arc<_>)>(value)?]),
             Some(b'D') => self.drill_tenant = Some(stored(value)?),

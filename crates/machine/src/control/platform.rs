@@ -1,7 +1,7 @@
 //! The platform's own tenant and its tables.
 
 use model::cluster::Cluster;
-use model::{Field, FieldId, FieldKind, Merge, Table, TableId, Tenant, TenantId};
+use model::{Field, FieldId, FieldKind, MergeRule, Table, TableId, Tenant, TenantId};
 
 /// The field that holds the JSON of a record, in all tables whose records are JSON.
 pub const ONLY: FieldId = FieldId::new(1);
@@ -68,7 +68,7 @@ pub(super) fn tenant(cluster: &Cluster) -> Tenant {
         id: FieldId::new(id),
         name: name.into(),
         kind: FieldKind::Text,
-        merge: Merge::Lww,
+        merge: MergeRule::Lww,
     };
     let number =
         |id: u16, name: &str, merge| Field { id: FieldId::new(id), name: name.into(), kind: FieldKind::Int, merge };
@@ -79,19 +79,19 @@ pub(super) fn tenant(cluster: &Cluster) -> Tenant {
         allowed_regions: cluster.regions.iter().map(|region| region.id).collect(),
         continuity_class: 0,
         tables: vec![
-            table(REVOCATIONS, "revocations", vec![number(1, "until_ms", Merge::Max)]),
+            table(REVOCATIONS, "revocations", vec![number(1, "until_ms", MergeRule::Max)]),
             table(
                 FAILURES,
                 "failures",
                 vec![
-                    number(1, "failed", Merge::Counter),
-                    number(2, "cleared", Merge::Max),
-                    number(3, "last_ms", Merge::Max),
-                    number(4, "since_ms", Merge::Lww),
-                    number(5, "owner", Merge::Lww),
+                    number(1, "failed", MergeRule::Counter),
+                    number(2, "cleared", MergeRule::Max),
+                    number(3, "last_ms", MergeRule::Max),
+                    number(4, "since_ms", MergeRule::Lww),
+                    number(5, "owner", MergeRule::Lww),
                 ],
             ),
-            table(FACTORS, "factors", vec![number(1, "step", Merge::Max)]),
+            table(FACTORS, "factors", vec![number(1, "step", MergeRule::Max)]),
             table(ALERTS, "alerts", vec![text(1, "alert")]),
             table(INCIDENTS, "incidents", vec![text(1, "incident")]),
             table(MUTES, "mutes", vec![text(1, "mute")]),

@@ -10,7 +10,8 @@ use model::cluster::Cluster;
 use model::codec::encode;
 use model::duration::DAY_MS;
 use model::register::{
-    Content, ENTRIES_MAX, EVIDENCE_KEPT, Entry, Evidence, Key, Register, RegisterChange, kind, safeguard,
+    ENTRIES_MAX, EVIDENCE_PER_TOPIC_MAX, EntryContent, EntryKey, Evidence, Register, RegisterChange, RegisterEntry,
+    kind, safeguard,
 };
 use model::{TenantId, UserId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +44,7 @@ impl Control {
     }
 
     /// Returns the entry that enables a safeguard, one of [`model::register::safeguard`]. It does not expire.
-    pub fn safeguard(&self, tenant: TenantId, name: &str) -> Option<&Arc<Entry>> {
+    pub fn safeguard(&self, tenant: TenantId, name: &str) -> Option<&Arc<RegisterEntry>> {
         self.register(tenant).get(kind::SAFEGUARD, name).filter(|entry| entry.is_open())
     }
 
@@ -69,10 +70,11 @@ impl Control {
         let register = self.register(tenant);
         let is_open =
             |table| register.get(kind::RESTRICTION, &restriction_id(table, key)).is_some_and(|one| one.is_open());
-        register.of_kind(kind::RESTRICTION).next().is_some() && self.relatives(tenant, table).into_iter().any(is_open)
+        register.entries_of_kind(kind::RESTRICTION).next().is_some()
+            && self.relatives(tenant, table).into_iter().any(is_open)
     }
 
-    pub(super) fn insert_entry(&mut self, tenant: TenantId, entry: Entry) {
+    pub(super) fn insert_entry(&mut self, tenant: TenantId, entry: RegisterEntry) {
         Arc::make_mut(self.registers.entry(tenant).or_default()).insert(entry);
     }
 }
@@ -94,7 +96,7 @@ pub(super) fn change(
         return ControlOutcome::Missing;
     };
     let register = control.register(tenant);
-    let mut changed = BTreeMap::<Key, Entry>::new();
+    let mut changed = BTreeMap::<EntryKey, RegisterEntry>::new();
     let of_dropped = add_corrections(control, tenant, &mut changes);
     for change in changes {
         if let RegisterChange::Put(content) = &change
@@ -110,7 +112,8 @@ pub(super) fn change(
             return ControlOutcome::Invalid(format!("'{name}' is not a field of the table {}", table.name));
         }
         let key = (change.key().0.to_owned(), change.key().1.to_owned());
-        let before = changed.remove(&key).or_else(|| register.get(&key.0, &key.1).map(|entry| Entry::clone(entry)));
+        let before =
+            changed.remove(&key).or_else(|| register.get(&key.0, &key.1).map(|entry| RegisterEntry::clone(entry)));
         match applied(before, change, signatures, now_ms) {
             Ok(entry) => drop(changed.insert(key, entry)),
             Err(reason) => return ControlOutcome::Invalid(format!("{} {}: {reason}", key.0, key.1)),
@@ -140,12 +143,17 @@ pub(super) fn change(
 
 /// Adds the changes that carry corrected categories into the copies of their tables, unless a copy has a change of its
 /// own. Returns the entries for dropped copies, which are not in the register.
-fn add_corrections(control: &Control, tenant: TenantId, changes: &mut Vec<RegisterChange>) -> Vec<(TableId, Content)> {
+fn add_corrections(
+    control: &Control,
+    tenant: TenantId,
+    changes: &mut Vec<RegisterChange>,
+) -> Vec<(TableId, EntryContent)> {
     let correct = |change: &RegisterChange| match change {
         RegisterChange::Put(new) if new.kind == kind::CATEGORIES => categories::corrections(control, tenant, new),
         _ => Vec::new(),
     };
-    let is_dropped = |(id, _): &(TableId, Content)| control.dropped_tables(tenant).any(|(table, _)| table.id == *id);
+    let is_dropped =
+        |(id, _): &(TableId, EntryContent)| control.dropped_tables(tenant).any(|(table, _)| table.id == *id);
     let (dropped, live): (Vec<_>, Vec<_>) = changes.iter().flat_map(correct).partition(is_dropped);
     for (_, entry) in live {
         if changes.iter().all(|change| change.key() != (kind::CATEGORIES, &entry.id)) {
@@ -156,7 +164,7 @@ fn add_corrections(control: &Control, tenant: TenantId, changes: &mut Vec<Regist
 }
 
 /// Returns the closed entries that may make room for new ones.
-pub(super) fn purgeable(control: &Control, tenant: TenantId, now_ms: u64) -> impl Iterator<Item = &Arc<Entry>> {
+pub(super) fn purgeable(control: &Control, tenant: TenantId, now_ms: u64) -> impl Iterator<Item = &Arc<RegisterEntry>> {
     control.register(tenant).entries().filter(move |entry| {
         let kept_ms = match entry.content.kind.as_str() {
             // A closed agreement still forbids processing, and visits are found through their site.
@@ -178,11 +186,11 @@ pub(super) fn purge(
     cause: &AuditDraft,
 ) -> Option<AuditDraft> {
     let excess = control.register(tenant).count().checked_sub(ENTRIES_MAX).filter(|excess| *excess > 0)?;
-    let mut closed: Vec<Arc<Entry>> = purgeable(control, tenant, now_ms).cloned().collect();
+    let mut closed: Vec<Arc<RegisterEntry>> = purgeable(control, tenant, now_ms).cloned().collect();
     closed.sort_by_key(|entry| entry.closed_ms);
     closed.truncate(excess + PURGED_ENTRIES);
     let values = serde_json::json!({"entries": closed.len(), "closed_until_ms": closed.last()?.closed_ms});
-    for Entry { content, .. } in closed.iter().map(Arc::as_ref) {
+    for RegisterEntry { content, .. } in closed.iter().map(Arc::as_ref) {
         view.delete(keys::DATA, key(tenant, content));
         Arc::make_mut(control.registers.entry(tenant).or_default()).remove(&content.kind, &content.id);
         site_history::forget_entry(control, view, tenant, &content.key());
@@ -196,23 +204,30 @@ pub(super) fn purge(
 }
 
 /// Returns a region with the tenant's data that an agreement leaves out. Data replicates to all of them.
-fn uninstructed_region<'a>(cluster: &'a Cluster, allowed: &[model::RegionId], content: &Content) -> Option<&'a str> {
+fn uninstructed_region<'a>(
+    cluster: &'a Cluster,
+    allowed: &[model::RegionId],
+    content: &EntryContent,
+) -> Option<&'a str> {
     let named = content.fields.get("regions").map_or("", String::as_str);
     let mut used = allowed.iter().filter_map(|id| Some(cluster.region(*id)?.name.as_str()));
-    used.find(|region| content.kind == kind::AGREEMENT && model::register::items(named).all(|name| name != *region))
+    used.find(|region| {
+        content.kind == kind::AGREEMENT && model::register::split_list(named).all(|name| name != *region)
+    })
 }
 
 /// Returns an entry as it is after a change.
 pub(super) fn applied(
-    before: Option<Entry>,
+    before: Option<RegisterEntry>,
     change: RegisterChange,
     Signatures { by, approved_by }: Signatures,
     now_ms: u64,
-) -> Result<Entry, &'static str> {
-    let open = |before: Option<Entry>| before.filter(Entry::is_open).ok_or("there is no such open entry");
+) -> Result<RegisterEntry, &'static str> {
+    let open =
+        |before: Option<RegisterEntry>| before.filter(RegisterEntry::is_open).ok_or("there is no such open entry");
     match change {
         RegisterChange::Put(content) => {
-            let before = before.unwrap_or(Entry { created_ms: now_ms, ..Entry::default() });
+            let before = before.unwrap_or(RegisterEntry { created_ms: now_ms, ..RegisterEntry::default() });
             // A new approval of the same content renews a sign-off that has become void.
             let is_renewed = approved_by.is_some() && content.kind == kind::RELEASE;
             if before.is_open() && before.content == content && !is_renewed {
@@ -220,9 +235,18 @@ pub(super) fn applied(
             }
             let version = before.version + 1;
             let acknowledged = BTreeMap::new();
-            Ok(Entry { content, version, changed_ms: now_ms, by, approved_by, closed_ms: None, acknowledged, ..before })
+            Ok(RegisterEntry {
+                content,
+                version,
+                changed_ms: now_ms,
+                by,
+                approved_by,
+                closed_ms: None,
+                acknowledged,
+                ..before
+            })
         }
-        RegisterChange::Close(_) => Ok(Entry { closed_ms: Some(now_ms), ..open(before)? }),
+        RegisterChange::Close(_) => Ok(RegisterEntry { closed_ms: Some(now_ms), ..open(before)? }),
         RegisterChange::Attest(_, evidence) => Ok(attested(open(before)?, Evidence { arrived_ms: now_ms, ..evidence })),
         RegisterChange::Acknowledge(_, version, user) => {
             let mut entry = open(before)?;
@@ -235,14 +259,15 @@ pub(super) fn applied(
     }
 }
 
-fn attested(mut entry: Entry, new: Evidence) -> Entry {
+fn attested(mut entry: RegisterEntry, new: Evidence) -> RegisterEntry {
     let is_same = |known: &Evidence| *known == Evidence { arrived_ms: known.arrived_ms, ..new.clone() };
     if entry.evidence.iter().any(is_same) {
         return entry;
     }
     let topic = new.topic.clone();
     entry.evidence.insert(entry.evidence.partition_point(|known| known.dated_ms <= new.dated_ms), new);
-    let mut excess = entry.evidence.iter().filter(|known| known.topic == topic).count().saturating_sub(EVIDENCE_KEPT);
+    let mut excess =
+        entry.evidence.iter().filter(|known| known.topic == topic).count().saturating_sub(EVIDENCE_PER_TOPIC_MAX);
     entry.evidence.retain(|known| {
         let is_dropped = excess > 0 && known.topic == topic;
         excess -= usize::from(is_dropped);
@@ -256,17 +281,20 @@ fn attested(mut entry: Entry, new: Evidence) -> Entry {
 pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
     for tenant in control.tenants.keys().copied().collect::<Vec<_>>() {
         let later = latest.register(tenant);
-        let kept = later.of_kind(kind::AGREEMENT).chain(later.open(kind::SAFEGUARD)).chain(later.of_kind(REQUEST));
-        kept.for_each(|entry| put(control, view, tenant, Entry::clone(entry)));
+        let kept = later
+            .entries_of_kind(kind::AGREEMENT)
+            .chain(later.open_entries(kind::SAFEGUARD))
+            .chain(later.entries_of_kind(REQUEST));
+        kept.for_each(|entry| put(control, view, tenant, RegisterEntry::clone(entry)));
         let tables: BTreeSet<TableId> = control.all_tables(tenant).map(|table| table.id).collect();
-        for restriction in later.open(kind::RESTRICTION) {
+        for restriction in later.open_entries(kind::RESTRICTION) {
             let Some((table, key)) = restriction.content.id.split_once('/') else { continue };
             let Ok(table) = table.parse().map(TableId::new) else { continue };
             // A table that was copied or restored after the restored point in time has its records from one that
             // exists.
             let relative = || latest.relatives(tenant, table).intersection(&tables).next().copied();
             let table = if tables.contains(&table) { table } else { relative().unwrap_or(table) };
-            let mut entry = Entry::clone(restriction);
+            let mut entry = RegisterEntry::clone(restriction);
             entry.content.id = restriction_id(table, key);
             put(control, view, tenant, entry);
         }
@@ -281,11 +309,11 @@ pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
     }
 }
 
-pub(super) fn put(control: &mut Control, view: &mut View, tenant: TenantId, entry: Entry) {
+pub(super) fn put(control: &mut Control, view: &mut View, tenant: TenantId, entry: RegisterEntry) {
     view.put(keys::DATA, key(tenant, &entry.content), encode(&(tenant, &entry)));
     control.insert_entry(tenant, entry);
 }
 
-fn key(tenant: TenantId, content: &Content) -> Vec<u8> {
+fn key(tenant: TenantId, content: &EntryContent) -> Vec<u8> {
     [b"R".as_slice(), &tenant.get().to_be_bytes(), content.kind.as_bytes(), b"/", content.id.as_bytes()].concat()
 }

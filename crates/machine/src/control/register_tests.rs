@@ -18,8 +18,10 @@ use consensus::Machine as _;
 use identity::strict::StrictChange;
 use identity::{Account, Action, Login, Role};
 use model::duration::DAY_MS;
-use model::register::{Content, ENTRIES_MAX, EVIDENCE_KEPT, Entry, Evidence, RegisterChange, kind, safeguard};
-use model::{FieldKind, Merge, RegionId, SessionId, TableId, TenantId, UserId};
+use model::register::{
+    ENTRIES_MAX, EVIDENCE_PER_TOPIC_MAX, EntryContent, Evidence, RegisterChange, RegisterEntry, kind, safeguard,
+};
+use model::{FieldKind, MergeRule, RegionId, SessionId, TableId, TenantId, UserId};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -41,9 +43,9 @@ fn by(login: &str) -> AuditDraft {
     AuditDraft { user: Some(login.into()), session: Some(SessionId::new([1; 16])), ..system() }
 }
 
-fn content(kind: &str, id: &str, fields: &[(&str, &str)]) -> Content {
+fn content(kind: &str, id: &str, fields: &[(&str, &str)]) -> EntryContent {
     let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    Content { kind: kind.into(), id: id.into(), fields, ..Content::default() }
+    EntryContent { kind: kind.into(), id: id.into(), fields, ..EntryContent::default() }
 }
 
 fn put(kind: &str, id: &str, fields: &[(&str, &str)]) -> RegisterChange {
@@ -82,7 +84,7 @@ impl Acme {
         acme.hire("pia", TenantId::PLATFORM, Role::PlatformAdmin);
         acme.hire("ada", ACME, Role::TenantAdmin);
         acme.hire("bea", ACME, Role::TenantAdmin);
-        let fields = Vec::from(["number", "card"].map(|name| (name.to_owned(), FieldKind::Text, Merge::Lww)));
+        let fields = Vec::from(["number", "card"].map(|name| (name.to_owned(), FieldKind::Text, MergeRule::Lww)));
         acme.run(ControlCommand::CreateTable { tenant: ACME, name: "calls".into(), fields, draft: system() });
         acme
     }
@@ -122,8 +124,8 @@ impl Acme {
         table.id
     }
 
-    fn entries(&self) -> Vec<Entry> {
-        self.control().register(ACME).entries().map(|entry| Entry::clone(entry)).collect()
+    fn entries(&self) -> Vec<RegisterEntry> {
+        self.control().register(ACME).entries().map(|entry| RegisterEntry::clone(entry)).collect()
     }
 
     /// Returns the number of rows of registers and of the probes' tenant.
@@ -146,7 +148,7 @@ fn registers_and_the_tenant_of_the_probes_are_read_back_from_their_rows() {
     acme.store(vec![RegisterChange::Acknowledge(policy.clone(), 1, UserId::new(2)), RegisterChange::Close(policy)]);
     acme.run(ControlCommand::CreateProbeTenant { draft: system() });
     let before = acme.entries();
-    let facts = |entry: &Entry| (entry.evidence.len(), entry.acknowledged.len(), entry.closed_ms);
+    let facts = |entry: &RegisterEntry| (entry.evidence.len(), entry.acknowledged.len(), entry.closed_ms);
     assert_eq!(before.iter().map(facts).collect::<Vec<_>>(), [(1, 0, None), (0, 1, Some(NOW_MS))]);
     acme.plane.machine.reloaded().unwrap();
     assert_eq!(acme.entries(), before);
@@ -168,7 +170,7 @@ fn a_full_register_takes_changes_of_its_entries_and_no_new_ones() {
     let mut view = View::new(acme.plane.machine.read_space());
     for number in 1..ENTRIES_MAX {
         let content = content(kind::DEVICE, &number.to_string(), &[]);
-        control.insert_entry(ACME, Entry { content, ..Entry::default() });
+        control.insert_entry(ACME, RegisterEntry { content, ..RegisterEntry::default() });
     }
     let mut change = |ids: &[&str]| {
         let changes = ids.iter().map(|id| put(kind::DEVICE, id, &[("user", "ada")])).collect();
@@ -183,7 +185,7 @@ fn a_full_register_takes_changes_of_its_entries_and_no_new_ones() {
 #[test]
 fn each_topic_keeps_its_latest_evidence_once_and_in_order() {
     let mut acme = Acme::new(Edition::NEWEST);
-    let last = EVIDENCE_KEPT as u64 + 2;
+    let last = EVIDENCE_PER_TOPIC_MAX as u64 + 2;
     acme.store(vec![put(kind::DEVICE, "d", &[]), attest("encryption", 0)]);
     acme.store((1..=last).rev().chain([last]).map(|dated_ms| attest("patches", dated_ms)).collect());
     let dates: Vec<u64> = acme.entries()[0].evidence.iter().map(|evidence| evidence.dated_ms).collect();
@@ -297,7 +299,7 @@ fn a_restored_table_has_the_categories_of_the_fields_that_its_source_still_has()
     let mut acme = Acme::new(Edition::NEWEST);
     acme.store(vec![put(kind::CATEGORIES, "calls", &[("*", "traffic"), ("card", "payment")])]);
     let fields = ["number", "card", "pan"];
-    let changes = fields.map(|name| TableChange::AddField(name.into(), FieldKind::Text, Merge::Lww)).into();
+    let changes = fields.map(|name| TableChange::AddField(name.into(), FieldKind::Text, MergeRule::Lww)).into();
     let source = Source { table: acme.calls(), moment_ms: 1, is_restored: true };
     acme.run(ControlCommand::MakeRestored { tenant: ACME, name: "before".into(), changes, source, draft: system() });
     let control = acme.control();

@@ -4,7 +4,7 @@ use super::categories::{self, OTHERS, UNCLASSIFIED, stated};
 use super::register::{self, Signatures};
 use super::state::{Control, Past, Source};
 use crate::view::View;
-use model::register::{Content, ENTRIES_MAX, Entry, RegisterChange, kind};
+use model::register::{ENTRIES_MAX, EntryContent, RegisterChange, RegisterEntry, kind};
 use model::{Field, Table, TenantId};
 
 /// Follows the fields that a change, which is about to be stored, renames or retires.
@@ -20,7 +20,7 @@ pub(super) fn changed(control: &mut Control, view: &mut View, tenant: TenantId, 
     }
     categories::put(control, view, (tenant, before.id), past);
     let Some(known) = control.register(tenant).get(kind::CATEGORIES, &after.name) else { return };
-    let mut entry = Entry::clone(known);
+    let mut entry = RegisterEntry::clone(known);
     let fields = &known.content.fields;
     entry.content.fields.retain(|name, _| renames.iter().all(|(old, new)| *name != old.name && name != *new));
     let moved = renames.iter().filter_map(|(old, new)| Some(((*new).clone(), fields.get(&old.name)?.clone())));
@@ -104,7 +104,11 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control, no
 }
 
 /// Returns an entry like `base` that gives each field of a table its `category`; `None` if that needs no entry.
-fn fitted<'a>(base: Option<&Content>, table: &Table, category: impl Fn(&Field) -> Option<&'a str>) -> Option<Content> {
+fn fitted<'a>(
+    base: Option<&EntryContent>,
+    table: &Table,
+    category: impl Fn(&Field) -> Option<&'a str>,
+) -> Option<EntryContent> {
     let mut entry = base.cloned().unwrap_or_default();
     entry.fields.retain(|name, _| name == OTHERS || table.field(name).is_some());
     for field in &table.fields {
@@ -117,7 +121,7 @@ fn fitted<'a>(base: Option<&Content>, table: &Table, category: impl Fn(&Field) -
 }
 
 /// Returns the entry of `from` for a table whose fields have the same names there.
-fn by_present_names(entry: Option<&Content>, from: &Table, table: &Table) -> Option<Content> {
+fn by_present_names(entry: Option<&EntryContent>, from: &Table, table: &Table) -> Option<EntryContent> {
     let mut entry = entry?.clone();
     entry.fields.retain(|name, _| name == OTHERS || table.field(name).is_some());
     for field in table.fields.iter().filter(|field| from.field(&field.name).is_none()) {
@@ -127,8 +131,14 @@ fn by_present_names(entry: Option<&Content>, from: &Table, table: &Table) -> Opt
 }
 
 /// Replaces or closes the entry under a table's name. In a full register, a name without one stays unclassified.
-fn assign(control: &mut Control, view: &mut View, (tenant, name): (TenantId, &str), new: Option<Content>, at_ms: u64) {
-    let stale = control.register(tenant).get(kind::CATEGORIES, name).map(|entry| Entry::clone(entry));
+fn assign(
+    control: &mut Control,
+    view: &mut View,
+    (tenant, name): (TenantId, &str),
+    new: Option<EntryContent>,
+    at_ms: u64,
+) {
+    let stale = control.register(tenant).get(kind::CATEGORIES, name).map(|entry| RegisterEntry::clone(entry));
     // The next change of the registers purges the excess.
     let excess = control.register(tenant).count().checked_sub(ENTRIES_MAX);
     if stale.is_none() && excess.is_some_and(|excess| register::purgeable(control, tenant, at_ms).nth(excess).is_none())
@@ -138,7 +148,7 @@ fn assign(control: &mut Control, view: &mut View, (tenant, name): (TenantId, &st
     let kind = kind::CATEGORIES.to_owned();
     let id = name.to_owned();
     let change = match new {
-        Some(content) => RegisterChange::Put(Content { kind, id, ..content }),
+        Some(content) => RegisterChange::Put(EntryContent { kind, id, ..content }),
         None => RegisterChange::Close((kind, id)),
     };
     // The only error is that there is no entry to close.

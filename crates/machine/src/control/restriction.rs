@@ -5,7 +5,7 @@
 
 use super::register::restriction_id;
 use super::state::Control;
-use model::register::{Entry, Register, RegisterChange, kind};
+use model::register::{Register, RegisterChange, RegisterEntry, kind};
 use model::{TableId, TenantId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub struct Restrictions {
 impl Restrictions {
     /// Returns whether a record is restricted.
     pub fn has(&self, key: &str) -> bool {
-        self.of_key(key).any(Entry::is_open)
+        self.of_key(key).any(RegisterEntry::is_open)
     }
 
     /// Returns the keys of the restricted records.
@@ -33,13 +33,13 @@ impl Restrictions {
         self.entries().map(|(key, entry)| (changed_ms(entry), key))
     }
 
-    fn of_key(&self, key: &str) -> impl Iterator<Item = &Entry> {
+    fn of_key(&self, key: &str) -> impl Iterator<Item = &RegisterEntry> {
         let entry = |table: &TableId| self.register.as_ref()?.get(kind::RESTRICTION, &restriction_id(*table, key));
         self.tables.iter().filter_map(entry).map(Arc::as_ref)
     }
 
-    fn entries(&self) -> impl Iterator<Item = (&str, &Entry)> {
-        self.register.iter().flat_map(|register| register.of_kind(kind::RESTRICTION)).filter_map(|entry| {
+    fn entries(&self) -> impl Iterator<Item = (&str, &RegisterEntry)> {
+        self.register.iter().flat_map(|register| register.entries_of_kind(kind::RESTRICTION)).filter_map(|entry| {
             let (table, key) = parse_id(&entry.content.id)?;
             self.tables.contains(&table).then_some((key, &**entry))
         })
@@ -56,7 +56,11 @@ impl PartialEq for Restrictions {
 impl Control {
     /// Returns the restrictions that cover a table or a bucket.
     pub fn restrictions(&self, tenant: TenantId, table: TableId) -> Restrictions {
-        match self.registers.get(&tenant).filter(|register| register.of_kind(kind::RESTRICTION).next().is_some()) {
+        match self
+            .registers
+            .get(&tenant)
+            .filter(|register| register.entries_of_kind(kind::RESTRICTION).next().is_some())
+        {
             Some(register) => Restrictions { register: Some(register.clone()), tables: self.relatives(tenant, table) },
             None => Restrictions::default(),
         }
@@ -65,7 +69,8 @@ impl Control {
     /// Returns the requests of a restriction that names this very table, which must therefore stay.
     pub fn keeping_requests(&self, tenant: TenantId, table: TableId) -> Option<&str> {
         let start = restriction_id(table, "");
-        let found = self.register(tenant).open(kind::RESTRICTION).find(|entry| entry.content.id.starts_with(&start));
+        let found =
+            self.register(tenant).open_entries(kind::RESTRICTION).find(|entry| entry.content.id.starts_with(&start));
         found.map(|entry| entry.field("request"))
     }
 }
@@ -81,9 +86,13 @@ pub(super) fn time_of(control: &Control, tenant: TenantId, changes: &[RegisterCh
     if changes.iter().all(|one| one.key().0 != kind::RESTRICTION) {
         return now_ms;
     }
-    control.register(tenant).of_kind(kind::RESTRICTION).map(|entry| changed_ms(entry) + 1).fold(now_ms, u64::max)
+    control
+        .register(tenant)
+        .entries_of_kind(kind::RESTRICTION)
+        .map(|entry| changed_ms(entry) + 1)
+        .fold(now_ms, u64::max)
 }
 
-fn changed_ms(entry: &Entry) -> u64 {
+fn changed_ms(entry: &RegisterEntry) -> u64 {
     entry.closed_ms.unwrap_or(entry.changed_ms)
 }

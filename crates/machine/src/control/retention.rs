@@ -111,7 +111,9 @@ impl Retention {
 impl Control {
     /// Returns the time after which a table's unchanged records are deleted, in milliseconds.
     pub fn retention_ms(&self, tenant: TenantId, table: TableId) -> Option<u64> {
-        let own = self.details(tenant, table).and_then(|details| details.limits.time_ms("", |rule| rule.expire_days));
+        let own = self
+            .details(tenant, table)
+            .and_then(|details| details.limits.shortest_period_ms("", |rule| rule.expire_days));
         self.imposed_ms(tenant, table).into_iter().chain(own).min()
     }
 

@@ -4,7 +4,7 @@ use super::state::Control;
 use crate::keys;
 use crate::view::View;
 use model::codec::encode;
-use model::register::{Entry, Key, kind};
+use model::register::{EntryKey, RegisterEntry, kind};
 use model::{TenantId, UserId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ const VERSIONS_MAX: usize = 400;
 
 impl Control {
     /// Returns a site, badge or sensor as it was at a time, or else its oldest known version.
-    pub fn entry_at<'a>(&'a self, present: &'a Entry, at_ms: u64) -> &'a Entry {
+    pub fn entry_at<'a>(&'a self, present: &'a RegisterEntry, at_ms: u64) -> &'a RegisterEntry {
         let earlier = (at_ms < present.changed_ms).then(|| self.earlier_entries.get(&present.content.key())).flatten();
         earlier.and_then(|all| all.iter().rfind(|one| one.changed_ms <= at_ms).or(all.first())).unwrap_or(present)
     }
 
     /// Returns whether [`Self::entry_at`] returned this version only because the one valid at that time was dropped.
-    pub fn is_forgotten(&self, version: &Entry, at_ms: u64) -> bool {
+    pub fn is_forgotten(&self, version: &RegisterEntry, at_ms: u64) -> bool {
         let is_full = || self.earlier_entries.get(&version.content.key()).is_some_and(|all| all.len() >= VERSIONS_MAX);
         at_ms < version.changed_ms && version.version > 1 && is_full()
     }
@@ -43,7 +43,7 @@ impl Control {
 }
 
 /// Keeps the version of an entry that `next` is about to replace.
-pub(super) fn keep_entry(control: &mut Control, view: &mut View, tenant: TenantId, next: &Entry) {
+pub(super) fn keep_entry(control: &mut Control, view: &mut View, tenant: TenantId, next: &RegisterEntry) {
     let is_of_site = [kind::SITE, kind::BADGE, kind::SENSOR].contains(&next.content.kind.as_str());
     if tenant != TenantId::PLATFORM || !is_of_site {
         return;
@@ -52,13 +52,13 @@ pub(super) fn keep_entry(control: &mut Control, view: &mut View, tenant: TenantI
     let Some(old) = control.register(tenant).get(&key.0, &key.1).filter(|old| old.version != next.version) else {
         return;
     };
-    let old = Entry { evidence: Vec::new(), acknowledged: BTreeMap::new(), ..Entry::clone(old) };
+    let old = RegisterEntry { evidence: Vec::new(), acknowledged: BTreeMap::new(), ..RegisterEntry::clone(old) };
     let versions = push(control.earlier_entries.entry(key.clone()).or_default(), old);
     view.put(keys::DATA, entry_row(&key), encode(&(&key, versions)));
 }
 
 /// Deletes the earlier versions of an entry that is purged.
-pub(super) fn forget_entry(control: &mut Control, view: &mut View, tenant: TenantId, key: &Key) {
+pub(super) fn forget_entry(control: &mut Control, view: &mut View, tenant: TenantId, key: &EntryKey) {
     if tenant == TenantId::PLATFORM && control.earlier_entries.remove(key).is_some() {
         view.delete(keys::DATA, entry_row(key));
     }
@@ -83,6 +83,6 @@ fn push<T: Clone>(versions: &mut Arc<Vec<T>>, version: T) -> &[T] {
     versions
 }
 
-fn entry_row((kind, id): &Key) -> Vec<u8> {
+fn entry_row((kind, id): &EntryKey) -> Vec<u8> {
     format!("B{kind}/{id}").into_bytes()
 }

@@ -8,9 +8,9 @@ use identity::strict::{Proposal, StrictMode};
 use identity::{Account, Profile, SessionKey};
 use model::cluster::Region;
 use model::codec::encode;
-use model::register::{Content, Entry, Key, Register};
+use model::register::{EntryContent, EntryKey, Register, RegisterEntry};
 use model::{
-    EvolvedFields, Field, FieldId, FieldRule, Index, NodeId, Quota, RegionId, SessionId, Table, TableId, Tenant,
+    Field, FieldHistories, FieldId, FieldRule, Index, NodeId, Quota, RegionId, SessionId, Table, TableId, Tenant,
     TenantId, UserId, VersionVector,
 };
 use serde::{Deserialize, Serialize};
@@ -70,7 +70,7 @@ pub struct Control {
     /// The registers of the tenants that have entries.
     pub registers: BTreeMap<TenantId, Arc<Register>>,
     /// The replaced versions of the platform's sites, badges and sensors, oldest first and without evidence.
-    pub(super) earlier_entries: BTreeMap<Key, Arc<Vec<Entry>>>,
+    pub(super) earlier_entries: BTreeMap<EntryKey, Arc<Vec<RegisterEntry>>>,
     /// For the platform's people: each time at which the end of their attestations changed, and the end until then.
     pub(super) earlier_attestations: BTreeMap<UserId, Arc<Vec<(u64, u64)>>>,
     /// For each table, the categories of its retired and renamed fields, which the register lacks.
@@ -409,7 +409,7 @@ pub(super) struct Past {
     /// The fields that were renamed from each name.
     pub names: BTreeMap<String, BTreeSet<FieldId>>,
     /// While it is dropped: the entry that it had, or an empty one.
-    pub entry: Option<Content>,
+    pub entry: Option<EntryContent>,
 }
 
 /// The properties of a table that the first release lacks. They have their own row, so tenants' rows keep their format.
@@ -429,7 +429,7 @@ pub struct TableDetails {
     /// The table and the time at which it was dropped, in Unix milliseconds, if it was. Its records stay.
     pub dropped: Option<(Table, u64)>,
     /// The fields whose type or merge rule was changed.
-    pub evolved: EvolvedFields,
+    pub evolved: FieldHistories,
     /// While this table is an unfinished copy: its definition, and the id of its source.
     pub copying: Option<(Table, TableId)>,
     /// Whether a session's reads by key share entries of the audit log. Stored after the others, and only if it is set.
@@ -453,7 +453,7 @@ pub struct TableDetails {
 impl TableDetails {
     /// Returns the counters of a table that have a minimum.
     pub fn stock(&self, table: &Table) -> impl Iterator<Item = FieldId> {
-        let has_floor = |field: &&Field| self.rules.get(&field.id).is_some_and(|rule| rule.is_floor(field.merge));
+        let has_floor = |field: &&Field| self.rules.get(&field.id).is_some_and(|rule| rule.is_stock(field.merge));
         table.fields.iter().filter(has_floor).map(|field| field.id)
     }
 

@@ -14,7 +14,7 @@ use identity::service_account::ServiceAccount;
 use identity::strict::{PROPOSAL_MS, ProposalStage, Scope, StrictChange, StrictMode};
 use identity::{Account, Grant, Login, Profile, Role};
 use model::duration::{DAY_MS, HOUR_MS};
-use model::register::{Content, RegisterChange, kind, safeguard};
+use model::register::{EntryContent, RegisterChange, kind, safeguard};
 use model::{RegionId, SessionId, TenantId, UserId};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -173,7 +173,8 @@ impl Cluster {
         let mut cluster = Self { plane: Plane::new(), edition, now_ms: 1_000 };
         let tenant = TenantId::PLATFORM;
         assert_done(cluster.run(ControlCommand::Strict { tenant, change: StrictChange::Enable, draft: system() }));
-        let grants = Content { kind: kind::SAFEGUARD.into(), id: safeguard::GRANTS.into(), ..Content::default() };
+        let grants =
+            EntryContent { kind: kind::SAFEGUARD.into(), id: safeguard::GRANTS.into(), ..EntryContent::default() };
         let changes = vec![RegisterChange::Put(grants)];
         assert_done(cluster.run(ControlCommand::Register { tenant, changes, draft: system() }));
         cluster.run(ControlCommand::CreateProbeTenant { draft: system() });
@@ -183,7 +184,7 @@ impl Cluster {
         cluster.run(ControlCommand::CreateTenant { name, allowed_regions, continuity_class: 0, draft: system() });
         let tenant = cluster.control().tenant("bolt").unwrap().id;
         assert_done(cluster.create(by("pia"), person("ann", tenant, &[Role::TenantAdmin])));
-        let fields = vec![("name".to_owned(), model::FieldKind::Text, model::Merge::Lww)];
+        let fields = vec![("name".to_owned(), model::FieldKind::Text, model::MergeRule::Lww)];
         cluster.run(ControlCommand::CreateTable { tenant, name: "people".into(), fields, draft: system() });
         assert_eq!(cluster.control().all_tables(tenant).count(), 1);
         (cluster, tenant)

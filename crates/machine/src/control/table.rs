@@ -12,7 +12,7 @@ use model::bucket::{self, BucketLimits, BucketSettings};
 use model::codec::{decode, encode};
 use model::column::ColumnName;
 use model::index::{INDEX_FIELDS_MAX, INDEXES_MAX};
-use model::{Column, Field, FieldId, FieldKind, FieldRule, Index, Merge, Table, TableId, Tenant, TenantId};
+use model::{Column, Field, FieldId, FieldKind, FieldRule, Index, MergeRule, Table, TableId, Tenant, TenantId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const WITH_STOCK: u64 = u64::MAX;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum TableChange {
     /// Adds a field, unless the table has it: a request may be repeated.
-    AddField(String, FieldKind, Merge),
+    AddField(String, FieldKind, MergeRule),
     /// Gives fields other names, all at once.
     RenameFields(Vec<(String, String)>),
     /// Removes a field. Its values are hidden, and its id is never used again.
@@ -43,7 +43,7 @@ pub enum TableChange {
     /// Sets the number of days for which earlier versions of records are kept.
     SetHistory(u16),
     /// Gives a field another type or merge rule, and removes its rules.
-    ChangeField(String, FieldKind, Merge),
+    ChangeField(String, FieldKind, MergeRule),
     /// Sets whether a session's reads by key share entries of the audit log.
     SetCombineReads(bool),
     /// Makes a new table a bucket, or replaces the settings of a bucket.
@@ -61,7 +61,7 @@ pub(super) fn create(
     view: &mut View,
     tenant: TenantId,
     name: String,
-    fields: Vec<(String, FieldKind, Merge)>,
+    fields: Vec<(String, FieldKind, MergeRule)>,
 ) -> ControlOutcome {
     let Some(found) = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM) else {
         return ControlOutcome::Missing;
@@ -371,7 +371,7 @@ impl TableDetails {
             }
             TableChange::SetRule(name, rule) => {
                 let field = &table.fields[position(table, &name)?];
-                rule.suits(field).map_err(|why| format!("field '{name}': {why}"))?;
+                rule.check_field(field).map_err(|why| format!("field '{name}': {why}"))?;
                 match rule == FieldRule::default() {
                     true => self.rules.remove(&field.id),
                     false => self.rules.insert(field.id, rule),
@@ -410,12 +410,14 @@ impl TableDetails {
         let column = |name: &String| {
             let name = ColumnName::parse(name);
             let field = table.field(name.field).ok_or_else(|| format!("there is no field '{}'", name.field))?;
-            name.column(field.id, field.kind)
+            name.resolve(field.id, field.kind)
         };
         let columns: Result<Vec<Column>, String> = names.iter().map(column).collect();
         let columns = columns.map_err(|why| format!("an index: {why}"))?;
-        let is_repeated =
-            columns.iter().enumerate().any(|(at, one)| columns[..at].iter().any(|other| one.is_like(*other)));
+        let is_repeated = columns
+            .iter()
+            .enumerate()
+            .any(|(at, one)| columns[..at].iter().any(|other| one.eq_ignore_direction(*other)));
         if columns.is_empty() || columns.len() > INDEX_FIELDS_MAX || is_repeated {
             return Err(format!("an index has 1 to {INDEX_FIELDS_MAX} different fields"));
         }
@@ -427,7 +429,7 @@ impl TableDetails {
 }
 
 fn check_unique(table: &Table, columns: &[Column]) -> Result<(), String> {
-    let is_lww = |column: &Column| table.field_by_id(column.field).is_some_and(|field| field.merge == Merge::Lww);
+    let is_lww = |column: &Column| table.field_by_id(column.field).is_some_and(|field| field.merge == MergeRule::Lww);
     if !columns.iter().all(is_lww) {
         return Err("only fields with merge 'lww' can be unique".into());
     }
@@ -440,7 +442,7 @@ fn check_unique(table: &Table, columns: &[Column]) -> Result<(), String> {
 /// Returns the names of an index's columns, for messages.
 pub fn names(table: &Table, index: &Index) -> String {
     let name = |column: &Column| match table.field_by_id(column.field) {
-        Some(field) => column.named(&field.name).to_string(),
+        Some(field) => column.with_name(&field.name).to_string(),
         None => column.field.to_string(),
     };
     index.fields.iter().map(name).collect::<Vec<_>>().join(", ")

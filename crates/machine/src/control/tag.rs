@@ -1,7 +1,7 @@
 //! Entity tags of the objects whose commands carry no version of their own.
 
 use super::state::Control;
-use model::register::Key;
+use model::register::EntryKey;
 use model::{Quota, TenantId};
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Tagged {
     Quota(TenantId),
-    Entry(TenantId, Key),
+    Entry(TenantId, EntryKey),
 }
 
 impl Control {

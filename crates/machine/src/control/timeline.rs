@@ -19,7 +19,7 @@ use crate::view::View;
 use identity::SessionKey;
 use model::cluster::Cluster;
 use model::codec::encode;
-use model::{Planted, RegionId, TableId, Tenant, TenantId};
+use model::{PlantedDefect, RegionId, TableId, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
@@ -78,7 +78,7 @@ pub struct Beginning<'a> {
     /// The current time, in Unix milliseconds.
     pub now_ms: u64,
     /// **For tests only.** A planted bug.
-    pub defect: Planted,
+    pub defect: PlantedDefect,
 }
 
 /// Prepares a restored control plane for starting a cluster. The restored region gets the next incarnation.
@@ -135,7 +135,7 @@ fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: 
     let latest = beginning.latest;
     let mut next = before.reseed(&latest.topology, cluster, beginning.now_ms)?;
     if !beginning.is_trial {
-        next.keep_distrust(&before, &latest.topology)?;
+        next.inherit_revocations(&before, &latest.topology)?;
     }
     next.losses.clone_from(&before.losses);
     // The record of a fence from which a region had returned says nothing about its loss by this restore.
@@ -144,7 +144,7 @@ fn reseed(control: &mut Control, view: &mut View, cluster: &Cluster, beginning: 
         if id == TenantId::PLATFORM {
             continue;
         }
-        let allowed_regions = next.resettle(&before, &tenant);
+        let allowed_regions = next.restore_residence(&before, &tenant);
         let has_data = !tenant.allowed_regions.is_empty() && !latest.is_destroyed(Discarded::Tenant(id));
         if has_data && allowed_regions.is_empty() {
             let names: Vec<_> = tenant.allowed_regions.iter().map(|region| before.region_name(*region)).collect();
@@ -186,7 +186,7 @@ fn carry_holds(control: &mut Control, view: &mut View, latest: &Control) {
     let has_moved = |owner: &&Arc<Tenant>| {
         let has_lock = |table: &model::Table| table.is_bucket() && latest.needs_latest(owner.id, table.id);
         let regions = latest.tenants.get(&owner.id).map_or(&[][..], |last| &last.allowed_regions);
-        owner.tables.iter().any(has_lock) && !regions.is_empty() && !regions.iter().any(|id| owner.allows(*id))
+        owner.tables.iter().any(has_lock) && !regions.is_empty() && !regions.iter().any(|id| owner.allows_region(*id))
     };
     let is_free = |owner: &&Arc<Tenant>| !is_gone(owner.id) && !control.retention.holds.contains_key(&owner.id);
     let moved = control.tenants.values().filter(has_moved).filter(is_free);

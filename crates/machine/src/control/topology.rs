@@ -60,7 +60,7 @@ pub(super) fn replace(control: &mut Control, view: &mut View, update: Update, no
 impl Control {
     /// Returns whether the cluster changes its topology by itself.
     pub fn heals(&self) -> bool {
-        self.topology.extension.healing.is_on.unwrap_or(self.heals_by_default)
+        self.topology.extension.healing.is_enabled.unwrap_or(self.heals_by_default)
     }
 
     /// Sets the topology, and with it the regions of the platform's own tenant.

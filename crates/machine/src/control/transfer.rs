@@ -5,7 +5,7 @@
 use super::state::Control;
 use identity::Account;
 use model::TenantId;
-use model::register::{Entry, Register, kind, safeguard};
+use model::register::{Register, RegisterEntry, kind, safeguard};
 
 /// The category of events, and of alerts and incidents about them.
 pub const SECURITY_EVENTS: &str = "security-events";
@@ -32,7 +32,7 @@ pub fn has_adequacy_decision(country: &str) -> bool {
 /// A recipient, with the register that has it and its NDA.
 #[derive(Clone, Copy)]
 pub struct Recipient<'a> {
-    pub entry: &'a Entry,
+    pub entry: &'a RegisterEntry,
     pub register: &'a Register,
 }
 
@@ -201,25 +201,30 @@ impl<'a> Recipient<'a> {
 }
 
 /// Returns the first category that an entry's field `categories` lacks.
-fn first_missing<'c>(entry: &Entry, categories: &[&'c str]) -> Option<&'c str> {
+fn first_missing<'c>(entry: &RegisterEntry, categories: &[&'c str]) -> Option<&'c str> {
     categories.iter().copied().find(|category| entry.list("categories").all(|named| named != *category))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::register::{Content, Evidence};
+    use model::register::{EntryContent, Evidence};
 
     const ACME: TenantId = TenantId::new(7);
     const NOW_MS: u64 = 1_000;
 
-    fn entry(kind: &str, id: &str, fields: &str) -> Entry {
+    fn entry(kind: &str, id: &str, fields: &str) -> RegisterEntry {
         let pairs = fields.split(' ').filter_map(|pair| pair.split_once('='));
         let fields = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let content =
-            Content { kind: kind.into(), id: id.into(), fields, expires_ms: Some(3_000), ..Content::default() };
+        let content = EntryContent {
+            kind: kind.into(),
+            id: id.into(),
+            fields,
+            expires_ms: Some(3_000),
+            ..EntryContent::default()
+        };
         let security = Evidence { topic: "security".into(), is_passed: true, expires_ms: 2_000, ..Evidence::default() };
-        Entry { content, evidence: vec![security], ..Entry::default() }
+        RegisterEntry { content, evidence: vec![security], ..RegisterEntry::default() }
     }
 
     /// Returns a cluster whose platform has the recipient `r`, and whose tenant has an agreement, with these changes.

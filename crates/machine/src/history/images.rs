@@ -58,7 +58,7 @@ impl Pointer {
 /// Identifies the state that readers see. A register's stamp identifies its value, which is left out.
 fn digest(record: &Record) -> [u8; 8] {
     let merged = |state: &FieldState| (!matches!(state, FieldState::Register { .. })).then(|| state.value());
-    let fields: Vec<_> = record.visible().map(|(id, state)| (id, state.stamp(), merged(state))).collect();
+    let fields: Vec<_> = record.visible_fields().map(|(id, state)| (id, state.stamp(), merged(state))).collect();
     *blake3::hash(&encode(&fields)).as_bytes().first_chunk().expect("a hash has 32 bytes")
 }
 

@@ -8,7 +8,7 @@ use crate::records::index::record_of;
 use crate::records::mask;
 use crate::view::stored;
 use model::filter::Filter;
-use model::index::after_all;
+use model::index::prefix_end;
 use model::{FieldId, Record, TableId, TenantId};
 use replication::evolve::seen;
 use std::collections::BTreeSet;
@@ -24,14 +24,14 @@ impl IndexRange {
     /// Returns whether a stored record fulfils all conditions.
     pub(crate) fn holds(&self, record: &Record) -> bool {
         let record = seen(record, &self.evolved);
-        self.conditions.iter().all(|condition| condition.holds(&record))
+        self.conditions.iter().all(|condition| condition.matches(&record))
     }
 }
 
 impl Search {
     /// Returns whether a stored record fulfils the filter.
     pub(crate) fn holds(&self, key: &str, record: &Record) -> bool {
-        self.filter == Filter::EVERYTHING || self.filter.holds(key, &seen(record, &self.evolved))
+        self.filter == Filter::EVERYTHING || self.filter.matches(key, &seen(record, &self.evolved))
     }
 }
 
@@ -53,7 +53,7 @@ impl Reader {
                 let start = keys::index_entries(tenant, table, range.index);
                 let end = match &range.to {
                     Some(to) => [&start[..], to].concat(),
-                    None => after_all(start.clone()).unwrap_or_default(),
+                    None => prefix_end(start.clone()).unwrap_or_default(),
                 };
                 (keys::DUTY, [&start[..], &range.from].concat(), end)
             }

@@ -10,8 +10,8 @@ use crate::records::index::record_of;
 use crate::records::unique::raw;
 use crate::state::derived::derived;
 use crate::view::{View, stored};
-use model::index::{after_all, value_of};
-use model::{EvolvedFields, Index, Record, TableId, TenantId, Value};
+use model::index::{field_value, prefix_end};
+use model::{FieldHistories, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;
 use std::collections::BTreeMap;
 use std::io;
@@ -55,7 +55,7 @@ impl Reader {
         let view = self.view();
         let evolved = derived(&view, tenant, table)?.evolved;
         let prefix = keys::index_entries(tenant, table, index.id);
-        let end = after_all(prefix.clone()).unwrap_or_default();
+        let end = prefix_end(prefix.clone()).unwrap_or_default();
         let mut from = [&prefix, after].concat();
         let mut found = Vec::new();
         let mut size_bytes = 0;
@@ -93,7 +93,7 @@ fn next_run(view: &View, from: &[u8], end: &[u8]) -> io::Result<Run> {
                 keys.push(key.to_owned());
                 if keys.len() > KEYS_MAX {
                     // Skip the rest of the run, which may be huge. A later search finds it once these have changed.
-                    return Ok(Run { keys, next: after_all(values.to_vec()).unwrap_or_default() });
+                    return Ok(Run { keys, next: prefix_end(values.to_vec()).unwrap_or_default() });
                 }
                 continue;
             }
@@ -112,7 +112,7 @@ fn group_by_values(
     view: &View,
     (tenant, table): (TenantId, TableId),
     index: &Index,
-    evolved: &EvolvedFields,
+    evolved: &FieldHistories,
     keys: Vec<String>,
 ) -> io::Result<Vec<Group>> {
     let mut groups: BTreeMap<Vec<u8>, Group> = BTreeMap::new();
@@ -126,7 +126,7 @@ fn group_by_values(
         }
         let texts = values.iter().flat_map(|value| [&(raw(value).len() as u64).to_be_bytes()[..], raw(value)].concat());
         // The inspection of exports would not recognise folded values.
-        let written = || index.fields.iter().map(|column| value_of(&record, column.field)).collect();
+        let written = || index.fields.iter().map(|column| field_value(&record, column.field)).collect();
         groups.entry(texts.collect()).or_insert_with(|| (written(), Vec::new())).1.push(key);
     }
     Ok(groups.into_values().filter(|(_, keys)| keys.len() > 1).collect())

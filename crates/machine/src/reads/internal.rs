@@ -161,7 +161,7 @@ impl DataMachine {
     pub fn task_rows(&self, task: &str, prefix: &[u8]) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let from = keys::duty_row(task, prefix);
         let skip = from.len() - prefix.len();
-        let to = model::index::after_all(from.clone());
+        let to = model::index::prefix_end(from.clone());
         let to = to.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let mut rows = Vec::new();
         let mut after = None::<Vec<u8>>;

@@ -11,8 +11,8 @@ use crate::records::index::{entries, record_of};
 use crate::records::mask;
 use crate::state::derived::{Phase, derived};
 use crate::view::View;
-use model::index::after_all;
-use model::{EvolvedFields, FieldId, Index, Record, TableId, TenantId};
+use model::index::prefix_end;
+use model::{FieldHistories, FieldId, Index, Record, TableId, TenantId};
 use replication::evolve::seen;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ pub(crate) struct Merge {
     /// The indexes of the spans, by id, without the columns from the first hidden one on.
     indexes: BTreeMap<u16, Index>,
     /// The changed fields, as the entries were made with them.
-    evolved: EvolvedFields,
+    evolved: FieldHistories,
     parts: Vec<Part>,
     backwards: bool,
     /// The entry after which the list begins.
@@ -94,7 +94,7 @@ impl Merge {
                 Index { fields, ..*index }
             });
             let key = |rest: &[u8]| [prefix.as_slice(), rest].concat();
-            let end = span.to.as_deref().map(key).or_else(|| after_all(prefix.clone())).unwrap_or_default();
+            let end = span.to.as_deref().map(key).or_else(|| prefix_end(prefix.clone())).unwrap_or_default();
             let whole = (key(&span.from), end);
             parts.push(Part {
                 index: index.id,

@@ -17,7 +17,7 @@ use crate::reads::ties::{self, Entry, Ties};
 use crate::records::{index, mask};
 use crate::state::derived::Phase;
 use crate::view::{View, stored};
-use model::index::after_all;
+use model::index::prefix_end;
 use model::{FieldId, FieldState, Record, Stamp, TableId, TenantId, VersionVector};
 use std::collections::BTreeSet;
 use std::io;
@@ -153,7 +153,7 @@ impl Query<'_> {
         let key = |rest: &[u8]| [&start, rest].concat();
         let first = key(&range.from);
         let after = range.after.as_deref().map(key);
-        let end = range.to.as_deref().map(key).or_else(|| after_all(start.clone())).unwrap_or_default();
+        let end = range.to.as_deref().map(key).or_else(|| prefix_end(start.clone())).unwrap_or_default();
         let prefix_bytes = start.len();
         let descending = range.descending;
         let ties =

@@ -6,7 +6,7 @@ use crate::reads::merge::{Merge, entry_of};
 use crate::reads::ties::{Entry, TOO_MANY};
 use crate::records::index::record_of;
 use crate::view::{View, stored};
-use model::index::{append_in, value_of};
+use model::index::{append_column_value, field_value};
 use model::{Column, Record, TableId, TenantId};
 use replication::evolve::seen;
 use std::collections::BTreeSet;
@@ -42,10 +42,10 @@ pub(crate) fn sorted(
     for (name, row) in names.into_iter().zip(rows).filter_map(|(name, row)| Some((name, row?))) {
         let record: Record = stored(&row)?;
         let record = seen(&record, &search.evolved);
-        if search.filter.holds(name, &record) {
+        if search.filter.matches(name, &record) {
             let mut bytes = Vec::new();
             for column in order {
-                append_in(&mut bytes, *column, &column.form.value(value_of(&record, column.field)));
+                append_column_value(&mut bytes, *column, &column.form.convert(field_value(&record, column.field)));
             }
             bytes.extend_from_slice(name.as_bytes());
             entries.insert(entry_of(bytes, name.len()));

@@ -6,7 +6,7 @@
 use crate::command::{PAGE_BYTES, TextOrder};
 use crate::reads::ties::{Entry, TOO_MANY};
 use model::codec::encode;
-use model::index::{TEXT_BYTES_MAX, append, value_of};
+use model::index::{TEXT_BYTES_MAX, append_value, field_value};
 use model::{Record, Value};
 use replication::Digest;
 use replication::evolve::seen;
@@ -38,7 +38,7 @@ impl Ranked {
     /// Returns the bytes that the entries of its run share; `None` if none of its texts is cut off.
     fn shared(&self) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
-        self.values[..=self.values.iter().position(is_cut)?].iter().for_each(|value| append(&mut bytes, value));
+        self.values[..=self.values.iter().position(is_cut)?].iter().for_each(|value| append_value(&mut bytes, value));
         Some(bytes)
     }
 }
@@ -46,7 +46,7 @@ impl Ranked {
 impl TextOrder {
     pub(crate) fn values(&self, record: &Record) -> Vec<Value> {
         let record = seen(record, &self.evolved);
-        self.columns.iter().map(|column| column.form.value(value_of(&record, column.field))).collect()
+        self.columns.iter().map(|column| column.form.convert(field_value(&record, column.field))).collect()
     }
 
     /// Returns whether entries may have a record in the wrong place.
@@ -101,7 +101,7 @@ fn is_cut(value: &Value) -> bool {
 fn compare(one: &Value, other: &Value) -> Ordering {
     let encoded = |value| {
         let mut bytes = Vec::new();
-        append(&mut bytes, value);
+        append_value(&mut bytes, value);
         bytes
     };
     text(one).zip(text(other)).map_or_else(|| encoded(one).cmp(&encoded(other)), |(one, other)| one.cmp(other))

@@ -3,7 +3,7 @@
 //! Entries with equal values in the leading fields form a run. Each run is read whole, and sorted by record key.
 
 use crate::records::index::record_of;
-use model::index::{after_all, values_size};
+use model::index::{encoded_values_size, prefix_end};
 use std::io;
 use std::iter::Peekable;
 
@@ -37,7 +37,7 @@ impl Ties {
     /// Returns the exclusive bound from which a scan of the stored entries gets the whole run of this entry.
     pub(crate) fn before_run(self, entry: &[u8]) -> Vec<u8> {
         let shared = self.shared(entry).to_vec();
-        if self.descending { after_all(shared).unwrap_or_default() } else { shared }
+        if self.descending { prefix_end(shared).unwrap_or_default() } else { shared }
     }
 
     /// Converts stored entries to those of an index on the leading fields, and skips the ones up to `after`.
@@ -68,7 +68,7 @@ impl Ties {
 
     /// Returns the part of an entry's key that its run shares.
     fn shared(self, entry: &[u8]) -> &[u8] {
-        let size = entry.get(self.prefix_bytes..).and_then(|values| values_size(values, self.fields));
+        let size = entry.get(self.prefix_bytes..).and_then(|values| encoded_values_size(values, self.fields));
         size.map_or(entry, |size| &entry[..self.prefix_bytes + size])
     }
 
@@ -99,12 +99,12 @@ impl Ties {
 mod tests {
     use super::*;
     use model::Value;
-    use model::index::append;
+    use model::index::append_value;
     use proptest::prelude::*;
 
     fn entry(values: &[&Value], key: &str) -> Entry {
         let mut bytes = b"y".to_vec();
-        values.iter().for_each(|value| append(&mut bytes, value));
+        values.iter().for_each(|value| append_value(&mut bytes, value));
         let offset = u16::try_from(bytes.len()).unwrap().to_be_bytes().to_vec();
         ([bytes.as_slice(), key.as_bytes()].concat(), offset)
     }

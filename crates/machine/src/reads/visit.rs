@@ -4,7 +4,7 @@ use crate::command::{IndexRange, PAGE_BYTES};
 use crate::keys;
 use crate::reads::reader::Reader;
 use crate::records::index::record_of;
-use model::index::after_all;
+use model::index::prefix_end;
 use model::limit::PAGE_RECORDS_MAX;
 use model::{TableId, TenantId};
 use std::io;
@@ -95,7 +95,7 @@ impl Reader {
         let limit = range.limit as usize;
         let key = |rest: &[u8]| [&start, rest].concat();
         let first = range.after.as_deref().map_or_else(|| key(&range.from), |after| [key(after), vec![0]].concat());
-        let end = range.to.as_deref().map(key).or_else(|| after_all(start.clone())).unwrap_or_default();
+        let end = range.to.as_deref().map(key).or_else(|| prefix_end(start.clone())).unwrap_or_default();
         let mut entries = Vec::new();
         if first < end {
             entries = self.space.scan(keys::DUTY, Bound::Included(&first), Bound::Excluded(&end), false, limit)?;

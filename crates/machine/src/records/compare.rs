@@ -7,7 +7,7 @@ use crate::command::{
 };
 use crate::data::Step;
 use crate::draft::AuditDraft;
-use model::index::value_of;
+use model::index::field_value;
 use model::{FieldId, Record, Stamp, TableId, Value};
 use replication::evolve::seen;
 use replication::{merge, observe};
@@ -94,8 +94,8 @@ impl Effect {
     fn between(old: &Record, new: &Record) -> Self {
         let mut effect = Self { existed: old.exists(), ..Self::default() };
         for field in old.fields.keys().chain(new.fields.keys()).copied().collect::<BTreeSet<_>>() {
-            let before = value_of(old, field);
-            let after = value_of(new, field);
+            let before = field_value(old, field);
+            let after = field_value(new, field);
             let start = if let Value::Int(number) = before { number } else { 0 };
             effect.overdrawn.extend(matches!(after, Value::Int(number) if number < start.min(0)).then_some(field));
             let had_value = before != Value::Null;

@@ -5,7 +5,7 @@
 use crate::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation, Refusal, Transact};
 use crate::data::Step;
 use crate::draft::AuditDraft;
-use model::index::value_of;
+use model::index::field_value;
 use model::{FieldId, Hlc, Record, Stamp, TenantId, Value};
 use replication::stamp::SKEW_MS_MAX;
 use std::io;
@@ -39,7 +39,7 @@ impl Step<'_> {
 
 /// Returns whether a record has a time in a field that is before `before`.
 pub(crate) fn is_due(record: &Record, field: FieldId, before: Hlc) -> bool {
-    matches!(value_of(record, field), Value::Time(ms) if ms < before.wall_ms().cast_signed())
+    matches!(field_value(record, field), Value::Time(ms) if ms < before.wall_ms().cast_signed())
 }
 
 /// Returns the refusal of an operation whose record does not meet its conditions, or may not be created by it.
@@ -78,7 +78,7 @@ fn check(index: u32, condition: &Condition, key: &str, existing: Option<(&Record
         Condition::NotBeAt(stamps) => !is_at(stamps),
         Condition::OnValues(values) => {
             let is_unmatched = values.filter.as_ref().is_some_and(|(filter, _)| match existing {
-                Some((record, _)) => !filter.holds(key, record),
+                Some((record, _)) => !filter.matches(key, record),
                 None => values.base == Condition::Exist,
             });
             return if is_unmatched {

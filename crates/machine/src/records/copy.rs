@@ -18,7 +18,7 @@ use crate::keys;
 use crate::state::derived::derived;
 use crate::view::{View, stored};
 use model::codec::encode;
-use model::{FieldId, Merge, Record, TableId, TenantId, Value, limit};
+use model::{FieldId, MergeRule, Record, TableId, TenantId, Value, limit};
 use replication::evolve::seen;
 use std::collections::BTreeMap;
 use std::io;
@@ -136,7 +136,7 @@ impl Step<'_> {
             let Some(record) = record.as_ref().filter(|record| record.exists()) else { continue };
             count += 1;
             let mut fields = 0;
-            for (field, state) in seen(record, &command.evolved).visible() {
+            for (field, state) in seen(record, &command.evolved).visible_fields() {
                 let Some((merge, name)) = command.fields.get(&field) else { continue };
                 let value = state.value();
                 size_bytes = size_bytes + value.size_bytes();
@@ -149,7 +149,8 @@ impl Step<'_> {
                 }
             }
             if keeps_ages && fields > 0 {
-                let age = (Record::WRITTEN, Merge::Lww, Value::Time(record.written().wall_ms().cast_signed()));
+                let age =
+                    (Record::WRITTEN_AT, MergeRule::Lww, Value::Time(record.written_at().wall_ms().cast_signed()));
                 add_value(&mut operations, command, copying.to, key, age, None);
             }
         }
@@ -183,7 +184,7 @@ fn add_value(
     command: &CopyCommand,
     table: TableId,
     key: &str,
-    (field, merge, value): (FieldId, Merge, Value),
+    (field, merge, value): (FieldId, MergeRule, Value),
     name: Option<&String>,
 ) {
     if operations.last().is_none_or(|last| last.key != key) {
@@ -198,7 +199,7 @@ fn add_value(
     operation.names.extend(name.map(|name| (field, name.clone())));
     let OperationChange::Upsert { set, increment } = &mut operation.change else { unreachable!("not an upsert") };
     match (merge, value) {
-        (Merge::Counter, Value::Int(number)) => increment.push((field, number)),
+        (MergeRule::Counter, Value::Int(number)) => increment.push((field, number)),
         (_, value) => set.push((field, merge, value)),
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::compat::{Edition, replay};
 use crate::records::stock::Holder;
-use model::counter::{Account, Totals};
+use model::counter::{CounterAccount, Totals};
 use model::{FieldId, FieldState, Origin, Record};
 use replication::FieldWrite;
 use std::collections::BTreeSet;
@@ -38,12 +38,12 @@ impl Counters<'_> {
         self.old?.fields.get(&id)
     }
 
-    fn parts(&self, id: FieldId) -> impl Iterator<Item = (Account, i128)> {
-        self.state(id).into_iter().flat_map(FieldState::parts).map(|(account, left)| (account, i128::from(left)))
+    fn parts(&self, id: FieldId) -> impl Iterator<Item = (CounterAccount, i128)> {
+        self.state(id).into_iter().flat_map(FieldState::balances).map(|(account, left)| (account, i128::from(left)))
     }
 
     fn is_visible(&self, id: FieldId) -> bool {
-        self.old.is_some_and(|record| record.visible().any(|(field, _)| field == id))
+        self.old.is_some_and(|record| record.visible_fields().any(|(field, _)| field == id))
     }
 
     /// Returns whether the counter is deleted, but still has increments that the deletion had not seen.
@@ -78,7 +78,10 @@ impl Counters<'_> {
     /// increments towards zero are allowed.
     fn add(&self, id: FieldId, by: i128) -> Result<FieldWrite, Limit> {
         let sum: i128 = self.parts(id).map(|(_, left)| left).sum();
-        let own = self.parts(id).find(|(account, _)| *account == Account::Own(self.origin)).map_or(0, |(_, left)| left);
+        let own = self
+            .parts(id)
+            .find(|(account, _)| *account == CounterAccount::Own(self.origin))
+            .map_or(0, |(_, left)| left);
         let fits = |total: i128| i64::try_from(total).is_ok();
         let is_toward_zero = (sum + by).abs() < sum.abs();
         if self.edition >= replay::SECOND && !(fits(own + by) && (fits(sum + by) || is_toward_zero)) {

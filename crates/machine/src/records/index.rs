@@ -13,8 +13,8 @@ use crate::keys;
 use crate::state::derived::{Fences, derived};
 use crate::view::{View, stored};
 use model::codec::encode;
-use model::index::{OVERFLOW_TAG, after_all, append, append_in, value_of};
-use model::{Column, EvolvedFields, Index, Record, TableId, TenantId, Value};
+use model::index::{OVERFLOW_TAG, append_column_value, append_value, field_value, prefix_end};
+use model::{Column, FieldHistories, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;
 use std::collections::BTreeSet;
 use std::io;
@@ -38,7 +38,7 @@ pub fn entries(tenant: TenantId, table: TableId, index: &Index, key: &str, recor
     }
     let with_values = |mut bytes: Vec<u8>, columns: &[Column]| {
         for column in columns {
-            append_in(&mut bytes, *column, &column.form.value(value_of(record, column.field)));
+            append_column_value(&mut bytes, *column, &column.form.convert(field_value(record, column.field)));
         }
         bytes
     };
@@ -55,11 +55,11 @@ pub fn entries(tenant: TenantId, table: TableId, index: &Index, key: &str, recor
     let after = with_values(Vec::new(), &index.fields[at + 1..]);
     let encoded = |value: &Value| {
         let mut bytes = Vec::new();
-        append(&mut bytes, value);
+        append_value(&mut bytes, value);
         bytes
     };
     let Column { field, form, .. } = index.fields[at];
-    let mut values: BTreeSet<Vec<u8>> = form.values(value_of(record, field)).iter().map(encoded).collect();
+    let mut values: BTreeSet<Vec<u8>> = form.expand(field_value(record, field)).iter().map(encoded).collect();
     let size_bytes: usize = values.iter().map(|value| before.len() + value.len() + after.len() + key.len()).sum();
     if size_bytes > RECORD_ENTRIES_BYTES_MAX {
         values = [vec![OVERFLOW_TAG]].into();
@@ -180,7 +180,7 @@ impl Step<'_> {
             }
             Phase::Dropped => {
                 let from = keys::index_entries(tenant, table, states[at].index.id);
-                let to = after_all(from.clone()).unwrap_or_default();
+                let to = prefix_end(from.clone()).unwrap_or_default();
                 let from = Bound::Included(from.as_slice());
                 let to = Bound::Excluded(to.as_slice());
                 let rows = self.view.scan(keys::DUTY, from, to, BUILT_AT_ONCE)?;
@@ -201,7 +201,7 @@ impl Step<'_> {
         tenant: TenantId,
         table: TableId,
         index: &Index,
-        evolved: &EvolvedFields,
+        evolved: &FieldHistories,
         after: &str,
     ) -> io::Result<Option<String>> {
         let from = keys::record(tenant, table, after);

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 /// Returns whether a record passes a mask: there is no mask, or the record has one of its fields.
 pub(crate) fn passes(mask: Option<&BTreeSet<FieldId>>, record: &Record) -> bool {
-    mask.is_none_or(|mask| record.visible().any(|(id, _)| mask.contains(&id)))
+    mask.is_none_or(|mask| record.visible_fields().any(|(id, _)| mask.contains(&id)))
 }
 
 /// Returns the position of the first hidden field of an index. It serves the caller as one on the fields before it.

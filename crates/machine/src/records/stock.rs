@@ -17,7 +17,7 @@ use crate::command::{Deferral, Outcome};
 use crate::data::Step;
 use crate::defects;
 use crate::draft::AuditDraft;
-use model::counter::Account;
+use model::counter::CounterAccount;
 use model::{FieldState, Origin, RegionId};
 use replication::evolve::{route_writes, seen};
 use replication::{FieldWrite, Op};
@@ -51,10 +51,11 @@ impl Holder<'_> {
     pub(crate) fn stock(self, state: Option<&FieldState>) -> Stock {
         let is_earlier_incarnation = |origin: &Origin| origin.region == self.origin.region && *origin != self.origin;
         // True only with a planted defect.
-        let is_orphan =
-            |account: &Account| !self.inherits && matches!(account, Account::Own(of) if is_earlier_incarnation(of));
+        let is_orphan = |account: &CounterAccount| {
+            !self.inherits && matches!(account, CounterAccount::Own(of) if is_earlier_incarnation(of))
+        };
         let mut held: BTreeMap<RegionId, i128> = BTreeMap::new();
-        for (account, left) in state.into_iter().flat_map(FieldState::parts).filter(|(of, _)| !is_orphan(of)) {
+        for (account, left) in state.into_iter().flat_map(FieldState::balances).filter(|(of, _)| !is_orphan(of)) {
             let holder = account.holder(self.home);
             let is_present = self.regions.is_none_or(|regions| regions.contains(&holder));
             *held.entry(if is_present { holder } else { self.home }).or_default() += i128::from(left);

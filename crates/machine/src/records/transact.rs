@@ -24,7 +24,7 @@ use crate::view::stored;
 use crate::{defects, keys};
 use identity::FieldMask;
 use model::codec::encode;
-use model::{FieldId, FieldState, Hlc, Merge, Record, Stamp, TenantId, Value, limit};
+use model::{FieldId, FieldState, Hlc, MergeRule, Record, Stamp, TenantId, Value, limit};
 use replication::evolve::{route_writes, seen};
 use replication::{Body, Change, Digest, FieldChange, FieldWrite, Header, Op, OpKind, Position, observe};
 use std::collections::BTreeMap;
@@ -359,10 +359,10 @@ fn to_op(
     counters: &Counters<'_>,
     is_ahead: &dyn Fn(Stamp) -> bool,
 ) -> Result<Option<Op>, Limit> {
-    let assign = |(id, merge, value): &(FieldId, Merge, Value)| {
+    let assign = |(id, merge, value): &(FieldId, MergeRule, Value)| {
         let write = match (merge, value) {
-            (Merge::Counter, Value::Int(number)) => counters.set(*id, *number),
-            (Merge::Counter, _) => counters.set(*id, 0),
+            (MergeRule::Counter, Value::Int(number)) => counters.set(*id, *number),
+            (MergeRule::Counter, _) => counters.set(*id, 0),
             _ => Ok(FieldWrite::Set { value: value.clone(), merge: *merge }),
         };
         write.map(|write| (*id, write))
@@ -379,8 +379,8 @@ fn to_op(
             let values = fields.iter().chain(table.hidden_defaults.iter().filter(|_| is_new()));
             let mut writes: BTreeMap<FieldId, FieldWrite> = values.map(assign).collect::<Result<_, _>>()?;
             // A put replaces the record: visible fields that it omits are removed.
-            for (id, state) in counters.old.into_iter().flat_map(Record::visible) {
-                let known = id != Record::WRITTEN && operation.seen.as_ref().is_none_or(|seen| seen.contains(&id));
+            for (id, state) in counters.old.into_iter().flat_map(Record::visible_fields) {
+                let known = id != Record::WRITTEN_AT && operation.seen.as_ref().is_none_or(|seen| seen.contains(&id));
                 // A removal that is ahead is no dependency of this change, so another region may get the change first.
                 if known && !writes.contains_key(&id) && (state.value() != nothing || is_ahead(state.stamp())) {
                     writes.insert(id, clear(id, state, &nothing, counters)?);
@@ -402,9 +402,9 @@ fn to_op(
 /// Removes the value of a field as far as its merge rule allows.
 fn clear(id: FieldId, state: &FieldState, nothing: &Value, counters: &Counters<'_>) -> Result<FieldWrite, Limit> {
     Ok(match state {
-        FieldState::Register { .. } => FieldWrite::Set { value: nothing.clone(), merge: Merge::Lww },
+        FieldState::Register { .. } => FieldWrite::Set { value: nothing.clone(), merge: MergeRule::Lww },
         // Only deleting the record resets a `max` or `min` field. Null never wins, so the merge ignores this write.
-        FieldState::Extreme { .. } => FieldWrite::Set { value: Value::Null, merge: Merge::Max },
+        FieldState::Extreme { .. } => FieldWrite::Set { value: Value::Null, merge: MergeRule::Max },
         FieldState::Counter { .. } => counters.set(id, 0)?,
     })
 }
@@ -424,7 +424,7 @@ pub(super) fn draft_of(base: &AuditDraft, operation: &RecordOperation, touched: 
     };
     let name = |field: FieldId| operation.names.get(&field).cloned().unwrap_or_else(|| field.to_string());
     let touched =
-        || touched.iter().filter(|one| one.field != Record::WRITTEN || operation.names.contains_key(&one.field));
+        || touched.iter().filter(|one| one.field != Record::WRITTEN_AT || operation.names.contains_key(&one.field));
     let side = |pick: fn(&FieldChange) -> &Option<Value>| {
         let values: serde_json::Map<String, serde_json::Value> = touched()
             .filter_map(|change| Some((name(change.field), pick(change).as_ref().filter(|value| !value.is_absent())?)))

@@ -10,7 +10,7 @@ use crate::keys;
 use crate::records::index::record_of;
 use crate::state::derived::{Derived, IndexState, Phase};
 use crate::view::stored;
-use model::index::{after_all, append, append_in, value_of};
+use model::index::{append_column_value, append_value, field_value, prefix_end};
 use model::{Column, FieldId, Index, Record, TableId, TenantId, Value};
 use replication::evolve::seen;
 use replication::{FieldWrite, Op, OpKind};
@@ -67,7 +67,7 @@ impl Step<'_> {
         }
         for state in unique() {
             let values = |writes| {
-                let value = |column: &Column| column.form.value(value_after(old, writes, column.field));
+                let value = |column: &Column| column.form.convert(value_after(old, writes, column.field));
                 state.index.fields.iter().map(value).collect()
             };
             let before: Vec<Value> = values(&[]);
@@ -110,9 +110,9 @@ impl Step<'_> {
     fn is_taken(&self, tenant: TenantId, claim: &Claim, changed: &BTreeSet<(TableId, &str)>) -> io::Result<bool> {
         let mut from = keys::index_entries(tenant, claim.table, claim.index.id);
         for (column, value) in claim.index.fields.iter().zip(&claim.values) {
-            append_in(&mut from, *column, value);
+            append_column_value(&mut from, *column, value);
         }
-        let to = after_all(from.clone()).unwrap_or_default();
+        let to = prefix_end(from.clone()).unwrap_or_default();
         let from = Bound::Included(from.as_slice());
         let to = Bound::Excluded(to.as_slice());
         for row in self.view.rows(keys::DUTY, from, to, ENTRIES_AT_ONCE) {
@@ -136,7 +136,7 @@ impl Step<'_> {
 
 fn encoded(value: &Value) -> Vec<u8> {
     let mut bytes = Vec::new();
-    append(&mut bytes, value);
+    append_value(&mut bytes, value);
     bytes
 }
 
@@ -155,6 +155,6 @@ fn value_after(old: Option<&Record>, writes: &[(FieldId, FieldWrite)], field: Fi
     match write {
         Some(FieldWrite::Set { value, .. }) if value.is_absent() => Value::Null,
         Some(FieldWrite::Set { value, .. }) => value.clone(),
-        _ => old.map_or(Value::Null, |record| value_of(record, field)),
+        _ => old.map_or(Value::Null, |record| field_value(record, field)),
     }
 }

@@ -92,7 +92,7 @@ impl Step<'_> {
         let Expired { tenant, table, schema_version, keys, before, draft } = expired;
         let mut records = Vec::new();
         for key in keys.into_iter().take(limit::TRANSACTION_OPERATIONS_MAX) {
-            let old = self.load(tenant, table, &key)?.filter(|old| old.exists() && old.written() < before);
+            let old = self.load(tenant, table, &key)?.filter(|old| old.exists() && old.written_at() < before);
             records.extend(old.map(|old| (observe(Some(&old), Op::delete(table, key)), old)));
         }
         let Some(latest) = records.iter().map(|(_, old)| old.version().hlc).max() else { return Ok(()) };

@@ -21,7 +21,7 @@ impl Step<'_> {
         let Expired { tenant, table, schema_version, keys, before, draft } = expired;
         let mut ops = Vec::new();
         for key in keys {
-            let old = self.load(tenant, table, &key)?.filter(|old| old.exists() && old.written() < before);
+            let old = self.load(tenant, table, &key)?.filter(|old| old.exists() && old.written_at() < before);
             ops.extend(old.map(|old| Op { table, key, kind: purge_up_to(&old, old.version(), None) }));
         }
         self.purge(tenant, schema_version, &ops, &draft)
@@ -102,10 +102,10 @@ impl Step<'_> {
 impl Overdrawn {
     /// Returns whether the increments of the stock have brought it below zero in this record.
     pub fn applies_to(&self, record: &Record) -> bool {
-        let is_negative = |state: &FieldState| state.parts().map(|(_, left)| i128::from(left)).sum::<i128>() < 0;
+        let is_negative = |state: &FieldState| state.balances().map(|(_, left)| i128::from(left)).sum::<i128>() < 0;
         // A negative value from before the field became a counter cannot be written off.
         record.fields.values().any(is_negative)
-            && seen(record, &self.evolved).visible().any(|(id, state)| id == self.field && is_negative(state))
+            && seen(record, &self.evolved).visible_fields().any(|(id, state)| id == self.field && is_negative(state))
     }
 }
 
@@ -118,7 +118,7 @@ fn erasure_of(record: &Record, here: Option<RegionId>, requested: Hlc, first: &F
     if here.is_some() && recreated_in == here {
         return None;
     }
-    let stamps = record.visible().flat_map(|(_, state)| match state {
+    let stamps = record.visible_fields().flat_map(|(_, state)| match state {
         FieldState::Extreme { candidates } => candidates.keys().copied().collect(),
         other => vec![other.stamp()],
     });
@@ -130,7 +130,7 @@ fn erasure_of(record: &Record, here: Option<RegionId>, requested: Hlc, first: &F
     // Purge up to the latest value that this region wrote, or that was written before the erasure.
     let until = stamps.filter(|stamp| Some(stamp.origin.region) == here || is_earlier(stamp)).max();
     // Even without such a value, this region's increments may be left in a counter.
-    let parts = record.fields.values().flat_map(FieldState::parts);
+    let parts = record.fields.values().flat_map(FieldState::balances);
     let mut writers = parts.filter(|(_, left)| *left != 0).filter_map(|(account, _)| account.writer());
     let has_counted = writers.any(|writer| Some(writer.region) == here);
     (until.is_some() || has_counted).then(|| purge_up_to(record, until.unwrap_or_default(), here))

@@ -4,7 +4,7 @@ use crate::command::{Deferral, KnownTable};
 use crate::keys;
 use crate::view::{View, stored};
 use model::FieldId;
-use model::{EvolvedFields, Hlc, Index, Record, TableId, TenantId};
+use model::{FieldHistories, Hlc, Index, Record, TableId, TenantId};
 use serde::{Deserialize, Serialize};
 use std::io;
 
@@ -35,7 +35,7 @@ pub struct Derived {
     /// The number of days for which earlier versions of records are kept; 0 for none.
     pub history_days: u16,
     /// The fields whose type or merge rule was changed.
-    pub evolved: EvolvedFields,
+    pub evolved: FieldHistories,
     /// The copy of the table that is being made, in the tenant's home region.
     pub copying: Option<Copying>,
 }
@@ -89,6 +89,6 @@ impl Fences {
         }
         // A legal hold or a longer retention period may have ended the expiry without lifting its fence.
         let before = self.expiry.min(known.expires_before);
-        old.filter(|old| before > Hlc::ZERO && old.exists() && old.written() < before).map(|_| Deferral::Expiring)
+        old.filter(|old| before > Hlc::ZERO && old.exists() && old.written_at() < before).map(|_| Deferral::Expiring)
     }
 }

@@ -75,7 +75,7 @@ pub(crate) fn owner_of(keyspace: Keyspace, key: &[u8]) -> Option<Owner> {
 /// Returns the range of the keys that begin with a section's prefix and an id.
 fn range((keyspace, prefix): Section, id: &[u8]) -> Range {
     let from = [prefix, id].concat();
-    let to = model::index::after_all(from.clone()).expect("an id is never the maximum of its type");
+    let to = model::index::prefix_end(from.clone()).expect("an id is never the maximum of its type");
     (keyspace, from, to)
 }
 
@@ -103,7 +103,7 @@ pub(crate) fn of_tenants_in(space: &dyn StateStore, partition: PartitionId, part
     for section @ (keyspace, prefix) in OF_TENANT {
         let mut tenants = BTreeSet::new();
         let mut next = 0;
-        let end = model::index::after_all(prefix.to_vec());
+        let end = model::index::prefix_end(prefix.to_vec());
         while let Some(candidate) = (next..u64::MAX).find(is_own) {
             let from = [prefix, &candidate.to_be_bytes()[..]].concat();
             let to = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);

@@ -10,7 +10,7 @@ use crate::keys::{self, KEYSPACES};
 use crate::log::entry::{BATCH_BYTES, Effects};
 use crate::reads::page::ENTRY_BYTES;
 use model::codec::encode;
-use model::{FieldId, FieldState, Merge, Record, Stamp, Value, limit};
+use model::{FieldId, FieldState, MergeRule, Record, Stamp, Value, limit};
 use storage::{Batch, Engine as _, MemoryEngine, StateStore};
 
 fn add(key: &str, by: i64) -> Command {
@@ -19,7 +19,7 @@ fn add(key: &str, by: i64) -> Command {
 }
 
 fn set(key: &str, to: i64) -> Command {
-    let change = OperationChange::Put(vec![(COUNT, Merge::Counter, Value::Int(to))]);
+    let change = OperationChange::Put(vec![(COUNT, MergeRule::Counter, Value::Int(to))]);
     Command::Transact(transact(TENANT, key, Condition::Nothing, change))
 }
 
@@ -31,8 +31,12 @@ fn count(fixture: &Fixture, key: &str) -> Option<Value> {
 fn a_counter_never_leaves_its_range_and_nothing_else_of_the_transaction_is_done() {
     let mut fixture = Fixture::new(1);
     fixture.one(add("a", i64::MAX));
-    let mut both =
-        transact(TENANT, "b", Condition::Nothing, OperationChange::Put(vec![(NAME, Merge::Lww, Value::Bool(true))]));
+    let mut both = transact(
+        TENANT,
+        "b",
+        Condition::Nothing,
+        OperationChange::Put(vec![(NAME, MergeRule::Lww, Value::Bool(true))]),
+    );
     let Command::Transact(over) = add("a", 1) else { unreachable!() };
     both.operations.extend(over.operations);
     assert_eq!(fixture.one(Command::Transact(both)), Outcome::Refused(Refusal::OutOfRange(1, COUNT)));

@@ -6,21 +6,21 @@ use crate::command::remove::{Due, Expired, Fence, PurgeCommand};
 use crate::command::{Command, Condition, Deferral, Idempotency, OnValues, OperationChange, Outcome, Refusal, Write};
 use crate::draft::AuditDraft;
 use crate::records::generated;
-use model::filter::{Filter, Test};
-use model::index::Compare;
-use model::{Column, FieldId, Hlc, Merge, Value, VersionVector};
+use model::filter::{Filter, Predicate};
+use model::index::CompareOp;
+use model::{Column, FieldId, Hlc, MergeRule, Value, VersionVector};
 
 const UNTIL: FieldId = FieldId::new(4);
 
 fn add(by: i64, missing: Option<FieldId>) -> Write {
     let set = Vec::new();
     let increment = vec![(COUNT, by)];
-    let defaults = vec![(CITY, Merge::Lww, text("Bern"))];
+    let defaults = vec![(CITY, MergeRule::Lww, text("Bern"))];
     write("a", OperationChange::CreateOrPatch { set, increment, defaults, missing })
 }
 
 fn set(key: &str, field: FieldId, value: Value) -> Write {
-    write(key, OperationChange::Upsert { set: vec![(field, Merge::Lww, value)], increment: Vec::new() })
+    write(key, OperationChange::Upsert { set: vec![(field, MergeRule::Lww, value)], increment: Vec::new() })
 }
 
 fn with(condition: Condition, mut write: Write) -> Write {
@@ -47,8 +47,9 @@ fn concurrent_creations_add_up_and_only_a_new_record_needs_and_gets_other_fields
 fn a_filter_sees_the_record_before_the_write_and_is_audited_as_a_read() {
     let mut fixture = Fixture::new(1);
     let below_two = |base: Condition| {
-        let test = Test { field: COUNT, form: Column::from(COUNT).form, compare: Compare::Less, value: Value::Int(2) };
-        let filter = Some((Filter::Test(test), vec!["count".to_owned()]));
+        let test =
+            Predicate { field: COUNT, form: Column::from(COUNT).form, compare: CompareOp::Less, value: Value::Int(2) };
+        let filter = Some((Filter::Predicate(test), vec!["count".to_owned()]));
         with(Condition::OnValues(Box::new(OnValues { base, filter, expires_at: None })), add(1, None))
     };
     assert_eq!(fixture.one(Command::Write(below_two(Condition::Exist))), Outcome::Refused(Refusal::Unmatched(0)));
@@ -64,7 +65,7 @@ fn a_retry_in_another_region_leads_to_the_same_generated_key() {
     beds[1].wall_ms += 60_000;
     assert!(is_written(&mut beds[1], set("a", NAME, text("ahead"))));
     exchange(&mut beds);
-    let new = with(Condition::NewKey, write("", OperationChange::Put(vec![(NAME, Merge::Lww, text("new"))])));
+    let new = with(Condition::NewKey, write("", OperationChange::Put(vec![(NAME, MergeRule::Lww, text("new"))])));
     let mut request = add(1, None);
     request.transact.operations.extend(new.transact.operations);
     request.transact.idempotency = Some(Idempotency { key: "once".into(), digest: [0; 32] });

@@ -4,7 +4,7 @@ use super::{COUNT, Fixture, NAME, TABLE, TENANT, text, transact};
 use crate::command::{Command, Condition, CopyCommand, OperationChange, RecordOperation, Select};
 use crate::defects;
 use crate::draft::AuditDraft;
-use model::{Merge, TableId, Value};
+use model::{MergeRule, TableId, Value};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ fn write((key, what): &Write) -> Command {
     let change = match what {
         None => OperationChange::Delete,
         Some((name, by)) => OperationChange::Upsert {
-            set: vec![(NAME, Merge::Lww, text(&format!("n{name}")))],
+            set: vec![(NAME, MergeRule::Lww, text(&format!("n{name}")))],
             increment: vec![(COUNT, *by)],
         },
     };
@@ -38,7 +38,8 @@ fn fill(fixture: &mut Fixture) {
 }
 
 fn go_on(fixture: &mut Fixture, to: Option<TableId>) {
-    let fields = [(NAME, (Merge::Lww, "name".to_owned())), (COUNT, (Merge::Counter, "count".to_owned()))].into();
+    let fields =
+        [(NAME, (MergeRule::Lww, "name".to_owned())), (COUNT, (MergeRule::Counter, "count".to_owned()))].into();
     let draft = AuditDraft::new(audit::Action::TableCopy);
     let command = CopyCommand { tenant: TENANT, from: TABLE, to, fields, evolved: [].into(), schema_version: 1, draft };
     fixture.one(Command::Copy(command));
@@ -51,7 +52,11 @@ fn records(fixture: &Fixture, table: TableId) -> BTreeMap<String, Vec<Value>> {
         let select = Select::Range { from: String::new(), to: None, after, limit: 500 };
         let found = fixture.machine.read_local(TENANT, table, &select).unwrap();
         let values = |record: &model::Record| {
-            record.visible().filter(|(id, _)| *id != model::Record::WRITTEN).map(|(_, state)| state.value()).collect()
+            record
+                .visible_fields()
+                .filter(|(id, _)| *id != model::Record::WRITTEN_AT)
+                .map(|(_, state)| state.value())
+                .collect()
         };
         all.extend(found.records.iter().map(|(key, record)| (key.clone(), values(record))));
         after = found.more;

@@ -17,13 +17,13 @@ use crate::state::log_writer::AuditLogWriter;
 use consensus::{Committed, Machine as _};
 use identity::{Account, Role};
 use model::codec::{decode, encode};
-use model::{FieldKind, GroupId, Hlc, Merge, RegionId, TenantId, VersionVector};
+use model::{FieldKind, GroupId, Hlc, MergeRule, RegionId, TenantId, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use storage::{Engine as _, MemoryEngine};
 
 fn put(fixture: &mut Fixture, tenant: TenantId, key: &str) {
-    let set = vec![(NAME, Merge::Lww, text("a"))];
+    let set = vec![(NAME, MergeRule::Lww, text("a"))];
     let mut put =
         transact(tenant, key, Condition::Nothing, OperationChange::Upsert { set, increment: vec![(COUNT, 3)] });
     put.idempotency = Some(Idempotency { key: key.into(), digest: [0; 32] });
@@ -209,7 +209,7 @@ fn a_restore_or_a_hold_comes_before_the_decision_to_destroy_or_is_too_late() {
     let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("tenant not created") };
     let tenant = acme.id;
     let draft = || AuditDraft::new(audit::Action::TableDelete);
-    let fields = vec![("n".to_owned(), model::FieldKind::Int, model::Merge::Lww)];
+    let fields = vec![("n".to_owned(), model::FieldKind::Int, model::MergeRule::Lww)];
     plane.apply(&ControlCommand::CreateTable { tenant, name: "t".into(), fields, draft: draft() });
     let retain = |change| ControlCommand::Retain { changes: vec![change], draft: draft() };
     let data = crate::control::destroy::Discarded::Table(tenant, TABLE);
@@ -287,7 +287,7 @@ fn no_command_gives_the_rows_of_a_bucket_to_a_table() {
     let ControlOutcome::Tenant(acme) = plane.create("acme") else { panic!("tenant not created") };
     let tenant = acme.id;
     let draft = || AuditDraft::new(audit::Action::TableCreate);
-    let field = || vec![TableChange::AddField("name".into(), FieldKind::Text, Merge::Lww)];
+    let field = || vec![TableChange::AddField("name".into(), FieldKind::Text, MergeRule::Lww)];
     let mut make = |name: &str, changes: Vec<TableChange>| {
         let made = plane.apply(&ControlCommand::MakeTable { tenant, name: name.into(), changes, draft: draft() });
         let ControlOutcome::Table(table) = made else { panic!("{made:?}") };

@@ -13,7 +13,7 @@ use crate::state::log_writer::AuditLogWriter;
 use bytes::Bytes;
 use consensus::{Committed, Machine as _};
 use model::codec::{decode, encode};
-use model::{GroupId, Merge, NodeId, RegionId, Value, limit};
+use model::{GroupId, MergeRule, NodeId, RegionId, Value, limit};
 use std::ops::Bound::Unbounded;
 use storage::{Engine as _, MemoryEngine, StateStore};
 
@@ -23,7 +23,7 @@ fn add(key: &str, by: i64) -> Command {
 }
 
 fn put(key: &str, value: Value) -> Command {
-    let change = OperationChange::Put(vec![(NAME, Merge::Lww, value)]);
+    let change = OperationChange::Put(vec![(NAME, MergeRule::Lww, value)]);
     Command::Transact(transact(TENANT, key, Condition::Nothing, change))
 }
 
@@ -143,7 +143,7 @@ fn effects_are_split_between_entries_and_those_of_one_command_that_fit_into_none
     let field = |number: usize| {
         let value = Value::Text("x".repeat(limit::VALUE_BYTES_MAX));
         let id = model::FieldId::new(100 + number as u16);
-        let change = OperationChange::Upsert { set: vec![(id, Merge::Lww, value)], increment: Vec::new() };
+        let change = OperationChange::Upsert { set: vec![(id, MergeRule::Lww, value)], increment: Vec::new() };
         Command::Transact(transact(TENANT, "large", Condition::Nothing, change))
     };
     let mut commands: Vec<Command> = (0..90).map(field).collect();

@@ -5,7 +5,7 @@ use crate::command::{
     Command, Condition, Exact, Idempotency, IndexCommand, OperationChange, Outcome, Refusal, Transact, Written,
 };
 use crate::draft::AuditDraft;
-use model::{FieldId, Hlc, Index, Merge, Record, Value};
+use model::{FieldId, Hlc, Index, MergeRule, Record, Value};
 use proptest::prelude::*;
 
 fn define(fixture: &mut Fixture, indexes: Vec<Index>, history_days: u16) {
@@ -20,7 +20,7 @@ fn define(fixture: &mut Fixture, indexes: Vec<Index>, history_days: u16) {
 }
 
 fn put(key: &str, fields: &[(FieldId, Value)]) -> Transact {
-    let fields = fields.iter().map(|(field, value)| (*field, Merge::Lww, value.clone())).collect();
+    let fields = fields.iter().map(|(field, value)| (*field, MergeRule::Lww, value.clone())).collect();
     transact(TENANT, key, Condition::Nothing, OperationChange::Put(fields))
 }
 

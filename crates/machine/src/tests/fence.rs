@@ -5,7 +5,7 @@ use super::{COUNT, Fixture, NAME, TABLE, TENANT, text};
 use crate::command::remove::{ErasedRecords, Expired, Fence, PurgeCommand};
 use crate::command::{Command, Deferral, IndexCommand, OperationChange, Outcome, Refusal, Write};
 use crate::draft::AuditDraft;
-use model::{FieldId, Hlc, Index, Merge, Value};
+use model::{FieldId, Hlc, Index, MergeRule, Value};
 
 pub(super) fn erasure(erasure: u64, at_ms: u64) -> Fence {
     let keys = [(TABLE, ["a".to_owned()].into())].into();
@@ -14,7 +14,7 @@ pub(super) fn erasure(erasure: u64, at_ms: u64) -> Fence {
 }
 
 fn set(key: &str, field: FieldId, value: &str) -> Write {
-    write(key, OperationChange::Upsert { set: vec![(field, Merge::Lww, text(value))], increment: Vec::new() })
+    write(key, OperationChange::Upsert { set: vec![(field, MergeRule::Lww, text(value))], increment: Vec::new() })
 }
 
 fn fields(fixture: &Fixture) -> [Option<Value>; 2] {
@@ -45,7 +45,7 @@ fn a_change_of_another_region_with_the_same_time_takes_no_version_away() {
     exchange(&mut beds);
     let reader = beds[0].machine.reader(TENANT.partition(4)).unwrap();
     let (versions, _) = reader.versions(TENANT, TABLE, "a", Hlc::from_bits(u64::MAX), 9).unwrap();
-    let values: Vec<Value> = versions.iter().map(|(_, record)| model::index::value_of(record, NAME)).collect();
+    let values: Vec<Value> = versions.iter().map(|(_, record)| model::index::field_value(record, NAME)).collect();
     assert_eq!(values, [text("there"), text("here")]);
 }
 

@@ -3,7 +3,7 @@
 use super::{Fixture, NAME, TENANT, text, transact};
 use crate::command::{Command, Condition, OperationChange, Outcome};
 use model::limit::VALUE_BYTES_MAX;
-use model::{Merge, VersionVector};
+use model::{MergeRule, VersionVector};
 use proptest::prelude::*;
 
 const REGIONS: usize = 3;
@@ -24,7 +24,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 fn write(fixture: &mut Fixture, value: &str) {
-    let change = OperationChange::Put(vec![(NAME, Merge::Lww, text(value))]);
+    let change = OperationChange::Put(vec![(NAME, MergeRule::Lww, text(value))]);
     let done = fixture.one(Command::Transact(transact(TENANT, "k", Condition::Nothing, change)));
     assert!(matches!(done, Outcome::Written(_)), "{done:?}");
 }
@@ -61,7 +61,7 @@ fn no_change_is_passed_over_after_a_clock_that_was_ahead() {
     let mut first = Fixture::new(1);
     let mut second = Fixture::new(2);
     let put = |fixture: &mut Fixture, key: &str| {
-        let change = OperationChange::Put(vec![(NAME, Merge::Lww, text("x"))]);
+        let change = OperationChange::Put(vec![(NAME, MergeRule::Lww, text("x"))]);
         fixture.one(Command::Transact(transact(TENANT, key, Condition::Nothing, change)));
     };
     let right_ms = first.wall_ms;

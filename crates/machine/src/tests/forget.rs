@@ -5,13 +5,13 @@ use crate::command::remove::{Expired, PurgeCommand};
 use crate::command::{Command, Condition, IDEMPOTENCY_KEPT_MS, Idempotency, OperationChange, Outcome};
 use crate::draft::AuditDraft;
 use crate::keys;
-use model::{Hlc, Merge, VersionVector};
+use model::{Hlc, MergeRule, VersionVector};
 use std::ops::Bound;
 
 const END: Hlc = Hlc::from_bits(u64::MAX);
 
 fn put(fixture: &mut Fixture, key: &str, request: Option<&str>) {
-    let set = vec![(NAME, Merge::Lww, text("a"))];
+    let set = vec![(NAME, MergeRule::Lww, text("a"))];
     let mut put = transact(TENANT, key, Condition::Nothing, OperationChange::Upsert { set, increment: vec![] });
     put.idempotency = request.map(|key| Idempotency { key: key.into(), digest: [0; 32] });
     assert!(matches!(fixture.one(Command::Transact(put)), Outcome::Written(_)));

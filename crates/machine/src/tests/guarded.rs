@@ -4,11 +4,11 @@ use super::{Fixture, NAME, TABLE, TENANT, text};
 use crate::command::remove::Fence;
 use crate::command::{Command, Deferral, Guard, Guarded, IndexCommand, Outcome, Refusal};
 use crate::draft::AuditDraft;
-use model::{Index, Merge, Stamp};
+use model::{Index, MergeRule, Stamp};
 use replication::{FieldWrite, Op};
 
 fn set(key: &str, value: &str) -> Op {
-    Op::upsert(TABLE, key, vec![(NAME, FieldWrite::Set { value: text(value), merge: Merge::Lww })])
+    Op::upsert(TABLE, key, vec![(NAME, FieldWrite::Set { value: text(value), merge: MergeRule::Lww })])
 }
 
 fn write(bed: &mut Fixture, guards: Vec<Guard>, ops: Vec<Op>) -> Outcome {

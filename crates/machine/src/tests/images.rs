@@ -5,14 +5,14 @@ use crate::command::{Command, Condition, IndexCommand, OperationChange, Outcome}
 use crate::history::Version;
 use crate::keys;
 use crate::retention::forget::PurgeCommand;
-use model::{EvolvedFields, FieldId, Hlc, Merge, Value, VersionVector};
+use model::{FieldHistories, FieldId, Hlc, MergeRule, Value, VersionVector};
 use std::ops::Bound;
 
 /// The values of a field before and after a change; `None` if the images are missing.
 type Shown = Option<(Option<Value>, Option<Value>)>;
 
 fn keep(fixture: &mut Fixture, history_days: u16) {
-    let evolved = EvolvedFields::default();
+    let evolved = FieldHistories::default();
     let define = IndexCommand::Define { tenant: TENANT, table: TABLE, indexes: Vec::new(), history_days, evolved };
     assert_eq!(fixture.one(Command::Index(define)), Outcome::Noted);
 }
@@ -29,7 +29,7 @@ fn write(fixture: &mut Fixture, change: OperationChange) {
 }
 
 fn set(fixture: &mut Fixture, name: &str) {
-    write(fixture, OperationChange::Upsert { set: vec![(NAME, Merge::Lww, text(name))], increment: Vec::new() });
+    write(fixture, OperationChange::Upsert { set: vec![(NAME, MergeRule::Lww, text(name))], increment: Vec::new() });
 }
 
 fn images(fixture: &Fixture, field: FieldId) -> Vec<Shown> {

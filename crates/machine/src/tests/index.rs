@@ -7,8 +7,8 @@ use crate::keys;
 use crate::records::index::entries;
 use crate::state::derived::{IndexState, Phase};
 use model::codec::decode;
-use model::index::{Compare, Condition, after_all, append};
-use model::{FieldId, Index, Merge, Record, Value};
+use model::index::{CompareOp, Condition, append_value, prefix_end};
+use model::{FieldId, Index, MergeRule, Record, Value};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -39,7 +39,7 @@ fn write(key: &str, name: Option<&str>, count: i64) -> Command {
     let change = match name {
         None => OperationChange::Delete,
         Some(name) => {
-            OperationChange::Put(vec![(NAME, Merge::Lww, text(name)), (COUNT, Merge::Lww, Value::Int(count))])
+            OperationChange::Put(vec![(NAME, MergeRule::Lww, text(name)), (COUNT, MergeRule::Lww, Value::Int(count))])
         }
     };
     Command::Transact(transact(TENANT, key, Needs::Nothing, change))
@@ -143,12 +143,12 @@ proptest! {
             check(fixture);
             let all = records(fixture);
             let expect = |conditions: &[Condition]| -> Vec<String> {
-                let found = all.iter().filter(|(_, record)| record.exists() && conditions.iter().all(|one| one.holds(record)));
+                let found = all.iter().filter(|(_, record)| record.exists() && conditions.iter().all(|one| one.matches(record)));
                 found.map(|(key, _)| key.clone()).collect()
             };
-            let conditions = vec![Condition { field: COUNT, compare: Compare::GreaterOrEqual, value: Value::Int(bound) }];
+            let conditions = vec![Condition { field: COUNT, compare: CompareOp::GreaterOrEqual, value: Value::Int(bound) }];
             let mut from = Vec::new();
-            append(&mut from, &Value::Int(bound));
+            append_value(&mut from, &Value::Int(bound));
             let range = IndexRange { index: 2, from, to: None, after: None, descending: false, conditions: conditions.clone(), evolved: [].into(), limit: 2 };
             let mut found = find(fixture, range.clone());
             let mut from_the_end = find(fixture, IndexRange { descending: true, ..range });
@@ -156,10 +156,10 @@ proptest! {
             prop_assert_eq!(&found, &from_the_end);
             found.sort();
             prop_assert_eq!(found, expect(&conditions));
-            let conditions = vec![Condition { field: NAME, compare: Compare::Equal, value: text("ann") }];
+            let conditions = vec![Condition { field: NAME, compare: CompareOp::Equal, value: text("ann") }];
             let mut from = Vec::new();
-            append(&mut from, &text("ann"));
-            let to = after_all(from.clone());
+            append_value(&mut from, &text("ann"));
+            let to = prefix_end(from.clone());
             let range = IndexRange { index: 1, from, to, after: None, descending: false, conditions: conditions.clone(), evolved: [].into(), limit: 2 };
             let mut found = find(fixture, range);
             found.sort();

@@ -9,7 +9,7 @@ use crate::control::platform;
 use crate::control::platform::ONLY;
 use crate::draft::AuditDraft;
 use model::codec::encode;
-use model::{Merge, NodeId, TenantId};
+use model::{MergeRule, NodeId, TenantId};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ fn claim(epoch: u64) -> Command {
 
 fn alert(key: &str) -> Transact {
     let draft = AuditDraft::new(audit::Action::AlertRaised);
-    record(platform::ALERTS, key.into(), Condition::BeAbsent, vec![(ONLY, Merge::Lww, text("{}"))], draft)
+    record(platform::ALERTS, key.into(), Condition::BeAbsent, vec![(ONLY, MergeRule::Lww, text("{}"))], draft)
 }
 
 fn report(epoch: u64, number: u64, rows: Vec<Row>, writes: Vec<Transact>) -> Command {
@@ -182,7 +182,7 @@ fn writes_that_are_refused_are_answered_also_when_the_report_comes_again() {
     let large = || {
         let draft = AuditDraft { resource: Some("alerts/large".into()), ..AuditDraft::new(audit::Action::AlertRaised) };
         let value = text(&"x".repeat(model::limit::VALUE_BYTES_MAX + 1));
-        record(platform::ALERTS, "large".into(), Condition::BeAbsent, vec![(ONLY, Merge::Lww, value)], draft)
+        record(platform::ALERTS, "large".into(), Condition::BeAbsent, vec![(ONLY, MergeRule::Lww, value)], draft)
     };
     fixture.one(part(2, 1, Vec::new(), vec![large()]));
     let first = vec![("alerts/large".to_owned(), Refusal::TooLarge), ("alerts/large".to_owned(), Refusal::TooLarge)];

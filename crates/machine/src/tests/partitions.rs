@@ -13,7 +13,7 @@ use crate::partitions::{Export, MOVED, Move, MoveCommand, MoveOutcome, owned_in}
 use crate::state::log_writer::AuditLogWriter;
 use crate::state::rows::owner_of;
 use model::cluster::Cluster;
-use model::{GroupId, Index, Merge, Origin, PartitionId, RegionId, TenantId};
+use model::{GroupId, Index, MergeRule, Origin, PartitionId, RegionId, TenantId};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ fn groups() -> [Fixture; 2] {
 }
 
 fn write(group: &mut Fixture, tenant: TenantId, key: &str, value: &str) -> Outcome {
-    let change = OperationChange::Put(vec![(NAME, Merge::Lww, text(value))]);
+    let change = OperationChange::Put(vec![(NAME, MergeRule::Lww, text(value))]);
     let idempotency = Some(Idempotency { key: format!("{key}{}", value.len()), digest: [1; 32] });
     group.one(Command::Transact(Transact { idempotency, ..transact(tenant, key, Condition::Nothing, change) }))
 }

@@ -9,7 +9,7 @@ use crate::keys::KEYSPACES;
 use crate::reads::reader::Reader;
 use crate::state::derived::Phase;
 use model::limit::VALUE_BYTES_MAX;
-use model::{Defect, Hlc, Index, Merge, VersionVector};
+use model::{Defect, Hlc, Index, MergeRule, VersionVector};
 use storage::{Engine as _, MemoryEngine};
 
 fn by_name() -> Index {
@@ -30,7 +30,7 @@ fn fixture(defect: Option<Defect>) -> Fixture {
 }
 
 fn put(fixture: &mut Fixture, key: &str, name: &str) {
-    let change = OperationChange::Put(vec![(NAME, Merge::Lww, text(name))]);
+    let change = OperationChange::Put(vec![(NAME, MergeRule::Lww, text(name))]);
     let done = fixture.one(Command::Transact(transact(TENANT, key, Condition::Nothing, change)));
     assert!(matches!(done, Outcome::Written(_)), "{done:?}");
 }

@@ -9,7 +9,7 @@ use crate::draft::AuditDraft;
 use crate::keys::{self, KEYSPACES};
 use crate::state::log_writer::{AuditLogWriter, first_entry};
 use model::codec::{decode, encode};
-use model::{GroupId, Hlc, Merge, Origin, RegionId};
+use model::{GroupId, Hlc, MergeRule, Origin, RegionId};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -37,7 +37,9 @@ fn write(fixture: &mut Fixture, key: u8, how: u8) {
     let change = match how % 4 {
         0 => OperationChange::Delete,
         1 => OperationChange::Upsert { set: Vec::new(), increment: vec![(COUNT, how.into())] },
-        _ => OperationChange::Upsert { set: vec![(NAME, Merge::Lww, text(&how.to_string()))], increment: Vec::new() },
+        _ => {
+            OperationChange::Upsert { set: vec![(NAME, MergeRule::Lww, text(&how.to_string()))], increment: Vec::new() }
+        }
     };
     fixture.one(Command::Transact(transact(TENANT, &format!("k{key}"), Condition::Nothing, change)));
 }

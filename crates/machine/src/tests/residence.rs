@@ -7,7 +7,7 @@ use crate::keys;
 use crate::regions::residence::{Action, Fill, KnownResidence, Piece, ResidenceCommand, ResidenceOutcome, Role};
 use crate::snapshots::SnapshotCommand;
 use model::codec::encode;
-use model::{FieldId, FieldState, Hlc, Index, Merge, Origin, Record, RegionId, Stamp, Value, VersionVector};
+use model::{FieldId, FieldState, Hlc, Index, MergeRule, Origin, Record, RegionId, Stamp, Value, VersionVector};
 use replication::{Change, Position};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -70,7 +70,7 @@ fn populated() -> Fixture {
     let mut bed = Fixture::new(1);
     keep_versions(&mut bed);
     bed.apply(&(0..200).map(|number| Command::Write(add(&format!("k{number:03}"), 10))).collect::<Vec<_>>());
-    let fields = (10..16).map(|id| (FieldId::new(id), Merge::Lww, text(&"x".repeat(3_000)))).collect();
+    let fields = (10..16).map(|id| (FieldId::new(id), MergeRule::Lww, text(&"x".repeat(3_000)))).collect();
     let mut large = write("large", OperationChange::Put(fields));
     large.transact.idempotency = Some(Idempotency { key: "once".into(), digest: [1; 32] });
     assert!(is_written(&mut bed, large) && is_written(&mut bed, add("large", 10)));
@@ -238,7 +238,7 @@ fn region_that_has_left_keeps_only_headers() {
 fn erasure_shows_progress_and_ends_although_a_neighbour_writes_faster() {
     let mut old = populated();
     let neighbour = (100..1_000).map(model::TenantId::new).find(|id| id.partition(4) == TENANT.partition(4)).unwrap();
-    let mut large = write("a", OperationChange::Put(vec![(NAME, Merge::Lww, text(&"x".repeat(5_000)))]));
+    let mut large = write("a", OperationChange::Put(vec![(NAME, MergeRule::Lww, text(&"x".repeat(5_000)))]));
     large.transact.tenant = neighbour;
     let mut erased = Vec::new();
     while act(&mut old, 2, Action::Erase) && role(&old) != Role::Left {

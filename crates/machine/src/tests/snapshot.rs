@@ -6,13 +6,13 @@ use crate::command::{Command, Condition, OperationChange, Outcome};
 use crate::defects;
 use crate::keys;
 use crate::snapshots::{Content, Cursor, Ends, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
-use model::{FieldId, Hlc, Merge, Origin, RegionId, Tenant, Value, VersionVector};
+use model::{FieldId, Hlc, MergeRule, Origin, RegionId, Tenant, Value, VersionVector};
 use proptest::prelude::*;
 use replication::{Digest, Position};
 use std::collections::BTreeSet;
 
 fn upsert(value: &str) -> OperationChange {
-    OperationChange::Upsert { set: vec![(NAME, Merge::Lww, text(value))], increment: vec![(COUNT, 1)] }
+    OperationChange::Upsert { set: vec![(NAME, MergeRule::Lww, text(value))], increment: vec![(COUNT, 1)] }
 }
 
 fn put(fixture: &mut Fixture, key: &str, value: &str) {
@@ -96,7 +96,7 @@ fn a_region_that_lacks_removed_changes_gets_records_of_any_size_and_keeps_its_ow
     write(&mut one, keys(2), &OperationChange::Delete);
     write(&mut other, keys(3), &upsert("second"));
     // Each field is as large as a chunk.
-    let fields = (10..20).map(|id| (FieldId::new(id), Merge::Lww, text(&"x".repeat(4 << 10))));
+    let fields = (10..20).map(|id| (FieldId::new(id), MergeRule::Lww, text(&"x".repeat(4 << 10))));
     write(&mut one, ["large".to_owned()], &OperationChange::Upsert { set: fields.collect(), increment: Vec::new() });
     truncate(&mut one);
     assert!(matches!(other.one(one.exchange()), Outcome::Taken { applied: 0, .. }));
@@ -116,7 +116,7 @@ fn a_region_that_lacks_removed_changes_gets_records_of_any_size_and_keeps_its_ow
 
 /// Returns a change that makes a record as large as four chunks.
 fn large() -> OperationChange {
-    let fields = (10..14).map(|id| (FieldId::new(id), Merge::Lww, text(&"x".repeat(4 << 10))));
+    let fields = (10..14).map(|id| (FieldId::new(id), MergeRule::Lww, text(&"x".repeat(4 << 10))));
     OperationChange::Upsert { set: fields.collect(), increment: Vec::new() }
 }
 
@@ -160,7 +160,7 @@ fn no_record_is_skipped_when_a_large_one_changes_between_its_parts() {
 fn a_forgotten_deletion_right_before_a_large_record_is_noticed() {
     let mut one = Fixture::new(1);
     let mut other = Fixture::new(2);
-    let name = OperationChange::Put(vec![(NAME, Merge::Lww, text("gone"))]);
+    let name = OperationChange::Put(vec![(NAME, MergeRule::Lww, text("gone"))]);
     write(&mut one, ["a".to_owned()], &name);
     exchange(&mut one, &mut other);
     write(&mut one, ["a".to_owned()], &OperationChange::Delete);
@@ -214,7 +214,7 @@ fn a_conflict_is_listed_once_whether_its_winner_came_before_a_snapshot_or_during
 #[test]
 fn a_put_during_a_snapshot_replaces_the_record_in_a_region_that_lacks_the_snapshot() {
     let [mut source, mut writer, mut third] = [1, 2, 3].map(Fixture::new);
-    let put_only = |field| OperationChange::Put(vec![(field, Merge::Lww, text("x"))]);
+    let put_only = |field| OperationChange::Put(vec![(field, MergeRule::Lww, text("x"))]);
     let [second, last] = [7, 8].map(FieldId::new);
     write(&mut source, ["k".to_owned()], &put_only(NAME));
     exchange(&mut source, &mut writer);

@@ -6,7 +6,7 @@ use crate::command::{Command, Condition, Deferral, KnownTable, OperationChange, 
 use crate::draft::AuditDraft;
 use crate::records::stock::{Handover, Want};
 use model::evolve::Slot;
-use model::{Evolved, FieldId, FieldKind, Merge, RegionId, Value};
+use model::{FieldHistory, FieldId, FieldKind, MergeRule, RegionId, Value};
 use proptest::prelude::*;
 use replication::evolve::seen;
 
@@ -60,7 +60,7 @@ fn add(by: i64) -> Write {
 }
 
 fn set(to: i64) -> Write {
-    write("a", OperationChange::Put(vec![(COUNT, Merge::Counter, Value::Int(to))]))
+    write("a", OperationChange::Put(vec![(COUNT, MergeRule::Counter, Value::Int(to))]))
 }
 
 fn delete() -> Write {
@@ -198,11 +198,11 @@ fn a_counter_reads_what_it_was_set_to() {
 #[test]
 fn a_value_from_before_a_field_became_a_counter_is_replaced_once() {
     let mut beds = [Fixture::new(1), Fixture::new(2)];
-    beds[0].one(Command::Write(write("a", OperationChange::Put(vec![(COUNT, Merge::Lww, Value::Int(100))]))));
+    beds[0].one(Command::Write(write("a", OperationChange::Put(vec![(COUNT, MergeRule::Lww, Value::Int(100))]))));
     exchange(&mut beds);
     let place = |id, merge| Slot { id, merge, kind: FieldKind::Int };
-    let slots = vec![place(COUNT, Merge::Lww), place(FieldId::new(9), Merge::Counter)];
-    let evolved: model::EvolvedFields = [(COUNT, Evolved { kinds: vec![FieldKind::Int], slots })].into();
+    let slots = vec![place(COUNT, MergeRule::Lww), place(FieldId::new(9), MergeRule::Counter)];
+    let evolved: model::FieldHistories = [(COUNT, FieldHistory { kinds: vec![FieldKind::Int], slots })].into();
     beds[1].wall_ms += 100;
     for (fixture, mut write) in beds.iter_mut().zip([set(0), set(5)]) {
         write.tables.values_mut().for_each(|table| table.evolved = evolved.clone());

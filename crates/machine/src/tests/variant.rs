@@ -28,9 +28,9 @@ use identity::access::{Access, AccessPolicy, AccessRequest, Act, LogKind, Stage}
 use identity::strict::{Proposal, ProposalStage, Scope, StrictChange};
 use model::bucket::{BucketSettings, LockMode, Versioning};
 use model::codec::encode;
-use model::register::{Content, Evidence, Key, RegisterChange};
+use model::register::{EntryContent, EntryKey, Evidence, RegisterChange};
 use model::{
-    FieldKind, FieldRule, Hlc, Merge, NodeId, PartitionId, Quota, RegionId, Stamp, Table, UserId, VersionVector,
+    FieldKind, FieldRule, Hlc, MergeRule, NodeId, PartitionId, Quota, RegionId, Stamp, Table, UserId, VersionVector,
 };
 use serde::Serialize;
 
@@ -152,7 +152,7 @@ fn parts_of_commands_keep_their_numbers() {
     let phases = [Phase::Building(String::new()), Phase::Ready, Phase::Dropped];
     assert_eq!(phases.map(number), [0, 1, 2]);
     let changes = [
-        TableChange::AddField(String::new(), FieldKind::Text, Merge::Lww),
+        TableChange::AddField(String::new(), FieldKind::Text, MergeRule::Lww),
         TableChange::RenameFields(Vec::new()),
         TableChange::RetireField(String::new()),
         TableChange::AddIndex(Vec::new()),
@@ -161,7 +161,7 @@ fn parts_of_commands_keep_their_numbers() {
         TableChange::AddUniqueIndex(Vec::new()),
         TableChange::SetStrong(true),
         TableChange::SetHistory(1),
-        TableChange::ChangeField(String::new(), FieldKind::Text, Merge::Lww),
+        TableChange::ChangeField(String::new(), FieldKind::Text, MergeRule::Lww),
         TableChange::SetCombineReads(true),
     ];
     assert_eq!(changes.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
@@ -346,10 +346,10 @@ fn variants_of_registers_keep_their_numbers() {
     ];
     assert_eq!(commands.map(number), [27, 28]);
     let changes = [
-        RegisterChange::Put(Content::default()),
-        RegisterChange::Close(Key::default()),
-        RegisterChange::Attest(Key::default(), Evidence::default()),
-        RegisterChange::Acknowledge(Key::default(), 1, UserId::new(1)),
+        RegisterChange::Put(EntryContent::default()),
+        RegisterChange::Close(EntryKey::default()),
+        RegisterChange::Attest(EntryKey::default(), Evidence::default()),
+        RegisterChange::Acknowledge(EntryKey::default(), 1, UserId::new(1)),
     ];
     assert_eq!(changes.map(number), [0, 1, 2, 3]);
 }

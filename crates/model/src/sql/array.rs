@@ -1,9 +1,9 @@
 //! PostgreSQL's text format for one-dimensional arrays, such as `{a,"b c",NULL}`.
 
-const SPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
+const WHITESPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
 
-pub fn print(elements: &[Option<String>]) -> String {
-    let is_special = |letter| "{},\"\\".contains(letter) || SPACE.contains(&letter);
+pub fn format(elements: &[Option<String>]) -> String {
+    let is_special = |character| "{},\"\\".contains(character) || WHITESPACE.contains(&character);
     let element = |element: &Option<String>| match element {
         None => "NULL".to_owned(),
         Some(text) if text.is_empty() || text.eq_ignore_ascii_case("null") || text.contains(is_special) => {
@@ -16,34 +16,34 @@ pub fn print(elements: &[Option<String>]) -> String {
 
 /// Returns `None` if the text is not a one-dimensional array.
 pub fn parse(text: &str) -> Option<Vec<Option<String>>> {
-    let mut rest = text.trim_matches(SPACE).strip_prefix('{')?.strip_suffix('}')?.trim_matches(SPACE);
+    let mut rest = text.trim_matches(WHITESPACE).strip_prefix('{')?.strip_suffix('}')?.trim_matches(WHITESPACE);
     let mut elements = Vec::new();
     while !rest.is_empty() {
-        let (element, after) = rest.strip_prefix('"').map_or_else(|| take_bare(rest), take_quoted)?;
+        let (element, after) = rest.strip_prefix('"').map_or_else(|| take_unquoted(rest), take_quoted)?;
         elements.push(element);
-        rest = after.trim_start_matches(SPACE);
+        rest = after.trim_start_matches(WHITESPACE);
         if !rest.is_empty() {
-            rest = Some(rest.strip_prefix(',')?.trim_start_matches(SPACE)).filter(|next| !next.is_empty())?;
+            rest = Some(rest.strip_prefix(',')?.trim_start_matches(WHITESPACE)).filter(|next| !next.is_empty())?;
         }
     }
     Some(elements)
 }
 
-fn take_bare(text: &str) -> Option<(Option<String>, &str)> {
+fn take_unquoted(text: &str) -> Option<(Option<String>, &str)> {
     let (element, rest) = text.split_at(text.find(',').unwrap_or(text.len()));
-    let element = element.trim_end_matches(SPACE);
+    let element = element.trim_end_matches(WHITESPACE);
     let is_valid = !element.is_empty() && !element.contains(['{', '}', '"', '\\']);
     is_valid.then(|| ((!element.eq_ignore_ascii_case("null")).then(|| element.to_owned()), rest))
 }
 
 fn take_quoted(text: &str) -> Option<(Option<String>, &str)> {
-    let mut letters = text.chars();
+    let mut characters = text.chars();
     let mut element = String::new();
     loop {
-        match letters.next()? {
-            '"' => return Some((Some(element), letters.as_str())),
-            '\\' => element.push(letters.next()?),
-            letter => element.push(letter),
+        match characters.next()? {
+            '"' => return Some((Some(element), characters.as_str())),
+            '\\' => element.push(characters.next()?),
+            character => element.push(character),
         }
     }
 }
@@ -54,7 +54,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn malformed_arrays_are_refused() {
+    fn malformed_arrays_are_rejected() {
         for text in ["", "a", "{a", "{a,}", "{,a}", "{{1},{2}}", "{\"a\"b}", "{\"a}"] {
             assert_eq!(parse(text), None, "{text}");
         }
@@ -63,8 +63,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn printed_arrays_are_parsed(elements in prop::collection::vec(prop::option::of(r#"null|[a {},"\\\né]{0,4}"#), 0..4)) {
-            prop_assert_eq!(parse(&print(&elements)), Some(elements));
+        fn arrays_round_trip_through_text(elements in prop::collection::vec(prop::option::of(r#"null|[a {},"\\\né]{0,4}"#), 0..4)) {
+            prop_assert_eq!(parse(&format(&elements)), Some(elements));
         }
     }
 }

@@ -13,7 +13,7 @@ pub const RESULT_BYTES_MAX: usize = 128 << 20;
 /// Maximum size of a statement. It exceeds the SQL route's limit, because tools generate long statements.
 pub const SQL_BYTES_MAX: usize = 64 << 10;
 /// Maximum timeout of a query. It leaves a margin below the timeout of all requests.
-pub const TIME_MS_MAX: u64 = 25_000;
+pub const TIMEOUT_MS_MAX: u64 = 25_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statement {
@@ -23,12 +23,12 @@ pub struct Statement {
     pub parameters: Vec<Option<String>>,
     pub time_zone: String,
     pub timeout_ms: u64,
-    pub session: Session,
+    pub session: PortSession,
 }
 
 /// The facts about a connection that a query may depend on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Session {
+pub struct PortSession {
     /// The [type](super::types) that the client has declared for each parameter.
     pub parameter_types: Vec<u32>,
     /// Whether only the types are wanted. The parameters are null then.
@@ -95,7 +95,7 @@ pub fn take_cell<'a>(cells: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
 
 /// Takes the cells of the first row off `cells`.
 pub fn take_row<'a>(cells: &mut &'a [u8], columns: usize) -> Option<&'a [u8]> {
-    let all = *cells;
+    let start = *cells;
     (0..columns).try_for_each(|_| take_cell(cells).map(drop))?;
-    Some(&all[..all.len() - cells.len()])
+    Some(&start[..start.len() - cells.len()])
 }

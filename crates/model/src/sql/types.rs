@@ -24,7 +24,7 @@ pub const NUMERIC: u32 = 1700;
 pub const UUID: u32 = 2950;
 pub const JSONB: u32 = 3802;
 
-pub struct Type {
+pub struct PgType {
     pub oid: u32,
     pub array_oid: u32,
     pub name: &'static str,
@@ -34,41 +34,41 @@ pub struct Type {
     pub size_bytes: i16,
 }
 
-pub const ALL: [Type; 21] = [
-    Type::new(BOOL, 1000, "bool", "boolean", 1),
-    Type::new(BYTEA, 1001, "bytea", "bytea", -1),
-    Type::new(NAME, 1003, "name", "name", 64),
-    Type::new(INT8, 1016, "int8", "bigint", 8),
-    Type::new(INT2, 1005, "int2", "smallint", 2),
-    Type::new(INT4, 1007, "int4", "integer", 4),
-    Type::new(TEXT, 1009, "text", "text", -1),
-    Type::new(OID, 1028, "oid", "oid", 4),
-    Type::new(JSON, 199, "json", "json", -1),
-    Type::new(FLOAT4, 1021, "float4", "real", 4),
-    Type::new(FLOAT8, 1022, "float8", "double precision", 8),
-    Type::new(BPCHAR, 1014, "bpchar", "character", -1),
-    Type::new(VARCHAR, 1015, "varchar", "character varying", -1),
-    Type::new(DATE, 1182, "date", "date", 4),
-    Type::new(TIME, 1183, "time", "time without time zone", 8),
-    Type::new(TIMESTAMP, 1115, "timestamp", "timestamp without time zone", 8),
-    Type::new(TIMESTAMPTZ, 1185, "timestamptz", "timestamp with time zone", 8),
-    Type::new(INTERVAL, 1187, "interval", "interval", 16),
-    Type::new(NUMERIC, 1231, "numeric", "numeric", -1),
-    Type::new(UUID, 2951, "uuid", "uuid", 16),
-    Type::new(JSONB, 3807, "jsonb", "jsonb", -1),
+pub const ALL: [PgType; 21] = [
+    PgType::new(BOOL, 1000, "bool", "boolean", 1),
+    PgType::new(BYTEA, 1001, "bytea", "bytea", -1),
+    PgType::new(NAME, 1003, "name", "name", 64),
+    PgType::new(INT8, 1016, "int8", "bigint", 8),
+    PgType::new(INT2, 1005, "int2", "smallint", 2),
+    PgType::new(INT4, 1007, "int4", "integer", 4),
+    PgType::new(TEXT, 1009, "text", "text", -1),
+    PgType::new(OID, 1028, "oid", "oid", 4),
+    PgType::new(JSON, 199, "json", "json", -1),
+    PgType::new(FLOAT4, 1021, "float4", "real", 4),
+    PgType::new(FLOAT8, 1022, "float8", "double precision", 8),
+    PgType::new(BPCHAR, 1014, "bpchar", "character", -1),
+    PgType::new(VARCHAR, 1015, "varchar", "character varying", -1),
+    PgType::new(DATE, 1182, "date", "date", 4),
+    PgType::new(TIME, 1183, "time", "time without time zone", 8),
+    PgType::new(TIMESTAMP, 1115, "timestamp", "timestamp without time zone", 8),
+    PgType::new(TIMESTAMPTZ, 1185, "timestamptz", "timestamp with time zone", 8),
+    PgType::new(INTERVAL, 1187, "interval", "interval", 16),
+    PgType::new(NUMERIC, 1231, "numeric", "numeric", -1),
+    PgType::new(UUID, 2951, "uuid", "uuid", 16),
+    PgType::new(JSONB, 3807, "jsonb", "jsonb", -1),
 ];
 
-impl Type {
+impl PgType {
     const fn new(oid: u32, array_oid: u32, name: &'static str, sql_name: &'static str, size_bytes: i16) -> Self {
         Self { oid, array_oid, name, sql_name, size_bytes }
     }
 }
 
-pub fn find(oid: u32) -> Option<&'static Type> {
-    ALL.iter().find(|one| one.oid == oid)
+pub fn find(oid: u32) -> Option<&'static PgType> {
+    ALL.iter().find(|pg_type| pg_type.oid == oid)
 }
 
 /// Returns the type of an array's elements, or `None` for any other type.
-pub fn element_of(array_oid: u32) -> Option<u32> {
-    ALL.iter().find(|one| one.array_oid == array_oid).map(|one| one.oid)
+pub fn element_oid(array_oid: u32) -> Option<u32> {
+    ALL.iter().find(|pg_type| pg_type.array_oid == array_oid).map(|pg_type| pg_type.oid)
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The operation that a topology change performs. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Change {
+pub enum ChangeKind {
     /// Assigns replicas to a node that has joined. It starts automatically once the node runs.
     Admit(NodeId),
     Drain(NodeId),
@@ -33,36 +33,36 @@ pub enum Change {
     RemoveRegion(RegionId),
     /// Adds empty groups to all regions, up to this number.
     AddGroups(u16),
-    SetHealing(super::extension::Healing),
+    SetHealing(super::extension::HealingSettings),
 }
 
 /// The author of the changes that the cluster starts by itself. It is not a valid login.
-pub const HEALER: &str = "(healing)";
+pub const HEALING_AUTHOR: &str = "(healing)";
 
 /// The change that is in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Running {
+pub struct RunningChange {
     /// The epoch in which it started.
     pub id: u64,
-    pub change: Change,
+    pub change: ChangeKind,
     /// A description for people, such as `remove node eu-2`.
     pub title: String,
-    /// The login of the person who started it, or [`HEALER`].
-    pub by: String,
-    pub began_ms: u64,
+    /// The login of the person who started it, or [`HEALING_AUTHOR`].
+    pub author: String,
+    pub started_ms: u64,
     /// The number of the current stage, from 0. Each kind of change has its own stages.
     pub stage: u8,
     /// The layout before it, to which a cancellation returns.
-    pub before: Layout,
+    pub previous_layout: Layout,
 }
 
 /// A change that has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finished {
+pub struct FinishedChange {
     pub id: u64,
     pub title: String,
-    pub by: String,
-    pub began_ms: u64,
+    pub author: String,
+    pub started_ms: u64,
     pub ended_ms: u64,
     pub is_cancelled: bool,
 }

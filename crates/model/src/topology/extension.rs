@@ -7,30 +7,30 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Extension {
-    pub healing: Healing,
+pub struct TopologyExtension {
+    pub healing: HealingSettings,
     /// The nodes that healing has drained, also after their return.
     pub outages: BTreeMap<NodeId, Outage>,
     /// The initial voters of each added group, until it is known to exist. They are fixed here because all of them must
     /// create the group with the same members, even if the layout changes meanwhile.
     pub founders: BTreeMap<(RegionId, GroupId), BTreeSet<NodeId>>,
     /// A tenant that grows faster than it is copied, with the delay of each of its writes in milliseconds.
-    pub slowed: Option<(TenantId, u64)>,
+    pub throttled_tenant: Option<(TenantId, u64)>,
     /// The slots of recordings that a node has given up because its disk was nearly full.
-    pub shed: BTreeMap<NodeId, BTreeSet<u8>>,
+    pub shed_slots: BTreeMap<NodeId, BTreeSet<u8>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Healing {
+pub struct HealingSettings {
     /// The operator's choice. Without one, it depends on the release that created the cluster.
-    pub is_on: Option<bool>,
+    pub is_enabled: Option<bool>,
     /// The time without a response after which a node's copies are rebuilt elsewhere.
     pub dead_after_ms: u64,
 }
 
-impl Default for Healing {
+impl Default for HealingSettings {
     fn default() -> Self {
-        Self { is_on: None, dead_after_ms: 10 * MINUTE_MS }
+        Self { is_enabled: None, dead_after_ms: 10 * MINUTE_MS }
     }
 }
 

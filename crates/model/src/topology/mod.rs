@@ -16,9 +16,9 @@ mod reseed;
 mod residence;
 mod trust;
 
-pub use change::{Change, Finished, HEALER, Running};
-pub use extension::{Extension, Healing, Outage};
-pub use layout::{COPIES, GROUPS_MAX, Layout};
+pub use change::{ChangeKind, FinishedChange, HEALING_AUTHOR, RunningChange};
+pub use extension::{HealingSettings, Outage, TopologyExtension};
+pub use layout::{GROUPS_MAX, Layout, REPLICATION_FACTOR};
 pub use node::{FormerNode, JoinToken, KeyDestruction, Member, NodeState};
 pub use region::*;
 pub use residence::*;
@@ -50,40 +50,40 @@ pub struct Topology {
     /// The unexpired tokens for new nodes, by their hash.
     pub tokens: BTreeMap<[u8; 32], JoinToken>,
     pub trust: Trust,
-    pub running: Option<Running>,
+    pub running: Option<RunningChange>,
     /// The latest changes that have ended, oldest first.
-    pub finished: Vec<Finished>,
+    pub finished: Vec<FinishedChange>,
     pub former_nodes: BTreeMap<NodeId, FormerNode>,
     pub former_regions: BTreeMap<RegionId, FormerRegion>,
     /// The known losses of the regions that were fenced, as of their last cut.
-    pub losses: BTreeMap<RegionId, Losses>,
+    pub losses: BTreeMap<RegionId, RegionLosses>,
     #[serde(skip)]
-    pub extension: Extension,
+    pub extension: TopologyExtension,
 }
 
 /// Takes the place of the epoch at the start of the second format; the extension and the first format follow it.
-const EXTENDED: u64 = u64::MAX;
+const EXTENDED_FORMAT_MARKER: u64 = u64::MAX;
 
 impl Serialize for Topology {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         #[derive(Serialize)]
         struct Rest<'a>(#[serde(with = "Topology")] &'a Topology);
-        match self.extension == Extension::default() {
+        match self.extension == TopologyExtension::default() {
             true => (self.epoch, Rest(self)).serialize(serializer),
-            false => (EXTENDED, (&self.extension, self.epoch), Rest(self)).serialize(serializer),
+            false => (EXTENDED_FORMAT_MARKER, (&self.extension, self.epoch), Rest(self)).serialize(serializer),
         }
     }
 }
 
 impl<'de> Deserialize<'de> for Topology {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(3, EitherFormat)
+        deserializer.deserialize_tuple(3, TopologyVisitor)
     }
 }
 
-struct EitherFormat;
+struct TopologyVisitor;
 
-impl<'de> de::Visitor<'de> for EitherFormat {
+impl<'de> de::Visitor<'de> for TopologyVisitor {
     type Value = Topology;
 
     fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -93,12 +93,12 @@ impl<'de> de::Visitor<'de> for EitherFormat {
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut parts: A) -> Result<Topology, A::Error> {
         #[derive(Deserialize)]
         struct Rest(#[serde(with = "Topology")] Topology);
-        let short = || de::Error::custom("truncated topology");
-        let (extension, epoch) = match parts.next_element()?.ok_or_else(short)? {
-            EXTENDED => parts.next_element()?.ok_or_else(short)?,
-            epoch => (Extension::default(), epoch),
+        let truncated = || de::Error::custom("truncated topology");
+        let (extension, epoch) = match parts.next_element()?.ok_or_else(truncated)? {
+            EXTENDED_FORMAT_MARKER => parts.next_element()?.ok_or_else(truncated)?,
+            epoch => (TopologyExtension::default(), epoch),
         };
-        let Rest(rest) = parts.next_element()?.ok_or_else(short)?;
+        let Rest(rest) = parts.next_element()?.ok_or_else(truncated)?;
         Ok(Topology { epoch, extension, ..rest })
     }
 }
@@ -123,7 +123,7 @@ impl Topology {
             founding: cluster.clone(),
             members: cluster.nodes().map(|(_, node)| (node.id, Member::default())).collect(),
             regions: BTreeMap::new(),
-            layout: Layout::everywhere(cluster),
+            layout: Layout::fully_replicated(cluster),
             unsettled: BTreeMap::new(),
             residences: BTreeMap::new(),
             tokens: BTreeMap::new(),
@@ -133,7 +133,7 @@ impl Topology {
             former_nodes: BTreeMap::new(),
             former_regions: BTreeMap::new(),
             losses: BTreeMap::new(),
-            extension: Extension::default(),
+            extension: TopologyExtension::default(),
         }
     }
 
@@ -148,7 +148,7 @@ impl Topology {
     }
 
     /// Returns the state of a node, or `None` if it is not in the cluster.
-    pub fn state_of(&self, node: NodeId) -> Option<NodeState> {
+    pub fn node_state(&self, node: NodeId) -> Option<NodeState> {
         self.members.get(&node).map(|member| member.state)
     }
 
@@ -160,13 +160,13 @@ impl Topology {
     /// Returns whether the running change is to remove a node, alone or with its region.
     pub fn is_removing(&self, node: NodeId) -> bool {
         match self.running.as_ref().map(|running| &running.change) {
-            Some(Change::RemoveNode { node: removed, .. }) => *removed == node,
-            Some(Change::RemoveRegion(region)) => self.region_of(node) == Some(*region),
+            Some(ChangeKind::RemoveNode { node: removed, .. }) => *removed == node,
+            Some(ChangeKind::RemoveRegion(region)) => self.node_region(node) == Some(*region),
             _ => false,
         }
     }
 
-    pub fn region_of(&self, node: NodeId) -> Option<RegionId> {
+    pub fn node_region(&self, node: NodeId) -> Option<RegionId> {
         self.cluster.node(node).map(|(region, _)| region.id)
     }
 
@@ -177,28 +177,28 @@ impl Topology {
 
     /// Returns the name of a current or former node, or else its id.
     pub fn node_name(&self, id: NodeId) -> String {
-        let present = self.cluster.node(id).map(|(_, node)| &node.name);
-        present.or_else(|| Some(&self.former_nodes.get(&id)?.name)).map_or_else(|| id.to_string(), String::clone)
+        let current = self.cluster.node(id).map(|(_, node)| &node.name);
+        current.or_else(|| Some(&self.former_nodes.get(&id)?.name)).map_or_else(|| id.to_string(), String::clone)
     }
 
     /// Returns the name of a current or former region, or else its id.
     pub fn region_name(&self, id: RegionId) -> String {
-        let present = self.cluster.region(id).map(|region| &region.name);
-        present.or_else(|| Some(&self.former_regions.get(&id)?.name)).map_or_else(|| id.to_string(), String::clone)
+        let current = self.cluster.region(id).map(|region| &region.name);
+        current.or_else(|| Some(&self.former_regions.get(&id)?.name)).map_or_else(|| id.to_string(), String::clone)
     }
 
     /// Returns the number of data groups in each region. `cluster.groups` is only the initial number.
-    pub fn groups(&self) -> u16 {
+    pub fn group_count(&self) -> u16 {
         self.layout.replicas.last_key_value().map_or(self.cluster.groups, |((_, last), _)| last.get() + 1)
     }
 
     pub fn group_ids(&self) -> impl Iterator<Item = GroupId> + use<> {
-        (0..self.groups()).map(GroupId::new)
+        (0..self.group_count()).map(GroupId::new)
     }
 
     /// Returns the target group of a partition, which is the same in every region.
-    pub fn group_of(&self, partition: PartitionId) -> GroupId {
-        self.layout.moved.get(&partition).copied().unwrap_or_else(|| partition.group(self.cluster.groups))
+    pub fn partition_group(&self, partition: PartitionId) -> GroupId {
+        self.layout.moved_partitions.get(&partition).copied().unwrap_or_else(|| partition.group(self.cluster.groups))
     }
 
     /// Returns the target voters of a group, the preferred leader first. `region` is ignored for the control group.
@@ -210,20 +210,20 @@ impl Topology {
     }
 
     /// Returns the target members of a group. Every node is in the control group and in its region's home group.
-    pub fn wanted_members(&self, region: RegionId, group: GroupId) -> BTreeSet<NodeId> {
+    pub fn target_members(&self, region: RegionId, group: GroupId) -> BTreeSet<NodeId> {
         match group {
             GroupId::CONTROL => self.members.keys().copied().collect(),
-            _ if group == self.cluster.home() => self.nodes_in(region).into_iter().collect(),
+            _ if group == self.cluster.home_group() => self.nodes_in(region).into_iter().collect(),
             _ => self.voters(region, group).iter().copied().collect(),
         }
     }
 
     /// Returns the nodes of a region in the order in which to try them for a group: its target voters first. Those are
     /// rotated by `rotation`, to spread the load.
-    pub fn candidates(&self, region: RegionId, group: GroupId, turn: usize) -> Vec<NodeId> {
+    pub fn candidates(&self, region: RegionId, group: GroupId, rotation: usize) -> Vec<NodeId> {
         let mut nodes = self.voters(region, group).to_vec();
         let count = nodes.len().max(1);
-        nodes.rotate_left(turn % count);
+        nodes.rotate_left(rotation % count);
         let others: Vec<NodeId> = self.nodes_in(region).into_iter().filter(|node| !nodes.contains(node)).collect();
         [nodes, others].concat()
     }

@@ -37,7 +37,7 @@ pub struct JoinToken {
     pub rack: Option<String>,
     pub replaces: Option<NodeId>,
     /// The login of the person who requested the token.
-    pub by: String,
+    pub created_by: String,
     pub expires_ms: u64,
     /// The node that has used it, with the hash of its public key. Only that key may repeat the request.
     pub used_by: Option<(NodeId, [u8; 32])>,
@@ -61,7 +61,7 @@ pub enum KeyDestruction {
     /// encrypted.
     Reported { at_ms: u64, keys: Vec<String> },
     /// A person has stated that the disk is destroyed.
-    Attested { at_ms: u64, by: String, evidence: String },
+    Attested { at_ms: u64, author: String, evidence: String },
 }
 
 impl KeyDestruction {

@@ -26,7 +26,7 @@ pub enum RegionState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerRegion {
     pub name: String,
-    pub at_ms: u64,
+    pub removed_ms: u64,
     /// The cuts of a region that was forgotten; `None` if it was removed with all its changes handed over.
     pub cuts: Option<Cuts>,
 }
@@ -34,13 +34,13 @@ pub struct FormerRegion {
 /// The known losses of a region that was fenced. They are a lower bound: a change that reached no other region leaves
 /// no trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Losses {
+pub struct RegionLosses {
     pub fenced_ms: u64,
     /// The time of its last change that reached another region.
-    pub last_ms: Option<u64>,
+    pub last_replicated_ms: Option<u64>,
     pub missing: BTreeMap<TenantId, MissingChanges>,
     /// The tenants that had no other region.
-    pub only_there: BTreeSet<TenantId>,
+    pub unreplicated_tenants: BTreeSet<TenantId>,
     /// The number of changes beyond the cut that the region delivered after it returned; `None` until then.
     pub late_changes: Option<u64>,
 }
@@ -54,7 +54,7 @@ pub struct MissingChanges {
 }
 
 /// Returns whether a change is beyond the cuts of all regions of its tenant, so that none of them has its content.
-pub fn is_beyond(cuts: &Cuts, tenant: &Tenant, partition: PartitionId, origin: Origin, sequence: u64) -> bool {
+pub fn is_beyond_cuts(cuts: &Cuts, tenant: &Tenant, partition: PartitionId, origin: Origin, sequence: u64) -> bool {
     let vectors = tenant.allowed_regions.iter().filter_map(|region| cuts.get(region)?.get(&partition));
     vectors.map(|vector| vector.get(origin)).all(|last| last < sequence)
 }
@@ -66,14 +66,14 @@ impl Topology {
     }
 
     /// Returns whether other regions take changes and commands directly from a region.
-    pub fn is_source(&self, region: RegionId) -> bool {
+    pub fn is_replication_source(&self, region: RegionId) -> bool {
         self.cluster.region(region).is_some() && !matches!(self.regions.get(&region), Some(RegionState::Fenced { .. }))
     }
 
     /// Returns whether the content of a change of a forgotten region has reached no other region of its tenant. All
     /// regions then go on with its header alone.
-    pub fn is_lost(&self, tenant: &Tenant, partition: PartitionId, origin: Origin, sequence: u64) -> bool {
+    pub fn is_change_lost(&self, tenant: &Tenant, partition: PartitionId, origin: Origin, sequence: u64) -> bool {
         let Some(FormerRegion { cuts: Some(cuts), .. }) = self.former_regions.get(&origin.region) else { return false };
-        is_beyond(cuts, tenant, partition, origin, sequence)
+        is_beyond_cuts(cuts, tenant, partition, origin, sequence)
     }
 }

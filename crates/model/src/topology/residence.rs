@@ -23,11 +23,11 @@ pub struct Residence {
     /// The changes before the barrier of the last move. Their content may be in no change log any more.
     pub cut: VersionVector,
     /// The move in progress, until its commit.
-    pub moving: Option<Move>,
+    pub moving: Option<TenantMove>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Move {
+pub struct TenantMove {
     /// The epoch in which the move started.
     pub id: u64,
     /// The target regions, the home region first.
@@ -47,18 +47,20 @@ pub struct Barrier {
 impl Topology {
     /// Returns the delay of a tenant's writes, while they would outpace its copy.
     pub fn write_delay_ms(&self, tenant: TenantId) -> Option<u64> {
-        let (_, delay_ms) = self.extension.slowed.filter(|(slowed, _)| *slowed == tenant)?;
+        let (_, delay_ms) = self.extension.throttled_tenant.filter(|(throttled, _)| *throttled == tenant)?;
         self.residences.get(&tenant)?.moving.as_ref().filter(|moving| moving.barrier.is_none()).map(|_| delay_ms)
     }
 
     /// Returns whether a region gets the content of a tenant's changes.
-    pub fn receives(&self, tenant: &Tenant, region: RegionId) -> bool {
-        tenant.allows(region) || self.residences.get(&tenant.id).is_some_and(|moving| moving.filling.contains(&region))
+    pub fn replicates_to(&self, tenant: &Tenant, region: RegionId) -> bool {
+        tenant.allows_region(region)
+            || self.residences.get(&tenant.id).is_some_and(|residence| residence.filling.contains(&region))
     }
 
     /// Returns whether a region has, gets or once had a tenant's data.
     pub fn has_hosted(&self, tenant: &Tenant, region: RegionId) -> bool {
-        self.receives(tenant, region) || self.residences.get(&tenant.id).is_some_and(|of| of.former.contains(&region))
+        self.replicates_to(tenant, region)
+            || self.residences.get(&tenant.id).is_some_and(|residence| residence.former.contains(&region))
     }
 
     /// Returns whether a change precedes the tenant's last move. A region that copies the tenant needs only the header

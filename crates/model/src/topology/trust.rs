@@ -13,25 +13,25 @@ pub type Fingerprint = [u8; 32];
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trust {
     /// The authorities in the configuration of the node that created the first online one.
-    pub offline: Vec<Root>,
+    pub offline: Vec<RootCertificate>,
     /// The online authorities, oldest first. There are several only during a rotation.
-    pub online: Vec<Root>,
+    pub online: Vec<RootCertificate>,
     /// The online authority that issues the certificates of links.
     pub link_issuer: Fingerprint,
     /// The online authority that issues the certificates of the API. It changes later, because clients must trust it.
     pub api_issuer: Fingerprint,
     pub rotation: Option<AuthorityRotation>,
     /// The authorities that are no longer trusted, even if a node's configuration lists them.
-    pub retired: Vec<Root>,
+    pub retired: Vec<RootCertificate>,
     /// The pinned key of each node's link.
-    pub keys: BTreeMap<NodeId, Fingerprint>,
+    pub pinned_keys: BTreeMap<NodeId, Fingerprint>,
     /// The nodes that are refused with any certificate.
     pub revoked: BTreeSet<NodeId>,
 }
 
 /// A certificate authority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Root {
+pub struct RootCertificate {
     pub key: Fingerprint,
     /// Its certificate, as PEM.
     pub certificate: String,
@@ -54,7 +54,7 @@ pub enum CertificateUse {
 
 /// The kind of authority that has signed a certificate. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SignedBy {
+pub enum CertificateIssuer {
     Online(Fingerprint),
     /// An offline authority that `holdfast init` created.
     Offline,
@@ -65,48 +65,50 @@ pub enum SignedBy {
 
 /// A certificate that a node uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HeldCertificate {
+pub struct ActiveCertificate {
     pub key: Fingerprint,
-    pub signed_by: SignedBy,
+    pub signed_by: CertificateIssuer,
     pub expires_ms: u64,
 }
 
 /// The certificates that a node on a real machine uses now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HeldCertificates {
-    pub link: HeldCertificate,
-    pub api: HeldCertificate,
+pub struct ActiveCertificates {
+    pub link: ActiveCertificate,
+    pub api: ActiveCertificate,
     /// The authorities in its configuration.
-    pub roots: Vec<Root>,
+    pub roots: Vec<RootCertificate>,
 }
 
 impl Trust {
-    pub const fn issuer(&self, of: CertificateUse) -> Fingerprint {
-        match of {
+    pub const fn issuer(&self, usage: CertificateUse) -> Fingerprint {
+        match usage {
             CertificateUse::Link => self.link_issuer,
             CertificateUse::Api => self.api_issuer,
         }
     }
 
     /// Returns whether the newest online authority issues these certificates.
-    pub fn has_switched(&self, of: CertificateUse) -> bool {
-        self.online.last().is_some_and(|newest| newest.key == self.issuer(of))
+    pub fn uses_newest_issuer(&self, usage: CertificateUse) -> bool {
+        self.online.last().is_some_and(|newest| newest.key == self.issuer(usage))
     }
 
     /// Returns whether a certificate has to be replaced now because of its authority.
-    pub fn is_superseded(&self, of: CertificateUse, signed_by: SignedBy) -> bool {
-        let drops_offline = self.has_switched(of) && self.rotation.is_some_and(|rotation| rotation.drops_offline);
+    pub fn is_superseded(&self, usage: CertificateUse, signed_by: CertificateIssuer) -> bool {
+        let drops_offline =
+            self.uses_newest_issuer(usage) && self.rotation.is_some_and(|rotation| rotation.drops_offline);
         match signed_by {
-            SignedBy::Online(by) => by != self.issuer(of),
-            SignedBy::Offline => drops_offline,
-            SignedBy::Retired => true,
-            SignedBy::Foreign => drops_offline && of == CertificateUse::Link,
+            CertificateIssuer::Online(fingerprint) => fingerprint != self.issuer(usage),
+            CertificateIssuer::Offline => drops_offline,
+            CertificateIssuer::Retired => true,
+            CertificateIssuer::Foreign => drops_offline && usage == CertificateUse::Link,
         }
     }
 
     /// Returns the authorities whose signature admits any key: the offline ones, and those of a node's configuration.
-    pub fn offline_with<'a>(&'a self, configured: &'a [Root]) -> Vec<&'a Root> {
-        let is_offline = |root: &&Root| self.online.iter().chain(&self.retired).all(|other| other.key != root.key);
+    pub fn offline_roots<'a>(&'a self, configured: &'a [RootCertificate]) -> Vec<&'a RootCertificate> {
+        let is_offline =
+            |root: &&RootCertificate| self.online.iter().chain(&self.retired).all(|other| other.key != root.key);
         configured.iter().filter(is_offline).chain(&self.offline).collect()
     }
 }

@@ -22,7 +22,7 @@ impl Overview {
     /// Returns the API addresses of all nodes that serve. They are public, so that clients can fail over.
     pub async fn endpoints(&self) -> ApiResult<Endpoints> {
         let topology = self.node.topology();
-        let is_active = |node: &&NodeConfig| topology.state_of(node.id) == Some(NodeState::Active);
+        let is_active = |node: &&NodeConfig| topology.node_state(node.id) == Some(NodeState::Active);
         let to_view = |region: &Region| RegionEndpoints {
             name: region.name.clone(),
             api: region.nodes.iter().filter(is_active).map(|node| format!("https://{}", node.api)).collect(),

@@ -18,12 +18,12 @@ impl Backlogs {
         let request = Backlog { epoch: 0, scope: Scope::All };
         let mut all = BTreeMap::new();
         for region in &control.topology.cluster.regions {
-            if control.topology.is_source(region.id) && !backlog::buckets(&control, region.id).is_empty() {
+            if control.topology.is_replication_source(region.id) && !backlog::buckets(&control, region.id).is_empty() {
                 let mut nodes = control.topology.nodes_in(region.id);
                 nodes.retain(|id| matches!(peers.get(id), Some(Probe::Reported(_))));
                 let mut found = request.ask(node, nodes).await;
                 // A region that is being filled is not relied on yet.
-                found.retain(|id, _| control.tenants.get(id).is_some_and(|tenant| tenant.allows(region.id)));
+                found.retain(|id, _| control.tenants.get(id).is_some_and(|tenant| tenant.allows_region(region.id)));
                 all.insert(region.id, found);
             }
         }
@@ -40,7 +40,10 @@ impl Backlogs {
         let control = node.control();
         let counts = |tenant: TenantId| {
             group.is_none_or(|group| node.group_of(tenant) == group)
-                && control.tenants.get(&tenant).is_some_and(|owner| owner.allows(from) && owner.allows(to))
+                && control
+                    .tenants
+                    .get(&tenant)
+                    .is_some_and(|owner| owner.allows_region(from) && owner.allows_region(to))
         };
         let of = |region: RegionId| self.0.get(&region).into_iter().flatten().filter(|(tenant, _)| counts(**tenant));
         let unsent = of(from).filter_map(|(_, arrears)| arrears.unreplicated_since_ms);

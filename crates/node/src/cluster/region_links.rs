@@ -23,7 +23,7 @@ impl Overview {
         let regions = &self.node.cluster().regions;
         let pairs = regions.iter().flat_map(|from| regions.iter().map(move |to| (from, to)));
         let link = |(from, to): (&Region, &Region)| {
-            let is_source = self.node.topology().is_source(from.id);
+            let is_source = self.node.topology().is_replication_source(from.id);
             let (state, behind) = if is_source { progress(peers, from, to) } else { ("fenced", None) };
             // A follower that lags knows fewer acknowledgements than its leader, so only leaders report exposure.
             let exposed = from.nodes.iter().filter_map(|node| readings.get(&node.id)?.exposed_ms.get(&to.id));
@@ -44,7 +44,7 @@ impl Overview {
     fn recovery_point_ms(&self, from: &Region, to: &Region) -> Option<u64> {
         let control = self.node.control();
         let tenants = control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM);
-        let shared = tenants.filter(|tenant| tenant.allows(from.id) && tenant.allows(to.id));
+        let shared = tenants.filter(|tenant| tenant.allows_region(from.id) && tenant.allows_region(to.id));
         let shared: Vec<_> = shared.map(|tenant| &**tenant).collect();
         self.backups.objectives().rpo_ms(&shared, Disruption::RegionDestroyed)
     }

@@ -48,7 +48,7 @@ impl Overview {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "convergence").await?;
         let control = self.node.control();
         // A partition is partial if one of its tenants is not stored in this region, so its hash may differ.
-        let elsewhere = control.tenants.values().filter(|tenant| !tenant.allows(self.node.region.id));
+        let elsewhere = control.tenants.values().filter(|tenant| !tenant.allows_region(self.node.region.id));
         let partial: BTreeSet<PartitionId> = elsewhere.map(|tenant| self.node.partition_of(tenant.id)).collect();
         let mut partitions = Vec::new();
         for group in self.node.data.keys() {
@@ -183,7 +183,7 @@ impl Overview {
 
     /// Returns whether another region is fenced, so that nothing is expected of it.
     fn is_fenced(&self, region: RegionId) -> bool {
-        region != self.node.region.id && !self.node.topology().is_source(region)
+        region != self.node.region.id && !self.node.topology().is_replication_source(region)
     }
 
     fn silent_regions(&self, peers: &BTreeMap<NodeId, Probe>) -> Vec<RegionId> {
@@ -258,7 +258,7 @@ impl Overview {
             topology.cluster.nodes().filter(|(region, _)| !silent.contains(&region.id) && !self.is_fenced(region.id));
         stuck.extend(others.filter_map(|(region, node)| {
             let what = format!("node {}", node.name);
-            let is_active = topology.state_of(node.id) == Some(NodeState::Active);
+            let is_active = topology.node_state(node.id) == Some(NodeState::Active);
             match peers.get(&node.id) {
                 _ if topology.trust.revoked.contains(&node.id) => {
                     Some(Stuck { what, why: "is revoked: remove it as dead".into(), since_ms: None })

@@ -68,7 +68,7 @@ impl Overview {
     fn runs(&self, probes: &Probes, id: NodeId) -> bool {
         match probes.get(&id) {
             Some(Probe::Reported(report)) => {
-                report.not_ready.is_none() || self.node.topology().state_of(id) == Some(NodeState::Draining)
+                report.not_ready.is_none() || self.node.topology().node_state(id) == Some(NodeState::Draining)
             }
             Some(Probe::Alive) => true,
             Some(Probe::Silent) | None => false,

@@ -91,7 +91,7 @@ impl Overview {
     }
 
     async fn recordings_bytes(&self, tenant: &str) -> Option<u64> {
-        let id = self.node.control().tenant(tenant).filter(|tenant| tenant.allows(self.node.region.id))?.id;
+        let id = self.node.control().tenant(tenant).filter(|tenant| tenant.allows_region(self.node.region.id))?.id;
         self.recordings.stored_bytes(id).await.ok()
     }
 }
@@ -103,7 +103,7 @@ fn measure(node: &Node) -> Sizes {
     for data in node.data.values().filter(|data| data.group.applied().is_some()) {
         for tenant in control.tenants.values().filter(|one| one.id != TenantId::PLATFORM && !control.is_deleted(one.id))
         {
-            if tenant.allows(node.region.id) && data.machine.owns(node.partition_of(tenant.id)) {
+            if tenant.allows_region(node.region.id) && data.machine.owns(node.partition_of(tenant.id)) {
                 let tables = tenant.tables.iter().filter(|table| !table.is_bucket());
                 let tables = tables.map(|table| (table.name.clone(), data.machine.table_bytes(tenant.id, table.id)));
                 sizes.insert(tenant.name.clone(), tables.collect());

@@ -62,7 +62,7 @@ impl Found {
             Self::Nothing => Vec::new(),
             // Earlier versions allowed renaming a node. Only the name of another existing node shows that the data is
             // not this node's.
-            Self::Name(name) if name != node && cluster.node_named(name).is_some() => {
+            Self::Name(name) if name != node && cluster.node_by_name(name).is_some() => {
                 vec![format!("node = \"{node}\"; it is the data of \"{name}\"")]
             }
             Self::Name(_) => Vec::new(),
@@ -79,7 +79,7 @@ impl Label {
             node: node.to_owned(),
             partitions: cluster.partitions,
             groups: cluster.groups,
-            incarnation: cluster.node_named(node).map_or(0, |(region, _)| region.incarnation),
+            incarnation: cluster.node_by_name(node).map_or(0, |(region, _)| region.incarnation),
             catches_up,
             regions: cluster.regions.iter().map(|region| (region.name.clone(), region.id.get())).collect(),
             nodes: cluster.nodes().map(|(_, node)| (node.name.clone(), node.id.get())).collect(),
@@ -113,7 +113,7 @@ impl Label {
         compare("partitions", &now.partitions, &self.partitions);
         compare("groups", &now.groups, &self.groups);
         // Reports the name only if it stands for another node id than the data's.
-        if now.node_named(node).map(|(_, node)| node.id.get()) != self.nodes.get(&self.node).copied() {
+        if now.node_by_name(node).map(|(_, node)| node.id.get()) != self.nodes.get(&self.node).copied() {
             compare("node", &format!("\"{node}\""), &format!("\"{}\"", self.node));
         }
         for region in &now.regions {
@@ -135,7 +135,7 @@ impl Label {
                 ));
             }
         }
-        let incarnation = now.node_named(node).map_or(0, |(region, _)| region.incarnation);
+        let incarnation = now.node_by_name(node).map_or(0, |(region, _)| region.incarnation);
         if incarnation > self.incarnation {
             all.push(format!(
                 "incarnation = {incarnation}; the data is of incarnation {}, and a region that lost its disks is given \

@@ -93,7 +93,7 @@ pub(super) async fn told(node: &Node) {
     let own = node.local.id;
     let mut changes = node.known.changes();
     let is_told = |topology: &Topology| {
-        topology.state_of(own) == Some(NodeState::Leaving) || topology.former_nodes.contains_key(&own)
+        topology.node_state(own) == Some(NodeState::Leaving) || topology.former_nodes.contains_key(&own)
     };
     while !node.known.with(is_told) {
         let _ = changes.changed().await;
@@ -126,7 +126,7 @@ pub async fn resume(config: &Config, described: &Cluster) -> anyhow::Result<bool
     if marker.is_none() && !data.join(stored_topology::FILE).exists() {
         return Ok(false);
     }
-    let (_, own) = described.node_named(&config.node).context("this node is not in the cluster")?;
+    let (_, own) = described.node_by_name(&config.node).context("this node is not in the cluster")?;
     let stored = StoredTopology::read(data, described)?;
     let is_struck_off = stored.topology.former_nodes.contains_key(&own.id);
     let files = match marker {

@@ -4,7 +4,7 @@
 use super::metrics_server::MetricsServer;
 use machine::state::known_topology::KnownTopology;
 use model::cluster::Cluster;
-use model::topology::{Change, NodeState, RegionState};
+use model::topology::{ChangeKind, NodeState, RegionState};
 use model::{GroupId, NodeId};
 use replica::Node;
 use std::collections::BTreeSet;
@@ -105,15 +105,15 @@ fn awaited(node: &Node) -> String {
         Some(RegionState::Joining { founder }) => Some(*founder),
         _ => None,
     };
-    if topology.state_of(own) == Some(NodeState::Joining) {
-        let other = topology.running.as_ref().filter(|running| running.change != Change::Admit(own));
+    if topology.node_state(own) == Some(NodeState::Joining) {
+        let other = topology.running.as_ref().filter(|running| running.change != ChangeKind::Admit(own));
         return match (other, founder.filter(|founder| *founder != own)) {
             (Some(running), _) => format!("it waits for the end of change {} ({})", running.id, running.title),
             (None, Some(founder)) => format!("it waits for {}, which founds its region", topology.node_name(founder)),
             (None, None) => "it waits for its admission; `holdfast cluster nodes` shows what is missing".into(),
         };
     }
-    let lacks = |id: GroupId, is_member: bool| !is_member && topology.wanted_members(node.region.id, id).contains(&own);
+    let lacks = |id: GroupId, is_member: bool| !is_member && topology.target_members(node.region.id, id).contains(&own);
     let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
     let lacking: Vec<String> =
         groups.filter(|group| lacks(group.id(), group.is_member())).map(|group| group.id().name()).collect();

@@ -152,7 +152,7 @@ impl Observer {
             Check::Encryption => self.encryption().await?,
             Check::Exposure => self.exposure(),
             Check::ApiTls => {
-                let api = model::address::loopback_if_any(self.api);
+                let api = model::address::loopback_if_unspecified(self.api);
                 let accepted = handshakes::try_weak(api, &self.config.api.proxies).await?;
                 refused(&accepted, "the API refused plain text, TLS 1.1, and ciphers without forward secrecy or AEAD")
             }

@@ -64,7 +64,7 @@ pub struct Prepared {
     /// Warnings that do not prevent the start.
     pub concerns: Vec<String>,
     /// **For tests only.** A defect to plant. No file and no flag of the binary sets it.
-    pub defect: model::Planted,
+    pub defect: model::PlantedDefect,
     pub(crate) folder_state: FolderState,
     pub(crate) stored: StoredTopology,
     pub(crate) bootstrap: Option<FirstState>,
@@ -126,7 +126,7 @@ impl Prepared {
         }
         let leaked = config.sessions.leaked_passwords.as_deref().map(Leaked::open).transpose();
         let leaked = leaked.context("sessions.leaked_passwords")?;
-        let (region, member) = cluster.node_named(&config.node).context("this node is not in the cluster")?;
+        let (region, member) = cluster.node_by_name(&config.node).context("this node is not in the cluster")?;
         let logins = Logins::open(&config.sessions, member.api.port)?;
         if root_key.is_none() {
             concerns.push(NOT_ENCRYPTED.into());
@@ -156,7 +156,7 @@ impl Prepared {
             config,
             cluster,
             concerns,
-            defect: model::Planted::NONE,
+            defect: model::PlantedDefect::NONE,
             folder_state,
             stored,
             bootstrap,
@@ -220,14 +220,14 @@ impl Prepared {
     fn check_pipeline(&mut self) -> anyhow::Result<Vec<Resource>> {
         let config = &self.config;
         let topology = topology::check(&config.detection)?;
-        let (_, member) = self.cluster.node_named(&config.node).context("this node is not in the cluster")?;
+        let (_, member) = self.cluster.node_by_name(&config.node).context("this node is not in the cluster")?;
         let sockets = config.sockets(member);
         for (key, given, described, socket) in [
             ("link", config.listen.link, &member.link, sockets.link),
             ("api", config.listen.api, &member.api, sockets.api),
             ("metrics", config.listen.metrics, &member.metrics, sockets.metrics),
         ] {
-            if given.or_else(|| described.socket()).is_none() && socket.is_ipv6() {
+            if given.or_else(|| described.socket_address()).is_none() && socket.is_ipv6() {
                 let advice = format!("check the firewall, and set listen.{key}");
                 self.concerns.push(format!("{described} is served on all addresses, also of IPv6: {advice}"));
             }
@@ -267,7 +267,7 @@ fn entropy() -> Arc<dyn Entropy> {
 
 /// Returns all addresses that a node listens on, or an error if two of them clash.
 fn listens(config: &Config, cluster: &Cluster, topology: &Topology) -> anyhow::Result<Vec<Resource>> {
-    let (_, member) = cluster.node_named(&config.node).context("this node is not in the cluster")?;
+    let (_, member) = cluster.node_by_name(&config.node).context("this node is not in the cluster")?;
     let Sockets { link, api, metrics, s3, postgres } = config.sockets(member);
     let mut all = vec![Resource::Udp(link), Resource::Tcp(api), Resource::Tcp(metrics)];
     all.extend(s3.into_iter().chain(postgres).map(Resource::Tcp));
@@ -286,7 +286,7 @@ fn check_link(config: &Config, cluster: &Cluster, known: &model::Topology) -> an
     let (certificate, key, roots) = certificates::link_files(config, known)?;
     let files = || format!("{}, {} and {}", tls.certificate.display(), tls.key.display(), tls.authority.display());
     let named = QuicLink::check(&certificate, &key, &roots).with_context(files)?;
-    let (_, node) = cluster.node_named(&config.node).context("this node is not in the cluster")?;
+    let (_, node) = cluster.node_by_name(&config.node).context("this node is not in the cluster")?;
     let own = Identity::described(cluster, node.id).context("this node is not in the cluster")?;
     if own.node != named.node {
         bail!("{}: this certificate is of {named}, and this node is {own}", tls.certificate.display());

@@ -6,7 +6,7 @@
 use anyhow::{Context as _, ensure};
 use model::TenantId;
 use model::cluster::Environment;
-use model::register::{Entry, kind, safeguard};
+use model::register::{RegisterEntry, kind, safeguard};
 use replica::Node;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ async fn admit_new(node: &Node, started_ms: u64) -> anyhow::Result<()> {
     let control = node.control();
     let has_releases = control
         .register(TenantId::PLATFORM)
-        .open(kind::RELEASE)
+        .open_entries(kind::RELEASE)
         .any(|one| one.created_ms < started_ms && control.is_signed_off(one, started_ms));
     if !(has_releases && control.has_baseline() && is_required(node)) {
         return Ok(());
@@ -106,7 +106,7 @@ struct SearchProgram {
 }
 
 impl SearchProgram {
-    async fn compare(&mut self, release: &Entry) -> Result<(), String> {
+    async fn compare(&mut self, release: &RegisterEntry) -> Result<(), String> {
         let Some(path) = archive::searcher::program() else { return Ok(()) };
         let unread = |error: std::io::Error| format!("holdfast-search cannot be read: {}", error.kind());
         let found = path.metadata().map_err(unread)?;
@@ -137,16 +137,17 @@ fn is_required(node: &Node) -> bool {
 }
 
 /// Returns whether a release has the signed reports that the baseline demands.
-fn is_tested(node: &Node, release: &Entry) -> bool {
+fn is_tested(node: &Node, release: &RegisterEntry) -> bool {
     let control = node.control();
     !control.has_baseline()
         || release.field("testers").split(',').all(|id| controls::signed_report::is_trusted(&control, id))
 }
 
-fn release(node: &Node, sha256: &str) -> Option<Arc<Entry>> {
+fn release(node: &Node, sha256: &str) -> Option<Arc<RegisterEntry>> {
     let control = node.control();
     let now_ms = node.world.clock.wall_ms();
-    let same = control.register(TenantId::PLATFORM).open(kind::RELEASE).filter(|one| one.field("sha256") == sha256);
+    let same =
+        control.register(TenantId::PLATFORM).open_entries(kind::RELEASE).filter(|one| one.field("sha256") == sha256);
     same.filter(|release| control.is_signed_off(release, now_ms)).max_by_key(|release| release.changed_ms).cloned()
 }
 

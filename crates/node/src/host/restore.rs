@@ -100,7 +100,7 @@ impl Job<'_> {
     fn check(&self) -> anyhow::Result<()> {
         let Self { config, cluster, .. } = self;
         let catalog = &self.source.catalog;
-        let (region, _) = cluster.node_named(&config.node).context("this node is not in the cluster")?;
+        let (region, _) = cluster.node_by_name(&config.node).context("this node is not in the cluster")?;
         ensure!(
             (&catalog.cluster, &catalog.region) == (&cluster.name, &region.name),
             "{} is a node of {}/{}, and the backups are of {}/{}",
@@ -158,7 +158,7 @@ impl Job<'_> {
         }
         // Empties the marker: the progress marks are removed next, so from here on an attempt cannot resume.
         fs::File::create(&marker)?.sync_all()?;
-        let (_, member) = cluster.node_named(&config.node).context("this node is not in the cluster")?;
+        let (_, member) = cluster.node_by_name(&config.node).context("this node is not in the cluster")?;
         // `true`: the node also becomes the only member of the control group.
         region::lead(&engine, restored.groups, member.id, true)?;
         drop(engine);

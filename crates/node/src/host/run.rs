@@ -106,7 +106,8 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     // The engine has locked the data folder by now, so no other node is writing blobs there.
     let blobs = s3_server::open_blobs(&prepared.config)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let (_, member) = prepared.cluster.node_named(&prepared.config.node).context("this node is not in the cluster")?;
+    let (_, member) =
+        prepared.cluster.node_by_name(&prepared.config.node).context("this node is not in the cluster")?;
     let own = member.id;
     let sockets = prepared.config.sockets(member);
     // All addresses are bound before anything that other nodes could notice, so that a port in use ends the start here.
@@ -466,7 +467,7 @@ fn open_engine(prepared: &Prepared, files: &Files) -> anyhow::Result<Arc<RocksEn
         check_groups(data, prepared.cluster.groups, &*engine.log())?;
     }
     if let (StartMode::Restored(restored), Some((_, member))) =
-        (&prepared.folder_state.mode, prepared.cluster.node_named(&prepared.config.node))
+        (&prepared.folder_state.mode, prepared.cluster.node_by_name(&prepared.config.node))
     {
         // Makes this node the only member of the restored data groups, but not (`false`) of the control group.
         region::lead(&engine, restored.groups.max(prepared.cluster.groups), member.id, false)?;

@@ -123,7 +123,7 @@ pub(super) fn present(topology: &Topology, described: &Cluster, name: &str) -> a
     if !topology.is_adopted() {
         return Ok(described.clone());
     }
-    let (own_region, own) = described.node_named(name).context("this node is not in the cluster")?;
+    let (own_region, own) = described.node_by_name(name).context("this node is not in the cluster")?;
     ensure!(!topology.former_nodes.contains_key(&own.id), "node {name} was removed from its cluster");
     let mut cluster = topology.cluster.clone();
     ensure!(

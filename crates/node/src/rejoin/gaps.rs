@@ -80,7 +80,7 @@ async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<
     let tenant = owner.id;
     let here = node.region.id;
     let is_gone = control.is_destroyed(machine::control::destroy::Discarded::Tenant(tenant));
-    if is_gone || !control.topology.receives(owner, here) {
+    if is_gone || !control.topology.replicates_to(owner, here) {
         return tables.into_iter().map(|table| (tenant, table)).collect();
     }
     tables.retain(|table| !control.is_missing(owner, *table));
@@ -93,7 +93,8 @@ async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<
     let mut changes = VersionVector::new();
     let mut sources = vec![here];
     let mut has_all = true;
-    for region in node.other_regions(owner).into_iter().filter(|region| control.topology.is_source(*region)) {
+    for region in node.other_regions(owner).into_iter().filter(|region| control.topology.is_replication_source(*region))
+    {
         let report = node.call_region(region, group, &request).await;
         // A complete copy may have changes that were lost here, and is about to serve. A partial one takes no writes.
         has_all &= report.as_ref().is_some_and(|report| report.state != State::Filled);
@@ -107,7 +108,7 @@ async fn filled(node: &Node, control: &Control, owner: &Tenant, mut tables: Vec<
     // Backups from before the tenant moved here have its changes without their content, so only a new copy counts then.
     let needs_copy = control.topology.residences.get(&tenant).is_some_and(|residence| residence.added.contains(&here))
         && tables.iter().any(|table| control.gap(here, tenant, *table) == Some(Gap::All));
-    let has_copy = |own: &Report| match owner.allows(here) {
+    let has_copy = |own: &Report| match owner.allows_region(here) {
         true if needs_copy => own.state == State::Serving,
         true => is_whole(own),
         // A region that was copying the tenant for a move restarts that copy.

@@ -236,7 +236,7 @@ impl Rejoin {
     /// Asks other nodes for their state in a group. Nodes that do not respond are missing in the result.
     async fn poll_states(&self, group: GroupId, others: &BTreeSet<NodeId>) -> BTreeMap<NodeId, MemberStatus> {
         let responses = join_all(others.iter().map(|to| ask(&*self.link, *to, group, Step::Look))).await;
-        let is_joining = |id| self.gates.known.get().state_of(id) == Some(model::topology::NodeState::Joining);
+        let is_joining = |id| self.gates.known.get().node_state(id) == Some(model::topology::NodeState::Joining);
         let mut reported = BTreeMap::new();
         for (from, response) in others.iter().copied().zip(responses) {
             let Some(Response::Status(status)) = response else { continue };

@@ -38,7 +38,7 @@ impl Rejoin {
     pub async fn region(&self, control: &ControlGroup, restored: Option<&Tables>) -> NewIncarnation {
         // Every node is a member of the home group, so it stands for all.
         let region_peers = self.region_peers();
-        let group = self.cluster.home();
+        let group = self.cluster.home_group();
         let mut waiting = WaitLog::default();
         loop {
             let reported = self.poll_states(group, &region_peers).await;
@@ -121,7 +121,7 @@ fn sources(node: &Node) -> Vec<RegionId> {
     let topology = node.topology();
     let is_joining = |id: &RegionId| matches!(topology.regions.get(id), Some(RegionState::Joining { .. }));
     let regions = topology.cluster.regions.iter().map(|region| region.id);
-    regions.filter(|id| *id != node.region.id && topology.is_source(*id) && !is_joining(id)).collect()
+    regions.filter(|id| *id != node.region.id && topology.is_replication_source(*id) && !is_joining(id)).collect()
 }
 
 /// Waits until a restored region has everything that the other regions had when they first connected.

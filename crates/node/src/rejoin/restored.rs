@@ -17,7 +17,7 @@ use transport::Link;
 
 /// Returns the name of a node whose control group runs without this node, which then must not start a second one.
 pub async fn other_cluster(cluster: &Cluster, link: &dyn Link, name: &str) -> Option<String> {
-    let local_id = cluster.node_named(name)?.1.id;
+    let local_id = cluster.node_by_name(name)?.1.id;
     let calls = cluster.nodes().filter(|(_, node)| node.id != local_id).map(async |(_, node)| {
         let Response::Status(status) = ask(link, node.id, GroupId::CONTROL, Step::Look).await? else { return None };
         // The other node has its data, and either leads with a majority or does not list this node as a voter.
@@ -35,7 +35,7 @@ impl Rejoin {
         &self,
         control: &ControlGroup,
         restored: &Restored,
-        defect: model::Planted,
+        defect: model::PlantedDefect,
     ) -> Result<u16, String> {
         if let Some(first) = self.region_peers().first().filter(|first| **first < self.member.id) {
             let first = self.names(&[*first].into());

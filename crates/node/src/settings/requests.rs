@@ -63,7 +63,7 @@ impl StoredSettings {
     pub(super) async fn of_nodes(&self, who: &Who, winners: &[&str]) -> ApiResult<Files> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, &format!("{RESOURCE}/nodes")).await?;
-        if winners.iter().any(|name| self.node.cluster().node_named(name).is_none()) {
+        if winners.iter().any(|name| self.node.cluster().node_by_name(name).is_none()) {
             return Err(Problem::invalid("from", "the cluster has no such node"));
         }
         let mut regions = BTreeMap::<_, BTreeMap<_, _>>::new();

@@ -39,7 +39,7 @@ pub(super) struct Opener {
     pub topology: KnownTopology,
     pub timing: Timing,
     pub journals: Arc<dyn Journals>,
-    pub defect: model::Planted,
+    pub defect: model::PlantedDefect,
     pub sizes: machine::Sizes,
     pub region: Region,
     pub local: NodeId,

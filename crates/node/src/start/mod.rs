@@ -72,7 +72,7 @@ impl Running {
     async fn begin(mut start: Start) -> Result<Self, StartFailed> {
         let described = Arc::clone(&start.cluster);
         let (region, member) =
-            described.node_named(&start.name).ok_or_else(|| StartFailed::Unknown(start.name.clone()))?;
+            described.node_by_name(&start.name).ok_or_else(|| StartFailed::Unknown(start.name.clone()))?;
         let gates = Arc::new(Gates::new(region.id, start.topology.clone()));
         let router = Router::new(region.id, Arc::clone(&gates), Zones::of(&described));
         let link = Arc::clone(&start.world.link);

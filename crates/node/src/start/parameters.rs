@@ -116,7 +116,7 @@ pub struct Start {
     /// The first session key and administrator. Only set at the first start of a cluster.
     pub bootstrap: Option<(SessionKey, Account)>,
     /// **For tests only.** A defect that is planted in this node.
-    pub defect: model::Planted,
+    pub defect: model::PlantedDefect,
     /// **For tests only.** Overrides of the state machine's size limits.
     pub sizes: machine::Sizes,
 }

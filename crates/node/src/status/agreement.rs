@@ -45,7 +45,7 @@ pub(super) async fn hashes(node: Arc<Node>) -> Option<Vec<(Subject, [u8; 32])>> 
         let mut all = vec![(Subject::Control(position.clone()), hash)];
         // A tenant that comes or goes changes the hash, and not the vector.
         let is_partial = |tenant: &&Arc<model::Tenant>| {
-            !tenant.allows(node.region.id) || control.topology.residences.contains_key(&tenant.id)
+            !tenant.allows_region(node.region.id) || control.topology.residences.contains_key(&tenant.id)
         };
         let partial =
             BTreeSet::from_iter(control.tenants.values().filter(is_partial).map(|one| node.partition_of(one.id)));

@@ -7,7 +7,7 @@ use crate::types::ClusterStatus;
 use crate::types::StatusLevel::{self, Critical, Unknown, Warning};
 use machine::compat::since;
 use model::GroupId;
-use model::topology::{COPIES, HEALER, NodeState};
+use model::topology::{HEALING_AUTHOR, NodeState, REPLICATION_FACTOR};
 use recordings::repair::{ObjectsReport, OwnFiles};
 use replica::backlog::{self, Backlog, Scope};
 
@@ -26,7 +26,7 @@ impl Examiner {
         }
         // A draining node is never ready, but still votes.
         let runs = |id, name: &String| {
-            let is_draining = topology.state_of(id) == Some(NodeState::Draining);
+            let is_draining = topology.node_state(id) == Some(NodeState::Draining);
             status.nodes.iter().any(|one| one.node == *name && one.answers && (one.not_ready.is_none() || is_draining))
         };
         let members = node.region_nodes();
@@ -40,7 +40,7 @@ impl Examiner {
         if groups.len() < node.data.keys().count() {
             found.add(Unknown, "copies", "some groups do not respond", "holdfast cluster status");
         } else if !is_single && exposed.count() > 0 {
-            let next = match members.len() < COPIES {
+            let next = match members.len() < REPLICATION_FACTOR {
                 true => "add a third node: holdfast cluster add-node",
                 false => "start or replace the missing nodes: holdfast cluster nodes",
             };
@@ -58,7 +58,7 @@ impl Examiner {
         }
         let mut tenants = backlog::tenants(&control, node.region.id);
         // A region that is being filled is not relied on yet.
-        tenants.retain(|id| control.tenants.get(id).is_some_and(|tenant| tenant.allows(node.region.id)));
+        tenants.retain(|id| control.tenants.get(id).is_some_and(|tenant| tenant.allows_region(node.region.id)));
         if !tenants.is_empty() {
             let request = Backlog { epoch: 0, scope: Scope::All };
             let all = request.ask(node, running.iter().map(|one| one.id).collect()).await;
@@ -130,7 +130,7 @@ impl Examiner {
             drained.add(Warning, "healing", "has drained it, because it did not respond", NODES);
             found.all.append(&mut drained.all);
         }
-        if let Some(running) = topology.running.as_ref().filter(|running| running.by == HEALER) {
+        if let Some(running) = topology.running.as_ref().filter(|running| running.author == HEALING_AUTHOR) {
             found.add(StatusLevel::Ok, "healing", format!("is at work: {}", running.title), "");
         }
         if !self.node.control.group.is_led() {

@@ -131,7 +131,8 @@ async fn examine(topic: &Examiner, found: &mut Findings) {
         );
     }
     let control = node.control();
-    let off = Vec::from_iter(safeguard::SAFE.into_iter().filter(|name| !control.binds(TenantId::PLATFORM, name)));
+    let off =
+        Vec::from_iter(safeguard::SAFE_DEFAULTS.into_iter().filter(|name| !control.binds(TenantId::PLATFORM, name)));
     if !off.is_empty() {
         found.add(StatusLevel::Ok, "safeguards", format!("these safeguards are off: {}", off.join(", ")), "");
     }

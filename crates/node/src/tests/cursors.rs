@@ -6,7 +6,7 @@ use api::problem::Problem;
 use api::types::{Page, RecordAt};
 use machine::control::table::TableChange;
 use model::limit::VALUE_BYTES_MAX;
-use model::{Defect, FieldKind, Merge};
+use model::{Defect, FieldKind, MergeRule};
 use serde_json::json;
 use store::types::{Change, KeyRange, Patch, ReadOptions, RecordPage};
 
@@ -66,7 +66,7 @@ async fn a_list_ends_with_a_refusal_once_its_index_or_a_field_that_it_names_is_a
     let swapped = [("name", "city"), ("city", "name")].map(|(from, to)| (from.to_owned(), to.to_owned()));
     for changes in [
         vec![TableChange::DropIndex(names(&["city"])), TableChange::AddIndex(names(&["city"]))],
-        vec![TableChange::ChangeField("age".into(), FieldKind::Decimal, Merge::Lww)],
+        vec![TableChange::ChangeField("age".into(), FieldKind::Decimal, MergeRule::Lww)],
         vec![TableChange::RenameFields(swapped.into()), TableChange::AddIndex(names(&["city"]))],
         vec![TableChange::RetireField("age".into())],
     ] {

@@ -66,7 +66,7 @@ async fn a_strict_region_that_is_cut_off_refuses_everybody() {
 
 #[tokio::test(start_paused = true)]
 async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revoke() {
-    use model::register::{Content, RegisterChange};
+    use model::register::{EntryContent, RegisterChange};
     // The last node had been cut off for 40 minutes when it started.
     for (regions, before, expected) in [
         (&[1, 1, 1][..], 0, [Honoured::Local, Honoured::None]),
@@ -75,10 +75,10 @@ async fn with_the_baseline_trust_ends_after_an_hour_unless_nobody_else_can_revok
     ] {
         let machines = Machines::start(regions).await;
         let node = machines.node(1);
-        let changes = vec![RegisterChange::Put(Content {
+        let changes = vec![RegisterChange::Put(EntryContent {
             kind: "safeguard".into(),
             id: "baseline".into(),
-            ..Content::default()
+            ..EntryContent::default()
         })];
         let tenant = model::TenantId::PLATFORM;
         let draft = AuditDraft::new(audit::Action::RegisterPut);

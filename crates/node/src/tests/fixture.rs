@@ -151,7 +151,7 @@ impl Fixture {
         let machine = &self.node.home().machine;
         let records = machine.read_local(TenantId::PLATFORM, platform::ALERTS, &select).unwrap().records;
         let alert = |(_, record): (String, model::Record)| {
-            let mut texts = record.visible().filter_map(|(_, state)| match state.value() {
+            let mut texts = record.visible_fields().filter_map(|(_, state)| match state.value() {
                 Value::Text(text) => serde_json::from_str::<Alert>(&text).ok(),
                 _ => None,
             });
@@ -240,7 +240,7 @@ pub(crate) fn start_of(
         journals: Arc::new(MemoryJournals::default()),
         disk: Disk::New,
         bootstrap: None,
-        defect: model::Planted::NONE,
+        defect: model::PlantedDefect::NONE,
         sizes: machine::Sizes::default(),
     }
 }

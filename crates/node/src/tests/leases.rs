@@ -55,7 +55,7 @@ async fn a_part_of_a_report_that_cannot_be_stored_is_told() {
             let text = model::Value::Text("x".repeat(model::limit::VALUE_BYTES_MAX + 1));
             let draft =
                 replica::audit_log::record::draft(&lease.node, audit::Action::AlertRaised, "alerts/large".into());
-            let set = vec![(machine::control::platform::ONLY, model::Merge::Lww, text)];
+            let set = vec![(machine::control::platform::ONLY, model::MergeRule::Lww, text)];
             let table = machine::control::platform::ALERTS;
             let condition = machine::command::Condition::BeAbsent;
             let write = machine::command::record(table, "large".into(), condition, set, draft);

@@ -9,7 +9,7 @@ use machine::command::{Command, Condition, OperationChange, Outcome, RecordOpera
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::cluster::Cluster;
-use model::{FieldId, Merge, NodeId, TableId, TenantId, Value};
+use model::{FieldId, MergeRule, NodeId, TableId, TenantId, Value};
 use replica::Node;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -27,7 +27,7 @@ pub(super) struct Machines {
     began: Instant,
     pub(super) lives: BTreeMap<u64, Life>,
     /// The bug that is planted in nodes that start from now on.
-    pub(super) defect: model::Planted,
+    pub(super) defect: model::PlantedDefect,
 }
 
 pub(super) struct Life {
@@ -56,7 +56,7 @@ impl Machines {
     fn new(regions: &[u64]) -> Self {
         let cluster = Arc::new(described(regions));
         let network = MemoryNetwork::new(3);
-        Self { cluster, network, began: Instant::now(), lives: BTreeMap::new(), defect: model::Planted::NONE }
+        Self { cluster, network, began: Instant::now(), lives: BTreeMap::new(), defect: model::PlantedDefect::NONE }
     }
 
     /// Starts the regions, without tenants.
@@ -153,7 +153,7 @@ impl Machines {
             key: key.into(),
             condition: Condition::Nothing,
             seen: None,
-            change: OperationChange::Put(vec![(FieldId::new(1), Merge::Lww, Value::Text(key.into()))]),
+            change: OperationChange::Put(vec![(FieldId::new(1), MergeRule::Lww, Value::Text(key.into()))]),
             resource: key.into(),
             names: BTreeMap::new(),
         };

@@ -9,7 +9,7 @@ use identity::Role;
 use machine::command::Condition;
 use machine::control::ControlCommand;
 use machine::control::platform::CONTINUITY;
-use model::register::{Content, RegisterChange, kind, safeguard};
+use model::register::{EntryContent, RegisterChange, kind, safeguard};
 use model::{NodeId, RegionId, TenantId};
 use serde_json::{Value, json};
 use std::cell::Cell;
@@ -66,8 +66,12 @@ impl Bolt {
         bolt.apply(BIA).await;
         let id = safeguard::RECOVERY_POINT;
         let fields = [("mode".to_owned(), mode.to_owned())];
-        let content =
-            Content { kind: kind::SAFEGUARD.into(), id: id.into(), fields: fields.into(), ..Content::default() };
+        let content = EntryContent {
+            kind: kind::SAFEGUARD.into(),
+            id: id.into(),
+            fields: fields.into(),
+            ..EntryContent::default()
+        };
         let changes = vec![RegisterChange::Put(content)];
         control(&bolt.machines, ControlCommand::Register { tenant, changes, draft: draft() }).await;
         until("the safeguard is known", async || bolt.machines.node(2).control().safeguard(tenant, id).map(drop)).await;

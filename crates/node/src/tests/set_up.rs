@@ -6,7 +6,7 @@ use super::shop::draft;
 use backup::schedule::recipient::violation;
 use identity::Role;
 use machine::control::ControlCommand;
-use model::register::{Content, RegisterChange, kind, safeguard};
+use model::register::{EntryContent, RegisterChange, kind, safeguard};
 use model::{RegionId, TenantId};
 use replica::ledger::SET_UP_MS;
 
@@ -19,7 +19,8 @@ async fn an_unregistered_keeper_of_backups_is_a_violation_after_a_week_or_once_a
     until("the cluster is set up", async || node.readiness().ok()).await;
     assert!(alerts(0), "only a safe cluster gets a recipient that nobody has chosen");
 
-    let baseline = Content { kind: kind::SAFEGUARD.into(), id: safeguard::BASELINE.into(), ..Content::default() };
+    let baseline =
+        EntryContent { kind: kind::SAFEGUARD.into(), id: safeguard::BASELINE.into(), ..EntryContent::default() };
     let changes = vec![RegisterChange::Put(baseline)];
     control(ControlCommand::Register { tenant: TenantId::PLATFORM, changes, draft: draft() }).await;
     control(ControlCommand::CreateProbeTenant { draft: draft() }).await;

@@ -9,7 +9,7 @@ use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use machine::records::index::Phase;
-use model::{Defect, FieldKind, Index, Merge, Table, TenantId};
+use model::{Defect, FieldKind, Index, MergeRule, Table, TenantId};
 use replica::Node;
 use serde_json::Value;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub(super) fn draft() -> AuditDraft {
 }
 
 pub(super) fn text_field(name: &str) -> TableChange {
-    TableChange::AddField(name.into(), FieldKind::Text, Merge::Lww)
+    TableChange::AddField(name.into(), FieldKind::Text, MergeRule::Lww)
 }
 
 pub(super) fn names(names: &[&str]) -> Vec<String> {
@@ -79,7 +79,7 @@ impl Shop {
 
     /// Creates a table with the fields `name`, `city` and `age`, an index on `city`, and earlier versions.
     pub(super) async fn create(&self, name: &str) {
-        let age = TableChange::AddField("age".into(), FieldKind::Int, Merge::Lww);
+        let age = TableChange::AddField("age".into(), FieldKind::Int, MergeRule::Lww);
         let index = TableChange::AddIndex(names(&["city"]));
         let history = TableChange::SetHistory(1);
         let changes = vec![text_field("name"), text_field("city"), age, index, history];

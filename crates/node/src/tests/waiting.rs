@@ -8,7 +8,7 @@ use machine::command::{Command, Condition, OperationChange, Outcome, record};
 use machine::control::ControlCommand;
 use machine::control::erasure::ErasureChange;
 use machine::control::table::TableChange;
-use model::{FieldId, Merge, TableId, Value};
+use model::{FieldId, MergeRule, TableId, Value};
 use serde_json::json;
 use std::time::Duration;
 use store::records::export::Wanted;
@@ -17,7 +17,7 @@ use store::types::{Change, KeyRange, ReadOptions};
 impl Shop {
     /// Writes a field of `ann` directly, like another node whose schema may be newer than this one's.
     async fn write_elsewhere(&self, field: u16) {
-        let set = vec![(FieldId::new(field), Merge::Lww, Value::Text("new".into()))];
+        let set = vec![(FieldId::new(field), MergeRule::Lww, Value::Text("new".into()))];
         let mut transact = record(TableId::new(1), "ann".into(), Condition::Nothing, Vec::new(), draft());
         transact.tenant = self.tenant;
         transact.operations[0].change = OperationChange::Upsert { set, increment: Vec::new() };

@@ -13,7 +13,7 @@ use machine::control::erasure::ErasureChange;
 use machine::control::retention::{Kept, RetentionChange};
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
-use model::{FieldId, FieldKind, Merge, NodeId, TableId};
+use model::{FieldId, FieldKind, MergeRule, NodeId, TableId};
 use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -111,7 +111,7 @@ async fn a_record_goes_at_its_time_unless_it_is_held_or_a_region_that_is_away_ha
         assert!(!matches!(done, ControlOutcome::Invalid(_)), "{done:?}");
     };
     let changes = vec![
-        TableChange::AddField("until".into(), FieldKind::Time, Merge::Lww),
+        TableChange::AddField("until".into(), FieldKind::Time, MergeRule::Lww),
         TableChange::AddIndex(names(&["until"])),
         TableChange::SetExpiry(Some("until".into())),
     ];
@@ -198,7 +198,7 @@ async fn stock_under_an_erased_key_is_written_off_also_after_the_erasure_has_end
 #[tokio::test(start_paused = true)]
 async fn the_totals_of_counters_go_with_their_table() {
     let shop = Shop::start(None).await;
-    shop.change(vec![TableChange::AddField("calls".into(), FieldKind::Int, Merge::Counter)]).await;
+    shop.change(vec![TableChange::AddField("calls".into(), FieldKind::Int, MergeRule::Counter)]).await;
     for key in ["deleted", "left"] {
         shop.put(PEOPLE, key, json!({"calls": 9})).await;
     }

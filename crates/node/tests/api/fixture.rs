@@ -106,14 +106,14 @@ impl Client {
 
     /// Starts a cluster with one node in each region, and returns a client of alice for each.
     pub async fn start_regions<const N: usize>(network: &MemoryNetwork, regions: [&str; N]) -> [Self; N] {
-        Self::start_planted(network, regions, model::Planted::NONE).await
+        Self::start_planted(network, regions, model::PlantedDefect::NONE).await
     }
 
     /// Like [`Client::start_regions`], with a defect in every node.
     pub async fn start_planted<const N: usize>(
         network: &MemoryNetwork,
         regions: [&str; N],
-        defect: model::Planted,
+        defect: model::PlantedDefect,
     ) -> [Self; N] {
         let (rules, errors) = detection::rules::load_texts(vec![("rules.yml".into(), RULES.to_owned())]);
         assert!(errors.is_empty(), "{errors:?}");
@@ -124,7 +124,7 @@ impl Client {
     pub async fn start_detecting<const N: usize>(
         network: &MemoryNetwork,
         regions: [&str; N],
-        defect: model::Planted,
+        defect: model::PlantedDefect,
         rules: RuleSnapshot,
     ) -> [Self; N] {
         Self::start_grouped(network, regions, 1, defect, rules).await
@@ -135,7 +135,7 @@ impl Client {
         network: &MemoryNetwork,
         regions: [&str; N],
         groups: u16,
-        defect: model::Planted,
+        defect: model::PlantedDefect,
         rules: RuleSnapshot,
     ) -> [Self; N] {
         let head = "name = 'test'\nenvironment = 'development'\npartitions = 4\ndetection_shards = 1\n";
@@ -166,11 +166,11 @@ impl Client {
         network: &MemoryNetwork,
         virtual_clock: Arc<VirtualClock>,
         name: String,
-        defect: model::Planted,
+        defect: model::PlantedDefect,
         rules: RuleSnapshot,
     ) -> Self {
         let clock: Arc<dyn Clock> = virtual_clock.clone();
-        let (region, member) = cluster.node_named(&name).unwrap();
+        let (region, member) = cluster.node_by_name(&name).unwrap();
         let link = network.join(transport::Peer { node: member.id, region: region.id, zone: member.zone.clone() });
         let background = tokio::runtime::Handle::current();
         let engine = Arc::new(storage::MemoryEngine::auto_sync());

@@ -18,7 +18,7 @@ use identity::{Account, Grant, Login, Role};
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
-use model::{Planted, TenantId};
+use model::{PlantedDefect, TenantId};
 use replica::world::SystemEntropy;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
@@ -106,7 +106,7 @@ fn policy() -> Value {
 
 impl Globex {
     pub async fn start() -> Self {
-        Self::planted(Planted::NONE).await
+        Self::planted(PlantedDefect::NONE).await
     }
 
     /// Starts the tenant, and turns its strict mode on.
@@ -116,7 +116,7 @@ impl Globex {
         globex
     }
 
-    pub async fn planted(defect: Planted) -> Self {
+    pub async fn planted(defect: PlantedDefect) -> Self {
         let network = MemoryNetwork::new(7);
         let [client] = Box::pin(Client::start_planted(&network, ["eu"], defect)).await;
         let mut globex = Self { client, billing: String::new(), directory: String::new() };

@@ -9,7 +9,7 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::DAY_MS;
-use model::register::{Content, Evidence, RegisterChange};
+use model::register::{EntryContent, Evidence, RegisterChange};
 use replica::observation::Observation;
 use serde_json::Value::Null;
 use serde_json::{Value, json};
@@ -42,8 +42,13 @@ async fn register(client: &Client, change: RegisterChange) {
     assert_eq!(client.node.propose_control(&command).await.unwrap(), ControlOutcome::Noted);
 }
 
-fn entry(kind: &str, id: &str, (field, value): (&str, &str)) -> Content {
-    Content { kind: kind.into(), id: id.into(), fields: [(field.into(), value.into())].into(), ..Content::default() }
+fn entry(kind: &str, id: &str, (field, value): (&str, &str)) -> EntryContent {
+    EntryContent {
+        kind: kind.into(),
+        id: id.into(),
+        fields: [(field.into(), value.into())].into(),
+        ..EntryContent::default()
+    }
 }
 
 /// Advances the virtual time beyond the next assessment.
@@ -108,7 +113,8 @@ async fn a_measure_holds_only_while_each_region_has_recent_results() {
 async fn evidence_counts_by_its_date_and_tenants_see_no_names_of_the_provider() {
     const NAME: &str = "process/subject=incident-management/review";
     let carol = Client::start("carol").await;
-    let process = Content { is_sample: true, ..entry("process", "night-watch", ("subject", "incident-management")) };
+    let process =
+        EntryContent { is_sample: true, ..entry("process", "night-watch", ("subject", "incident-management")) };
     register(&carol, RegisterChange::Put(process.clone())).await;
     for (days_ago, is_passed, state) in [(400, true, "missing"), (2, true, "passed"), (1, false, "failed")] {
         let topic = "review".to_owned();
@@ -140,7 +146,7 @@ async fn an_exception_needs_an_approver_and_is_never_green() {
     let carol = globex.client.of("carol");
     let until_ms = BEGIN_MS + 30 * DAY_MS;
     let unapproved = entry("exception", "tom-8.0.c", ("decision", "not-applicable"));
-    register(&carol, RegisterChange::Put(Content { expires_ms: Some(until_ms), ..unapproved })).await;
+    register(&carol, RegisterChange::Put(EntryContent { expires_ms: Some(until_ms), ..unapproved })).await;
     let fields = json!({"decision": "risk-accepted", "reason": "One region is agreed"});
     let body = json!({"title": "One region", "fields": fields, "expires_ms": until_ms});
     globex.with_approval("ada", "PUT /v1/registers/exception/tom-8.0.c", body).await;

@@ -10,7 +10,7 @@ use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
 use model::register::{RegisterChange, kind, safeguard};
-use model::{Planted, TenantId};
+use model::{PlantedDefect, TenantId};
 use serde_json::{Value, json};
 use siem::rules::snapshot::RuleSnapshot;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ async fn set_up(client: &Client) -> Value {
     accepted(&client.of("carol").send("POST", SETUP, &[], "").await)
 }
 
-async fn start(defect: Planted) -> Client {
+async fn start(defect: PlantedDefect) -> Client {
     let [client] = Client::start_planted(&MemoryNetwork::new(7), ["eu"], defect).await;
     set_up(&client).await;
     client
@@ -74,7 +74,7 @@ async fn all_probes_pass_twice_and_only_a_real_attack_on_their_accounts_raises_a
     let (rules, errors) = detection::rules::load_dir("../../cluster/rules".as_ref());
     assert!(errors.is_empty(), "{errors:?}");
     let [client] =
-        Client::start_detecting(&MemoryNetwork::new(7), ["eu"], Planted::NONE, RuleSnapshot::of(rules)).await;
+        Client::start_detecting(&MemoryNetwork::new(7), ["eu"], PlantedDefect::NONE, RuleSnapshot::of(rules)).await;
     assert_eq!(set_up(&client).await, json!({"tenant": "holdfast-probes", "created": true}));
     assert_pass(&client, &[]).await;
     let before = sizes(&client);
@@ -112,7 +112,7 @@ async fn two_regions_set_up_at_once_around_a_taken_login_and_each_runs_its_probe
 
 #[tokio::test(start_paused = true)]
 async fn a_probe_fails_without_the_state_that_guards_and_passes_once_the_tenant_is_mended() {
-    let client = start(Planted::NONE).await;
+    let client = start(PlantedDefect::NONE).await;
     let tenant = tenant(&client);
     let draft = || AuditDraft::new(audit::Action::ConfigUpdate);
     let register = |change| ControlCommand::Register { tenant, changes: vec![change], draft: draft() };
@@ -144,7 +144,7 @@ async fn a_probe_fails_on_a_node_whose_guard_is_defective_and_that_is_stored() {
         (replica::defects::TENANT_IGNORED, "other-tenant"),
         (replica::defects::FACTOR_IGNORED, "password-alone"),
     ] {
-        let client = start(Planted::from(defect)).await;
+        let client = start(PlantedDefect::from(defect)).await;
         let result = run(&client, &[probe]).await.remove(0);
         assert!(result.detail.ends_with("it got through with 200"), "{defect:?}: {}", result.detail);
         assert_eq!((result.state, stored(&client, probe)), (CheckState::Failed, Some(false)));
@@ -153,7 +153,7 @@ async fn a_probe_fails_on_a_node_whose_guard_is_defective_and_that_is_stored() {
 
 #[tokio::test(start_paused = true)]
 async fn the_probe_of_recordings_fails_for_an_unrecorded_listen_and_without_a_root_key() {
-    let client = start(Planted::from(recordings::defects::LISTEN_UNRECORDED)).await;
+    let client = start(PlantedDefect::from(recordings::defects::LISTEN_UNRECORDED)).await;
     let result = run(&client, &["tom-2.5"]).await.remove(0);
     assert_eq!(result.state, CheckState::Failed, "{}", result.detail);
     assert!(result.detail.contains("action=recording.listen&actor={login:service}"), "{}", result.detail);
@@ -168,7 +168,7 @@ async fn the_probe_of_recordings_fails_for_an_unrecorded_listen_and_without_a_ro
 
 #[tokio::test(start_paused = true)]
 async fn probes_do_not_lock_their_accounts_and_have_no_result_while_somebody_else_has() {
-    let client = start(Planted::NONE).await;
+    let client = start(PlantedDefect::NONE).await;
     let attempt = async || client.topics.prober.attempt(find("wrong-password").unwrap()).await.unwrap().state;
     for _ in 0..11 {
         assert_eq!(attempt().await, CheckState::Passed);
@@ -183,7 +183,7 @@ async fn probes_do_not_lock_their_accounts_and_have_no_result_while_somebody_els
 
 #[tokio::test(start_paused = true)]
 async fn the_tenant_of_the_probes_reaches_no_other_and_the_platform_cannot_take_it() {
-    let client = start(Planted::NONE).await;
+    let client = start(PlantedDefect::NONE).await;
     for login in ["probe-admin", "probe-agent"] {
         assert_refused(&client.of(login).get("/v1/tenants/acme/tables").await, 404, "no such tenant");
         assert_eq!(client.of(login).post(PROBES, json!({})).await.status, 403);
@@ -199,7 +199,7 @@ async fn the_tenant_of_the_probes_reaches_no_other_and_the_platform_cannot_take_
 
 #[tokio::test(start_paused = true)]
 async fn an_account_that_a_failed_probe_has_left_is_disabled() {
-    let client = start(Planted::NONE).await;
+    let client = start(PlantedDefect::NONE).await;
     client.add_user("probe-stray", "holdfast-probes", Grant::whole(Role::Reader)).await;
     assert_pass(&client, &["other-tenant"]).await;
     assert!(client.node.control().user("probe-stray").unwrap().disabled);
@@ -207,7 +207,7 @@ async fn an_account_that_a_failed_probe_has_left_is_disabled() {
 
 #[tokio::test(start_paused = true)]
 async fn credentials_that_are_a_month_old_are_replaced() {
-    let client = start(Planted::NONE).await;
+    let client = start(PlantedDefect::NONE).await;
     let control = client.node.control();
     let account = identity::Account::clone(control.user("probe-service").unwrap());
     let mut profile = identity::Profile::clone(&control.profile(account.id));
@@ -270,7 +270,7 @@ async fn each_planted_break_fails_its_measures() {
 async fn probes_pass_after_a_second_region_has_renewed_their_requests_too() {
     use identity::access::Act;
     use machine::control::access::AccessOrder;
-    let client = start(Planted::NONE).await;
+    let client = start(PlantedDefect::NONE).await;
     for access in client.node.control().access.accesses.values() {
         let tenant = access.tenant;
         let request = Some(access.request.clone());

@@ -8,7 +8,7 @@ use machine::command::Condition;
 use machine::control::ControlCommand;
 use machine::control::platform::COUNTERSIGNATURES;
 use machine::draft::AuditDraft;
-use model::register::{Content, RegisterChange};
+use model::register::{EntryContent, RegisterChange};
 use serde_json::{Value, json};
 use std::process::Command;
 use transport::MemoryNetwork;
@@ -22,8 +22,13 @@ async fn export(client: &Client, format: &str) -> Answer {
 /// Registers a sub-processor of a tenant.
 async fn add_sub_processor(client: &Client, tenant: &str, title: &str) {
     let fields = [("role".to_owned(), "sub-processor".to_owned())].into();
-    let content =
-        Content { kind: "recipient".into(), id: "r".into(), title: title.into(), fields, ..Content::default() };
+    let content = EntryContent {
+        kind: "recipient".into(),
+        id: "r".into(),
+        title: title.into(),
+        fields,
+        ..EntryContent::default()
+    };
     let tenant = client.node.control().tenant(tenant).unwrap().id;
     let draft = AuditDraft::new(audit::Action::RegisterPut);
     let command = ControlCommand::Register { tenant, changes: vec![RegisterChange::Put(content)], draft };

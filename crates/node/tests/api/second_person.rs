@@ -13,7 +13,7 @@ use accounts::Accounts;
 use identity::Role;
 use identity::rights::Held;
 use identity::role::Cover;
-use model::{Planted, TenantId};
+use model::{PlantedDefect, TenantId};
 use moves::{Draw, MOVES, TABLES};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -124,7 +124,7 @@ struct Search {
 }
 
 impl Search {
-    async fn new(mode: Mode, defect: Planted, start: &str) -> Self {
+    async fn new(mode: Mode, defect: PlantedDefect, start: &str) -> Self {
         let globex = Globex::planted(defect).await;
         let on = json!({"enabled": true});
         match mode {
@@ -222,7 +222,7 @@ impl Search {
 }
 
 /// Runs one search on a node of its own. Returns the leaks, the number of proposals, and the trace.
-fn search(mode: Mode, defect: Planted, seed: u64, start: (&str, usize)) -> (BTreeSet<Way>, usize, String) {
+fn search(mode: Mode, defect: PlantedDefect, seed: u64, start: (&str, usize)) -> (BTreeSet<Way>, usize, String) {
     runtime().block_on(async {
         let mut search = Box::pin(Search::new(mode, defect, start.0)).await;
         Box::pin(search.run(seed, start)).await;
@@ -239,7 +239,7 @@ fn assert_no_way(mode: Mode, starts: &[(&str, usize)]) {
     let mut all_proposals = 0;
     for seed in 0..seeds {
         for &start in starts {
-            let (found, proposals, trace) = search(mode, Planted::NONE, seed, start);
+            let (found, proposals, trace) = search(mode, PlantedDefect::NONE, seed, start);
             assert!(found.is_empty(), "{mode:?}, seed {seed}: {} finds {found:?} alone:\n{trace}", start.0);
             all_proposals += proposals;
         }
@@ -248,7 +248,7 @@ fn assert_no_way(mode: Mode, starts: &[(&str, usize)]) {
 }
 
 /// Searches until all expected leaks are found.
-fn assert_ways(mode: Mode, defect: Planted, starts: &[(&str, usize)], wanted: &[Way]) {
+fn assert_ways(mode: Mode, defect: PlantedDefect, starts: &[(&str, usize)], wanted: &[Way]) {
     let mut missing: BTreeSet<Way> = wanted.iter().copied().collect();
     for seed in 0..SEEDS_MAX {
         for &start in starts {
@@ -289,12 +289,12 @@ fn without_strict_mode_the_search_finds_every_known_way() {
         Way::Swap,
         Way::PlatformAuditor,
     ];
-    assert_ways(Mode::Lax, Planted::NONE, &STARTS, &wanted);
+    assert_ways(Mode::Lax, PlantedDefect::NONE, &STARTS, &wanted);
 }
 
 #[test]
 fn a_planted_reset_without_a_second_person_is_found() {
-    assert_ways(Mode::Tenant, Planted::from(iam::defects::RESET_UNREVIEWED), &STARTS[..2], &[Way::Reset]);
+    assert_ways(Mode::Tenant, PlantedDefect::from(iam::defects::RESET_UNREVIEWED), &STARTS[..2], &[Way::Reset]);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::HOUR_MS;
-use model::register::{Content, RegisterChange};
+use model::register::{EntryContent, RegisterChange};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ async fn change(client: &Client, change: RegisterChange) {
 
 async fn register(client: &Client, kind: &str, id: &str, fields: &[(&str, &str)]) {
     let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let content = Content { kind: kind.into(), id: id.into(), fields, ..Content::default() };
+    let content = EntryContent { kind: kind.into(), id: id.into(), fields, ..EntryContent::default() };
     change(client, RegisterChange::Put(content)).await;
 }
 

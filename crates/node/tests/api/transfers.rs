@@ -5,7 +5,7 @@ use crate::globex::{accepted, assert_refused};
 use async_trait::async_trait;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
-use model::register::{Content, Evidence, RegisterChange};
+use model::register::{EntryContent, Evidence, RegisterChange};
 use pipeline::sink::{Notification, Refused, Sink, Topic};
 use serde_json::{Value, json};
 use siem::ingest::egress::Egress;
@@ -17,7 +17,7 @@ pub const CARD: &str = "4111111111111111";
 pub async fn put(client: &Client, tenant: &str, (kind, id): (&str, &str), fields: &str) {
     let pairs = fields.split(' ').filter_map(|pair| pair.split_once('='));
     let fields = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let content = Content { kind: kind.into(), id: id.into(), fields, ..Content::default() };
+    let content = EntryContent { kind: kind.into(), id: id.into(), fields, ..EntryContent::default() };
     let security = Evidence { topic: "security".into(), is_passed: true, expires_ms: u64::MAX, ..Evidence::default() };
     let changes = vec![RegisterChange::Put(content.clone()), RegisterChange::Attest(content.key(), security)];
     let tenant = client.node.control().tenant(tenant).unwrap().id;

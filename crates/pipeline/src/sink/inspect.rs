@@ -3,39 +3,39 @@
 use super::Notification;
 use archive::export::Row;
 use events::source::text;
-use model::sensitive::Inspection;
+use model::sensitive::Masker;
 use serde_json::Value;
 
 /// Masks the subject and the body. Returns whether anything was masked.
-pub fn notification(notification: &mut Notification, inspection: &mut Inspection) -> bool {
-    if inspection.is_idle() {
+pub fn notification(notification: &mut Notification, inspection: &mut Masker) -> bool {
+    if inspection.is_disabled() {
         return false;
     }
     let in_body = match serde_json::from_str::<Value>(&notification.body) {
         Ok(mut body) => {
-            let is_masked = inspection.json(&mut body);
+            let is_masked = inspection.mask_json(&mut body);
             if is_masked {
                 notification.body = body.to_string();
             }
             is_masked
         }
-        Err(_) => inspection.text(&mut notification.body),
+        Err(_) => inspection.mask_text(&mut notification.body),
     };
-    inspection.text(&mut notification.subject) || in_body
+    inspection.mask_text(&mut notification.subject) || in_body
 }
 
 /// Masks the fields and the line of an event. Returns whether anything was masked.
-pub fn row(row: &mut Row, inspection: &mut Inspection) -> bool {
-    if inspection.is_idle() {
+pub fn row(row: &mut Row, inspection: &mut Masker) -> bool {
+    if inspection.is_disabled() {
         return false;
     }
     let mut is_masked = false;
     for value in row.entry.event.fields.values_mut() {
-        is_masked |= inspection.json(value);
+        is_masked |= inspection.mask_json(value);
     }
     for bytes in row.line.iter_mut().chain([&mut row.entry.event.raw]) {
         let mut line = text::line(&bytes[..]).into_owned();
-        if inspection.text(&mut line) {
+        if inspection.mask_text(&mut line) {
             *bytes = line.into();
             is_masked = true;
         }

@@ -302,7 +302,7 @@ fn card_at(bytes: &[u8], at: usize) -> Option<usize> {
 mod tests {
     use super::*;
     use events::SourceKind;
-    use model::sensitive::luhn;
+    use model::sensitive::is_luhn_valid;
     use proptest::prelude::*;
     use serde_json::json;
 
@@ -444,7 +444,7 @@ mod tests {
         #[test]
         fn no_card_survives_however_it_is_grouped(mut digits in proptest::collection::vec(0..10_u8, 15), groups in any::<bool>(), before in "[^0-9+]{0,5}", after in "[^0-9]{0,5}") {
             digits[0] = 4;
-            let check = (0..10).find(|check| luhn(&[digits.as_slice(), &[*check]].concat())).unwrap();
+            let check = (0..10).find(|check| is_luhn_valid(&[digits.as_slice(), &[*check]].concat())).unwrap();
             digits.push(check);
             let number: String = digits.iter().map(|digit| char::from(b'0' + digit)).collect();
             let written = if groups { format!("{} {} {} {}", &number[..4], &number[4..8], &number[8..12], &number[12..]) } else { number };

@@ -81,13 +81,15 @@ impl Shared {
             return region == self.node.region.id;
         }
         let control = self.node.control();
-        control.tenants.get(&name.tenant).is_some_and(|tenant| control.topology.receives(tenant, region))
+        control.tenants.get(&name.tenant).is_some_and(|tenant| control.topology.replicates_to(tenant, region))
             || self.node.home().machine.has(defects::BYTES_ABROAD)
     }
 
     /// Returns whether a blob's bytes may go from one region to another, or stay within one.
     pub(super) fn may_travel(&self, name: BlobName, from: RegionId, to: RegionId) -> bool {
-        let are_linked = || self.node.known.with(|topology| topology.is_source(from) && topology.is_source(to));
+        let are_linked = || {
+            self.node.known.with(|topology| topology.is_replication_source(from) && topology.is_replication_source(to))
+        };
         from == to || (self.may_have(name, to) && are_linked())
     }
 
@@ -95,7 +97,7 @@ impl Shared {
     /// holder.
     pub(super) fn takes(&self, name: BlobName) -> bool {
         let own = self.node.local.id;
-        let state = self.node.known.with(|topology| topology.state_of(own));
+        let state = self.node.known.with(|topology| topology.node_state(own));
         let is_emptied = matches!(state, Some(NodeState::Draining | NodeState::Leaving) | None);
         self.may_have(name, self.node.region.id)
             && (self.has_root_key || name.is_archive())

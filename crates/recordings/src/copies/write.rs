@@ -12,7 +12,7 @@ use super::wire::Failure;
 use crate::error::{Error, Result};
 use blobs::{BlobName, place};
 use bytes::Bytes;
-use model::topology::COPIES;
+use model::topology::REPLICATION_FACTOR;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ impl Copies {
         let mut eligible = shared.node.known.with(|topology| place::eligible(topology, region, name.slot()));
         eligible.sort_by_key(|node| shared.avoids(*node));
         let mut stand_ins = VecDeque::from(eligible);
-        let wanted = stand_ins.len().min(COPIES);
+        let wanted = stand_ins.len().min(REPLICATION_FACTOR);
         let majority = place::majority(wanted);
         let mut queues = Queues::new(majority);
         let copies = stand_ins.drain(..wanted).map(|node| (node, queues.add(shared.avoids(node)))).collect();

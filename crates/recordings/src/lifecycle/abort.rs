@@ -34,7 +34,7 @@ impl Call for Abort {
 
 pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, |node, peer: Peer, Abort { tenant, bucket, id, draft }| async move {
-        let rows = Rows::of(&node, tenant, bucket).filter(|rows| rows.tenant.allows(peer.region))?;
+        let rows = Rows::of(&node, tenant, bucket).filter(|rows| rows.tenant.allows_region(peer.region))?;
         purge::abort(&rows, &rows.get(id).await.ok()??, draft).await.ok().map(drop)
     });
 }
@@ -49,7 +49,8 @@ pub(crate) async fn wanted(rows: &Rows<'_>, wanted: &Wanted, draft: &AuditDraft)
         let matches =
             wanted.names.contains(&upload.name) || upload.metadata.subjects().any(|one| wanted.subjects.contains(one));
         if wanted.versions.contains(&key) || matches && !rows.restricts_upload(upload.id) {
-            let region = if rows.tenant.allows(upload.region) { upload.region } else { home::of(node, &rows.tenant) };
+            let region =
+                if rows.tenant.allows_region(upload.region) { upload.region } else { home::of(node, &rows.tenant) };
             let draft = AuditDraft { resource: Some(rows.resource(&key)), ..draft.clone() };
             let request = Abort { tenant: rows.tenant.id, bucket: rows.table, id: upload.id, draft };
             node.call_region(region, node.group_of(request.tenant), &request).await;

@@ -172,8 +172,8 @@ async fn abort_old_uploads(rows: &Rows<'_>, is_home: bool) -> Result<()> {
     let now_ms = rows.node.world.clock.wall_ms();
     while let Some(stored) = scan.next().await? {
         let Row::Upload(upload) = &stored.row else { continue };
-        let is_own = upload.region == rows.node.region.id || is_home && !rows.tenant.allows(upload.region);
-        let time_ms = rows.limits().time_ms(&upload.name, |rule| rule.abort_days).unwrap_or(UPLOAD_MS);
+        let is_own = upload.region == rows.node.region.id || is_home && !rows.tenant.allows_region(upload.region);
+        let time_ms = rows.limits().shortest_period_ms(&upload.name, |rule| rule.abort_days).unwrap_or(UPLOAD_MS);
         let time_ms =
             time_ms.min(rows.node.control().imposed_ms(rows.tenant.id, rows.table).unwrap_or(u64::MAX).max(UPLOAD_MS));
         if is_own && upload.created_ms + time_ms < now_ms && !rows.restricts_upload(upload.id) {

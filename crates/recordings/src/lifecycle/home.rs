@@ -107,8 +107,11 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
 async fn serve(node: Arc<Node>, peer: Peer, request: Request) -> Option<Result<Decision, Refusal>> {
     let rows = Rows::of(&node, request.tenant, request.bucket)?;
     // Whether a lock exists is not tenant data, and the leader of the control plane may be in any region.
-    let is_allowed = rows.tenant.allows(peer.region) || matches!(request.act, Act::FindLock | Act::FindLockAfter(_));
-    let is_linked = node.known.with(|topology| topology.is_source(peer.region) && topology.is_source(node.region.id));
+    let is_allowed =
+        rows.tenant.allows_region(peer.region) || matches!(request.act, Act::FindLock | Act::FindLockAfter(_));
+    let is_linked = node
+        .known
+        .with(|topology| topology.is_replication_source(peer.region) && topology.is_replication_source(node.region.id));
     if !is_allowed || !is_linked || home::of(&node, &rows.tenant) != node.region.id {
         return None;
     }
@@ -136,10 +139,10 @@ pub(crate) async fn decide(rows: &Rows<'_>, act: Act, draft: AuditDraft) -> Resu
     if region == node.region.id || is_planted {
         return execute(rows, &act, &draft).await;
     }
-    let is_resident = rows.tenant.allows(node.region.id);
+    let is_resident = rows.tenant.allows_region(node.region.id);
     let seen = if is_resident { rows.catch_up(VersionVector::new()).await? } else { VersionVector::new() };
     let request = Request { tenant: rows.tenant.id, bucket: rows.table, act, seen, draft };
-    let group = node.topology().group_of(node.partition_of(request.tenant));
+    let group = node.topology().partition_group(node.partition_of(request.tenant));
     let unreachable = || {
         let home = node.region_name(region);
         Refusal::Unavailable(format!(

@@ -31,7 +31,7 @@ pub(super) fn require_latest(rows: &Rows<'_>) -> Result<()> {
     let tenant = rows.tenant.id;
     let counts = |region: &&model::RegionId| {
         **region == rows.node.region.id
-            || control.topology.is_source(**region) && control.needs_latest(tenant, rows.table)
+            || control.topology.is_replication_source(**region) && control.needs_latest(tenant, rows.table)
     };
     if rows
         .tenant
@@ -207,8 +207,8 @@ pub(super) fn reasons(rows: &Rows<'_>, versions: &[Stored], now_ms: u64) -> Vec<
         let is_replaced = version.is_null && std::mem::replace(&mut follows_null, true);
         let name = &version.name;
         let created_ms = Some(version.created_ms);
-        let is_expired = is_over(successor_ms, limits.time_ms(name, |rule| rule.noncurrent_days))
-            || is_over(created_ms, limits.time_ms(name, |rule| rule.expire_days))
+        let is_expired = is_over(successor_ms, limits.shortest_period_ms(name, |rule| rule.noncurrent_days))
+            || is_over(created_ms, limits.shortest_period_ms(name, |rule| rule.expire_days))
             || is_over(Some(version.uploaded_ms()), period_ms);
         successor_ms = created_ms;
         match version.body {
@@ -217,7 +217,7 @@ pub(super) fn reasons(rows: &Rows<'_>, versions: &[Stored], now_ms: u64) -> Vec<
             Body::Marker
                 if versions.len() == 1
                     && is_over(created_ms, Some(DAY_MS))
-                    && limits.rules(name).any(|rule| rule.purges_markers) =>
+                    && limits.matching_rules(name).any(|rule| rule.purges_markers) =>
             {
                 Some("expired")
             }

@@ -97,7 +97,7 @@ impl Recordings {
     pub async fn excluded_regions(&self, who: &Who) -> Result<Vec<String>> {
         let tenant = self.own_tenant(who).await?;
         let topology = self.node.topology();
-        let excluded = topology.cluster.regions.iter().filter(|region| !tenant.allows(region.id));
+        let excluded = topology.cluster.regions.iter().filter(|region| !tenant.allows_region(region.id));
         Ok(excluded.map(|region| region.name.clone()).collect())
     }
 

@@ -29,7 +29,7 @@ impl Rows<'_> {
 
     /// Returns the restricted version that a new one would hide or replace: the current one, or the version `null`.
     pub(super) async fn displaced_by(&self, new: &Version) -> Result<Option<Id>> {
-        if self.node.control().register(self.tenant.id).open(kind::RESTRICTION).next().is_none() {
+        if self.node.control().register(self.tenant.id).open_entries(kind::RESTRICTION).next().is_none() {
             return Ok(None);
         }
         let mut scan = self.scan(Kind::Version.named(&new.name));

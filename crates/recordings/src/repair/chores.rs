@@ -105,7 +105,7 @@ impl Chores {
         let mut state = self.state.lock();
         let mut taken = Vec::new();
         state.owed.retain(|to, (due, tidy)| {
-            if topology.state_of(*to).is_none() {
+            if topology.node_state(*to).is_none() {
                 return false;
             }
             if *due > Instant::now() {

@@ -130,7 +130,7 @@ fn is_whole(node: &Node, tenant: TenantId) -> io::Result<bool> {
 /// the tenant's other regions have its bytes, or when its copy is given up.
 fn is_gone(control: &Control, (tenant, bucket): Bucket, here: RegionId) -> bool {
     let has_left = control.topology.residences.get(&tenant).is_some_and(|of| of.former.contains(&here))
-        && control.tenants.get(&tenant).is_some_and(|owner| !control.topology.receives(owner, here));
+        && control.tenants.get(&tenant).is_some_and(|owner| !control.topology.replicates_to(owner, here));
     has_left
         || control.is_destroyed(Discarded::Tenant(tenant))
         || control.is_destroyed(Discarded::Table(tenant, bucket))

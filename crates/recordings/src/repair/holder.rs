@@ -289,7 +289,7 @@ impl Holder {
 
     fn receives(&self, tenant: TenantId, region: RegionId) -> bool {
         let control = self.node.control();
-        control.tenants.get(&tenant).is_some_and(|owner| control.topology.receives(owner, region))
+        control.tenants.get(&tenant).is_some_and(|owner| control.topology.replicates_to(owner, region))
     }
 
     pub(super) fn is_holder(&self, slot: u8) -> bool {

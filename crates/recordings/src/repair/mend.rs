@@ -169,7 +169,7 @@ impl Mender {
         if need.is_replicated && !is_searched {
             return Vec::new();
         }
-        let regions = self.regions(need.name).into_iter().filter(|region| topology.is_source(*region));
+        let regions = self.regions(need.name).into_iter().filter(|region| topology.is_replication_source(*region));
         match is_searched {
             true => regions.chain([self.node.region.id]).flat_map(|region| topology.nodes_in(region)).collect(),
             false => regions.flat_map(|region| holders(topology, region, need.name.slot())).collect(),
@@ -185,7 +185,7 @@ impl Mender {
     pub(super) async fn are_remote(&self, needs: &[Need]) -> Vec<bool> {
         let topology = self.node.topology();
         let holders_of = |need: &Need| {
-            let regions = self.regions(need.name).into_iter().filter(|region| topology.is_source(*region));
+            let regions = self.regions(need.name).into_iter().filter(|region| topology.is_replication_source(*region));
             Vec::from_iter(regions.map(|region| holders(&topology, region, need.name.slot())))
         };
         let seen = self.look(needs, &Vec::from_iter(needs.iter().map(|need| holders_of(need).concat()))).await;
@@ -261,7 +261,7 @@ impl Mender {
         let control = self.node.control();
         let topology = self.node.topology();
         let abroad = |need: &Need| -> Vec<NodeId> {
-            let is_allowed = |region| control.tenants.get(&need.name.tenant).is_none_or(|of| of.allows(region));
+            let is_allowed = |region| control.tenants.get(&need.name.tenant).is_none_or(|of| of.allows_region(region));
             let regions = topology.cluster.regions.iter().filter(|region| !is_allowed(region.id));
             regions.flat_map(|region| holders(&topology, region.id, need.name.slot())).collect()
         };

@@ -1,7 +1,7 @@
 //! The part of the topology that decides a region's copies. Other changes of the topology cause no work.
 
 use blobs::place::holders;
-use model::topology::Change;
+use model::topology::ChangeKind;
 use model::{NodeId, RegionId, TableId, TenantId, Topology};
 
 pub(super) type Bucket = (TenantId, TableId);
@@ -17,7 +17,7 @@ pub(super) struct Placement {
 impl Placement {
     pub(super) fn of(topology: &Topology, region: RegionId) -> Self {
         let leaving = match topology.running.as_ref().map(|running| &running.change) {
-            Some(Change::RemoveNode { node, .. }) if topology.region_of(*node) == Some(region) => Some(*node),
+            Some(ChangeKind::RemoveNode { node, .. }) if topology.node_region(*node) == Some(region) => Some(*node),
             _ => None,
         };
         Self { slots: (0..=u8::MAX).map(|slot| holders(topology, region, slot)).collect(), leaving }

@@ -54,7 +54,7 @@ pub(super) fn register(calls: &mut Calls, mender: &Arc<Mender>) {
 
 async fn answer(mender: Arc<Mender>, peer: Peer, Replicate { version, changes }: Replicate) -> Option<Progress> {
     let rows = Rows::of(&mender.node, version.tenant, version.bucket)?;
-    (rows.tenant.allows(peer.region) && mender.node.resident(&rows.tenant).is_ok()).then_some(())?;
+    (rows.tenant.allows_region(peer.region) && mender.node.resident(&rows.tenant).is_ok()).then_some(())?;
     rows.catch_up(changes).await.ok()?;
     // A version that is purged by now has nothing to lose.
     let Some(stored) = rows.get(version.id).await.ok()? else { return Some(Progress::Durable) };

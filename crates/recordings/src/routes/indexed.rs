@@ -112,7 +112,8 @@ fn hash(name: &str) -> [u8; 32] {
 }
 
 pub(super) async fn serve_heard(node: Arc<Node>, peer: Peer, request: Heard) -> Option<(BTreeSet<Id>, bool)> {
-    (node.control().tenants.get(&request.tenant)?.allows(peer.region) && node.holds(request.group)).then_some(())?;
+    (node.control().tenants.get(&request.tenant)?.allows_region(peer.region) && node.holds(request.group))
+        .then_some(())?;
     let log = GroupLog::open(&node, request.group, Freshness::Committed).await.ok()?;
     let mut ids = BTreeSet::new();
     let note = |event: AuditEvent, detail: Option<Detail>| {

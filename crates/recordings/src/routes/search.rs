@@ -148,7 +148,7 @@ async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Fo
     let node = Arc::clone(&searcher.node);
     // Accounts and addresses of listeners go only where the tenant's data may be.
     let tenant = node.control().tenants.get(&search.tenant).cloned()?;
-    if !tenant.allows(peer.region) || !node.holds(search.group) {
+    if !tenant.allows_region(peer.region) || !node.holds(search.group) {
         return None;
     }
     let data = node.data.get(&search.group)?;

@@ -51,7 +51,7 @@ impl PendingReads {
     /// Continues with the reads that an earlier process left in the journal.
     pub fn new(entropy: &dyn Entropy, journal: Box<dyn Journal>) -> io::Result<Self> {
         let unwritten =
-            Unwritten { queue: Queue::new(entropy.number(), journal)?, since: Duration::ZERO, committed: None };
+            Unwritten { queue: Queue::new(entropy.random_u64(), journal)?, since: Duration::ZERO, committed: None };
         Ok(Self {
             open: Mutex::default(),
             unwritten: Mutex::new(unwritten),

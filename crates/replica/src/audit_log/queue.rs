@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use machine::command::{Command, ReadAudits};
 use machine::draft::AuditDraft;
 use model::NodeId;
-use model::codec::{decode, encode, encode_sized};
+use model::codec::{decode, encode, encode_with_capacity};
 use model::limit::PAGE_RECORDS_MAX;
 use std::borrow::Cow;
 use std::collections::btree_map::Entry as MapEntry;
@@ -84,7 +84,7 @@ impl Content {
 
     fn encoded(&self) -> Cow<'_, [u8]> {
         match self {
-            Self::Open(view, _) => encode_sized(view, USUAL_BYTES).into(),
+            Self::Open(view, _) => encode_with_capacity(view, USUAL_BYTES).into(),
             Self::Closed(bytes) => bytes.into(),
         }
     }
@@ -143,7 +143,7 @@ impl Queue {
         let may_share = view.1.request_id.is_none() && record_list(&view.1).is_some_and(|list| list != "[]");
         let shared = if may_share { self.find_open(&mut view.1) } else { None };
         let id = shared.map_or((self.boot_id, self.count), |at| self.entries[at].id);
-        if let Err(error) = self.journal.append(encode_sized(&(id.0, id.1, &view), USUAL_BYTES)) {
+        if let Err(error) = self.journal.append(encode_with_capacity(&(id.0, id.1, &view), USUAL_BYTES)) {
             tracing::warn!(%error, "the read journal cannot be written, so this read waits for the audit log");
             return Some(view);
         }
@@ -154,7 +154,7 @@ impl Queue {
                 self.open.insert(AuditDraft { values: None, ..view.1.clone() }, self.count);
                 Content::Open(Box::new(view), 1)
             } else {
-                Content::Closed(encode_sized(&view, USUAL_BYTES))
+                Content::Closed(encode_with_capacity(&view, USUAL_BYTES))
             };
             self.entries.push_back(Entry { id, offset: self.offsets.end, content });
             self.count += 1;

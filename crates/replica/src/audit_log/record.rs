@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use identity::lockout::subscriber;
 use machine::control::Control;
 use machine::draft::AuditDraft;
-use model::id::Hex;
+use model::id::HexId;
 use model::{TenantId, UserId};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -127,7 +127,7 @@ impl Node {
                 .then(|| account.login.as_str().to_owned()),
             session: Some(who.session.id()),
             address: Some(who.caller.address.to_canonical().to_string()),
-            request_id: Some(Hex::of(who.caller.request).as_str().to_owned()),
+            request_id: Some(HexId::new(who.caller.request).as_str().to_owned()),
             node: self.local.id,
             ..AuditDraft::new(action)
         }

@@ -19,7 +19,7 @@ use machine::control::Control;
 use machine::control::restriction::Restrictions;
 use machine::control::table::TableDetails;
 use model::topology::Topology;
-use model::{EvolvedFields, Field, FieldId, FieldRule, Table, TableId, Tenant, TenantId};
+use model::{Field, FieldHistories, FieldId, FieldRule, Table, TableId, Tenant, TenantId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -48,8 +48,8 @@ impl Target {
         self.details.as_ref()?.rules.get(&field)
     }
     /// Returns the fields whose type or merge rule was changed.
-    pub fn evolved(&self) -> &EvolvedFields {
-        static NOTHING: EvolvedFields = EvolvedFields::new();
+    pub fn evolved(&self) -> &FieldHistories {
+        static NOTHING: FieldHistories = FieldHistories::new();
         self.details.as_ref().map_or(&NOTHING, |details| &details.evolved)
     }
     /// Returns whether `written`, the id under which an operation stores a value, is `field` or one of its slots.
@@ -132,7 +132,7 @@ impl Node {
 
     /// Refuses access if the tenant's data must not be stored in this region.
     pub fn resident(&self, tenant: &Tenant) -> ApiResult<()> {
-        if tenant.allows(self.region.id) {
+        if tenant.allows_region(self.region.id) {
             return self.has_arrived(tenant.id).then_some(()).ok_or_else(|| failed(ProposeFailed::Moved));
         }
         if self.takes_over(tenant.id) {
@@ -155,7 +155,7 @@ impl Node {
         // The known topology can be ahead of the applied one.
         self.known.with(is_barred)
             || is_barred(&control.topology)
-            || control.tenants.get(&tenant).is_some_and(|owner| owner.allows(here))
+            || control.tenants.get(&tenant).is_some_and(|owner| owner.allows_region(here))
     }
 
     /// Returns whether this node's copy of a moved tenant is complete. True on a node that has no copy to check.

@@ -211,7 +211,7 @@ async fn assign_leases(node: Arc<Node>, wanted: LeasedTasks, offers: watch::Rece
         };
         let topology = node.topology();
         let live: BTreeSet<NodeId> = topology.nodes_in(node.region.id).into_iter().filter(is_live).collect();
-        let is_active = |id: &NodeId| topology.state_of(*id) == Some(NodeState::Active);
+        let is_active = |id: &NodeId| topology.node_state(*id) == Some(NodeState::Active);
         let Ok(leases) = node.home().machine.leases() else { continue };
         let tasks: BTreeSet<String> = wanted.borrow().iter().map(|work| work.task()).collect();
         let mut tasks = candidates(&live, is_active, (&tasks, &offers.borrow()), &leases);

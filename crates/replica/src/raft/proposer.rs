@@ -163,7 +163,7 @@ pub struct BatchSender {
     pub past: Arc<Past>,
     pub world: World,
     /// **For tests only.** A bug that a test plants.
-    pub defect: model::Planted,
+    pub defect: model::PlantedDefect,
 }
 
 impl BatchSender {

@@ -13,7 +13,7 @@ use audit::AuditEvent;
 use identity::role::Cover;
 use identity::{Action, FieldMask, Grant, Session};
 use machine::control::Control;
-use model::sensitive::Inspection;
+use model::sensitive::Masker;
 use model::{Table, TableId, TenantId};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -294,7 +294,7 @@ async fn apply_budget(gate: &Gate<'_>, entry: &mut AuditEntry, is_list: bool) ->
         && node.take_budget(gate.who, (tenant, table), &fields, 1).await.is_err()
     {
         *detail = serde_json::json!({"withheld": "beyond your budget"});
-    } else if is_list && node.masks_lists(gate.who, tenant) && Inspection::except([]).json(detail) {
+    } else if is_list && node.masks_lists(gate.who, tenant) && Masker::except([]).mask_json(detail) {
         // With the salt, the masked values could be guessed from the entry's digest.
         detail.as_object_mut()?.remove("salt");
     }

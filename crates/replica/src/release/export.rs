@@ -17,7 +17,7 @@ use identity::Action;
 use machine::control::Control;
 use machine::control::instructions::UNCLASSIFIED;
 use machine::draft::AuditDraft;
-use model::sensitive::Inspection;
+use model::sensitive::Masker;
 use model::{Field, Tenant};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ const UNNAMED: &str = "this tenant's records leave only for a registered recipie
 /// A part of a response that has keys or values of records.
 pub trait Exported: Serialize + Send + Sync {
     /// Masks them. Returns whether anything was masked.
-    fn mask(&mut self, inspection: &mut Inspection) -> bool;
+    fn mask(&mut self, inspection: &mut Masker) -> bool;
 
     /// Returns the number of records that it counts as.
     fn records(&self) -> u64 {
@@ -104,7 +104,7 @@ impl Node {
 
     fn mask_list<T: Exported>(&self, who: &Who, tenant: &Tenant, items: &mut [T]) {
         if self.masks_lists(who, tenant) && self.recipient(who).is_none() {
-            let mut inspection = Inspection::except([]);
+            let mut inspection = Masker::except([]);
             items.iter_mut().for_each(|item| _ = item.mask(&mut inspection));
         }
     }
@@ -178,7 +178,7 @@ impl Node {
             Err(detail) => return Err(self.refuse_export(who, tenant, named, detail).await),
         };
         let mut inspection =
-            found.map_or_else(Inspection::none, |found| Inspection::except(found.entry.list("categories")));
+            found.map_or_else(Masker::disabled, |found| Masker::except(found.entry.list("categories")));
         let mut amount =
             Amount { categories: categories.iter().map(|one| (*one).to_owned()).collect(), ..Amount::default() };
         for item in items {
@@ -210,7 +210,7 @@ impl Node {
         let control = self.control();
         let is_person = || control.profile(who.session.user()).program.is_none();
         let login = who.session.account().login.as_str();
-        let is_searching = || control.register(tenant.id).open("request").any(|one| one.content.owner == login);
+        let is_searching = || control.register(tenant.id).open_entries("request").any(|one| one.content.owner == login);
         if self.recipient(who).is_some() || !control.needs_instructions(tenant.id) || !is_person() || is_searching() {
             return Ok(());
         }
@@ -232,27 +232,27 @@ fn resource(tenant: &Tenant, recipient: &str) -> String {
     format!("tenants/{}/recipients/{recipient}", tenant.name)
 }
 
-fn mask_fields(fields: &mut Fields, inspection: &mut Inspection) -> bool {
-    fields.values_mut().map(|value| inspection.json(value)).filter(|is_masked| *is_masked).count() > 0
+fn mask_fields(fields: &mut Fields, inspection: &mut Masker) -> bool {
+    fields.values_mut().map(|value| inspection.mask_json(value)).filter(|is_masked| *is_masked).count() > 0
 }
 
 impl Exported for RecordView {
-    fn mask(&mut self, inspection: &mut Inspection) -> bool {
-        inspection.text(&mut self.key) | mask_fields(&mut self.fields, inspection)
+    fn mask(&mut self, inspection: &mut Masker) -> bool {
+        inspection.mask_text(&mut self.key) | mask_fields(&mut self.fields, inspection)
     }
 }
 
 impl Exported for VersionView {
-    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+    fn mask(&mut self, inspection: &mut Masker) -> bool {
         self.record.as_mut().is_some_and(|record| record.mask(inspection))
     }
 }
 
 impl Exported for ChangeView {
-    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+    fn mask(&mut self, inspection: &mut Masker) -> bool {
         let records = self.record.iter_mut().chain(self.old.iter_mut().chain(&mut self.new).flatten());
         let masked = records.map(|record| record.mask(inspection)).filter(|is_masked| *is_masked).count();
-        inspection.text(&mut self.key) || masked > 0
+        inspection.mask_text(&mut self.key) || masked > 0
     }
 }
 
@@ -261,20 +261,20 @@ impl Exported for Duplicate {
         self.keys.len() as u64
     }
 
-    fn mask(&mut self, inspection: &mut Inspection) -> bool {
-        let keys = self.keys.iter_mut().map(|key| inspection.text(key)).filter(|is_masked| *is_masked).count();
+    fn mask(&mut self, inspection: &mut Masker) -> bool {
+        let keys = self.keys.iter_mut().map(|key| inspection.mask_text(key)).filter(|is_masked| *is_masked).count();
         mask_fields(&mut self.fields, inspection) || keys > 0
     }
 }
 
 impl Exported for ConflictView {
-    fn mask(&mut self, inspection: &mut Inspection) -> bool {
-        inspection.text(&mut self.key) | inspection.json(&mut self.lost) | inspection.json(&mut self.won)
+    fn mask(&mut self, inspection: &mut Masker) -> bool {
+        inspection.mask_text(&mut self.key) | inspection.mask_json(&mut self.lost) | inspection.mask_json(&mut self.won)
     }
 }
 
 impl Exported for Obstacle {
-    fn mask(&mut self, inspection: &mut Inspection) -> bool {
-        inspection.text(&mut self.key) | self.same_as.as_mut().is_some_and(|key| inspection.text(key))
+    fn mask(&mut self, inspection: &mut Masker) -> bool {
+        inspection.mask_text(&mut self.key) | self.same_as.as_mut().is_some_and(|key| inspection.mask_text(key))
     }
 }

@@ -40,7 +40,7 @@ impl Observer for Watcher {
         self.metrics.reports_refused.with_label_values(&[action]).inc();
     }
     fn entry(&self, group: GroupId, wall_ms: u64) {
-        if group == self.known.with(|topology| topology.cluster.home()) {
+        if group == self.known.with(|topology| topology.cluster.home_group()) {
             self.log_clock.observe(&*self.clock, wall_ms);
         }
     }

@@ -57,24 +57,24 @@ fn a_withheld_change_says_nothing_of_its_content() {
 
 #[test]
 fn operations_that_other_regions_could_not_merge_are_refused() {
-    use model::{FieldId, Merge, TableId, Value};
+    use model::{FieldId, MergeRule, TableId, Value};
     let table = TableId::new(1);
     let field = FieldId::new(1);
-    let set = |n| vec![(field, FieldWrite::Set { value: Value::Int(n), merge: Merge::Lww })];
+    let set = |n| vec![(field, FieldWrite::Set { value: Value::Int(n), merge: MergeRule::Lww })];
     let upsert = |fields| Op::upsert(table, "k", fields);
     assert_eq!(check(&[upsert(set(1)), upsert(set(2))]), Err(OpError::Repeated { index: 1 }));
     assert_eq!(check(&[Op::delete(table, "")]), Err(OpError::Key { index: 0 }));
-    let counter = vec![(field, FieldWrite::Set { value: Value::Int(1), merge: Merge::Counter })];
+    let counter = vec![(field, FieldWrite::Set { value: Value::Int(1), merge: MergeRule::Counter })];
     assert_eq!(check(&[upsert(counter)]), Err(OpError::SetOfCounter { index: 0 }));
 }
 
 #[test]
 fn variants_keep_their_numbers() {
     use model::codec::encode;
-    use model::{Merge, Origin, PartitionId, RegionId, Value};
+    use model::{MergeRule, Origin, PartitionId, RegionId, Value};
     use replication::{Body, Content, OpKind};
     assert_eq!(encode(&(OpKind::Upsert { fields: vec![] }, OpKind::Delete { observed: [].into() })), [1, 0, 0, 1, 0]);
-    let set = FieldWrite::Set { value: Value::Null, merge: Merge::Max };
+    let set = FieldWrite::Set { value: Value::Null, merge: MergeRule::Max };
     assert_eq!(encode(&(set, FieldWrite::Increment { by: 1 })), [1, 0, 0, 2, 1, 2]);
     let reset = FieldWrite::Reset { to: 1, observed: [].into(), is_new: false };
     assert_eq!(encode(&(reset, FieldWrite::Hand { to: RegionId::new(7), amount: 1 })), [1, 2, 2, 0, 0, 3, 7, 2]);

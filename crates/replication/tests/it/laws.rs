@@ -116,7 +116,7 @@ fn conflicts_are_exact(merge: MergeFn) -> impl Fn(&[Step], &[usize]) -> Result<(
                     && change.body().is_some_and(|body| body.ops.iter().any(touches))
             });
             let survives = world.regions[0].records.get(key).is_some_and(|record| {
-                record.visible().any(|(id, state)| id == field && state.stamp() == writer.stamp())
+                record.visible_fields().any(|(id, state)| id == field && state.stamp() == writer.stamp())
             });
             let is_listed = listed.iter().any(|it| {
                 it.key == key && it.field == field && it.loser.stamp == writer.stamp() && it.loser.value.is_some()
@@ -155,7 +155,7 @@ fn clock_ordered(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
 fn double_counting(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
     let mut merged = merge(old, writer, op);
     let OpKind::Upsert { fields } = &op.kind else { return merged };
-    let account = model::counter::Account::Own(writer.stamp.origin);
+    let account = model::counter::CounterAccount::Own(writer.stamp.origin);
     for (id, write) in fields {
         let (FieldWrite::Increment { by }, Some(FieldState::Counter { added, .. })) =
             (write, merged.record.fields.get_mut(id))
@@ -211,7 +211,7 @@ fn a_region_that_purged_the_totals_of_a_deleted_counter_would_count_wrongly() {
             world.run(&[Step::Write { at, wall: 0, key: 0, what: vec![what] }]);
             world.heal();
         }
-        let value = |at: usize| world.regions[at].records["k0"].visible().next().map(|(_, state)| state.value());
+        let value = |at: usize| world.regions[at].records["k0"].visible_fields().next().map(|(_, state)| state.value());
         [0, 1].map(|at| value(at).and_then(|value| value.to_json().as_i64()))
     };
     assert_eq!([values(false), values(true)], [[Some(1), Some(1)], [Some(-9), Some(1)]]);
@@ -220,7 +220,7 @@ fn a_region_that_purged_the_totals_of_a_deleted_counter_would_count_wrongly() {
 // Invariant (convergence): A deleted value does not return.
 #[test]
 fn deleted_value_is_gone_from_the_record() {
-    use model::{FieldId, Merge, Value};
+    use model::{FieldId, MergeRule, Value};
     let deps = VersionVector::new();
     let at = |n: u64| Writer {
         tenant: TENANT,
@@ -233,8 +233,8 @@ fn deleted_value_is_gone_from_the_record() {
             TABLE,
             "k",
             vec![
-                (LWW[0], FieldWrite::Set { value: Value::Text("secret".into()), merge: Merge::Lww }),
-                (max, FieldWrite::Set { value: Value::Int(value), merge: Merge::Max }),
+                (LWW[0], FieldWrite::Set { value: Value::Text("secret".into()), merge: MergeRule::Lww }),
+                (max, FieldWrite::Set { value: Value::Int(value), merge: MergeRule::Max }),
             ],
         )
     };

@@ -1,7 +1,8 @@
 //! Simulated regions in memory that write and deliver in causal order, as a script says.
 
 use model::{
-    FieldId, Hlc, Merge, Origin, PartitionId, Record, RegionId, Stamp, TableId, TenantId, Value, VersionVector, codec,
+    FieldId, Hlc, MergeRule, Origin, PartitionId, Record, RegionId, Stamp, TableId, TenantId, Value, VersionVector,
+    codec,
 };
 use proptest::prelude::*;
 use replication::join::{Copy, Place};
@@ -164,9 +165,9 @@ impl World {
         for what in what {
             let set = |value: i64, merge| FieldWrite::Set { value: Value::Int(value), merge };
             match what {
-                What::Set(field, value) => drop(fields.insert(LWW[*field], set(*value, Merge::Lww))),
-                What::Max(value) => drop(fields.insert(MAX, set(*value, Merge::Max))),
-                What::Min(value) => drop(fields.insert(MIN, set(*value, Merge::Min))),
+                What::Set(field, value) => drop(fields.insert(LWW[*field], set(*value, MergeRule::Lww))),
+                What::Max(value) => drop(fields.insert(MAX, set(*value, MergeRule::Max))),
+                What::Min(value) => drop(fields.insert(MIN, set(*value, MergeRule::Min))),
                 What::Add(by) => drop(fields.insert(COUNTER, FieldWrite::Increment { by: *by })),
                 What::Delete => {}
             }

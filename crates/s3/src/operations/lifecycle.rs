@@ -61,7 +61,7 @@ pub async fn delete(
 
 pub fn set_expiration(endpoint: &Endpoint, all: &mut http::HeaderMap, bucket: &Bucket, version: &Version) {
     let imposed = retention(endpoint, bucket);
-    let rules = bucket.limits.rules(&version.name).chain(&imposed);
+    let rules = bucket.limits.matching_rules(&version.name).chain(&imposed);
     if let Some((days, id)) = rules.filter_map(|rule| Some((rule.expire_days?, &rule.id))).min() {
         let date = time::http_date(version.created_ms.next_multiple_of(1_000) + u64::from(days) * DAY_MS);
         headers::set(all, "x-amz-expiration", &format!("expiry-date=\"{date}\", rule-id=\"{}\"", headers::escape(id)));

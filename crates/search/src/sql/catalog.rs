@@ -12,7 +12,7 @@ use datafusion::datasource::MemTable;
 use datafusion::sql::sqlparser::ast::{Expr, Query, SelectItem};
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use model::FieldKind;
-use model::sql::port::{CatalogTable, Session};
+use model::sql::port::{CatalogTable, PortSession};
 use model::sql::types;
 use serde_json::{Map, Value};
 use std::sync::Arc;
@@ -105,7 +105,7 @@ pub(super) fn function(name: &str) -> Option<Result<Expr>> {
 }
 
 /// Returns the texts that the functions know by name. Most are maps in JSON.
-pub(crate) fn constants(session: &Session, tables: &[CatalogTable]) -> Vec<(&'static str, String)> {
+pub(crate) fn constants(session: &PortSession, tables: &[CatalogTable]) -> Vec<(&'static str, String)> {
     let relations = tables.iter().map(|table| (table.name.clone(), oid(table)));
     let relations: Vec<_> = relations.chain(SYSTEM_TABLES.map(|(name, oid)| (name.to_owned(), oid))).collect();
     let keys = tables.iter().map(|table| (oid(table).to_string(), table.columns[0].0.clone()));
@@ -133,7 +133,10 @@ fn oid(table: &CatalogTable) -> i32 {
 }
 
 /// Returns the tables that the views read. No tenant's table has a space in its name.
-pub(crate) fn base_tables(session: &Session, tables: &[CatalogTable]) -> Result<Vec<(String, Arc<dyn TableProvider>)>> {
+pub(crate) fn base_tables(
+    session: &PortSession,
+    tables: &[CatalogTable],
+) -> Result<Vec<(String, Arc<dyn TableProvider>)>> {
     let columns = tables.iter().flat_map(|table| {
         table.columns.iter().zip(1..).map(move |((name, kind), position)| {
             let of = types::find(type_of(*kind)).expect("the list has all types of fields");

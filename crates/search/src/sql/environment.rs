@@ -3,7 +3,7 @@
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::catalog::TableProvider;
 use model::sql::Dialect;
-use model::sql::port::Session;
+use model::sql::port::PortSession;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) struct Environment<'a> {
     /// The columns that are stored in lower case. `WHERE` lowercases the constants that are compared with them.
     pub(crate) lower_case: &'a [&'a str],
     /// Set for a query from PostgreSQL's port, which also has the catalog.
-    pub(crate) session: Option<&'a Session>,
+    pub(crate) session: Option<&'a PortSession>,
     /// The texts that the catalog's functions know by name.
     pub(crate) constants: Vec<(&'static str, String)>,
     /// The OIDs inferred for untyped parameters, by position. The binder fills it.

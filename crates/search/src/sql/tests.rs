@@ -6,9 +6,9 @@ use archive::question::Limits;
 use bigdecimal::BigDecimal;
 use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion::logical_expr::Expr;
-use model::cells::Rows;
-use model::index::Compare;
-use model::sql::{Answer, Batch, Condition, Failure, Query, Scan, Schema};
+use model::cells::RowCollector;
+use model::index::CompareOp;
+use model::sql::{Query, QueryError, QueryOutput, RowBatch, Scan, ScanCondition, TableSchema};
 use model::{FieldId, FieldKind, FieldState, Record, Stamp, Value};
 use parking_lot::Mutex;
 use regex::Regex;
@@ -52,17 +52,17 @@ struct Case {
 struct Tables(BTreeMap<String, Table>, Mutex<Vec<String>>);
 
 impl Node for Tables {
-    fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>> {
+    fn tables(&self, names: Vec<String>) -> io::Result<Vec<TableSchema>> {
         self.1.lock().clone_from(&names);
-        let schema = |table: &Table| Schema { columns: table.columns.clone(), size_rows: table.rows.len() };
+        let schema = |table: &Table| TableSchema { columns: table.columns.clone(), estimated_rows: table.rows.len() };
         let missing = || io::Error::other(super::refusal::refusal("there is no such table"));
         names.iter().map(|name| self.0.get(name).map(schema).ok_or_else(missing)).collect()
     }
 
-    fn rows(&self, scan: &Scan) -> io::Result<(Batch, Vec<u8>)> {
+    fn rows(&self, scan: &Scan) -> io::Result<(RowBatch, Vec<u8>)> {
         let table = &self.0[&self.1.lock()[scan.table]];
         let batch = scan.after.as_ref().map_or(0, |after| after[0]);
-        let mut rows = Rows::new(scan.columns.iter().map(|at| Some(FieldId::new(*at as u16))).collect(), None);
+        let mut rows = RowCollector::new(scan.columns.iter().map(|at| Some(FieldId::new(*at as u16))).collect(), None);
         let some = table.rows.chunks(9).nth(batch.into());
         for row in some.unwrap_or_default() {
             let values = row.iter().zip(&table.columns).map(|(json, (_, kind))| Value::from_json(*kind, json).unwrap());
@@ -72,11 +72,11 @@ impl Node for Tables {
                 rows.push("", &Record { fields: (0..).map(FieldId::new).zip(states).collect(), tombstone: None });
             }
         }
-        Ok((Batch { rows: rows.count, more: some.map(|_| vec![batch + 1]) }, rows.cells))
+        Ok((RowBatch { rows: rows.count, next_cursor: some.map(|_| vec![batch + 1]) }, rows.cells))
     }
 }
 
-fn fulfils(value: &Value, condition: &Condition) -> bool {
+fn fulfils(value: &Value, condition: &ScanCondition) -> bool {
     condition.values.iter().any(|bound| {
         let order = match (value, bound) {
             (Value::Int(a), Value::Int(b)) | (Value::Time(a), Value::Time(b)) => a.cmp(b),
@@ -85,7 +85,8 @@ fn fulfils(value: &Value, condition: &Condition) -> bool {
             (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
             _ => return false,
         };
-        order.is_eq() || condition.compare == if order.is_lt() { Compare::LessOrEqual } else { Compare::GreaterOrEqual }
+        order.is_eq()
+            || condition.compare == if order.is_lt() { CompareOp::LessOrEqual } else { CompareOp::GreaterOrEqual }
     })
 }
 
@@ -109,7 +110,7 @@ fn is_same(value: &Value, kind: FieldKind, expected: Option<&str>) -> bool {
     }
 }
 
-fn agrees(answer: &Answer, case: &Case) -> bool {
+fn agrees(answer: &QueryOutput, case: &Case) -> bool {
     let mut expected: Vec<_> = case.rows.iter().flatten().collect();
     let has_all = answer.rows.iter().all(|row| {
         let fits = |other: &&Vec<Option<String>>| {
@@ -142,7 +143,7 @@ fn compare(script: &[&str], refusals: &[&str], mut agreed: impl FnMut(&Query, &A
                 sql: case.sql.clone(),
                 parameters: case.parameters.iter().map(Json::to_string).collect(),
                 time_zone: case.zone.clone(),
-                time: Duration::MAX,
+                timeout: Duration::MAX,
                 memory_bytes: 256 << 20,
                 rows_max: 1 << 20,
                 result_bytes_max: usize::MAX,
@@ -151,9 +152,9 @@ fn compare(script: &[&str], refusals: &[&str], mut agreed: impl FnMut(&Query, &A
             let answer = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| tables::run(&query, &node)));
             let verdict = match (&answer, &case.rows) {
                 (Ok(Ok(answer)), Some(_)) if agrees(answer, &case) => "agree",
-                (Ok(Err(Failure::Sql(why))), None) if !why.starts_with("engine") => "refused by both",
+                (Ok(Err(QueryError::Sql(why))), None) if !why.starts_with("engine") => "refused by both",
                 (Ok(Ok(_)), None) if !case.sql.contains("overflows") => "refused by PostgreSQL only",
-                (Ok(Err(Failure::Sql(why))), _) if is_allowed(why) => "refused",
+                (Ok(Err(QueryError::Sql(why))), _) if is_allowed(why) => "refused",
                 _ => "wrong",
             };
             *counts.entry(verdict).or_default() += 1;

@@ -8,18 +8,18 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
 use datafusion::prelude::DataFrame;
 use futures::TryStreamExt as _;
-use model::sql::port::{Session, TextResult, put_cell};
-use model::sql::{Answer, Query};
+use model::sql::port::{PortSession, TextResult, put_cell};
+use model::sql::{Query, QueryOutput};
 use model::{FieldKind, Value};
 
 /// PostgreSQL's limit too.
 const COLUMNS_MAX: usize = 1_664;
 
-pub(super) async fn collect(frame: DataFrame, names: Vec<String>, query: &Query) -> Result<Answer> {
+pub(super) async fn collect(frame: DataFrame, names: Vec<String>, query: &Query) -> Result<QueryOutput> {
     let mut stream = frame.execute_stream().await?;
     let schema = stream.schema();
     let columns = names.into_iter().zip(schema.fields().iter().map(|field| kind_of(field.data_type()))).collect();
-    let mut answer = Answer { columns, ..Answer::default() };
+    let mut answer = QueryOutput { columns, ..QueryOutput::default() };
     let mut size_bytes = 0;
     while let Some(batch) = stream.try_next().await? {
         let arrays = batch.columns().iter().map(convert).collect::<Result<Vec<ArrayRef>>>()?;
@@ -37,7 +37,7 @@ pub(super) async fn collect(frame: DataFrame, names: Vec<String>, query: &Query)
     Ok(answer)
 }
 
-pub(super) async fn texts(planned: Planned, query: &Query, session: &Session) -> Result<TextResult> {
+pub(super) async fn texts(planned: Planned, query: &Query, session: &PortSession) -> Result<TextResult> {
     let Planned { frame, names, types, parameter_types, records_per_row: _ } = planned;
     let mut result =
         TextResult { columns: names.into_iter().zip(types).collect(), parameter_types, ..TextResult::default() };

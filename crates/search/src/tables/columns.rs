@@ -89,7 +89,7 @@ impl Column {
             (Self::Time(column), Cell::Time(value) | Cell::Int(value)) => column.append_value(value),
             (Self::Date(column), Cell::Date(value)) => column.append_value(value),
             (Self::Decimal(column), Cell::Decimal(value)) => {
-                column.append_value(i256::from_i128(value.sortable()) * RESCALE)
+                column.append_value(i256::from_i128(value.sort_key()) * RESCALE)
             }
             (Self::Bool(column), _) => column.append_null(),
             (Self::Int(column), _) => column.append_null(),

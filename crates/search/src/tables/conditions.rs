@@ -6,14 +6,14 @@ use datafusion::arrow::datatypes::{DataType, Schema};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, Operator};
 use model::Value;
-use model::index::Compare;
-use model::sql::Condition;
+use model::index::CompareOp;
+use model::sql::ScanCondition;
 
 const DAY_MS: i64 = 86_400_000;
 const MILLISECOND_US: i64 = 1_000;
 
 /// Returns conditions that hold for every row that passes `filter`.
-pub(super) fn of(filter: &Expr, schema: &Schema) -> Vec<Condition> {
+pub(super) fn of(filter: &Expr, schema: &Schema) -> Vec<ScanCondition> {
     match filter {
         Expr::BinaryExpr(both) if both.op == Operator::And => {
             [of(&both.left, schema), of(&both.right, schema)].concat()
@@ -34,12 +34,12 @@ pub(super) fn of(filter: &Expr, schema: &Schema) -> Vec<Condition> {
 }
 
 /// Joins alternatives, if each is one equality of the same column.
-fn any_of(alternatives: impl IntoIterator<Item = Vec<Condition>>) -> Option<Condition> {
-    let mut joined: Option<Condition> = None;
+fn any_of(alternatives: impl IntoIterator<Item = Vec<ScanCondition>>) -> Option<ScanCondition> {
+    let mut joined: Option<ScanCondition> = None;
     for alternative in alternatives {
-        let [one] = <[Condition; 1]>::try_from(alternative).ok()?;
-        let all = joined.get_or_insert_with(|| Condition { values: Vec::new(), ..one });
-        if one.compare != Compare::Equal || one.column != all.column {
+        let [one] = <[ScanCondition; 1]>::try_from(alternative).ok()?;
+        let all = joined.get_or_insert_with(|| ScanCondition { values: Vec::new(), ..one });
+        if one.compare != CompareOp::Equal || one.column != all.column {
             return None;
         }
         all.values.extend(one.values);
@@ -47,7 +47,7 @@ fn any_of(alternatives: impl IntoIterator<Item = Vec<Condition>>) -> Option<Cond
     joined
 }
 
-fn comparison(left: &Expr, op: Operator, right: &Expr, schema: &Schema) -> Option<Vec<Condition>> {
+fn comparison(left: &Expr, op: Operator, right: &Expr, schema: &Schema) -> Option<Vec<ScanCondition>> {
     let Expr::Literal(literal, _) = right else { return None };
     let operand = match (left, literal) {
         // `at::date`, which is a call around the cast that every stored time has.
@@ -64,12 +64,12 @@ fn comparison(left: &Expr, op: Operator, right: &Expr, schema: &Schema) -> Optio
         _ if operand != left => return None,
         _ => exact(literal).map(|value| (value.clone(), value))?,
     };
-    let condition = |compare, value| Condition { column, compare, values: vec![value] };
+    let condition = |compare, value| ScanCondition { column, compare, values: vec![value] };
     Some(match op {
-        Operator::Eq if low == high => vec![condition(Compare::Equal, low)],
-        Operator::Eq => vec![condition(Compare::GreaterOrEqual, low), condition(Compare::LessOrEqual, high)],
-        Operator::Gt | Operator::GtEq => vec![condition(Compare::GreaterOrEqual, low)],
-        Operator::Lt | Operator::LtEq => vec![condition(Compare::LessOrEqual, high)],
+        Operator::Eq if low == high => vec![condition(CompareOp::Equal, low)],
+        Operator::Eq => vec![condition(CompareOp::GreaterOrEqual, low), condition(CompareOp::LessOrEqual, high)],
+        Operator::Gt | Operator::GtEq => vec![condition(CompareOp::GreaterOrEqual, low)],
+        Operator::Lt | Operator::LtEq => vec![condition(CompareOp::LessOrEqual, high)],
         _ => return None,
     })
 }

@@ -17,29 +17,32 @@ use archive::question::Limits;
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::common::Result;
 use datafusion::execution::SessionStateBuilder;
-use model::sql::{Answer, Failure, Query};
+use model::sql::{Query, QueryError, QueryOutput};
 use std::sync::Arc;
 
 pub use scan::Node;
 
 /// Runs a query. Blocks the thread until it is done; the caller limits the time.
-pub fn run(query: &Query, node: &Arc<dyn Node>) -> Result<Answer, Failure> {
-    let zone = query.time_zone.parse::<Tz>().map_err(|_| Failure::TimeZone)?;
-    let limits = Limits { memory_bytes: query.memory_bytes, time: query.time };
-    let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(|_| Failure::Memory)?;
-    let session = session::builder(limits).map_err(|_| Failure::Memory)?;
+pub fn run(query: &Query, node: &Arc<dyn Node>) -> Result<QueryOutput, QueryError> {
+    let zone = query.time_zone.parse::<Tz>().map_err(|_| QueryError::TimeZone)?;
+    let limits = Limits { memory_bytes: query.memory_bytes, time: query.timeout };
+    let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(|_| QueryError::Memory)?;
+    let session = session::builder(limits).map_err(|_| QueryError::Memory)?;
     let answer = runtime.block_on(async {
         let planned = plan(query, zone, node, session).await?;
         let records_per_row = planned.records_per_row;
         let answer = match &query.session {
-            Some(session) => Answer { texts: Some(answer::texts(planned, query, session).await?), ..Answer::default() },
+            Some(session) => QueryOutput {
+                text_result: Some(answer::texts(planned, query, session).await?),
+                ..QueryOutput::default()
+            },
             None => answer::collect(planned.frame, planned.names, query).await?,
         };
-        Ok(Answer { records_per_row, ..answer })
+        Ok(QueryOutput { records_per_row, ..answer })
     });
     answer.map_err(|error| match session::map_error(error, limits) {
-        ArchiveError::Memory(_) => Failure::Memory,
-        other => Failure::Sql(other.to_string()),
+        ArchiveError::Memory(_) => QueryError::Memory,
+        other => QueryError::Sql(other.to_string()),
     })
 }
 

@@ -18,7 +18,7 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
 };
 use model::sql::port::CatalogTable;
-use model::sql::{Batch, Scan, Schema};
+use model::sql::{RowBatch, Scan, TableSchema};
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -29,9 +29,9 @@ pub trait Node: fmt::Debug + Send + Sync {
         Ok(Vec::new())
     }
     /// Returns the schema of each table.
-    fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>>;
+    fn tables(&self, names: Vec<String>) -> io::Result<Vec<TableSchema>>;
     /// Returns the next rows with their cells.
-    fn rows(&self, scan: &Scan) -> io::Result<(Batch, Vec<u8>)>;
+    fn rows(&self, scan: &Scan) -> io::Result<(RowBatch, Vec<u8>)>;
 }
 
 #[derive(Debug)]
@@ -43,11 +43,11 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(number: usize, schema: &Schema, node: Arc<dyn Node>) -> Self {
+    pub(super) fn new(number: usize, schema: &TableSchema, node: Arc<dyn Node>) -> Self {
         let fields = schema.columns.iter().map(|(name, kind)| columns::field(name, *kind));
         let mut fields: Vec<Field> = fields.collect();
         fields[0].metadata_mut().insert(KEY.to_owned(), String::new());
-        Self { number, schema: Arc::new(ArrowSchema::new(fields)), size_rows: schema.size_rows, node }
+        Self { number, schema: Arc::new(ArrowSchema::new(fields)), size_rows: schema.estimated_rows, node }
     }
 }
 
@@ -77,7 +77,7 @@ impl TableProvider for Table {
             Boundedness::Bounded,
         ));
         let conditions = filters.iter().flat_map(|filter| conditions::of(filter, &self.schema)).collect();
-        let rows_max = limit.unwrap_or(usize::MAX).clamp(1, Scan::ROWS.0);
+        let rows_max = limit.unwrap_or(usize::MAX).clamp(1, Scan::BATCH_ROWS.0);
         let first = Scan { table: self.number, columns, conditions, after: None, rows_max };
         Ok(Arc::new(ScanExec { first, size_rows: self.size_rows, node: Arc::clone(&self.node), properties }))
     }
@@ -131,7 +131,7 @@ impl ExecutionPlan for ScanExec {
 
 /// Reads a batch, and stores the request for the next one.
 fn step(node: &dyn Node, schema: &SchemaRef, scan: Scan, next: &mut Option<Scan>) -> Result<RecordBatch> {
-    let (Batch { rows, more }, cells) = node.rows(&scan)?;
+    let (RowBatch { rows, next_cursor: more }, cells) = node.rows(&scan)?;
     *next = more.map(|after| scan.next(after));
     columns::batch(schema, rows, &cells)
 }

@@ -1,9 +1,9 @@
 //! Queries over a table in memory.
 
 use super::*;
-use model::cells::Rows;
-use model::index::Compare;
-use model::sql::{Batch, Condition, Dialect, Scan, Schema};
+use model::cells::RowCollector;
+use model::index::CompareOp;
+use model::sql::{Dialect, RowBatch, Scan, ScanCondition, TableSchema};
 use model::{FieldId, FieldKind, FieldState, Record, Stamp, Value};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -19,18 +19,18 @@ const LARGEST: &str = "99999999999999999999.99";
 struct Calls(Mutex<Vec<Scan>>);
 
 impl Node for Calls {
-    fn tables(&self, names: Vec<String>) -> io::Result<Vec<Schema>> {
+    fn tables(&self, names: Vec<String>) -> io::Result<Vec<TableSchema>> {
         let kinds = [FieldKind::Text, FieldKind::Time, FieldKind::Decimal, FieldKind::Int, FieldKind::List];
         let columns = ["key", "at", "price", "secs", "tags"].map(str::to_owned).into_iter().zip(kinds).collect();
-        let schema = Schema { columns, size_rows: 3 };
+        let schema = TableSchema { columns, estimated_rows: 3 };
         let known = |name: &String| (name == "calls").then(|| schema.clone()).ok_or(io::ErrorKind::NotFound.into());
         names.iter().map(known).collect()
     }
 
-    fn rows(&self, scan: &Scan) -> io::Result<(Batch, Vec<u8>)> {
+    fn rows(&self, scan: &Scan) -> io::Result<(RowBatch, Vec<u8>)> {
         self.0.lock().push(scan.clone());
         let field = |column: &usize| (*column > 0).then(|| FieldId::new(*column as u16));
-        let mut rows = Rows::new(scan.columns.iter().map(field).collect(), None);
+        let mut rows = RowCollector::new(scan.columns.iter().map(field).collect(), None);
         let all =
             [("a", -1, "1234.56", Value::Int(5)), ("b", 0, LARGEST, Value::ABSENT), ("c", 1, LARGEST, Value::Null)];
         for (key, late_ms, price, secs) in all {
@@ -39,7 +39,7 @@ impl Node for Calls {
             let states = values.map(|value| FieldState::Register { value, stamp: Stamp::default() });
             rows.push(key, &Record { fields: (1..).map(FieldId::new).zip(states).collect(), tombstone: None });
         }
-        Ok((Batch { rows: rows.count, more: None }, rows.cells))
+        Ok((RowBatch { rows: rows.count, next_cursor: None }, rows.cells))
     }
 }
 
@@ -52,7 +52,7 @@ fn query(sql: &str) -> Query {
         sql,
         parameters: Vec::new(),
         time_zone,
-        time,
+        timeout: time,
         memory_bytes: 64 << 20,
         rows_max: 10,
         result_bytes_max: 1_000,
@@ -60,7 +60,7 @@ fn query(sql: &str) -> Query {
     }
 }
 
-fn ask(query: &Query) -> (Result<Answer, Failure>, Vec<Scan>) {
+fn ask(query: &Query) -> (Result<QueryOutput, QueryError>, Vec<Scan>) {
     let calls = Arc::new(Calls::default());
     let answer = run(query, &(Arc::clone(&calls) as Arc<dyn Node>));
     let scans = calls.0.lock().clone();
@@ -112,7 +112,7 @@ fn days_begin_in_the_zone_of_the_query() {
     let first = rows("SELECT date_trunc('day', at), extract(hour FROM at) FROM calls WHERE key = 'c'");
     assert_eq!(first, json!([[MIDNIGHT_MS, 0]]));
     let elsewhere = Query { time_zone: "Europe/Atlantis".into(), ..query("SELECT 1") };
-    assert_eq!(ask(&elsewhere).0, Err(Failure::TimeZone));
+    assert_eq!(ask(&elsewhere).0, Err(QueryError::TimeZone));
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn a_refusal_says_what_to_write() {
     ];
     for (sql, advice) in mistakes {
         let answer = ask(&query(sql)).0;
-        assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains(advice)), "{sql}: {answer:?}");
+        assert!(matches!(&answer, Err(QueryError::Sql(why)) if why.contains(advice)), "{sql}: {answer:?}");
     }
 }
 
@@ -237,7 +237,7 @@ fn syntax_that_would_be_ignored_or_misread_is_refused() {
     ];
     for (sql, advice) in mistakes {
         let answer = ask(&query(&format!("SELECT {sql}"))).0;
-        assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains(advice)), "{sql}: {answer:?}");
+        assert!(matches!(&answer, Err(QueryError::Sql(why)) if why.contains(advice)), "{sql}: {answer:?}");
     }
 }
 
@@ -341,11 +341,11 @@ fn a_parameter_finds_the_time_that_was_written_with_it() {
     assert_eq!(keys("at < $1::timestamptz AND key = 'c'", json!(253_402_300_799_i64)), last);
     for ms_in_1975_or_1965 in [157_766_400_000_i64, -157_766_400_000] {
         let answer = keys("at >= $1::timestamptz", json!(ms_in_1975_or_1965));
-        assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains("to_timestamp_millis")), "{answer:?}");
+        assert!(matches!(&answer, Err(QueryError::Sql(why)) if why.contains("to_timestamp_millis")), "{answer:?}");
     }
     for condition in ["at >= $1", "at >= $1::timestamptz", "at >= to_timestamp($1)"] {
         let answer = keys(condition, json!(MIDNIGHT_MS));
-        assert!(matches!(&answer, Err(Failure::Sql(why)) if why.contains("to_timestamp_millis")), "{answer:?}");
+        assert!(matches!(&answer, Err(QueryError::Sql(why)) if why.contains("to_timestamp_millis")), "{answer:?}");
     }
 }
 
@@ -355,7 +355,7 @@ fn an_error_quotes_no_stored_value() {
         ["x::int", "x::date", "x::bool", "x::interval", "'a' ~ ('(' || x)", "to_date(x, '%F')", "now() AT TIME ZONE x"];
     for expr in failing {
         let answer = ask(&query(&format!("SELECT {expr} FROM (SELECT price::text AS x FROM calls)"))).0;
-        assert!(matches!(&answer, Err(Failure::Sql(why)) if !why.contains("1234")), "{expr}: {answer:?}");
+        assert!(matches!(&answer, Err(QueryError::Sql(why)) if !why.contains("1234")), "{expr}: {answer:?}");
     }
 }
 
@@ -389,8 +389,8 @@ fn the_node_gets_the_needed_columns_and_the_simple_conditions() {
         "SELECT count(*) FROM calls WHERE at >= DATE '2026-12-18' AND secs IN (4, 5) AND (secs > 1 OR at IS NULL)";
     let scan = ask(&query(sql)).1.remove(0);
     assert_eq!(scan.columns, [1, 3]);
-    let since = Condition { column: 1, compare: Compare::GreaterOrEqual, values: vec![Value::Time(MIDNIGHT_MS)] };
-    let either = Condition { column: 3, compare: Compare::Equal, values: vec![Value::Int(4), Value::Int(5)] };
+    let since = ScanCondition { column: 1, compare: CompareOp::GreaterOrEqual, values: vec![Value::Time(MIDNIGHT_MS)] };
+    let either = ScanCondition { column: 3, compare: CompareOp::Equal, values: vec![Value::Int(4), Value::Int(5)] };
     let found = scan.conditions;
     assert!(found.len() == 2 && found.contains(&since) && found.contains(&either), "{found:?}");
     for indexed in ["at::date = '2026-12-18'", "at > now() - INTERVAL '1 day'", "key = ANY (ARRAY['a', 'b'])"] {
@@ -413,7 +413,7 @@ fn only_one_select_over_the_tables_of_the_node_runs() {
     ];
     for sql in others {
         let (answer, scans) = ask(&query(sql));
-        assert!(matches!(answer, Err(Failure::Sql(_))) && scans.is_empty(), "{sql}: {answer:?}");
+        assert!(matches!(answer, Err(QueryError::Sql(_))) && scans.is_empty(), "{sql}: {answer:?}");
     }
 }
 
@@ -424,7 +424,7 @@ fn results_and_memory_are_limited() {
     assert_eq!(size(Query { rows_max: 9, ..query(pairs) }), Ok((9, false)));
     assert_eq!(size(Query { rows_max: 8, ..query(pairs) }), Ok((8, true)));
     assert_eq!(size(Query { result_bytes_max: 9, ..query(pairs) }), Ok((2, true)));
-    assert_eq!(size(Query { memory_bytes: 1, ..query(pairs) }), Err(Failure::Memory));
+    assert_eq!(size(Query { memory_bytes: 1, ..query(pairs) }), Err(QueryError::Memory));
 }
 
 #[test]

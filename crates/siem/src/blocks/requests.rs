@@ -14,7 +14,7 @@ use api::types::Who;
 use identity::Action;
 use machine::draft::AuditDraft;
 use model::duration::MINUTE_MS;
-use model::id::Hex;
+use model::id::HexId;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
 use model::{Tenant, TenantId};
 use replica::audit_log::record::described;
@@ -120,13 +120,13 @@ impl Blocks {
         if self.in_force(tenant)?.len() >= BLOCKS_MAX {
             return Err(Problem::conflict(format!("{BLOCKS_MAX} blocks are in force already: lift one")));
         }
-        let id = Hex::of(who.caller.request).as_str().to_owned();
+        let id = HexId::new(who.caller.request).as_str().to_owned();
         let by = who.session.account().login.as_str();
         let cause = Cause { alert: None, by: Some(by.to_owned()), why: Some(request.why) };
         let mut block = Block { tenant: tenant.id, address, id, until_ms: request.until_ms, cause };
         // The record replicates to all regions, but the audit log stays in this one. So if the tenant's data is not
         // allowed everywhere, the reason goes only into the audit log.
-        if !node.cluster().regions.iter().all(|region| tenant.allows(region.id)) {
+        if !node.cluster().regions.iter().all(|region| tenant.allows_region(region.id)) {
             let why = block.cause.why.take();
             let draft = self.draft(who, tenant, audit::Action::BlockReason);
             let values = serde_json::json!({ "why": why });

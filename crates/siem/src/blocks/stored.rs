@@ -10,7 +10,7 @@ use api::ApiResult;
 use detection::{Entity, EntityKind};
 use machine::command::{Condition, OperationChange, RecordOperation};
 use machine::control::platform::{BLOCKS, ONLY};
-use model::{FieldId, FieldState, Merge, Record, TenantId, Value};
+use model::{FieldId, FieldState, MergeRule, Record, TenantId, Value};
 use replica::Node;
 use replica::platform::decode_record;
 use serde::{Deserialize, Serialize};
@@ -62,7 +62,7 @@ impl Block {
         let mut cause = serde_json::json!(self.cause);
         cause["address"] = self.address.to_string().into();
         let cause = Value::Text(cause.to_string());
-        self.operation(Condition::BeAbsent, vec![(ONLY, Merge::Lww, cause), end(self.until_ms)])
+        self.operation(Condition::BeAbsent, vec![(ONLY, MergeRule::Lww, cause), end(self.until_ms)])
     }
 
     /// Returns the operation that ends the block.
@@ -70,7 +70,7 @@ impl Block {
         self.operation(Condition::Exist, vec![end(now_ms)])
     }
 
-    fn operation(&self, condition: Condition, set: Vec<(FieldId, Merge, Value)>) -> RecordOperation {
+    fn operation(&self, condition: Condition, set: Vec<(FieldId, MergeRule, Value)>) -> RecordOperation {
         RecordOperation {
             table: BLOCKS,
             key: self.key(),
@@ -96,8 +96,8 @@ impl Block {
     }
 }
 
-fn end(until_ms: u64) -> (FieldId, Merge, Value) {
-    (UNTIL_MS, Merge::Min, Value::Int(i64::try_from(until_ms).unwrap_or(i64::MAX)))
+fn end(until_ms: u64) -> (FieldId, MergeRule, Value) {
+    (UNTIL_MS, MergeRule::Min, Value::Int(i64::try_from(until_ms).unwrap_or(i64::MAX)))
 }
 
 /// Returns the blocks of a tenant or of all, including those that have ended and are not deleted yet.
@@ -112,7 +112,7 @@ pub(super) fn read(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block
 pub(super) fn in_force(node: &Node, tenant: Option<TenantId>) -> ApiResult<Vec<Block>> {
     let mut blocks = read(node, tenant)?;
     let control = node.control();
-    let is_here = |block: &Block| control.tenants.get(&block.tenant).is_some_and(|of| of.allows(node.region.id));
+    let is_here = |block: &Block| control.tenants.get(&block.tenant).is_some_and(|of| of.allows_region(node.region.id));
     blocks.retain(|block| block.until_ms > node.world.clock.wall_ms() && is_here(block));
     blocks.sort_by_key(|block| (block.address, block.until_ms));
     Ok(blocks)
@@ -126,7 +126,7 @@ pub(crate) fn of_incident(node: &Node, incident: &incidents::Incident) -> ApiRes
     let mut blocks = Vec::new();
     let named =
         control.tenants.values().filter(|one| one.id == TenantId::PLATFORM || has(EntityKind::Tenant, &one.name));
-    for tenant in named.filter(|tenant| tenant.allows(node.region.id)) {
+    for tenant in named.filter(|tenant| tenant.allows_region(node.region.id)) {
         node.each_record(BLOCKS, &format!("{}/", tenant.id.get()), |key, record| {
             let block = Block::of(&key, &record).filter(|block| has(EntityKind::Address, &block.address.to_string()));
             // The cause is written once, with the block.

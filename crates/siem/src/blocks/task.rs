@@ -144,7 +144,8 @@ impl Blocks {
             return None;
         }
         let control = self.node.control();
-        let tenant = control.tenant(target::owner(&alert)?).filter(|tenant| tenant.allows(self.node.region.id))?.id;
+        let tenant =
+            control.tenant(target::owner(&alert)?).filter(|tenant| tenant.allows_region(self.node.region.id))?.id;
         let address = target::address(&alert).filter(|address| !self.is_spared(*address))?;
         let cause = Cause { alert: Some(alert.id.to_string()), by: None, why: Some(rule.clone()) };
         Some((Block { tenant, address, id: alert.id.to_string(), until_ms, cause }, last_ms))
@@ -189,7 +190,8 @@ impl Blocks {
         let mut lifts = Vec::new();
         let mut keys = Vec::new();
         for block in stored::read(node, None)? {
-            let is_here = || node.control().tenants.get(&block.tenant).is_some_and(|of| of.allows(node.region.id));
+            let is_here =
+                || node.control().tenants.get(&block.tenant).is_some_and(|of| of.allows_region(node.region.id));
             if block.until_ms + KEPT_MS < now_ms || is_erased(node, block.tenant) {
                 keys.push(block.key());
             } else if block.until_ms > now_ms && self.is_spared(block.address) && is_here() {

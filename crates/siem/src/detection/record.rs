@@ -9,7 +9,7 @@ use detection::engine::{Effect, coverage_degraded};
 use detection::{Alert, EntityCounts, EntityKind, MatchRecord};
 use machine::command::{Condition, Select, Transact, record};
 use machine::control::platform::{self, ONLY};
-use model::{FieldId, Merge, Value};
+use model::{FieldId, MergeRule, Value};
 use replica::Node;
 use replica::audit_log::record::draft;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub const COUNT: FieldId = FieldId::new(3);
 pub const LAST_MS: FieldId = FieldId::new(4);
 /// The field with the entities of the burst's events: the zero-padded event count, followed by JSON.
 pub const ENTITIES: FieldId = FieldId::new(5);
-/// The width of that count. `Merge::Max` keeps the largest text, which is therefore the one with the most events.
+/// The width of that count. `MergeRule::Max` keeps the largest text, which is therefore the one with the most events.
 const COUNT_DIGITS: usize = 20;
 /// The largest JSON of an alert in bytes, slightly below the limit of a field.
 const ALERT_BYTES_MAX: usize = model::limit::VALUE_BYTES_MAX - 1024;
@@ -41,13 +41,13 @@ pub(crate) fn effect_transaction(node: &Node, effect: Effect) -> Option<Transact
         Effect::Alert(alert) => return alert_transaction(node, &alert),
         Effect::Superseded { old, by } => {
             let by = Value::Text(by.to_string());
-            (old, Condition::Exist, vec![(SUPERSEDED_BY, Merge::Lww, by)], audit::Action::AlertSuperseded)
+            (old, Condition::Exist, vec![(SUPERSEDED_BY, MergeRule::Lww, by)], audit::Action::AlertSuperseded)
         }
         Effect::Extended { alert, count, last_ms, whom } => {
             let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
             let whom = Value::Text(format!("{count:0COUNT_DIGITS$}{}", serde_json::to_string(&whom).ok()?));
-            let numbers = [(COUNT, count), (LAST_MS, last_ms)].map(|(field, of)| (field, Merge::Max, number(of)));
-            let set = numbers.into_iter().chain([(ENTITIES, Merge::Max, whom)]).collect();
+            let numbers = [(COUNT, count), (LAST_MS, last_ms)].map(|(field, of)| (field, MergeRule::Max, number(of)));
+            let set = numbers.into_iter().chain([(ENTITIES, MergeRule::Max, whom)]).collect();
             (alert, Condition::Exist, set, audit::Action::AlertExtended)
         }
     };
@@ -67,7 +67,7 @@ pub(crate) fn decode_entities(text: Option<&str>) -> EntityCounts {
 /// Returns the transaction that stores an alert, or `None` if it cannot be stored.
 pub fn alert_transaction(node: &Node, alert: &Alert) -> Option<Transact> {
     let draft = draft(node, audit::Action::AlertRaised, format!("alerts/{}", alert.id));
-    let set = vec![(ONLY, Merge::Lww, Value::Text(fitted_json(alert)?))];
+    let set = vec![(ONLY, MergeRule::Lww, Value::Text(fitted_json(alert)?))];
     // A region's sinks get only what it stores itself, so it does that even if another region was faster.
     let is_due = is_of_control(node, alert) && !is_stored_here(node, alert);
     let condition = if is_due { Condition::Nothing } else { Condition::BeAbsent };
@@ -97,7 +97,7 @@ pub(crate) fn match_transaction(node: &Node, matched: &MatchRecord) -> Option<Tr
     let json = serde_json::to_string(matched).ok()?;
     let key = format!("{}-{}", matched.event, &blake3::hash(matched.rule.as_bytes()).to_hex()[..16]);
     let draft = draft(node, audit::Action::MatchRecordSent, format!("tuples/{key}"));
-    Some(record(platform::TUPLES, key, Condition::BeAbsent, vec![(ONLY, Merge::Lww, Value::Text(json))], draft))
+    Some(record(platform::TUPLES, key, Condition::BeAbsent, vec![(ONLY, MergeRule::Lww, Value::Text(json))], draft))
 }
 
 /// Returns an alert's JSON, shortened if it does not fit into a field. Events in the middle are dropped first, since

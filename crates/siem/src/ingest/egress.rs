@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use machine::control::Control;
 use machine::control::transfer::SECURITY_EVENTS;
 use model::TenantId;
-use model::sensitive::Inspection;
+use model::sensitive::Masker;
 use pipeline::sink::{Bulk, Notification, Refused, Roll, Sink, Topic, inspect};
 use replica::Node;
 use replica::ledger::{Amount, SINK};
@@ -154,7 +154,7 @@ impl Bulk for CheckedSink {
         for (index, owner) in owners.iter().enumerate() {
             let (tenant, mut inspection) = self.inspection(&control, owner);
             // The caller keeps its rows for a retry, so they are copied, but only if something may be masked.
-            if !inspection.is_idle() {
+            if !inspection.is_disabled() {
                 inspect::row(&mut Arc::make_mut(&mut rows)[index], &mut inspection);
             }
             outgoing.push(Outgoing { tenant, bytes: rows[index].entry.event.raw.len(), masked: inspection.summary() });
@@ -201,12 +201,12 @@ impl CheckedSink {
         node.warn_of_transfer(audit::Action::TransferRefuse, self.resource(), format!("tenant {tenant}: {reason}"));
     }
 
-    fn inspection(&self, control: &Control, tenant: &str) -> (TenantId, Inspection) {
+    fn inspection(&self, control: &Control, tenant: &str) -> (TenantId, Masker) {
         let tenant = owner(control, tenant);
-        let Some(id) = &self.recipient else { return (tenant, Inspection::none()) };
+        let Some(id) = &self.recipient else { return (tenant, Masker::disabled()) };
         let found = control.configured_recipient(tenant, id);
         let categories = found.into_iter().flat_map(|found| found.entry.list("categories"));
-        (tenant, Inspection::except(categories))
+        (tenant, Masker::except(categories))
     }
 
     fn count(&self, node: &Node, delivered: Vec<Outgoing>) {

@@ -77,7 +77,9 @@ impl Ingestion {
             None => own,
             Some(named) => match named.as_str().and_then(|named| control.tenant(named)) {
                 // The platform may name any tenant whose data is allowed in this region.
-                Some(named) if named.name == own || own == PLATFORM && named.allows(self.node.region.id) => &named.name,
+                Some(named) if named.name == own || own == PLATFORM && named.allows_region(self.node.region.id) => {
+                    &named.name
+                }
                 _ => return Err("metadata.tenant_uid is another tenant's".to_owned()),
             },
         };

@@ -237,7 +237,7 @@ pub(crate) fn origin_of(node: &Node, stream: &str) -> Option<Origin> {
     let (name, incarnation) = name.split_once('.').map_or((name, None), |(name, number)| (name, number.parse().ok()));
     let cluster = node.cluster();
     let topology = node.topology();
-    let configured = match cluster.region_named(name) {
+    let configured = match cluster.region_by_name(name) {
         Some(region) => region.origin(),
         None => former_origin(&topology, *topology.former_regions.iter().find(|(_, one)| one.name == name)?.0),
     };

@@ -194,7 +194,7 @@ impl RegionLog {
         match control.tenant(tenant) {
             _ if tenant == TENANT => Ok(()),
             None => Err(Refused::Never(format!("there is no tenant '{tenant}'"))),
-            Some(known) if !known.allows(self.node.region.id) => {
+            Some(known) if !known.allows_region(self.node.region.id) => {
                 Err(Refused::Never(format!("events of '{tenant}' must not be in this region")))
             }
             Some(_) => Ok(()),

@@ -6,7 +6,7 @@ use archive::retain::{Hold, Policy, Removed, Why};
 use archive::row::PLATFORM;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
-use model::topology::{COPIES, NodeState};
+use model::topology::{NodeState, REPLICATION_FACTOR};
 use model::{Tenant, TenantId};
 use replica::Node;
 use store::retention::erasure::task::is_erased;
@@ -28,8 +28,10 @@ pub(super) fn of_region(
     }
     let topology = node.topology();
     let members = topology.nodes_in(node.region.id).into_iter();
-    let count = members.filter(|id| topology.state_of(*id) != Some(NodeState::Joining)).count().max(COPIES);
-    all.max_bytes = u64::try_from(u128::from(all.max_bytes) * count as u128 / COPIES as u128).unwrap_or(u64::MAX);
+    let count =
+        members.filter(|id| topology.node_state(*id) != Some(NodeState::Joining)).count().max(REPLICATION_FACTOR);
+    all.max_bytes =
+        u64::try_from(u128::from(all.max_bytes) * count as u128 / REPLICATION_FACTOR as u128).unwrap_or(u64::MAX);
     all
 }
 

@@ -82,7 +82,7 @@ pub(super) fn register(calls: &mut Calls, search: &Arc<Search>) {
 async fn survey(node: &Node) -> Survey {
     let topology = node.topology();
     let mut members = topology.nodes_in(node.region.id);
-    members.retain(|id| topology.state_of(*id) != Some(NodeState::Joining) || *id == node.local.id);
+    members.retain(|id| topology.node_state(*id) != Some(NodeState::Joining) || *id == node.local.id);
     let reports = join_all(Vec::from_iter(members.iter().map(|id| node.call(*id, &Inquire)))).await;
     members.into_iter().zip(reports).collect()
 }

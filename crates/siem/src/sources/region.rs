@@ -140,7 +140,8 @@ impl Sources {
     async fn judge(&self, tenant: &str, sources: &mut BTreeMap<String, Watched>) -> Vec<Row> {
         let node = &*self.node;
         let mut rows = Vec::new();
-        let is_here = tenant == PLATFORM || node.control().tenant(tenant).is_some_and(|one| one.allows(node.region.id));
+        let is_here =
+            tenant == PLATFORM || node.control().tenant(tenant).is_some_and(|one| one.allows_region(node.region.id));
         for name in sources.keys().cloned().collect::<Vec<_>>() {
             let key = [vec![ROW], encode(&(tenant, &name))].concat();
             let Some(mut source) = sources.remove(&name).filter(|one| is_here && !one.activity.is_forgotten()) else {

@@ -95,7 +95,7 @@ pub fn stored(node: &replica::Node) -> BTreeMap<String, StoredAlert> {
     let of_alerts = rows(&*space, keys::DATA).into_iter().filter(|(key, _)| key.starts_with(&prefix));
     let alert = |(key, value): (Vec<u8>, Vec<u8>)| {
         let record: Record = decode(&value).ok()?;
-        let field = |id| record.visible().find(|(field, _)| *field == id).map(|(_, state)| state.value());
+        let field = |id| record.visible_fields().find(|(field, _)| *field == id).map(|(_, state)| state.value());
         // An alert is a record of the platform's tenant, with its JSON in the field `ONLY`.
         let Some(Value::Text(json)) = field(ONLY) else { return None };
         let alert: Alert = serde_json::from_str(&json).ok()?;

@@ -114,7 +114,7 @@ impl Groups {
             self.closed.remove(&(region, partition));
             return None;
         }
-        (leaders.len() == usize::from(topology.groups())).then_some(())?;
+        (leaders.len() == usize::from(topology.group_count())).then_some(())?;
         let since = *self.closed.entry((region, partition)).or_insert_with(Instant::now);
         (since.max(calm_since?).elapsed() > CLOSED_MAX).then(|| {
             let stages: Vec<_> = leaders.iter().map(|leader| (leader.group, leader.stage(partition))).collect();

@@ -15,7 +15,7 @@ pub fn unready(node: &Node) -> Option<String> {
     let control = node.control();
     let mut tables = control.table_details.iter();
     tables.find_map(|((tenant, table), details)| {
-        let is_here = control.tenants.get(tenant).is_some_and(|tenant| tenant.allows(node.region.id));
+        let is_here = control.tenants.get(tenant).is_some_and(|tenant| tenant.allows_region(node.region.id));
         let is_here = is_here && !control.is_deleted(*tenant) && node.serves(*tenant);
         let states = node.data_of(*tenant).machine.indexes(*tenant, *table).unwrap_or_default();
         let ready = states.iter().filter(|state| state.phase == Phase::Ready).count();

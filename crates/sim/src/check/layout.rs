@@ -37,7 +37,7 @@ fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
     for group in groups_of(node) {
         let id = group.id();
         let members = group.members();
-        let wanted = topology.wanted_members(node.region.id, id);
+        let wanted = topology.target_members(node.region.id, id);
         let name = id.name();
         if !wanted.contains(&node.local.id) {
             if group.status().last_log.is_some() {
@@ -50,12 +50,13 @@ fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
             return Some(format!("has {members:?} in group {name}, expected voters {voters:?} of {wanted:?}"));
         }
         let Some(data) = node.data.get(&id) else { continue };
-        let is_wrong = |partition: &PartitionId| data.machine.owns(*partition) != (topology.group_of(*partition) == id);
+        let is_wrong =
+            |partition: &PartitionId| data.machine.owns(*partition) != (topology.partition_group(*partition) == id);
         if let Some(partition) = partitions(topology).find(is_wrong).or(data.machine.moving().first().copied()) {
             return Some(format!("has {partition} in group {name} as {:?}", data.machine.ownership(partition)));
         }
     }
-    let partition = partitions(topology).find(|one| node.group_of_partition(*one) != topology.group_of(*one))?;
+    let partition = partitions(topology).find(|one| node.group_of_partition(*one) != topology.partition_group(*one))?;
     Some(format!("routes {partition} to {}", node.group_of_partition(partition)))
 }
 
@@ -66,7 +67,7 @@ pub fn describe(world: &World) -> Vec<String> {
     let mut lines = vec![
         format!("epoch {}; running (id, title, change, stage): {running:?}", topology.epoch),
         format!("wanted voters: control {:?}, data {:?}", topology.layout.control, topology.layout.replicas),
-        format!("moved partitions {:?}, unsettled {:?}", topology.layout.moved, topology.unsettled),
+        format!("moved partitions {:?}, unsettled {:?}", topology.layout.moved_partitions, topology.unsettled),
         format!("regions {:.400}; residences {:?}", format!("{:?}", topology.regions), topology.residences),
     ];
     for tenant in world.newest().iter().flat_map(|node| node.control().tenants.values().cloned().collect::<Vec<_>>()) {
@@ -75,7 +76,7 @@ pub fn describe(world: &World) -> Vec<String> {
             .push(format!("tenant {} {} in {partition}, regions {:?}", tenant.name, tenant.id, tenant.allowed_regions));
     }
     for id in topology.members.keys().copied().chain(world.all()).collect::<BTreeSet<_>>() {
-        let head = format!("{} {id} {:?}", topology.node_name(id), topology.state_of(id));
+        let head = format!("{} {id} {:?}", topology.node_name(id), topology.node_state(id));
         let Some(node) = world.nodes().find(|node| node.local.id == id) else {
             lines.push(format!("{head}: {}", if world.all().contains(&id) { "down" } else { "destroyed" }));
             continue;

@@ -58,7 +58,7 @@ pub fn named_files(world: &World, id: NodeId) -> Vec<BlobName> {
 }
 
 fn is_forbidden(node: &Node, tenant: TenantId) -> bool {
-    node.control().tenants.get(&tenant).is_some_and(|tenant| !tenant.allows(node.region.id))
+    node.control().tenants.get(&tenant).is_some_and(|tenant| !tenant.allows_region(node.region.id))
 }
 
 fn has_bucket(node: &Node) -> bool {

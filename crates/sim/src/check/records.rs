@@ -121,7 +121,7 @@ pub fn winners_are_right(evidence: &Evidence, findings: &mut Findings) {
                 for field in [OWNER, NOTE] {
                     let writes = writes_of(region, ids, key, field);
                     let latest = writes.last().and_then(|write| write.value.cloned());
-                    let held = record.visible().find(|(id, _)| *id == field).map(|(_, state)| state.value());
+                    let held = record.visible_fields().find(|(id, _)| *id == field).map(|(_, state)| state.value());
                     if latest != held {
                         findings.push(format!(
                             "winner: region {} {}/{key} {field} is {held:?}, not {latest:?}",

@@ -32,7 +32,7 @@ fn is_permitted(node: &Node, tenant: &str, region: RegionId) -> bool {
         let residence = topology.residences.get(&tenant.id);
         residence.is_some_and(|moving| moving.filling.contains(&region) || moving.leaving.contains(&region))
     };
-    tenant.allows(region) || is_moving(&control.topology) || is_moving(&node.topology())
+    tenant.allows_region(region) || is_moving(&control.topology) || is_moving(&node.topology())
 }
 
 impl Residency {
@@ -65,7 +65,7 @@ impl Residency {
     // Invariant (erasure): A region that a tenant has left keeps its values only in the audit log.
     pub fn nothing_stays_behind(&self, world: &World, findings: &mut Findings) {
         for (node, tenant) in world.nodes().flat_map(|node| TENANTS.map(|tenant| (node.clone(), tenant.name))) {
-            if node.control().tenant(tenant).is_some_and(|tenant| tenant.allows(node.region.id)) {
+            if node.control().tenant(tenant).is_some_and(|tenant| tenant.allows_region(node.region.id)) {
                 continue;
             }
             let has_left = self.permitted.contains(&(setup::position(node.region.id), tenant));

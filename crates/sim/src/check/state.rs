@@ -56,7 +56,7 @@ pub fn equal_vectors_mean_equal_digests(world: &World, findings: &mut Findings) 
     for node in world.nodes() {
         // A tenant that comes or goes changes the digest, and not the vector.
         let is_partial = |tenant: &&Arc<Tenant>| {
-            !tenant.allows(node.region.id) || control.topology.residences.contains_key(&tenant.id)
+            !tenant.allows_region(node.region.id) || control.topology.residences.contains_key(&tenant.id)
         };
         let partial: Vec<PartitionId> =
             control.tenants.values().filter(is_partial).map(|tenant| node.partition_of(tenant.id)).collect();

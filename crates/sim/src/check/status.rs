@@ -123,7 +123,7 @@ fn damage_region(world: &World, node: &Node) -> Option<(String, Lasts)> {
     let is_whole = |partition: PartitionId| {
         let mut own = control.tenants.values().filter(|tenant| node.partition_of(tenant.id) == partition);
         own.all(|tenant| {
-            world.nodes().all(|other| tenant.allows(other.region.id))
+            world.nodes().all(|other| tenant.allows_region(other.region.id))
                 && !control.topology.residences.contains_key(&tenant.id)
         })
     };

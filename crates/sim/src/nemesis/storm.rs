@@ -3,7 +3,7 @@
 use super::{Fault, Nemesis, others};
 use crate::world::{World, groups_of};
 use machine::partitions::Stage;
-use model::topology::{COPIES, Change, NodeState};
+use model::topology::{ChangeKind, NodeState, REPLICATION_FACTOR};
 use model::{GroupId, NodeId, Topology};
 use reference::topology::Faults;
 use std::sync::Arc;
@@ -221,11 +221,11 @@ fn may_lose_disk(world: &World, id: NodeId) -> bool {
     let keeps_nodes = topology.running.as_ref().is_some_and(|running| {
         matches!(
             running.change,
-            Change::Drain(_) | Change::Rebalance | Change::MovePartition(..) | Change::MoveTenant(..)
+            ChangeKind::Drain(_) | ChangeKind::Rebalance | ChangeKind::MovePartition(..) | ChangeKind::MoveTenant(..)
         )
     });
     let is_whole = |node: Arc<replica::Node>| {
-        let is_safe = |group: &consensus::Group| group.members().voters.len() >= COPIES;
+        let is_safe = |group: &consensus::Group| group.members().voters.len() >= REPLICATION_FACTOR;
         let own = world.region_of(node.local.id) == world.region_of(id);
         !own || groups_of(&node).iter().filter(|group| node.holds(group.id())).all(is_safe)
     };

@@ -9,7 +9,7 @@ use crate::check::layout;
 use crate::monitor::Traffic;
 use crate::nemesis::storm::{Aim, Storm};
 use crate::world::{Shape, World};
-use ::model::topology::COPIES;
+use ::model::topology::REPLICATION_FACTOR;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use reference::topology::Course;
@@ -24,8 +24,14 @@ const TENANTS_PER_NODE: usize = 100;
 
 /// Returns the initial cluster, with so many groups that each node will get one besides the home group.
 pub(super) fn shape(options: &Options, regions: usize, nodes: usize) -> Shape {
-    let groups = u16::try_from(nodes.div_ceil(COPIES) + 1).unwrap_or(u16::MAX);
-    Shape { regions, nodes: nodes.min(COPIES) as u64, groups, is_elastic: true, ..model::shape(&options.swarm()) }
+    let groups = u16::try_from(nodes.div_ceil(REPLICATION_FACTOR) + 1).unwrap_or(u16::MAX);
+    Shape {
+        regions,
+        nodes: nodes.min(REPLICATION_FACTOR) as u64,
+        groups,
+        is_elastic: true,
+        ..model::shape(&options.swarm())
+    }
 }
 
 /// Returns the resident memory of this process without its files, in KiB.
@@ -63,7 +69,7 @@ pub(super) async fn play(
     let mut nodes: Vec<_> = monitor.traffic.lock().clone().into_iter().collect();
     let regions = topology.cluster.regions.len();
     let count = topology.members.len();
-    let groups = topology.groups();
+    let groups = topology.group_count();
     report.notes.push(format!(
         "{regions} regions, {count} nodes, {} tenants, {groups} groups, idle for {MEASURED:?}",
         count * TENANTS_PER_NODE

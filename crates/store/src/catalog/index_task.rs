@@ -71,7 +71,7 @@ async fn step_all(node: &Node, led: &Led) -> Result<Backlog, IndexError> {
     let control = node.control();
     let mut left = Backlog::Nothing;
     // A region that is being filled has its indexes before it serves.
-    let owners = control.tenants.values().filter(|owner| control.topology.receives(owner, node.region.id));
+    let owners = control.tenants.values().filter(|owner| control.topology.replicates_to(owner, node.region.id));
     for owner in owners.filter(|owner| !control.is_deleted(owner.id)) {
         let Some((group, _)) = led.get(&node.partition_of(owner.id)) else { continue };
         let data = &node.data[group];

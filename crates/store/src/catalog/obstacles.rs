@@ -7,8 +7,8 @@ use crate::patterns::Patterns;
 use crate::types::TableCheck;
 use api::types::Obstacle;
 use machine::control::table::TableDetails;
-use model::index::{append, value_of};
-use model::{EvolvedFields, Field, FieldId, FieldRule, Index, Record, Table, TableId, Value};
+use model::index::{append_value, field_value};
+use model::{Field, FieldHistories, FieldId, FieldRule, Index, Record, Table, TableId, Value};
 use replication::evolve::seen;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -111,7 +111,7 @@ type Fault = (String, Option<String>);
 /// Checks records against constraints. Records must be passed in the order of their keys.
 pub(super) struct Survey {
     /// The fields whose type or merge rule had already changed before this change.
-    evolved: EvolvedFields,
+    evolved: FieldHistories,
     after: Schema,
     tests: Vec<Test>,
     patterns: Patterns,
@@ -143,14 +143,14 @@ impl Survey {
         for test in &self.tests {
             let fault: Option<Fault> = match test {
                 Test::Parses(field) => {
-                    let is_lost = value_of(&record, field.id) == Value::Null
-                        && value_of(&seen(stored, &self.evolved), field.id) != Value::Null;
+                    let is_lost = field_value(&record, field.id) == Value::Null
+                        && field_value(&seen(stored, &self.evolved), field.id) != Value::Null;
                     is_lost.then(|| (format!("the text cannot be read as {}", field.kind.name()), None))
                 }
                 Test::Keeps(id, rule) => {
-                    check_rule(&self.patterns, rule, &value_of(&record, *id)).err().map(|reason| (reason, None))
+                    check_rule(&self.patterns, rule, &field_value(&record, *id)).err().map(|reason| (reason, None))
                 }
-                Test::Refers(id, table) => match value_of(&record, *id) {
+                Test::Refers(id, table) => match field_value(&record, *id) {
                     Value::Text(to) if !exists(*table, &to)? => Some(("it refers to no record".to_owned(), None)),
                     _ => None,
                 },
@@ -158,7 +158,7 @@ impl Survey {
                     let other = self.unique.add(index, key, &record);
                     other.map(|other| ("another record has the same values".to_owned(), Some(other)))
                 }
-                Test::Lasts(id, now_ms) => matches!(value_of(&record, *id), Value::Time(ms) if ms < *now_ms)
+                Test::Lasts(id, now_ms) => matches!(field_value(&record, *id), Value::Time(ms) if ms < *now_ms)
                     .then(|| ("the time has passed, so the record would be deleted at once".to_owned(), None)),
             };
             first = first.or(fault.map(|fault| (test, fault)));
@@ -203,7 +203,7 @@ impl UniqueValues {
                 Value::Bytes(whole) => whole,
                 _ => &[],
             };
-            append(&mut bytes, &value);
+            append_value(&mut bytes, &value);
             bytes.extend((whole.len() as u64).to_be_bytes());
             bytes.extend_from_slice(whole);
         }

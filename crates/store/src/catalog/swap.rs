@@ -114,7 +114,10 @@ impl Catalog {
                 let found = data.machine.read_local(owner.id, to.id, &Select::Key(key.clone()));
                 place.confirm().map_err(failed)?;
                 let found = found.map_err(|error| internal("a record cannot be read", &error))?;
-                if found.records.iter().any(|(_, record)| record.exists() && record.written().wall_ms() < erasure.at_ms)
+                if found
+                    .records
+                    .iter()
+                    .any(|(_, record)| record.exists() && record.written_at().wall_ms() < erasure.at_ms)
                 {
                     let from = &from.name;
                     let to = &to.name;

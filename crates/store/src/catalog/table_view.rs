@@ -63,7 +63,7 @@ pub(super) fn etag(table: &Table) -> String {
 }
 
 fn index_views(table: &Table, indexes: &[Index], is_ready: impl Fn(&Index) -> bool) -> Vec<IndexView> {
-    let name = |column: &Column| table.field_by_id(column.field).map(|field| column.named(&field.name).to_string());
+    let name = |column: &Column| table.field_by_id(column.field).map(|field| column.with_name(&field.name).to_string());
     let mut views = Vec::new();
     let mut partial = Vec::new();
     for index in indexes {

@@ -42,7 +42,7 @@ impl Catalog {
         let is_plain = |spec: &FieldSpec| {
             let plain =
                 FieldSpec { name: spec.name.clone(), kind: spec.kind, merge: spec.merge, ..FieldSpec::default() };
-            spec.kind.is_of_first_release() && *spec == plain
+            spec.kind.is_in_first_release() && *spec == plain
         };
         let has_plain_fields = request.fields.iter().all(is_plain);
         let NewTable {
@@ -261,7 +261,7 @@ impl Catalog {
     /// Parses the rules of a field. The error names the invalid member and the reason.
     fn parse_rule(&self, owner: &Tenant, spec: &FieldSpec) -> Result<FieldRule, (&'static str, String)> {
         let value = |part: &'static str, json: &serde_json::Value| {
-            let parse = if part == "default" { Value::written } else { Value::from_json };
+            let parse = if part == "default" { Value::from_json_exact } else { Value::from_json };
             parse(spec.kind, json).map_err(|error| (part, error.to_string()))
         };
         let optional = |part, json: &Option<serde_json::Value>| json.as_ref().map(|json| value(part, json)).transpose();
@@ -289,7 +289,7 @@ impl Catalog {
             references: spec.references.as_ref().map(table).transpose()?,
         };
         let field = Field { id: FieldId::new(0), name: spec.name.clone(), kind: spec.kind, merge: spec.merge };
-        rule.suits(&field).map_err(|why| ("rules", why))?;
+        rule.check_field(&field).map_err(|why| ("rules", why))?;
         Ok(rule)
     }
 

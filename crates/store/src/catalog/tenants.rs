@@ -31,7 +31,7 @@ impl Catalog {
         let allowed_regions = if request.allowed_regions.is_empty() {
             self.node.serving_regions()
         } else {
-            let region = |name: &String| self.node.cluster().region_named(name).map(|region| region.id);
+            let region = |name: &String| self.node.cluster().region_by_name(name).map(|region| region.id);
             let found: Option<Vec<_>> = request.allowed_regions.iter().map(region).collect();
             let known =
                 || self.node.cluster().regions.iter().map(|region| region.name.as_str()).collect::<Vec<_>>().join(", ");

@@ -121,7 +121,7 @@ pub(super) async fn run(node: &Node) {
 /// learns of every former group.
 fn destination(node: &Node, data: &DataGroup, partition: PartitionId) -> Option<GroupId> {
     let from = data.group.id();
-    let to = node.known.with(|topology| topology.group_of(partition));
+    let to = node.known.with(|topology| topology.partition_group(partition));
     let is_routed = || {
         let route = node.home().machine.full_route(partition);
         (route.group, route.generation) == (from, data.machine.generation(partition))
@@ -280,7 +280,7 @@ impl Mover<'_> {
         let data = self.data;
         let may_lead = || {
             let topology = node.topology();
-            topology.state_of(node.local.id) == Some(NodeState::Active)
+            topology.node_state(node.local.id) == Some(NodeState::Active)
                 && topology.voters(node.region.id, data.group.id()).contains(&node.local.id)
         };
         let is_wanted = destination(node, data, self.attempt.partition) == Some(self.attempt.to)

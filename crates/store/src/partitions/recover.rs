@@ -44,7 +44,7 @@ async fn recover(node: &Node, data: &DataGroup, partition: PartitionId) -> Resul
         Stage::Importing(import) => {
             let topology = node.topology();
             // Only a newer topology proves that the import is unwanted; this node's may be older than the mover's.
-            if topology.epoch > import.epoch && topology.group_of(partition) != group {
+            if topology.epoch > import.epoch && topology.partition_group(partition) != group {
                 commit(node, group, MoveCommand::Abort(import.attempt)).await?;
             }
             Ok(())

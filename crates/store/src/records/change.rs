@@ -11,7 +11,7 @@ use api::types::{Fields, Precondition, Who};
 use identity::{Action, Capability, FieldMask, Session};
 use machine::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation};
 use model::filter::Filter;
-use model::{Field, FieldId, FieldRule, Hlc, Merge, Record, TableId, Value};
+use model::{Field, FieldId, FieldRule, Hlc, MergeRule, Record, TableId, Value};
 use replica::auth::authorize::Target;
 use replica::problems::RETRY_AFTER;
 use replica::release::mask::visible_ids;
@@ -47,7 +47,7 @@ impl Converted {
         | OperationChange::Patch { set, .. }
         | OperationChange::CreateOrPatch { set, .. } = &mut self.operation.change
         {
-            set.push((Record::WRITTEN, Merge::Lww, Value::Time(written_ms.try_into().unwrap_or(i64::MAX))));
+            set.push((Record::WRITTEN_AT, MergeRule::Lww, Value::Time(written_ms.try_into().unwrap_or(i64::MAX))));
         }
     }
 }
@@ -62,7 +62,7 @@ struct Parser<'a> {
     references: Vec<Reference>,
 }
 
-type Assignments = Vec<(FieldId, Merge, Value)>;
+type Assignments = Vec<(FieldId, MergeRule, Value)>;
 
 impl Records {
     /// Converts a requested change; `None` only checks the precondition. The error lists all violations.
@@ -198,7 +198,7 @@ impl Records {
         for (field, default) in hidden_needs(target, &capability) {
             known.requires_hidden |= default.is_none();
             known.hidden_defaults.extend(default.map(|value| (field.id, field.merge, value.clone())));
-            let slot = target.evolved().get(&field.id).map_or(field.id, |evolved| evolved.present().id);
+            let slot = target.evolved().get(&field.id).map_or(field.id, |evolved| evolved.current_slot().id);
             names.insert(slot, field.name.clone());
         }
         let operation = RecordOperation { table, key: key.to_owned(), condition, seen, change, resource, names };
@@ -229,7 +229,7 @@ impl Records {
         let table = target.table.id;
         let control = self.node.control();
         let fields = target.tenant.tables.iter().filter(|known| known.id == table).flat_map(|known| &known.fields);
-        let floors = fields.filter(|field| target.rule(field.id).is_some_and(|rule| rule.is_floor(field.merge)));
+        let floors = fields.filter(|field| target.rule(field.id).is_some_and(|rule| rule.is_stock(field.merge)));
         let indexes = target.details.iter().flat_map(|details| &details.indexes);
         let kept_ms = control.retention_ms(tenant, table).filter(|_| !control.retention.holds.contains_key(&tenant));
         // The clock of the home region may be ahead of this one.
@@ -310,7 +310,7 @@ impl Parser<'_> {
                 self.reject(member, name, format!("no such field; the table has {}", known.join(", ")));
                 continue;
             };
-            let value = Value::written(field.kind, json).map_err(|error| error.to_string());
+            let value = Value::from_json_exact(field.kind, json).map_err(|error| error.to_string());
             match value.and_then(|value| self.check_rules(field, value, member)) {
                 Ok(value) => sets.push((field.id, field.merge, value)),
                 Err(message) => self.reject(member, name, message),
@@ -340,7 +340,7 @@ impl Parser<'_> {
         let mut increment = Vec::with_capacity(patch.increment.len());
         for (name, by) in &patch.increment {
             match self.target.table.field(name) {
-                Some(field) if field.merge == Merge::Counter => increment.push((field.id, *by)),
+                Some(field) if field.merge == MergeRule::Counter => increment.push((field.id, *by)),
                 Some(_) => self.reject("increment", name, "only fields with merge 'counter' can be incremented"),
                 None => self.reject("increment", name, "no such field"),
             }
@@ -367,7 +367,7 @@ impl Parser<'_> {
         }
         if is_bare && defaults.is_empty() {
             // A record exists only if it has a field.
-            let field = self.target.table.fields.iter().min_by_key(|field| field.merge != Merge::Lww);
+            let field = self.target.table.fields.iter().min_by_key(|field| field.merge != MergeRule::Lww);
             defaults.extend(field.map(|field| (field.id, field.merge, Value::Null)));
         }
         OperationChange::CreateOrPatch { set, increment, defaults, missing }

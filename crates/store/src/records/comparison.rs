@@ -102,7 +102,7 @@ pub(super) fn is_erased(control: &Control, owner: &Tenant, operation: &Operation
     let relatives = control.relatives(owner.id, table.id);
     let identifiers = Identifiers::of(control, owner.id, table.id);
     let identifying = |(name, json): (&String, &serde_json::Value)| {
-        Value::written(table.field(name)?.kind, json).ok().filter(|value| identifiers.has(name, value))
+        Value::from_json_exact(table.field(name)?.kind, json).ok().filter(|value| identifiers.has(name, value))
     };
     let values = Vec::from_iter(fields.iter().filter_map(identifying));
     // This only warns, so a name in another order counts too.

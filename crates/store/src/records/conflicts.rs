@@ -112,7 +112,7 @@ impl Records {
     /// Returns the field of a conflict. If the merge rule was changed, records have its values under other ids too.
     fn field_of(&self, tenant: &Tenant, conflict: &Conflict) -> FieldId {
         let details = self.node.control().details(tenant.id, conflict.table).unwrap_or_default();
-        let has_slot = |field: &model::Evolved| field.slots.iter().any(|slot| slot.id == conflict.field);
+        let has_slot = |field: &model::FieldHistory| field.slots.iter().any(|slot| slot.id == conflict.field);
         details.evolved.iter().find(|(_, field)| has_slot(field)).map_or(conflict.field, |(id, _)| *id)
     }
 }

@@ -85,7 +85,7 @@ fn index_on<'a>(target: &'a Target, names: &[String], pinned: Option<u16>) -> Ap
         let field = target.table.field(name.field).ok_or_else(|| format!("there is no field '{}'", name.field))?;
         match name.form.is_multi_valued() {
             true => Err(format!("'{name}' cannot be unique")),
-            false => name.column(field.id, field.kind),
+            false => name.resolve(field.id, field.kind),
         }
     };
     let columns: Result<Vec<Column>, String> = names.iter().map(column).collect();
@@ -94,7 +94,7 @@ fn index_on<'a>(target: &'a Target, names: &[String], pinned: Option<u16>) -> Ap
     let is_match = |index: &&Index| {
         pinned.is_none_or(|pinned| index.id == pinned)
             && index.fields.len() == columns.len()
-            && index.fields.iter().all(|one| columns.iter().any(|other| one.is_like(*other)))
+            && index.fields.iter().all(|one| columns.iter().any(|other| one.eq_ignore_direction(*other)))
     };
     target.details.as_ref().and_then(|details| details.indexes.iter().find(is_match)).ok_or_else(|| {
         let index = serde_json::json!({"add_indexes": [names]});

@@ -142,7 +142,7 @@ impl Records {
             return Ok(None);
         };
         // Random, so that no other node or later process has a pin of this number.
-        let id = pinned.unwrap_or_else(|| self.node.world.entropy.number());
+        let id = pinned.unwrap_or_else(|| self.node.world.entropy.random_u64());
         if pinned.is_none() {
             self.exports.insert(id, snapshot.target.tenant.id, Arc::clone(snapshot))?;
         }

@@ -7,9 +7,9 @@ pub(super) use syntax::Expression;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
 use machine::compat::since;
-use model::column::Form;
-use model::filter::{Filter, Test};
-use model::index::Compare;
+use model::column::ColumnForm;
+use model::filter::{Filter, Predicate};
+use model::index::CompareOp;
 use model::{Field, FieldKind, Table, Value};
 use replica::auth::authorize::Target;
 use replica::control::OLD_NODES;
@@ -32,7 +32,7 @@ pub(super) fn convert(target: &Target, expression: &Expression<'_>, at: &str) ->
     let mut violations = Vec::new();
     let filter = converted(&target.table, expression, at, &mut violations);
     violations.dedup();
-    if filter.has_key() && target.control.edition < since::KEY_FILTERS {
+    if filter.uses_key() && target.control.edition < since::KEY_FILTERS {
         return Err(Problem::conflict(OLD_NODES));
     }
     if violations.is_empty() { Ok(filter) } else { Err(Problem::Invalid { violations }) }
@@ -63,33 +63,33 @@ fn comparison(table: &Table, one: &Comparison<'_>) -> Result<Filter, String> {
     let field = match (table.field(one.field), one.form, &one.value) {
         (Some(field), ..) => field,
         (None, ..) if !is_key(one.field) => return Err("there is no such field".into()),
-        (None, Form::Plain, Some(text)) => return Ok(Filter::Key(one.compare, text.to_string())),
+        (None, ColumnForm::Plain, Some(text)) => return Ok(Filter::Key(one.compare, text.to_string())),
         (None, ..) => return Err("the key is a text that is never null, and is compared as it is".into()),
     };
-    one.form.suits(field.kind)?;
-    let test = |compare, value| Filter::Test(Test { field: field.id, form: one.form, compare, value });
+    one.form.check_kind(field.kind)?;
+    let test = |compare, value| Filter::Predicate(Predicate { field: field.id, form: one.form, compare, value });
     match (one.form, one.value.as_deref()) {
-        (Form::Plain | Form::Fold, None) => Ok(test(one.compare, Value::Null)),
-        (Form::Plain | Form::Fold, Some(text)) => {
-            Ok(test(one.compare, one.form.value(value(field, one.compare, text)?)))
+        (ColumnForm::Plain | ColumnForm::Fold, None) => Ok(test(one.compare, Value::Null)),
+        (ColumnForm::Plain | ColumnForm::Fold, Some(text)) => {
+            Ok(test(one.compare, one.form.convert(value(field, one.compare, text)?)))
         }
-        (Form::Each | Form::Words, None) => Err("null is no member and no word".into()),
-        (Form::Each, Some(text)) => match one.compare {
-            Compare::Equal | Compare::Prefix => Ok(test(one.compare, Value::Text(text.to_owned()))),
+        (ColumnForm::Each | ColumnForm::Words, None) => Err("null is no member and no word".into()),
+        (ColumnForm::Each, Some(text)) => match one.compare {
+            CompareOp::Equal | CompareOp::Prefix => Ok(test(one.compare, Value::Text(text.to_owned()))),
             _ => Err("members are compared with :, = or IN".into()),
         },
-        (Form::Words, Some(text)) => {
+        (ColumnForm::Words, Some(text)) => {
             let words = model::fold::words(text);
             if !(1..=WORDS_MAX).contains(&words.len()) {
                 return Err(format!("1 to {WORDS_MAX} words of letters or digits, not {}", words.len()));
             }
-            Ok(Filter::All(words.into_iter().map(|word| test(Compare::Prefix, Value::Text(word))).collect()))
+            Ok(Filter::All(words.into_iter().map(|word| test(CompareOp::Prefix, Value::Text(word))).collect()))
         }
     }
 }
 
-fn value(field: &Field, compare: Compare, text: &str) -> Result<Value, String> {
-    if compare == Compare::Prefix && field.kind != FieldKind::Text {
+fn value(field: &Field, compare: CompareOp, text: &str) -> Result<Value, String> {
+    if compare == CompareOp::Prefix && field.kind != FieldKind::Text {
         return Err(format!("a prefix match requires a text field, and this is of kind {}", field.kind.name()));
     }
     if field.kind == FieldKind::List {

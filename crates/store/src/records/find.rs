@@ -19,7 +19,7 @@ use machine::control::table::TableDetails;
 use machine::reads::reader::Reader;
 use machine::records::index::{IndexState, Phase};
 use model::codec::encode;
-use model::column::Form;
+use model::column::ColumnForm;
 use model::filter::Filter;
 use model::{Column, FieldId, FieldKind, Index, Record};
 use planner::Planner;
@@ -123,7 +123,8 @@ impl Finder<'_> {
             let advice = "add a condition other than '!=' and NOT, to each side of an OR, or ask for order=key";
             return Problem::invalid(at, format!("this would read the whole table: {advice}"));
         };
-        let name = |column: &Column| table.field_by_id(column.field).map(|field| column.named(&field.name).to_string());
+        let name =
+            |column: &Column| table.field_by_id(column.field).map(|field| column.with_name(&field.name).to_string());
         let names: Vec<Vec<String>> = missing.iter().map(|index| index.iter().filter_map(name).collect()).collect();
         let indexes = serde_json::json!({"add_indexes": names});
         let path = format!("{}/tables/{}", tenant.name, table.name);
@@ -217,7 +218,7 @@ fn building() -> Problem {
 pub(crate) fn plain_range(reader: &Reader, target: &Target, filter: &Filter) -> Option<IndexRange> {
     let mut states = reader.indexes(target.tenant.id, target.table.id).ok()?;
     let is_plain = |column: &Column| {
-        column.form == Form::Plain
+        column.form == ColumnForm::Plain
             && target.table.field_by_id(column.field).is_some_and(|field| !field.kind.is_nested())
     };
     states.retain(|state| state.index.fields.iter().all(is_plain));

@@ -187,7 +187,7 @@ fn range_of(
         return Ok((Counted::Range(range), fields));
     }
     // A filter that needs a value excludes hidden records by itself, and the count may then read only the index.
-    let fields = fields.filter(|_| query.filter.has_key() || query.filter.holds("", &Record::default()));
+    let fields = fields.filter(|_| query.filter.uses_key() || query.filter.matches("", &Record::default()));
     let finder = Finder { target, states: &states, query };
     if let Some(range) = finder.counted_range()? {
         return Ok((Counted::Range(Some(range)), fields));

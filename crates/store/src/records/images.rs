@@ -17,7 +17,7 @@ const EARLIER_MAX: u64 = 1_000;
 
 /// Returns whether a record exists for the session, and passes the filter.
 pub(super) fn matches(target: &Target, filter: &Filter, key: &str, record: Option<&Record>) -> bool {
-    record.map(|record| masked(target, key, record)).is_some_and(|seen| seen.exists() && filter.holds(key, &seen))
+    record.map(|record| masked(target, key, record)).is_some_and(|seen| seen.exists() && filter.matches(key, &seen))
 }
 
 /// Returns whether the record matches before a change, and after it.

@@ -336,7 +336,7 @@ pub(super) fn view(
     }
     let name = |id: FieldId| wanted.iter().find(|field| field.id == id).map(|field| &field.name);
     let fields = known
-        .visible()
+        .visible_fields()
         .filter_map(|(id, state)| Some((name(id)?, state.value())))
         .filter(|(_, value)| !value.is_absent())
         .map(|(name, value)| match value {

@@ -39,5 +39,5 @@ impl Drop for Spare {
 fn spawn(path: &Path) -> io::Result<Child> {
     let mut command = Command::new(path);
     // The message of a panic could quote a value, which must not be in the node's log.
-    command.arg(sql::ARGUMENT).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()
+    command.arg(sql::SUBCOMMAND).env_clear().stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()
 }

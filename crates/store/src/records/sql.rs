@@ -17,8 +17,8 @@ use api::problem::{Problem, Unavailable};
 use api::types::Who;
 use machine::draft::AuditDraft;
 use model::limit::{NAME_BYTES_MAX, PAGE_RECORDS_MAX};
-use model::sensitive::Inspection;
-use model::sql::{Answer, Dialect, Query};
+use model::sensitive::Masker;
+use model::sql::{Dialect, Query, QueryOutput};
 use model::{TableId, Tenant};
 use program::Program;
 use replica::problems::RETRY_AFTER;
@@ -52,8 +52,8 @@ type Fields = BTreeSet<(String, String)>;
 struct Row(Vec<serde_json::Value>);
 
 impl Exported for Row {
-    fn mask(&mut self, inspection: &mut Inspection) -> bool {
-        self.0.iter_mut().map(|value| inspection.json(value)).filter(|is_masked| *is_masked).count() > 0
+    fn mask(&mut self, inspection: &mut Masker) -> bool {
+        self.0.iter_mut().map(|value| inspection.mask_json(value)).filter(|is_masked| *is_masked).count() > 0
     }
 }
 
@@ -74,7 +74,7 @@ impl Records {
         self.node.resident(&tenant)?;
         let dialect = self.node.dialect(query.dialect);
         let tenant = &*tenant;
-        let release = |answer: Answer, fields: Fields| async move {
+        let release = |answer: QueryOutput, fields: Fields| async move {
             let row = |row: &Vec<model::Value>| Row(row.iter().map(|value| options.values.write(value)).collect());
             let mut rows: Vec<Row> = answer.rows.iter().map(row).collect();
             self.release_rows(who, tenant, fields, &mut rows).await?;
@@ -93,7 +93,7 @@ impl Records {
         tenant: &Tenant,
         query: Query,
         token: Option<&str>,
-        release: impl FnOnce(Answer, Fields) -> F,
+        release: impl FnOnce(QueryOutput, Fields) -> F,
     ) -> ApiResult<Read<T>> {
         let mut program = self.start_program(tenant, query).await?;
         let _stop = program.stop_on_drop();
@@ -218,9 +218,9 @@ fn fields_read(sources: &[Source]) -> Fields {
 }
 
 /// Returns the number of records that a result or an error counts as.
-fn returned(answer: &ApiResult<Answer>) -> u64 {
+fn returned(answer: &ApiResult<QueryOutput>) -> u64 {
     let count = match answer {
-        Ok(Answer { rows, records_per_row, texts, .. }) => {
+        Ok(QueryOutput { rows, records_per_row, text_result: texts, .. }) => {
             let (rows, size_bytes) = match texts {
                 Some(texts) => {
                     let lengths_bytes = size_of::<u32>() * texts.row_count * texts.columns.len();
@@ -256,7 +256,7 @@ fn with_limits(query: &SqlQuery, dialect: Dialect) -> ApiResult<Query> {
         dialect,
         parameters: query.parameters.iter().map(ToString::to_string).collect(),
         time_zone,
-        time: Duration::from_millis(time_ms),
+        timeout: Duration::from_millis(time_ms),
         memory_bytes: MEMORY_BYTES,
         rows_max: ROWS_MAX,
         result_bytes_max: RESULT_BYTES_MAX,
@@ -272,11 +272,11 @@ mod tests {
     fn a_result_counts_by_the_records_in_its_rows_or_by_its_size() {
         let texts = |count: usize, size_bytes: usize| {
             let rows = vec![vec![model::Value::Text("x".repeat(size_bytes))]; count];
-            returned(&Ok(Answer { rows, ..Answer::default() }))
+            returned(&Ok(QueryOutput { rows, ..QueryOutput::default() }))
         };
         assert_eq!([texts(0, 0), texts(20, 8), texts(1, 6_400)], [0, 20, 100]);
         assert_eq!(returned(&Err(Problem::invalid("sql", "x".repeat(640)))), 640);
         let rows = vec![vec![model::Value::Text("x".repeat(50))]; 2];
-        assert_eq!(returned(&Ok(Answer { rows, records_per_row: 50, ..Answer::default() })), 100);
+        assert_eq!(returned(&Ok(QueryOutput { rows, records_per_row: 50, ..QueryOutput::default() })), 100);
     }
 }

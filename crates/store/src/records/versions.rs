@@ -55,7 +55,8 @@ pub(super) fn are_held(target: &Target) -> bool {
 
 /// Returns whether an unfinished erasure hides a version: it began before `until`, or has an older value.
 pub(super) fn is_erased(target: &Target, key: &str, until: Option<Hlc>, (began, record): &Version) -> bool {
-    let has_older = |until: Hlc| masked(target, key, record).visible().any(|(_, state)| state.stamp().hlc <= until);
+    let has_older =
+        |until: Hlc| masked(target, key, record).visible_fields().any(|(_, state)| state.stamp().hlc <= until);
     until.is_some_and(|until| *began <= until || has_older(until))
 }
 
@@ -88,7 +89,7 @@ fn visible_changes(reader: &Reader, target: &Target, key: &str, until: Hlc, limi
 /// Returns the fields of a version that the session sees; none if the record does not exist for it.
 fn state(target: &Target, key: &str, (_, record): &Version) -> Vec<(FieldId, Stamp, Value)> {
     let visible = masked(target, key, record);
-    visible.visible().map(|(id, state)| (id, state.stamp(), state.value())).collect()
+    visible.visible_fields().map(|(id, state)| (id, state.stamp(), state.value())).collect()
 }
 
 /// Returns the time of the last visible change, if the oldest kept version began later, with a change of hidden fields.

@@ -139,7 +139,7 @@ pub async fn forward(
     seen: VersionVector,
 ) -> Result<(Command, Outcome), HomeFailed> {
     // A node that does not hold the tenant refuses, so the order of the candidates affects only latency.
-    let group = node.topology().group_of(node.partition_of(command.tenant()));
+    let group = node.topology().partition_group(node.partition_of(command.tenant()));
     let request = Request { command, seen };
     let bytes = bytes::Bytes::from(encode(&request));
     for to in node.candidates(region, group) {
@@ -162,13 +162,13 @@ pub async fn answer(node: &Node, peer: &Peer, request: &[u8]) -> Option<Vec<u8>>
     let control = node.control();
     let tenant = command.tenant();
     let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant))?;
-    let is_shared = owner.allows(node.region.id) && owner.allows(peer.region);
+    let is_shared = owner.allows_region(node.region.id) && owner.allows_region(peer.region);
     let is_allowed = match &command {
         Command::Transact(_) | Command::Exact(_) | Command::Write(_) | Command::Compare(_) => is_shared,
         Command::Read(_) => is_shared && of(node, owner) == node.region.id,
         Command::Handover(handover) => handover.to == peer.region && is_shared,
-        Command::Fence(_, Fence::Expiry(..)) => control.topology.receives(owner, node.region.id),
-        Command::Fence(..) => owner.allows(node.region.id),
+        Command::Fence(_, Fence::Expiry(..)) => control.topology.replicates_to(owner, node.region.id),
+        Command::Fence(..) => owner.allows_region(node.region.id),
         _ => false,
     };
     if !is_allowed {

@@ -54,10 +54,10 @@ pub(super) async fn ask_ends(node: &Node, partition: PartitionId, request: &Byte
     let topology = node.topology();
     let regions: Vec<RegionId> = topology.cluster.regions.iter().map(|region| region.id).collect();
     for region in regions {
-        if region == node.region.id || !topology.is_source(region) {
+        if region == node.region.id || !topology.is_replication_source(region) {
             continue;
         }
-        for to in node.candidates(region, topology.group_of(partition)) {
+        for to in node.candidates(region, topology.partition_group(partition)) {
             if !ends.contains_key(&region)
                 && let Ok(response) = node.world.link.call(to, Service::Pull, request.clone(), RESPONSE_TIMEOUT).await
                 && let Ok(end) = decode::<VersionVector>(&response)

@@ -33,7 +33,7 @@ pub(super) fn is_current(topology: &Topology, tenants: &[&Tenant], transfer: &Tr
 /// Returns the tenants that have moved, and whose changes `local_region` gets from other regions.
 fn shared<'a>(topology: &Topology, tenants: &[&'a Tenant], here: RegionId) -> Vec<&'a Tenant> {
     let has_moved = |tenant: &&Tenant| topology.residences.contains_key(&tenant.id);
-    let is_shared = |tenant: &&Tenant| tenant.allows(here) && tenant.allowed_regions.len() > 1;
+    let is_shared = |tenant: &&Tenant| tenant.allows_region(here) && tenant.allowed_regions.len() > 1;
     tenants.iter().copied().filter(has_moved).filter(is_shared).collect()
 }
 
@@ -46,8 +46,9 @@ pub(super) fn limit(
     positions: &mut Positions,
 ) {
     for tenant in shared(topology, tenants, here) {
-        for (origin, position) in positions.iter_mut().filter(|(origin, _)| !tenant.allows(origin.region)) {
-            let whole = transfers.iter().filter(|(from, transfer)| tenant.allows(**from) && transfer.next.is_none());
+        for (origin, position) in positions.iter_mut().filter(|(origin, _)| !tenant.allows_region(origin.region)) {
+            let whole =
+                transfers.iter().filter(|(from, transfer)| tenant.allows_region(**from) && transfer.next.is_none());
             let covered = whole.filter_map(|(_, transfer)| transfer.positions.get(origin).copied());
             let covered = covered.max_by_key(|covered| covered.sequence).unwrap_or_default();
             if covered.sequence < position.sequence {
@@ -59,9 +60,9 @@ pub(super) fn limit(
 
 /// Returns the regions that can supply the moved tenants which a snapshot of `from` lacks.
 pub(super) fn suppliers(topology: &Topology, tenants: &[&Tenant], here: RegionId, from: RegionId) -> Vec<RegionId> {
-    let lacked = shared(topology, tenants, here).into_iter().filter(|tenant| !tenant.allows(from));
+    let lacked = shared(topology, tenants, here).into_iter().filter(|tenant| !tenant.allows_region(from));
     let regions = lacked.flat_map(|tenant| tenant.allowed_regions.iter().copied());
-    regions.filter(|region| *region != here && topology.is_source(*region)).collect()
+    regions.filter(|region| *region != here && topology.is_replication_source(*region)).collect()
 }
 
 #[cfg(test)]

@@ -119,11 +119,15 @@ impl Route {
     /// Returns `None` if nothing may be pulled.
     fn of(node: &Node, group: GroupId, peer: RegionId) -> Option<Self> {
         let topology = node.topology();
-        if !topology.is_source(peer) || !topology.is_source(node.region.id) || topology.nodes_in(peer).is_empty() {
+        if !topology.is_replication_source(peer)
+            || !topology.is_replication_source(node.region.id)
+            || topology.nodes_in(peer).is_empty()
+        {
             return None;
         }
         let known = topology.regions.keys().chain(topology.former_regions.keys());
-        let absent: BTreeSet<RegionId> = known.copied().filter(|region| !topology.is_source(*region)).collect();
+        let absent: BTreeSet<RegionId> =
+            known.copied().filter(|region| !topology.is_replication_source(*region)).collect();
         let stream = |from: GroupId, partitions: BTreeSet<PartitionId>| {
             // The nodes are tried round robin. Leaders of different groups begin with different nodes.
             let mut nodes = topology.candidates(peer, from, from.get().into());
@@ -163,7 +167,7 @@ fn elsewhere(
     let mut groups = BTreeMap::<GroupId, BTreeSet<PartitionId>>::new();
     for partition in owned {
         let former = topology.unsettled.get(partition).into_iter().flatten().copied();
-        for other in former.chain([topology.group_of(*partition)]).filter(|other| *other != group) {
+        for other in former.chain([topology.partition_group(*partition)]).filter(|other| *other != group) {
             groups.entry(other).or_default().insert(*partition);
         }
     }
@@ -182,7 +186,7 @@ mod tests {
         let to = GroupId::new(1);
         let owned = BTreeSet::from([partition]);
         assert!(elsewhere(&topology, from, &owned).is_empty());
-        topology.layout.moved.insert(partition, to);
+        topology.layout.moved_partitions.insert(partition, to);
         topology.unsettled.insert(partition, [from].into());
         assert_eq!(elsewhere(&topology, from, &owned), BTreeMap::from([(to, owned.clone())]));
         assert_eq!(elsewhere(&topology, to, &owned), BTreeMap::from([(from, owned.clone())]));

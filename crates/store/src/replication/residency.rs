@@ -22,16 +22,16 @@ pub(super) enum Intake {
 
 /// A new region gets the platform's data before every copy of the control plane lists it.
 fn receives(topology: &Topology, tenant: &Tenant, region: RegionId) -> bool {
-    tenant.id == TenantId::PLATFORM || topology.receives(tenant, region)
+    tenant.id == TenantId::PLATFORM || topology.replicates_to(tenant, region)
 }
 
 /// Returns whether a region may continue without a change's content, if the sender does not have it.
 fn does_without(topology: &Topology, tenant: &Tenant, header: &Header, region: RegionId) -> bool {
     // The only region of a tenant has lost its disks: it became the only one when it had all changes of the others.
     tenant.allowed_regions == [region]
-        || topology.is_lost(tenant, header.partition, header.origin, header.sequence)
+        || topology.is_change_lost(tenant, header.partition, header.origin, header.sequence)
         // A region that is being filled gets the effects with its copy.
-        || !tenant.allows(region) && topology.precedes_move(tenant.id, header.origin, header.sequence)
+        || !tenant.allows_region(region) && topology.precedes_move(tenant.id, header.origin, header.sequence)
 }
 
 /// Decides how `local_region` sends a change to `peer`.
@@ -46,9 +46,9 @@ pub(super) fn supply(topology: &Topology, tenant: &Tenant, change: &Change, here
         return Supply::Header;
     }
     // This region has erased the content when it left the tenant, or has copied the tenant after the change.
-    let was_expected_here = tenant.allows(here) || change.header.origin.region == here;
+    let was_expected_here = tenant.allows_region(here) || change.header.origin.region == here;
     let has_moved = topology.residences.contains_key(&tenant.id);
-    if has_moved && was_expected_here && tenant.allows(peer) { Supply::Snapshot } else { Supply::Content }
+    if has_moved && was_expected_here && tenant.allows_region(peer) { Supply::Snapshot } else { Supply::Content }
 }
 
 /// Decides how `local_region` takes a change. If it does not know the tenant yet, the sender's decision counts.
@@ -133,7 +133,7 @@ mod tests {
         let mut topology = Topology::default();
         let owner = tenant(&[EU, US]);
         let cuts = Some(Cuts::from([(EU, cut(1)), (US, cut(2)), (AP, cut(3))]));
-        topology.former_regions.insert(GONE, FormerRegion { name: "sa".into(), at_ms: 0, cuts });
+        topology.former_regions.insert(GONE, FormerRegion { name: "sa".into(), removed_ms: 0, cuts });
         for (sequence, sent, taken) in [(2, Supply::Content, Intake::Content), (3, Supply::Header, Intake::Skipped)] {
             let bare = change(GONE, sequence).withheld();
             assert_eq!(supply(&topology, &owner, &bare, AP, EU), sent);

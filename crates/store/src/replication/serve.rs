@@ -144,7 +144,8 @@ impl Sending<'_> {
     fn is_current(&self) -> bool {
         let node = self.node;
         let peer = self.serving.peer();
-        node.known.with(|topology| topology.is_source(peer) && topology.is_source(node.region.id))
+        node.known
+            .with(|topology| topology.is_replication_source(peer) && topology.is_replication_source(node.region.id))
             && node.holds(self.group)
             && served(node, self.group, &self.serving) == self.served
     }

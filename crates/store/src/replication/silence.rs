@@ -54,7 +54,7 @@ fn peers(node: &Node) -> Vec<RegionId> {
     let topology = node.topology();
     let here = node.region.id;
     let regions = topology.cluster.regions.iter().map(|region| region.id);
-    regions.filter(|id| *id != here && topology.is_serving(*id) && topology.is_source(here)).collect()
+    regions.filter(|id| *id != here && topology.is_serving(*id) && topology.is_replication_source(here)).collect()
 }
 
 async fn record(node: &Node, group: GroupId, peer: RegionId, silent: Duration) -> bool {

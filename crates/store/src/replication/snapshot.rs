@@ -31,7 +31,7 @@ use machine::snapshots::{
     Cursor, Ends, Piece, Positions, Scope, SnapshotCommand, Summary, Transfer, Unsound, adoptable,
 };
 use model::codec::{decode, encode};
-use model::{FieldId, GroupId, Merge, Origin, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
+use model::{FieldId, GroupId, MergeRule, Origin, PartitionId, RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::raft::batch::ProposeFailed;
 use serde::{Deserialize, Serialize};
@@ -136,12 +136,12 @@ fn scope(node: &Node, control: &Control, group: GroupId, partition: PartitionId,
     }
     let tenants = tenants_of(node, control, partition);
     // The records that an incomplete copy lacks would count as deleted.
-    let is_incomplete = |tenant: &&Tenant| tenant.allows(node.region.id) && node.resident(tenant).is_err();
+    let is_incomplete = |tenant: &&Tenant| tenant.allows_region(node.region.id) && node.resident(tenant).is_err();
     if tenants.iter().any(is_incomplete) {
         return None;
     }
     let mut scope = Scope::default();
-    for tenant in tenants.iter().filter(|tenant| tenant.allows(to) && tenant.allows(node.region.id)) {
+    for tenant in tenants.iter().filter(|tenant| tenant.allows_region(to) && tenant.allows_region(node.region.id)) {
         let fields = control.all_tables(tenant.id).flat_map(|table| {
             let details = control.details(tenant.id, table.id).unwrap_or_default();
             let rules =
@@ -151,7 +151,7 @@ fn scope(node: &Node, control: &Control, group: GroupId, partition: PartitionId,
                     None => vec![(field.id, field.merge)],
                 });
             // The receiver needs to know the fields with the merge rule `min` to join their values.
-            let minima = rules.filter(|(_, merge)| *merge == Merge::Min).map(|(field, _)| (table.id, field));
+            let minima = rules.filter(|(_, merge)| *merge == MergeRule::Min).map(|(field, _)| (table.id, field));
             minima.collect::<Vec<(TableId, FieldId)>>()
         });
         scope.minima.insert(tenant.id, fields.collect());
@@ -318,7 +318,7 @@ async fn pull(
     let bytes = Bytes::from(encode(&(request, option)));
     let read = |response: &[u8]| decode::<(Piece, Option<Cursor>, Summary)>(response);
     let mut failure = SnapshotFailed::Silent;
-    for to in node.candidates(region, control.topology.group_of(request.partition)) {
+    for to in node.candidates(region, control.topology.partition_group(request.partition)) {
         let response = node.world.link.call(to, Service::Pull, bytes.clone(), PIECE_WAIT).await;
         match response.and_then(|response| read(&response).map_err(|_| LinkError::Refused(to))) {
             Ok((piece, ..)) if !is_permitted(node, &piece, request.partition) => {
@@ -343,7 +343,7 @@ fn is_permitted(node: &Node, piece: &Piece, partition: PartitionId) -> bool {
     let control = node.control();
     let tenants: BTreeSet<TenantId> = piece.tenants().collect();
     let may_be_here =
-        |tenant: &TenantId| control.tenants.get(tenant).is_some_and(|tenant| tenant.allows(node.region.id));
+        |tenant: &TenantId| control.tenants.get(tenant).is_some_and(|tenant| tenant.allows_region(node.region.id));
     piece.partition == partition
         && tenants.len() <= 1
         && tenants.iter().all(|tenant| may_be_here(tenant) && node.partition_of(*tenant) == partition)

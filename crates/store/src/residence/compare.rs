@@ -32,7 +32,7 @@ pub(super) async fn serve(node: Arc<Node>, peer: Peer, Hash(tenant, after): Hash
     let control = node.control();
     let place = node.place(tenant);
     let machine = Arc::clone(&node.data_of(tenant).machine);
-    let owner = control.tenants.get(&tenant).filter(|owner| control.topology.receives(owner, peer.region))?;
+    let owner = control.tenants.get(&tenant).filter(|owner| control.topology.replicates_to(owner, peer.region))?;
     let hashes = aside(move || machine.hashes(tenant, &after)).await.ok()?.ok()?;
     (node.serves(tenant) && node.place(tenant) == place && node.resident(owner).is_ok()).then_some(hashes)
 }

@@ -62,7 +62,7 @@ async fn read(
     let may_send = || {
         let control = node.control();
         let owner = control.tenants.get(&tenant).filter(|_| tenant != TenantId::PLATFORM && node.serves(tenant));
-        owner.is_some_and(|owner| control.topology.receives(owner, peer.region) && node.resident(owner).is_ok())
+        owner.is_some_and(|owner| control.topology.replicates_to(owner, peer.region) && node.resident(owner).is_ok())
     };
     if !may_send() {
         return None;
@@ -86,9 +86,9 @@ pub(super) async fn fetch_many(node: &Node, owner: &Tenant, at: Cursor, floor: &
 
 async fn ask<C: Call>(node: &Node, owner: &Tenant, request: &C) -> Option<C::Response> {
     let topology = node.topology();
-    let group = topology.group_of(node.partition_of(owner.id));
+    let group = topology.partition_group(node.partition_of(owner.id));
     for region in node.other_regions(owner) {
-        if topology.is_source(region)
+        if topology.is_replication_source(region)
             && let Some(response) = node.call_region(region, group, request).await
         {
             return Some(response);

@@ -77,7 +77,7 @@ async fn next(node: &Node, owner: &Tenant, residence: &Residence) -> io::Result<
     let here = node.region.id;
     let machine = &node.data_of(owner.id).machine;
     let presence = machine.presence(owner.id)?;
-    if owner.allows(here) {
+    if owner.allows_region(here) {
         return next_of_member(node, owner, residence, presence).await;
     }
     // Without a row, no epoch refuses an action that is outdated, and the records may be a restored only copy.
@@ -155,10 +155,10 @@ async fn recover(node: &Node, owner: &Tenant, epoch: u64) -> Next {
     }
     let topology = node.topology();
     let request = Inspect { tenant: owner.id, wanted: VersionVector::new(), order: None };
-    let group = topology.group_of(node.partition_of(owner.id));
+    let group = topology.partition_group(node.partition_of(owner.id));
     let mut have_all_responded = true;
     for region in node.other_regions(owner) {
-        if !topology.is_source(region) {
+        if !topology.is_replication_source(region) {
             continue;
         }
         match node.call_region(region, group, &request).await {

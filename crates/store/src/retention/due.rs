@@ -17,8 +17,8 @@ use machine::command::{IndexRange, Select};
 use machine::control::Control;
 use machine::retention::fence::Fence;
 use machine::retention::forget::{Due, PurgeCommand};
-use model::index::{append, append_kind};
-use model::{EvolvedFields, FieldId, Hlc, TableId, Tenant, TenantId, Value, VersionVector, limit};
+use model::index::{append_type_tag, append_value};
+use model::{FieldHistories, FieldId, Hlc, TableId, Tenant, TenantId, Value, VersionVector, limit};
 use replica::Node;
 use replica::raft::batch::ProposeFailed;
 use std::io;
@@ -66,7 +66,7 @@ struct Expiring {
     version: u32,
     field: FieldId,
     index: u16,
-    evolved: EvolvedFields,
+    evolved: FieldHistories,
 }
 
 impl Expiring {
@@ -128,8 +128,8 @@ impl Expiring {
         let time = Value::Time(before.wall_ms().cast_signed());
         let mut from = Vec::new();
         let mut to = Vec::new();
-        append_kind(&mut from, &time);
-        append(&mut to, &time);
+        append_type_tag(&mut from, &time);
+        append_value(&mut to, &time);
         let limit = limit::TRANSACTION_OPERATIONS_MAX as u32;
         let range = IndexRange { index: self.index, from, to: Some(to), after, limit, ..IndexRange::default() };
         let found = node.data_of(self.owner.id).machine.read_local(self.owner.id, self.table, &Select::Index(range))?;

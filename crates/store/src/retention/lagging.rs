@@ -67,9 +67,9 @@ impl Lagging {
         period: Duration,
     ) -> bool {
         let topology = node.topology();
-        if topology.is_source(region) && self.asked.insert(region) {
+        if topology.is_replication_source(region) && self.asked.insert(region) {
             let mut calls = Vec::new();
-            for to in topology.voters(region, topology.group_of(partition)) {
+            for to in topology.voters(region, topology.partition_group(partition)) {
                 calls.push(node.call(*to, &Marks));
             }
             for (partition, mark) in join_all(calls).await.into_iter().flatten().flatten() {

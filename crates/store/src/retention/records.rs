@@ -165,7 +165,8 @@ impl Sweep {
             // Forgettable: only a tombstone is left, which `stable` covers and which is older than `cutoff`.
             if is_forgettable(&record, stable, before) && !is_erased(tenant, table, key) {
                 deletions.entry(partition).or_default().push(row.clone());
-            } else if record.exists() && expiry.cutoff(tenant, table).is_some_and(|cutoff| record.written() < cutoff) {
+            } else if record.exists() && expiry.cutoff(tenant, table).is_some_and(|cutoff| record.written_at() < cutoff)
+            {
                 expired.entry((tenant, table)).or_default().push(key.to_owned());
             } else if is_deleted_everywhere(&record, stable, before) && is_leftover() && !is_erased(tenant, table, key)
             {

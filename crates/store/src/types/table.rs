@@ -1,7 +1,7 @@
 //! Tables: their fields with rules, and their indexes.
 
 use api::types::Obstacle;
-use model::{FieldKind, Merge};
+use model::{FieldKind, MergeRule};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -123,7 +123,7 @@ pub struct FieldSpec {
     /// The rule for merging concurrent writes: `lww`, `counter`, `max` or `min`.
     #[serde(default)]
     #[schema(schema_with = api::openapi::schemas::merge)]
-    pub merge: Merge,
+    pub merge: MergeRule,
     /// Whether a record needs a value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub required: bool,

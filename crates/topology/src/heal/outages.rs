@@ -7,7 +7,7 @@ use crate::coordinator;
 use crate::place::active_nodes;
 use crate::plan::{Facts, Plan, Refusal, record};
 use model::duration::DAY_MS;
-use model::topology::{COPIES, Change, Finished, HEALER, Outage};
+use model::topology::{ChangeKind, FinishedChange, HEALING_AUTHOR, Outage, REPLICATION_FACTOR};
 use model::{NodeId, Topology};
 
 /// One in this many nodes may fail at a time. More suggest a fault of the network or of a rack, which copying worsens.
@@ -15,7 +15,7 @@ const NODES_PER_FAILURE: usize = 4;
 
 /// Returns the other active nodes of a node's region.
 pub(super) fn neighbours(topology: &Topology, node: NodeId) -> Vec<NodeId> {
-    let all = topology.region_of(node).map(|region| active_nodes(topology, region)).unwrap_or_default();
+    let all = topology.node_region(node).map(|region| active_nodes(topology, region)).unwrap_or_default();
     all.into_iter().filter(|other| *other != node).collect()
 }
 
@@ -36,10 +36,12 @@ pub(crate) fn confirm(topology: &Topology, node: NodeId, reached: &[bool]) -> Re
 
 /// Plans the drain of a dead node, also beside a running change, which may be waiting for that node.
 pub(crate) fn plan(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
-    if neighbours(facts.topology, node).iter().filter(|other| facts.survey.is_reachable(**other)).count() < COPIES {
+    if neighbours(facts.topology, node).iter().filter(|other| facts.survey.is_reachable(**other)).count()
+        < REPLICATION_FACTOR
+    {
         return Err("no other node can take its copies: add one".into());
     }
-    let mut plan = coordinator::plan(facts, &Change::Drain(node))?;
+    let mut plan = coordinator::plan(facts, &ChangeKind::Drain(node))?;
     plan.title.push_str(", which does not respond");
     let next = &mut plan.update.topology;
     let outage = match next.extension.outages.get(&node) {
@@ -50,18 +52,24 @@ pub(crate) fn plan(facts: Facts<'_>, node: NodeId) -> Result<Plan, Refusal> {
     if let Some(running) = &mut next.running {
         if matches!(
             running.change,
-            Change::FenceRegion(_) | Change::UnfenceRegion(_) | Change::ForgetRegion { .. } | Change::RemoveRegion(_)
+            ChangeKind::FenceRegion(_)
+                | ChangeKind::UnfenceRegion(_)
+                | ChangeKind::ForgetRegion { .. }
+                | ChangeKind::RemoveRegion(_)
         ) {
             return Err(format!("change {} of a region is running", running.id));
         }
         // Its cancellation must not bring the dead node's votes back.
-        running.before.replicas.clone_from(&next.layout.replicas);
-        running.before.control.clone_from(&next.layout.control);
+        running.previous_layout.replicas.clone_from(&next.layout.replicas);
+        running.previous_layout.control.clone_from(&next.layout.control);
         let title = format!("{} (as a part of change {})", plan.title, running.id);
         let now_ms = facts.now_ms;
         let id = next.epoch;
-        let by = HEALER.into();
-        record(next, Finished { id, title, by, began_ms: now_ms, ended_ms: now_ms, is_cancelled: false });
+        let by = HEALING_AUTHOR.into();
+        record(
+            next,
+            FinishedChange { id, title, author: by, started_ms: now_ms, ended_ms: now_ms, is_cancelled: false },
+        );
     }
     Ok(plan)
 }

@@ -4,7 +4,7 @@
 
 use crate::types::OnlyCopy;
 use model::Topology;
-use model::topology::Change;
+use model::topology::ChangeKind;
 
 /// Precedes each accepted loss in the title of a change. The title is what the topology stores, what a second person
 /// approves, and what the audit log has.
@@ -43,7 +43,7 @@ impl Answer {
         let mut waits: Vec<String> = open.map(|copy| format!("no other copy of {copy}")).collect();
         waits.extend((!waits.is_empty()).then(|| match topology.running.as_ref().map(|running| &running.change) {
             // A replacement has no command that could be repeated.
-            Some(Change::RemoveNode { node, .. }) => {
+            Some(ChangeKind::RemoveNode { node, .. }) => {
                 format!(
                     "to go on without them, run `holdfast cluster remove-node {} --accept-loss`",
                     topology.node_name(*node)

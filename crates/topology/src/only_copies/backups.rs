@@ -22,13 +22,13 @@ impl Inquiry<'_> {
         }
         let mut heirs = to.to_vec();
         let name = format!("the backups of tenant {}", owner.name);
-        heirs.sort_by_key(|region| owner.allows(*region));
+        heirs.sort_by_key(|region| owner.allows_region(*region));
         let Some(heir) = self.first_backed_up(&heirs).await else {
             return self.answer.loses(name, "none of its coming regions has a section [backup]".into());
         };
         // After the barrier, the next backup of a region that stays is a full one, and writes cannot wait for that.
         let moving = self.facts.topology.residences.get(&owner.id).and_then(|residence| residence.moving.as_ref());
-        if !owner.allows(heir) || moving.is_none_or(|moving| moving.barrier.is_none()) {
+        if !owner.allows_region(heir) || moving.is_none_or(|moving| moving.barrier.is_none()) {
             self.back_up(heir, name, owner.id, absent_files).await;
         }
     }

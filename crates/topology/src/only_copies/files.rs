@@ -6,7 +6,7 @@
 use super::inquiry::Inquiry;
 use crate::defects;
 use crate::recordings::{arrears, leftovers, reason};
-use model::topology::Change;
+use model::topology::ChangeKind;
 use model::{NodeId, RegionId, Tenant, TenantId, VersionVector};
 use replica::backlog::{self, Arrears, Scope};
 use replica::holdings::AbsentFiles;
@@ -33,7 +33,7 @@ impl Inquiry<'_> {
         }
         // A node that was not declared dead may have the only copies, and would destroy them when it is back.
         let change = facts.topology.running.as_ref().map(|running| &running.change);
-        let is_expected = !is_running && matches!(change, Some(Change::RemoveNode { is_dead: false, .. }));
+        let is_expected = !is_running && matches!(change, Some(ChangeKind::RemoveNode { is_dead: false, .. }));
         let lacking = if is_expected { sum.below_majority } else { sum.repairable };
         self.answer.pending.extend(reason(facts, region, &sum, lacking));
     }
@@ -67,12 +67,12 @@ impl Inquiry<'_> {
     pub(super) async fn files_of_lost_region(&mut self, lost: RegionId) {
         let facts = self.facts;
         for region in facts.topology.cluster.regions.iter().map(|region| region.id).collect::<Vec<_>>() {
-            if !facts.topology.is_source(region) {
+            if !facts.topology.is_replication_source(region) {
                 continue;
             }
             for (tenant, found) in arrears(self.node, facts, region, Scope::All).await {
                 // Each region has its own archive of events.
-                let is_shared = |owner: &&Arc<Tenant>| owner.id != TenantId::PLATFORM && owner.allows(lost);
+                let is_shared = |owner: &&Arc<Tenant>| owner.id != TenantId::PLATFORM && owner.allows_region(lost);
                 let Some(owner) = facts.control.tenants.get(&tenant).filter(is_shared) else {
                     continue;
                 };

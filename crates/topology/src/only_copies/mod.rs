@@ -20,37 +20,39 @@ mod inquiry;
 pub(crate) use answer::{ADVICE, Answer, accept, is_accepted};
 pub(crate) use inquiry::Inquiry;
 
-use model::topology::{Change, RegionState};
+use model::topology::{ChangeKind, RegionState};
 use model::{NodeId, RegionId, Tenant, VersionVector};
 
 impl Inquiry<'_> {
     /// Finds the only copies that a change would delete.
-    pub async fn of_change(self, change: &Change) -> Answer {
+    pub async fn of_change(self, change: &ChangeKind) -> Answer {
         let topology = self.facts.topology;
         match *change {
-            Change::RemoveNode { node, .. } => self.of_node(node).await,
-            Change::Admit(node) => match topology.members.get(&node).and_then(|member| member.replaces) {
+            ChangeKind::RemoveNode { node, .. } => self.of_node(node).await,
+            ChangeKind::Admit(node) => match topology.members.get(&node).and_then(|member| member.replaces) {
                 Some(old) => self.of_node(old).await,
                 None => self.answer,
             },
-            Change::MoveTenant(tenant, ref to) => match self.facts.control.tenants.get(&tenant) {
+            ChangeKind::MoveTenant(tenant, ref to) => match self.facts.control.tenants.get(&tenant) {
                 Some(owner) => self.of_tenant(owner, to, &VersionVector::new()).await,
                 None => self.answer,
             },
-            Change::RemoveRegion(region) => self.of_region(region).await,
-            Change::ForgetRegion { region, .. } => self.of_lost_region(region).await,
+            ChangeKind::RemoveRegion(region) => self.of_region(region).await,
+            ChangeKind::ForgetRegion { region, .. } => self.of_lost_region(region).await,
             // They delete only replicas whose group has confirmed its new members.
-            Change::Drain(_) | Change::Undrain(_) | Change::Rebalance | Change::MovePartition(..) => self.answer,
-            Change::SetRack(..)
-            | Change::AddGroups(_)
-            | Change::SetHealing(_)
-            | Change::FenceRegion(_)
-            | Change::UnfenceRegion(_) => self.answer,
+            ChangeKind::Drain(_) | ChangeKind::Undrain(_) | ChangeKind::Rebalance | ChangeKind::MovePartition(..) => {
+                self.answer
+            }
+            ChangeKind::SetRack(..)
+            | ChangeKind::AddGroups(_)
+            | ChangeKind::SetHealing(_)
+            | ChangeKind::FenceRegion(_)
+            | ChangeKind::UnfenceRegion(_) => self.answer,
         }
     }
 
     async fn of_node(mut self, node: NodeId) -> Answer {
-        if let Some(region) = self.facts.topology.region_of(node) {
+        if let Some(region) = self.facts.topology.node_region(node) {
             self.files_of_node(node, region).await;
             self.holdings_of_node(node, region).await;
         }

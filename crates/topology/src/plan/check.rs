@@ -88,8 +88,8 @@ fn partition_moves(facts: Facts<'_>, next: &Topology, incoming: &mut BTreeMap<No
     let before = facts.topology;
     let mut moves = BTreeMap::<(GroupId, GroupId), Vec<PartitionId>>::new();
     for partition in (0..before.cluster.partitions).map(PartitionId::new) {
-        let from = before.group_of(partition);
-        let to = next.group_of(partition);
+        let from = before.partition_group(partition);
+        let to = next.partition_group(partition);
         if from != to {
             moves.entry((from, to)).or_default().push(partition);
         }
@@ -118,11 +118,12 @@ fn tolerance(topology: &Topology) -> Vec<String> {
         1 => "1 node".to_owned(),
         _ => format!("{count} nodes"),
     };
-    let stays = |id: RegionId| topology.is_source(id) && topology.regions.get(&id) != Some(&RegionState::Leaving);
+    let stays =
+        |id: RegionId| topology.is_replication_source(id) && topology.regions.get(&id) != Some(&RegionState::Leaving);
     let staying: Vec<_> = topology.cluster.regions.iter().filter(|region| stays(region.id)).collect();
     let mut lines = Vec::new();
     for region in &staying {
-        let groups = || (0..topology.groups()).map(|group| topology.voters(region.id, GroupId::new(group)));
+        let groups = || (0..topology.group_count()).map(|group| topology.voters(region.id, GroupId::new(group)));
         let nodes = in_words(groups().map(spare).min().unwrap_or(0));
         let rack = |node: &NodeId| topology.members.get(node).and_then(|member| member.rack.as_ref());
         let survives_rack = |voters: &[NodeId]| {
@@ -137,7 +138,7 @@ fn tolerance(topology: &Topology) -> Vec<String> {
         lines.push(format!("region {} survives the loss of {nodes}{racks}", region.name));
     }
     let voters = topology.layout.control.as_slice();
-    let in_region = |id| voters.iter().filter(|node| topology.region_of(**node) == Some(id)).count();
+    let in_region = |id| voters.iter().filter(|node| topology.node_region(**node) == Some(id)).count();
     let regions = match staying.len() > 1 {
         true if staying.iter().all(|region| in_region(region.id) <= spare(voters)) => ", and of any region",
         true => ", but not of every region",

@@ -11,7 +11,7 @@ use crate::survey::Survey;
 use crate::types::OnlyCopy;
 use machine::control::Control;
 use machine::control::topology::Update;
-use model::topology::{Change, Finished, HEALER, Running};
+use model::topology::{ChangeKind, FinishedChange, HEALING_AUTHOR, RunningChange};
 use model::{NodeId, RegionId, Topology};
 
 /// The number of ended changes that the topology keeps. The audit log has all.
@@ -115,12 +115,12 @@ impl Step {
 
 /// Ends the running change of a topology that is about to be committed.
 pub(crate) fn end(next: &mut Topology, ended_ms: u64, is_cancelled: bool) {
-    let Some(Running { id, title, by, began_ms, .. }) = next.running.take() else { return };
-    record(next, Finished { id, title, by, began_ms, ended_ms, is_cancelled });
+    let Some(RunningChange { id, title, author: by, started_ms: began_ms, .. }) = next.running.take() else { return };
+    record(next, FinishedChange { id, title, author: by, started_ms: began_ms, ended_ms, is_cancelled });
 }
 
 /// Adds a change to the history of finished ones, and drops the oldest.
-pub(crate) fn record(next: &mut Topology, change: Finished) {
+pub(crate) fn record(next: &mut Topology, change: FinishedChange) {
     next.finished.push(change);
     next.finished.drain(..next.finished.len().saturating_sub(FINISHED_MAX));
 }
@@ -129,7 +129,9 @@ pub(crate) fn record(next: &mut Topology, change: Finished) {
 pub(crate) fn without_healing(topology: &Topology, now_ms: u64) -> Topology {
     let mut topology = topology.clone();
     // Groups that may not exist yet must get neither partitions nor other voters.
-    let gives_way = |running: &&mut Running| running.by == HEALER && !matches!(running.change, Change::AddGroups(_));
+    let gives_way = |running: &&mut RunningChange| {
+        running.author == HEALING_AUTHOR && !matches!(running.change, ChangeKind::AddGroups(_))
+    };
     if let Some(running) = topology.running.as_mut().filter(gives_way) {
         running.title.push_str(" (superseded)");
         end(&mut topology, now_ms, false);
@@ -140,8 +142,8 @@ pub(crate) fn without_healing(topology: &Topology, now_ms: u64) -> Topology {
 /// Notes the groups that partitions are leaving, so that regions go on pulling from them.
 pub(crate) fn unsettle(before: &Topology, next: &mut Topology) {
     for partition in (0..before.cluster.partitions).map(model::PartitionId::new) {
-        let from = before.group_of(partition);
-        if from != next.group_of(partition) {
+        let from = before.partition_group(partition);
+        if from != next.partition_group(partition) {
             next.unsettled.entry(partition).or_default().insert(from);
         }
     }

@@ -33,7 +33,7 @@ pub(crate) fn group_waits(facts: Facts<'_>, region: RegionId, group: GroupId) ->
         }
     };
     let mut waits: Vec<String> = wanted.difference(&led.voters).map(copying).collect();
-    let members = topology.wanted_members(region, group);
+    let members = topology.target_members(region, group);
     let mut leaving = led.voters.difference(&wanted).chain(led.learners.difference(&members));
     if let Some(node) = leaving.next().filter(|_| waits.is_empty()) {
         waits.push(format!("{name} still has {}", topology.node_name(*node)));
@@ -57,7 +57,7 @@ pub(crate) fn partition_waits(facts: Facts<'_>) -> Vec<String> {
         let led = |group| facts.survey.leader(topology, region.id, group).map(|(_, led)| led);
         let has_arrived = |partition, sources: &BTreeSet<GroupId>| {
             let has_left = |source: &GroupId| led(*source).is_some_and(|led| !led.moving.contains(partition));
-            led(topology.group_of(*partition)).is_some_and(|led| led.owned.contains(partition))
+            led(topology.partition_group(*partition)).is_some_and(|led| led.owned.contains(partition))
                 && sources.iter().all(has_left)
         };
         let left = topology.unsettled.iter().filter(|(partition, sources)| !has_arrived(*partition, sources)).count();
@@ -65,5 +65,11 @@ pub(crate) fn partition_waits(facts: Facts<'_>) -> Vec<String> {
             format!("region {} has yet to move {left} of {} partitions", region.name, topology.unsettled.len())
         })
     };
-    topology.cluster.regions.iter().filter(|region| topology.is_source(region.id)).filter_map(waits).collect()
+    topology
+        .cluster
+        .regions
+        .iter()
+        .filter(|region| topology.is_replication_source(region.id))
+        .filter_map(waits)
+        .collect()
 }

@@ -11,7 +11,7 @@ use crate::plan::{Awaited, Facts, require};
 use futures::future::join_all;
 use machine::control::retention::Kept;
 use machine::data::DataMachine;
-use model::topology::{Cuts, Losses, MissingChanges, is_beyond};
+use model::topology::{Cuts, MissingChanges, RegionLosses, is_beyond_cuts};
 use model::{Origin, PartitionId, RegionId, TenantId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -113,7 +113,7 @@ fn tails(cuts: &Cuts) -> Vec<(RegionId, Tail)> {
 }
 
 async fn ask(node: &Node, topology: &Topology, region: RegionId, tail: Tail) -> Awaited<(Tail, Vec<Seen>)> {
-    let headers = node.call_region(region, topology.group_of(tail.partition), &tail).await;
+    let headers = node.call_region(region, topology.partition_group(tail.partition), &tail).await;
     let silent = || vec![format!("region {} has not listed the last changes yet", topology.region_name(region))];
     Ok((tail, headers.ok_or_else(silent)?))
 }
@@ -157,7 +157,7 @@ impl Cut {
 
     fn is_missing(&self, facts: Facts<'_>, tail: &Tail, seen: &Seen) -> bool {
         let tenant = facts.control.tenants.get(&seen.tenant);
-        tenant.is_some_and(|tenant| is_beyond(&self.cuts, tenant, tail.partition, tail.origin, seen.sequence))
+        tenant.is_some_and(|tenant| is_beyond_cuts(&self.cuts, tenant, tail.partition, tail.origin, seen.sequence))
     }
 
     /// Returns the changes that a survivor can get from the others. A partition stops before a change whose content
@@ -166,7 +166,8 @@ impl Cut {
         let mut goal = furthest(self.cuts.values());
         for (tail, headers) in &self.tails {
             let next = self.cuts.get(&survivor).map_or(0, |cut| last_of(cut, tail.partition, tail.origin)) + 1;
-            let is_needed = |seen: &Seen| facts.control.tenants.get(&seen.tenant).is_some_and(|of| of.allows(survivor));
+            let is_needed =
+                |seen: &Seen| facts.control.tenants.get(&seen.tenant).is_some_and(|of| of.allows_region(survivor));
             // Without the header it takes a snapshot, which may have to wait for the fenced region too.
             let header = headers.iter().find(|seen| seen.sequence == next);
             if next <= tail.last && header.is_none_or(|seen| is_needed(seen) && self.is_missing(facts, tail, seen)) {
@@ -176,13 +177,13 @@ impl Cut {
         goal
     }
 
-    pub fn losses(&self, facts: Facts<'_>, region: RegionId, fenced_ms: u64) -> Losses {
+    pub fn losses(&self, facts: Facts<'_>, region: RegionId, fenced_ms: u64) -> RegionLosses {
         let only_there = roster::dependants(facts.control, region).0.iter().map(|tenant| tenant.id).collect();
-        let mut losses = Losses { fenced_ms, only_there, ..Losses::default() };
+        let mut losses = RegionLosses { fenced_ms, unreplicated_tenants: only_there, ..RegionLosses::default() };
         for (tail, headers) in &self.tails {
             for seen in headers {
-                losses.last_ms = losses.last_ms.max(Some(seen.at_ms));
-                if losses.only_there.contains(&seen.tenant) || !self.is_missing(facts, tail, seen) {
+                losses.last_replicated_ms = losses.last_replicated_ms.max(Some(seen.at_ms));
+                if losses.unreplicated_tenants.contains(&seen.tenant) || !self.is_missing(facts, tail, seen) {
                     continue;
                 }
                 let none = MissingChanges { count: 0, first_ms: seen.at_ms, last_ms: seen.at_ms };
@@ -195,7 +196,7 @@ impl Cut {
         // A purged change may be later than an old one that is kept longer, as the platform's are.
         if self.tails.iter().any(|(_, headers)| headers.is_empty()) {
             let purged_ms = facts.now_ms.saturating_sub(facts.control.retention.time_ms(Kept::Changes));
-            losses.last_ms = losses.last_ms.filter(|last_ms| *last_ms >= purged_ms);
+            losses.last_replicated_ms = losses.last_replicated_ms.filter(|last_ms| *last_ms >= purged_ms);
         }
         losses
     }

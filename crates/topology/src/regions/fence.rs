@@ -9,7 +9,7 @@ use super::roster::{self, dependants, fence_of, name_of, names, other_fenced, ot
 use crate::manager::Manager;
 use crate::place::refill_control;
 use crate::plan::{Awaited, Facts, Plan, Refusal, Step, group_waits, require};
-use model::topology::{Cuts, RegionState, Running};
+use model::topology::{Cuts, RegionState, RunningChange};
 use model::{GroupId, RegionId, Topology};
 
 /// The time for which a fence waits for the survivors to exchange changes, and for regions that do not respond at all.
@@ -55,9 +55,14 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> 
     Ok(plan)
 }
 
-pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running, region: RegionId) -> Awaited<Step> {
+pub(super) async fn step(
+    manager: &Manager,
+    facts: Facts<'_>,
+    running: &RunningChange,
+    region: RegionId,
+) -> Awaited<Step> {
     let topology = facts.topology;
-    let is_patient = facts.now_ms < running.began_ms + PATIENCE_MS;
+    let is_patient = facts.now_ms < running.started_ms + PATIENCE_MS;
     require(group_waits(facts, region, GroupId::CONTROL))?;
     let mut survivors = others(topology, region);
     survivors.retain(|other| is_patient || responding(facts, *other).is_some());
@@ -72,12 +77,12 @@ pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running,
     Ok(Step::finish(next))
 }
 
-pub(super) fn cancel(facts: Facts<'_>, running: &Running, region: RegionId) -> Topology {
+pub(super) fn cancel(facts: Facts<'_>, running: &RunningChange, region: RegionId) -> Topology {
     let mut next = facts.topology.next();
     // A region without votes was fenced before this change, and only lacked its cut.
-    if running.before.control.iter().any(|voter| facts.topology.region_of(*voter) == Some(region)) {
+    if running.previous_layout.control.iter().any(|voter| facts.topology.node_region(*voter) == Some(region)) {
         next.regions.remove(&region);
-        next.layout.control.clone_from(&running.before.control);
+        next.layout.control.clone_from(&running.previous_layout.control);
     }
     next
 }
@@ -87,7 +92,8 @@ pub(super) fn plan_return(facts: Facts<'_>, region: RegionId) -> Result<Plan, Re
     let name = name_of(facts.topology, region)?;
     let (at_ms, _) = fence_of(topology, region).ok_or(format!("region {name} is not fenced"))?;
     // It may have content that the others have skipped for good, and would differ from them.
-    if let Some(former) = topology.former_regions.values().find(|former| former.cuts.is_some() && former.at_ms >= at_ms)
+    if let Some(former) =
+        topology.former_regions.values().find(|former| former.cuts.is_some() && former.removed_ms >= at_ms)
     {
         return Err(format!("{} was forgotten while {name} was fenced: forget {name} too", former.name));
     }
@@ -103,7 +109,7 @@ pub(super) fn plan_return(facts: Facts<'_>, region: RegionId) -> Result<Plan, Re
 pub(super) async fn step_return(
     manager: &Manager,
     facts: Facts<'_>,
-    running: &Running,
+    running: &RunningChange,
     region: RegionId,
 ) -> Awaited<Step> {
     let topology = facts.topology;
@@ -137,6 +143,6 @@ pub(super) async fn step_return(
 }
 
 /// The others may have pulled from the region meanwhile, so it has no cut until it is fenced again.
-pub(super) fn cancel_return(facts: Facts<'_>, running: &Running, region: RegionId) -> Topology {
+pub(super) fn cancel_return(facts: Facts<'_>, running: &RunningChange, region: RegionId) -> Topology {
     if running.stage == 0 { facts.topology.next() } else { fenced(facts, region, facts.now_ms) }
 }

@@ -12,7 +12,7 @@ use crate::manager::Manager;
 use crate::only_copies::Inquiry;
 use crate::plan::{Awaited, Facts, Plan, Refusal, Step, require};
 use model::RegionId;
-use model::topology::{Change, Running};
+use model::topology::{ChangeKind, RunningChange};
 
 pub(super) fn plan(facts: Facts<'_>, region: RegionId, accepts_loss: bool) -> Result<Plan, Refusal> {
     let topology = facts.topology;
@@ -56,7 +56,12 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId, accepts_loss: bool) -> Re
 }
 
 /// Stage 0 forgets the region, and stage 1 waits until all survivors have the same changes of it.
-pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running, region: RegionId) -> Awaited<Step> {
+pub(super) async fn step(
+    manager: &Manager,
+    facts: Facts<'_>,
+    running: &RunningChange,
+    region: RegionId,
+) -> Awaited<Step> {
     let topology = facts.topology;
     let survivors = others(facts.topology, region);
     if running.stage > 0 {
@@ -64,7 +69,7 @@ pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running,
         require(lagging(topology, region, &cuts, |_| furthest(cuts.values())))?;
         return Ok(Step::finish(topology.next()));
     }
-    if matches!(running.change, Change::ForgetRegion { accepts_loss: false, .. }) {
+    if matches!(running.change, ChangeKind::ForgetRegion { accepts_loss: false, .. }) {
         require(manager.waits(topology, Inquiry::for_step(&manager.node, facts).of_change(&running.change).await))?;
     }
     // The survivors may not be those of the fence: another region may have been fenced since, or have returned.
@@ -72,7 +77,7 @@ pub(super) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running,
     let mut losses = cut.losses(facts, region, fence_of(topology, region).map_or(facts.now_ms, |(at_ms, _)| at_ms));
     // The change log may have been purged since the fence.
     if let Some(earlier) = topology.losses.get(&region) {
-        losses.last_ms = losses.last_ms.max(earlier.last_ms);
+        losses.last_replicated_ms = losses.last_replicated_ms.max(earlier.last_replicated_ms);
         let has_same_survivors = fence_of(topology, region).is_some_and(|(_, cuts)| cuts.keys().eq(cut.cuts.keys()));
         if has_same_survivors && cut.lacks_headers() {
             for (tenant, counted) in &earlier.missing {

@@ -13,7 +13,7 @@ use axum::response::Response;
 use http::StatusCode;
 use identity::Action;
 use machine::control::Control;
-use model::topology::{Cuts, Losses, MissingChanges};
+use model::topology::{Cuts, MissingChanges, RegionLosses};
 use model::{RegionId, TenantId};
 use replica::Node;
 use replica::backlog::{self, Backlog, Scope};
@@ -51,7 +51,7 @@ async fn add_recordings(node: &Node, losses: &mut LossList) {
     let topology = &control.topology;
     let mut absent = BTreeMap::<(RegionId, TenantId), u64>::new();
     for survivor in &topology.cluster.regions {
-        if !topology.is_source(survivor.id) || backlog::buckets(&control, survivor.id).is_empty() {
+        if !topology.is_replication_source(survivor.id) || backlog::buckets(&control, survivor.id).is_empty() {
             continue;
         }
         for (tenant, arrears) in request.ask(node, topology.nodes_in(survivor.id)).await {
@@ -62,7 +62,9 @@ async fn add_recordings(node: &Node, losses: &mut LossList) {
             }
         }
     }
-    for ((region, tenant), recordings) in absent.into_iter().filter(|((region, _), _)| !topology.is_source(*region)) {
+    for ((region, tenant), recordings) in
+        absent.into_iter().filter(|((region, _), _)| !topology.is_replication_source(*region))
+    {
         let name = topology.region_name(region);
         let tenant = node.tenant_name(tenant).unwrap_or_default();
         if let Some(loss) = losses.regions.iter_mut().find(|loss| loss.region == name) {
@@ -73,7 +75,7 @@ async fn add_recordings(node: &Node, losses: &mut LossList) {
 
 pub(super) fn list(control: &Control) -> LossList {
     let topology = &control.topology;
-    let fenced = topology.regions.keys().filter(|region| !topology.is_source(**region));
+    let fenced = topology.regions.keys().filter(|region| !topology.is_replication_source(**region));
     let forgotten = topology.former_regions.iter().filter(|(_, former)| former.cuts.is_some()).map(|(id, _)| id);
     let regions: BTreeSet<RegionId> = fenced.chain(forgotten).chain(topology.losses.keys()).copied().collect();
     LossList { regions: regions.into_iter().map(|region| of_region(control, region)).collect(), notice: NOTICE.into() }
@@ -83,8 +85,8 @@ fn of_region(control: &Control, region: RegionId) -> RegionLoss {
     let topology = &control.topology;
     let fence = fence_of(topology, region);
     let former = topology.former_regions.get(&region);
-    let fenced_ms = fence.map(|(at_ms, _)| at_ms).or(former.map(|former| former.at_ms)).unwrap_or(0);
-    let unknown = || Losses { fenced_ms, ..Losses::default() };
+    let fenced_ms = fence.map(|(at_ms, _)| at_ms).or(former.map(|former| former.removed_ms)).unwrap_or(0);
+    let unknown = || RegionLosses { fenced_ms, ..RegionLosses::default() };
     let mut losses = topology.losses.get(&region).cloned().unwrap_or_else(unknown);
     let (state, cuts) = match (fence, former) {
         (Some((_, cuts)), _) => (if cuts.is_empty() { "fencing" } else { "fenced" }, Some(cuts)),
@@ -93,7 +95,7 @@ fn of_region(control: &Control, region: RegionId) -> RegionLoss {
     };
     if cuts.is_none() {
         losses.missing.clear();
-        losses.only_there.clear();
+        losses.unreplicated_tenants.clear();
     }
     let name = |id: &TenantId| control.tenants.get(id).map_or_else(|| id.to_string(), |tenant| tenant.name.clone());
     let of_tenant = |(id, one): (&TenantId, &MissingChanges)| TenantLoss {
@@ -106,11 +108,11 @@ fn of_region(control: &Control, region: RegionId) -> RegionLoss {
         region: topology.region_name(region),
         state: state.into(),
         fenced_ms: losses.fenced_ms,
-        forgotten_ms: former.map(|former| former.at_ms),
-        last_change_ms: losses.last_ms,
+        forgotten_ms: former.map(|former| former.removed_ms),
+        last_change_ms: losses.last_replicated_ms,
         cut: cuts.map(positions).unwrap_or_default(),
         missing: losses.missing.iter().map(of_tenant).collect(),
-        only_there: losses.only_there.iter().map(name).collect(),
+        only_there: losses.unreplicated_tenants.iter().map(name).collect(),
         late_changes: losses.late_changes,
         recordings: Vec::new(),
     }

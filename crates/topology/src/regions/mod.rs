@@ -15,7 +15,7 @@ pub(crate) use losses::router;
 use crate::manager::Manager;
 use crate::plan::{Facts, Plan, Refusal, Step, size};
 use machine::control::topology::Update;
-use model::topology::{Change, Running};
+use model::topology::{ChangeKind, RunningChange};
 use model::{PartitionId, RegionId};
 use replica::call::Calls;
 use std::sync::Arc;
@@ -28,34 +28,34 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     remove::register(calls, &manager.node);
 }
 
-pub(crate) fn plan(facts: Facts<'_>, change: &Change) -> Result<Plan, Refusal> {
+pub(crate) fn plan(facts: Facts<'_>, change: &ChangeKind) -> Result<Plan, Refusal> {
     match *change {
-        Change::FenceRegion(region) => fence::plan(facts, region),
-        Change::UnfenceRegion(region) => fence::plan_return(facts, region),
-        Change::ForgetRegion { region, accepts_loss } => forget::plan(facts, region, accepts_loss),
-        Change::RemoveRegion(region) => remove::plan(facts, region),
+        ChangeKind::FenceRegion(region) => fence::plan(facts, region),
+        ChangeKind::UnfenceRegion(region) => fence::plan_return(facts, region),
+        ChangeKind::ForgetRegion { region, accepts_loss } => forget::plan(facts, region, accepts_loss),
+        ChangeKind::RemoveRegion(region) => remove::plan(facts, region),
         _ => Err(OTHER_CHANGE.into()),
     }
 }
 
-pub(crate) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
+pub(crate) async fn step(manager: &Manager, facts: Facts<'_>, running: &RunningChange) -> Step {
     let step = match running.change {
-        Change::FenceRegion(region) => fence::step(manager, facts, running, region).await,
-        Change::UnfenceRegion(region) => fence::step_return(manager, facts, running, region).await,
-        Change::ForgetRegion { region, .. } => forget::step(manager, facts, running, region).await,
-        Change::RemoveRegion(region) => remove::step(manager, facts, region).await,
+        ChangeKind::FenceRegion(region) => fence::step(manager, facts, running, region).await,
+        ChangeKind::UnfenceRegion(region) => fence::step_return(manager, facts, running, region).await,
+        ChangeKind::ForgetRegion { region, .. } => forget::step(manager, facts, running, region).await,
+        ChangeKind::RemoveRegion(region) => remove::step(manager, facts, region).await,
         _ => Err(vec![OTHER_CHANGE.into()]),
     };
     step.unwrap_or_else(Step::Wait)
 }
 
-pub(crate) fn cancel(facts: Facts<'_>, running: &Running) -> Result<Update, Refusal> {
+pub(crate) fn cancel(facts: Facts<'_>, running: &RunningChange) -> Result<Update, Refusal> {
     match running.change {
-        Change::FenceRegion(region) => Ok(fence::cancel(facts, running, region).into()),
-        Change::UnfenceRegion(region) => Ok(fence::cancel_return(facts, running, region).into()),
+        ChangeKind::FenceRegion(region) => Ok(fence::cancel(facts, running, region).into()),
+        ChangeKind::UnfenceRegion(region) => Ok(fence::cancel_return(facts, running, region).into()),
         // A forgotten region stays forgotten. The others go on exchanging its changes by themselves.
-        Change::ForgetRegion { .. } => Ok(facts.topology.next().into()),
-        Change::RemoveRegion(region) => remove::cancel(facts, running, region),
+        ChangeKind::ForgetRegion { .. } => Ok(facts.topology.next().into()),
+        ChangeKind::RemoveRegion(region) => remove::cancel(facts, running, region),
         _ => Err(OTHER_CHANGE.into()),
     }
 }
@@ -72,8 +72,9 @@ pub(crate) async fn lacking(manager: &Manager, facts: Facts<'_>, region: RegionI
     // A node that does not know the region would purge tombstones that it has not seen.
     let sources = roster::others(topology, region);
     let mut waiting = roster::unaware(facts, region);
-    let is_in_place =
-        |one: &PartitionId| groups.get(&topology.group_of(*one)).is_some_and(|group| group.vectors.contains_key(one));
+    let is_in_place = |one: &PartitionId| {
+        groups.get(&topology.partition_group(*one)).is_some_and(|group| group.vectors.contains_key(one))
+    };
     let misplaced = (0..topology.cluster.partitions).map(PartitionId::new).filter(|one| !is_in_place(one)).count();
     waiting.extend((misplaced > 0).then(|| format!("region {name} has yet to put {misplaced} partitions in place")));
     for (id, group) in &groups {

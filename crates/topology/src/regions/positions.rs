@@ -91,7 +91,7 @@ pub(super) async fn of_groups(
 ) -> Awaited<BTreeMap<GroupId, Positions>> {
     let epoch = facts.topology.running.as_ref().map_or(0, |running| running.id);
     let mut asked = Vec::new();
-    for group in 0..facts.topology.groups() {
+    for group in 0..facts.topology.group_count() {
         asked.push(of_group(manager, facts, region, Inquire { group: GroupId::new(group), epoch, fenced }));
     }
     let responses = join_all(asked).await;

@@ -13,7 +13,7 @@ use crate::place::refill_control;
 use crate::plan::{Awaited, Facts, Plan, Refusal, Step, group_waits, require};
 use futures::future::join_all;
 use machine::control::topology::Update;
-use model::topology::{Change, NodeState, RegionState, Running};
+use model::topology::{ChangeKind, NodeState, RegionState, RunningChange};
 use model::{GroupId, NodeId, RegionId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -76,7 +76,7 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> 
     let topology = facts.topology;
     let name = name_of(facts.topology, region)?;
     let mut plan = Plan::new(format!("remove region {name}"), topology.next());
-    if !topology.is_source(region) {
+    if !topology.is_replication_source(region) {
         return Err(format!("region {name} is fenced: unfence it first, or forget it"));
     }
     if others(topology, region).is_empty() {
@@ -109,7 +109,7 @@ pub(super) fn plan(facts: Facts<'_>, region: RegionId) -> Result<Plan, Refusal> 
 /// Returns the nodes that have not reported their keys, once all of the region were told to destroy them.
 fn unreported(topology: &Topology, region: RegionId) -> Option<Vec<NodeId>> {
     let mut nodes = topology.nodes_in(region);
-    let are_told = nodes.iter().all(|node| topology.state_of(*node) == Some(NodeState::Leaving));
+    let are_told = nodes.iter().all(|node| topology.node_state(*node) == Some(NodeState::Leaving));
     nodes.retain(|node| topology.members.get(node).is_some_and(|member| member.destruction.is_none()));
     are_told.then_some(nodes)
 }
@@ -132,7 +132,7 @@ pub(super) async fn step(manager: &Manager, facts: Facts<'_>, region: RegionId) 
         }
         require(group_waits(facts, region, GroupId::CONTROL))?;
         hand_over(manager, facts, region).await?;
-        let answer = Inquiry::for_step(&manager.node, facts).of_change(&Change::RemoveRegion(region)).await;
+        let answer = Inquiry::for_step(&manager.node, facts).of_change(&ChangeKind::RemoveRegion(region)).await;
         require(manager.waits(topology, answer))?;
     }
     let mut next = topology.next();
@@ -178,7 +178,7 @@ async fn hand_over(manager: &Manager, facts: Facts<'_>, region: RegionId) -> Awa
     require(waiting)
 }
 
-pub(super) fn cancel(facts: Facts<'_>, running: &Running, region: RegionId) -> Result<Update, Refusal> {
+pub(super) fn cancel(facts: Facts<'_>, running: &RunningChange, region: RegionId) -> Result<Update, Refusal> {
     if let Some(nodes) = unreported(facts.topology, region) {
         if nodes.is_empty() || nodes.iter().any(|node| facts.survey.is_reachable(*node)) {
             return Err(format!("the nodes of {} were told to destroy their keys", facts.topology.region_name(region)));
@@ -190,7 +190,7 @@ pub(super) fn cancel(facts: Facts<'_>, running: &Running, region: RegionId) -> R
     crate::tenants::abandon(&mut next);
     if !is_joining(&next, region) {
         next.regions.remove(&region);
-        next.layout.control.clone_from(&running.before.control);
+        next.layout.control.clone_from(&running.previous_layout.control);
     }
     Ok(next.into())
 }

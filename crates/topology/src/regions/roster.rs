@@ -28,7 +28,12 @@ pub(super) fn others(topology: &Topology, region: RegionId) -> Vec<RegionId> {
 
 /// Returns the other regions that are fenced.
 pub(super) fn other_fenced(topology: &Topology, region: RegionId) -> Vec<RegionId> {
-    topology.regions.keys().copied().filter(|other| *other != region && !topology.is_source(*other)).collect()
+    topology
+        .regions
+        .keys()
+        .copied()
+        .filter(|other| *other != region && !topology.is_replication_source(*other))
+        .collect()
 }
 
 /// Returns the time of a region's fence, and its cuts. They are empty until the fence is complete.
@@ -57,7 +62,8 @@ pub(super) fn require_all_nodes(facts: Facts<'_>, region: RegionId) -> Result<()
 pub(super) fn unaware(facts: Facts<'_>, region: RegionId) -> Vec<String> {
     let topology = facts.topology;
     let epoch = facts.topology.running.as_ref().map_or(0, |running| running.id);
-    let late = facts.survey.0.iter().filter(|(id, one)| one.epoch < epoch && topology.region_of(**id) != Some(region));
+    let late =
+        facts.survey.0.iter().filter(|(id, one)| one.epoch < epoch && topology.node_region(**id) != Some(region));
     late.map(|(node, _)| format!("{} has not learnt of the change yet", topology.node_name(*node))).collect()
 }
 
@@ -70,7 +76,7 @@ pub(super) fn residents(control: &Control, region: RegionId) -> Vec<&Tenant> {
     let own = [Some(TenantId::PLATFORM), control.probe_tenant, control.drill_tenant];
     let is_real = |id: TenantId| !own.contains(&Some(id)) && !is_erased(id);
     let tenants = control.tenants.values().map(|tenant| &**tenant);
-    tenants.filter(|tenant| tenant.allows(region) && is_real(tenant.id)).collect()
+    tenants.filter(|tenant| tenant.allows_region(region) && is_real(tenant.id)).collect()
 }
 
 /// Returns the tenants whose only copy is in a region, and the others that have their home there.
@@ -85,7 +91,7 @@ pub(super) fn stopped_writes(facts: Facts<'_>, region: RegionId) -> Option<Strin
     let mut tenants = residents(facts.control, region);
     tenants.retain(|tenant| {
         facts.control.safeguard(tenant.id, model::register::safeguard::RECOVERY_POINT).is_some()
-            && survivors.iter().filter(|other| tenant.allows(**other)).count() == 1
+            && survivors.iter().filter(|other| tenant.allows_region(**other)).count() == 1
     });
     let advice = "their writes are refused until they have a second one, or close the safeguard recovery-point";
     names(&tenants)
@@ -114,10 +120,10 @@ pub(super) fn strike_region(facts: Facts<'_>, region: RegionId, cuts: Option<Cut
     next.layout.replicas.retain(|(of, _), _| *of != region);
     next.regions.remove(&region);
     next.losses.remove(&region);
-    next.former_regions.insert(region, FormerRegion { name, at_ms: facts.now_ms, cuts });
+    next.former_regions.insert(region, FormerRegion { name, removed_ms: facts.now_ms, cuts });
     let mut tenants = BTreeMap::<TenantId, Vec<RegionId>>::new();
     for tenant in
-        facts.control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM && tenant.allows(region))
+        facts.control.tenants.values().filter(|tenant| tenant.id != TenantId::PLATFORM && tenant.allows_region(region))
     {
         tenants.insert(tenant.id, tenant.allowed_regions.iter().copied().filter(|other| *other != region).collect());
         let residence = next.residences.entry(tenant.id).or_default();

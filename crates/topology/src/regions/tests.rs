@@ -8,7 +8,7 @@ use crate::survey::{Report, Survey};
 use machine::control::Control;
 use model::address::Address;
 use model::cluster::{Node, Region};
-use model::topology::{Change, Cuts, NodeState, RegionState, Running};
+use model::topology::{ChangeKind, Cuts, NodeState, RegionState, RunningChange};
 use model::{NodeId, Origin, PartitionId, RegionId, Tenant, TenantId, Topology};
 use std::sync::Arc;
 
@@ -57,12 +57,12 @@ impl Setting {
         Arc::make_mut(&mut self.control.topology)
     }
 
-    fn plan(&self, change: Change) -> Result<Plan, Refusal> {
+    fn plan(&self, change: ChangeKind) -> Result<Plan, Refusal> {
         let mut plan = plan(self.facts(), &change)?;
         review(self.facts(), &mut plan).map(|()| plan)
     }
 
-    fn refusal(&self, change: Change) -> Refusal {
+    fn refusal(&self, change: ChangeKind) -> Refusal {
         self.plan(change).err().unwrap()
     }
 
@@ -77,23 +77,23 @@ fn cut_of_eu(last: u64) -> Vectors {
 
 #[test]
 fn a_fence_keeps_a_region_and_the_majority_of_control() {
-    assert!(Setting::new(&["eu"], &[]).refusal(Change::FenceRegion(EU)).contains("last region"));
+    assert!(Setting::new(&["eu"], &[]).refusal(ChangeKind::FenceRegion(EU)).contains("last region"));
     let mut two = Setting::new(&["eu", "us"], &[]);
     two.stop_eu();
-    assert!(two.refusal(Change::FenceRegion(EU)).contains("no majority"));
+    assert!(two.refusal(ChangeKind::FenceRegion(EU)).contains("no majority"));
 
     let mut three = Setting::new(&["eu", "us", "ap"], &[("solo", &[EU]), ("pair", &[EU, US]), ("far", &[US, EU])]);
     three.stop_eu();
-    let plan = three.plan(Change::FenceRegion(EU)).unwrap();
+    let plan = three.plan(ChangeKind::FenceRegion(EU)).unwrap();
     assert_eq!(plan.update.topology.layout.control, [NodeId::new(2), NodeId::new(3)]);
-    assert!(!plan.update.topology.is_source(EU));
+    assert!(!plan.update.topology.is_replication_source(EU));
     assert!(plan.warnings[0].ends_with(": solo") && plan.warnings[1].ends_with(": pair"), "{:?}", plan.warnings);
 }
 
 #[test]
 fn only_a_silent_region_with_a_cut_is_forgotten_and_no_only_copy_by_accident() {
     let mut it = Setting::new(&["eu", "us", "ap"], &[("solo", &[EU]), ("pair", &[EU, US])]);
-    let forget = |accepts_loss| Change::ForgetRegion { region: EU, accepts_loss };
+    let forget = |accepts_loss| ChangeKind::ForgetRegion { region: EU, accepts_loss };
     assert!(it.refusal(forget(true)).contains("fence it first"));
     let cuts = Cuts::from([(US, cut_of_eu(1)), (AP, cut_of_eu(1))]);
     it.topology().regions.insert(EU, RegionState::Fenced { at_ms: 5, cuts: cuts.clone() });
@@ -111,7 +111,7 @@ fn only_a_silent_region_with_a_cut_is_forgotten_and_no_only_copy_by_accident() {
     // A region that was fenced meanwhile may have content that the others pass over.
     *it.topology() = update.topology;
     it.topology().regions.insert(AP, RegionState::Fenced { at_ms: 5, cuts: Cuts::new() });
-    assert!(it.refusal(Change::UnfenceRegion(AP)).contains("forget ap too"));
+    assert!(it.refusal(ChangeKind::UnfenceRegion(AP)).contains("forget ap too"));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_cut_shows_the_changes_whose_content_no_region_has() {
     cut.tails.push((Tail { partition: PartitionId::new(1), ..tail }, Vec::new()));
     assert!(cut.lacks_headers());
     let much_later = Facts { now_ms: u64::MAX, ..it.facts() };
-    assert_eq!(cut.losses(much_later, EU, 700).last_ms, None, "the purged change may be the last one");
+    assert_eq!(cut.losses(much_later, EU, 700).last_replicated_ms, None, "the purged change may be the last one");
 
     let known = cut.losses(it.facts(), EU, 700);
     it.topology().losses.insert(EU, known);
@@ -144,19 +144,20 @@ fn a_cut_shows_the_changes_whose_content_no_region_has() {
 #[test]
 fn a_removal_needs_an_empty_region_and_is_cancelled_until_keys_are_destroyed() {
     let mut it = Setting::new(&["eu", "us"], &[("pair", &[US, EU])]);
-    assert!(it.refusal(Change::RemoveRegion(EU)).contains("pair"));
+    assert!(it.refusal(ChangeKind::RemoveRegion(EU)).contains("pair"));
     it.control.drill_tenant = Some(TenantId::new(1));
-    assert!(it.plan(Change::RemoveRegion(EU)).is_ok());
+    assert!(it.plan(ChangeKind::RemoveRegion(EU)).is_ok());
     it.control.probe_tenant = it.control.drill_tenant.take();
-    let change = Change::RemoveRegion(EU);
+    let change = ChangeKind::RemoveRegion(EU);
     let before = it.control.topology.layout.clone();
     let Plan { title, update, .. } = it.plan(change.clone()).unwrap();
-    let running = Running { id: 2, change, title, by: "ann".into(), began_ms: 0, stage: 0, before };
+    let running =
+        RunningChange { id: 2, change, title, author: "ann".into(), started_ms: 0, stage: 0, previous_layout: before };
     *it.topology() = update.topology;
     assert_eq!(it.control.topology.layout.control, [NodeId::new(2)]);
 
     let undone = cancel(it.facts(), &running).unwrap().topology;
-    assert!(undone.is_serving(EU) && undone.layout == running.before);
+    assert!(undone.is_serving(EU) && undone.layout == running.previous_layout);
     crate::nodes::set_state(it.topology(), NodeId::new(1), NodeState::Leaving);
     assert!(cancel(it.facts(), &running).is_err());
     it.stop_eu();

@@ -67,7 +67,7 @@ fn check(facts: Facts<'_>, owner: &Tenant, to: &[RegionId]) -> Result<(), Refusa
     if owner.allowed_regions == to {
         return Err(format!("the tenant is in {} already", names(topology, to)));
     }
-    let group = topology.group_of(owner.id.partition(topology.cluster.partitions));
+    let group = topology.partition_group(owner.id.partition(topology.cluster.partitions));
     for region in owner.allowed_regions.iter().chain(to) {
         let name = topology.region_name(*region);
         if !topology.is_serving(*region) {
@@ -116,7 +116,8 @@ fn size_of_partition(facts: Facts<'_>, owner: &Tenant) -> u64 {
 /// Returns the bytes that the nodes of a region get together.
 fn check_disks(facts: Facts<'_>, tenant: TenantId, region: RegionId, size_bytes: u64) -> Result<u64, Refusal> {
     let topology = facts.topology;
-    let nodes = topology.wanted_members(region, topology.group_of(tenant.partition(topology.cluster.partitions)));
+    let nodes =
+        topology.target_members(region, topology.partition_group(tenant.partition(topology.cluster.partitions)));
     for node in &nodes {
         let free = facts.survey.0.get(node).and_then(|report| report.free_bytes);
         if let Some(free) = free.filter(|free| size_bytes > free / 100 * FILL_PERCENT) {

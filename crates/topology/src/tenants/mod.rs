@@ -12,12 +12,12 @@ pub(crate) use check::plan;
 use crate::manager::Manager;
 use crate::plan::{Facts, Refusal, Step};
 use machine::control::topology::Update;
-use model::topology::{Change, Running};
+use model::topology::{ChangeKind, RunningChange};
 use model::{RegionId, TenantId, Topology};
 
-pub(crate) async fn step(manager: &Manager, facts: Facts<'_>, running: &Running) -> Step {
+pub(crate) async fn step(manager: &Manager, facts: Facts<'_>, running: &RunningChange) -> Step {
     let step = match &running.change {
-        Change::MoveTenant(tenant, to) => stages::next(manager, facts, *tenant, to).await,
+        ChangeKind::MoveTenant(tenant, to) => stages::next(manager, facts, *tenant, to).await,
         _ => None,
     };
     step.unwrap_or_else(|| Step::finish(facts.topology.next()))
@@ -34,11 +34,11 @@ pub(crate) async fn leave_step(
     let topology = facts.topology;
     let owner = facts.control.tenants.get(&tenant)?;
     let is_leaving = topology.residences.get(&tenant).is_some_and(|residence| residence.leaving.contains(&region));
-    if !owner.allows(region) && !is_leaving {
+    if !owner.allows_region(region) && !is_leaving {
         return None;
     }
     let mut to: Vec<RegionId> = owner.allowed_regions.iter().copied().filter(|id| *id != region).collect();
-    if to.is_empty() && owner.allows(region) {
+    if to.is_empty() && owner.allows_region(region) {
         let found = topology.cluster.regions.iter().find(|other| other.id != region && topology.is_serving(other.id));
         let Some(other) = found else {
             return Some(Step::Wait(vec![format!("no other region serves, so none can take tenant {}", owner.name)]));
@@ -50,15 +50,15 @@ pub(crate) async fn leave_step(
 
 /// Returns the update that cancels a move. After the commit the tenant keeps its new regions, and the others go on
 /// erasing it. That must be possible too: a region that is lost by then can be fenced only when no change runs.
-pub(crate) fn cancel(facts: Facts<'_>, _: &Running) -> Result<Update, Refusal> {
+pub(crate) fn cancel(facts: Facts<'_>, _: &RunningChange) -> Result<Update, Refusal> {
     let mut next = facts.topology.next();
     abandon(&mut next);
     Ok(next.into())
 }
 
 /// Returns whether a change is a move whose tenant has its new regions already. It then counts as done.
-pub(crate) fn is_committed(facts: Facts<'_>, running: &Running) -> bool {
-    let Change::MoveTenant(tenant, to) = &running.change else { return false };
+pub(crate) fn is_committed(facts: Facts<'_>, running: &RunningChange) -> bool {
+    let ChangeKind::MoveTenant(tenant, to) = &running.change else { return false };
     facts.control.tenants.get(tenant).is_some_and(|owner| owner.allowed_regions == *to)
 }
 

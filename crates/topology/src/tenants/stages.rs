@@ -11,7 +11,7 @@ use crate::recordings;
 use futures::future::join_all;
 use machine::control::erasure::Subject;
 use machine::control::topology::Update;
-use model::topology::{Barrier, Move, RegionState, Residence};
+use model::topology::{Barrier, RegionState, Residence, TenantMove};
 use model::{RegionId, Tenant, TenantId, VersionVector};
 use replica::call::Call;
 use replica::holdings::Prove;
@@ -36,7 +36,7 @@ pub(super) async fn next(manager: &Manager, facts: Facts<'_>, tenant: TenantId, 
         None => {
             let is_moved = owner.allowed_regions == to;
             // A region that returns erases its old copy first. A fenced one erases when it is back.
-            let is_awaited = |id: &RegionId| facts.topology.is_source(*id) && (is_moved || to.contains(id));
+            let is_awaited = |id: &RegionId| facts.topology.is_replication_source(*id) && (is_moved || to.contains(id));
             let leaving: Vec<RegionId> = residence.leaving.iter().copied().filter(is_awaited).collect();
             match (leaving.is_empty(), is_moved) {
                 (false, _) => mover.await_erasure(&leaving).await,
@@ -63,14 +63,14 @@ impl Mover<'_> {
         require(obstacle(self.facts, self.owner, to).into_iter().collect())?;
         let mut update = self.edit(|residence, id| {
             residence.filling = without(to, &self.owner.allowed_regions).into_iter().collect();
-            residence.moving = Some(Move { id, to: to.to_vec(), barrier: None });
+            residence.moving = Some(TenantMove { id, to: to.to_vec(), barrier: None });
         });
-        update.topology.extension.slowed = None;
+        update.topology.extension.throttled_tenant = None;
         Ok(self.advance(update, &format!("moves to {}", names(self.facts.topology, to))))
     }
 
     /// Decides on the barrier once it is likely to be short: the copies are complete, and no region lags.
-    async fn await_copies(&self, moving: &Move) -> Awaited<Step> {
+    async fn await_copies(&self, moving: &TenantMove) -> Awaited<Step> {
         let old = &self.owner.allowed_regions;
         let nothing = VersionVector::new();
         let reports = self.ask(&[old.clone(), without(&moving.to, old)].concat(), &nothing, None).await?;
@@ -94,13 +94,13 @@ impl Mover<'_> {
         self.await_backups(&[without(old, &moving.to), without(&moving.to, old)].concat()).await?;
         let at_ms = self.facts.now_ms;
         let update = self.edit(|residence, epoch| {
-            residence.moving = Some(Move { barrier: Some(Barrier { epoch, at_ms }), ..moving.clone() });
+            residence.moving = Some(TenantMove { barrier: Some(Barrier { epoch, at_ms }), ..moving.clone() });
         });
         Ok(self.advance(update, "is complete in its new regions"))
     }
 
     /// Lengthens the delay of the tenant's writes if it grows at more than half the rate of its copy.
-    async fn slow_down(&self, moving: &Move, reports: &[(RegionId, Report)]) -> Option<Step> {
+    async fn slow_down(&self, moving: &TenantMove, reports: &[(RegionId, Report)]) -> Option<Step> {
         let copied = |report: &Report| {
             if let State::Filling { copied_bytes } = report.state { Some(copied_bytes) } else { None }
         };
@@ -119,13 +119,13 @@ impl Mover<'_> {
         (2 * size_bytes.saturating_sub(last?.size_bytes) > gained && before_ms < DELAY_MS_MAX).then(|| {
             let mut next = self.facts.topology.next();
             let delay_ms = DELAY_MS_MAX.min(3 * before_ms);
-            next.extension.slowed = Some((self.owner.id, delay_ms));
+            next.extension.throttled_tenant = Some((self.owner.id, delay_ms));
             self.advance(next.into(), &format!("outgrows its copy: each write waits {delay_ms} ms"))
         })
     }
 
     /// Raises the barrier, waits until the new regions have everything before it, and commits the new list.
-    async fn hand_over(&self, moving: &Move, barrier: Barrier) -> Awaited<Step> {
+    async fn hand_over(&self, moving: &TenantMove, barrier: Barrier) -> Awaited<Step> {
         let old = &self.owner.allowed_regions;
         let to = &moving.to;
         let nothing = VersionVector::new();
@@ -188,7 +188,7 @@ impl Mover<'_> {
     }
 
     async fn await_erasure(&self, leaving: &[RegionId]) -> Awaited<Step> {
-        let added = self.residence.added.iter().filter(|region| self.facts.topology.is_source(**region));
+        let added = self.residence.added.iter().filter(|region| self.facts.topology.is_replication_source(**region));
         let regions: Vec<RegionId> = added.chain(leaving).copied().collect();
         let mut waiting = self.await_backups(&regions).await.err().unwrap_or_default();
         for (region, report) in self.ask(leaving, &VersionVector::new(), None).await? {
@@ -205,7 +205,7 @@ impl Mover<'_> {
     /// Waits until the regions that have copied the tenant serve it, and the backups know that.
     async fn await_service(&self) -> Awaited<()> {
         let added = self.residence.added.iter().copied();
-        let added: Vec<RegionId> = added.filter(|region| self.facts.topology.is_source(*region)).collect();
+        let added: Vec<RegionId> = added.filter(|region| self.facts.topology.is_replication_source(*region)).collect();
         let reports = self.ask(&added, &VersionVector::new(), None).await?;
         let absent = reports.iter().filter(|(_, report)| !matches!(report.state, State::Serving | State::Unmoved));
         require(
@@ -235,7 +235,8 @@ impl Mover<'_> {
         let leaving = without(&self.owner.allowed_regions, to);
         let headers: VersionVector = changes.iter().filter(|(origin, _)| leaving.contains(&origin.region)).collect();
         let pulls = |id: &RegionId| {
-            topology.is_source(*id) && !matches!(topology.regions.get(id), Some(RegionState::Joining { .. }))
+            topology.is_replication_source(*id)
+                && !matches!(topology.regions.get(id), Some(RegionState::Joining { .. }))
         };
         let all: Vec<RegionId> = topology.cluster.regions.iter().map(|region| region.id).filter(pulls).collect();
         let others = if headers.is_empty() { Vec::new() } else { without(&all, to) };
@@ -251,7 +252,7 @@ impl Mover<'_> {
     }
 
     /// Waits until the coming regions have compared their copies with one that is to be erased.
-    async fn await_comparison(&self, moving: &Move) -> Awaited<()> {
+    async fn await_comparison(&self, moving: &TenantMove) -> Awaited<()> {
         let Some(from) = without(&self.owner.allowed_regions, &moving.to).pop() else { return Ok(()) };
         let request = Prove { tenant: self.owner.id, from, id: moving.id };
         let asked: Vec<_> = moving.to.iter().map(|region| self.inspect(*region, &request)).collect();
@@ -271,7 +272,7 @@ impl Mover<'_> {
     /// Returns the reason why an old or a new region does not have all of the tenant.
     fn lack(&self, region: RegionId, report: &Report) -> Option<String> {
         let name = self.name(region);
-        let is_old = self.owner.allows(region);
+        let is_old = self.owner.allows_region(region);
 
         match report.state {
             State::Filling { copied_bytes } => Some(format!("region {name} has copied {}", size(copied_bytes))),
@@ -289,7 +290,7 @@ impl Mover<'_> {
     /// Names the erasures of records that a region has yet to carry out. Behind its barrier, a leaving one could not.
     /// Later ones are not waited for, because they may never cease.
     fn unfenced_erasures(&self) -> Vec<String> {
-        let began_ms = self.facts.topology.running.as_ref().map(|running| running.began_ms);
+        let began_ms = self.facts.topology.running.as_ref().map(|running| running.started_ms);
         let open = self.facts.control.erasures.iter().filter(|(_, erasure)| {
             let is_open = erasure.ended_ms.is_none() && erasure.deleted.is_none() && Some(erasure.at_ms) <= began_ms;
             erasure.tenant == self.owner.id && erasure.subject != Subject::Tenant && is_open
@@ -322,7 +323,7 @@ impl Mover<'_> {
     async fn inspect<C: Call>(&self, region: RegionId, request: &C) -> Option<C::Response> {
         let node = &self.manager.node;
         let topology = self.facts.topology;
-        let group = topology.group_of(node.partition_of(self.owner.id));
+        let group = topology.partition_group(node.partition_of(self.owner.id));
         let leader = self.facts.survey.leader(topology, region, group)?.0;
         node.call(leader, request).await.ok()
     }

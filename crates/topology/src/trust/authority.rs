@@ -13,7 +13,7 @@ use machine::control::Control;
 use machine::control::secrets::{Hidden, SecretChange};
 use model::Topology;
 use model::duration::HOUR_MS;
-use model::topology::{AuthorityRotation, CertificateUse, Fingerprint, HeldCertificates, Root, Trust};
+use model::topology::{ActiveCertificates, AuthorityRotation, CertificateUse, Fingerprint, RootCertificate, Trust};
 use replica::audit_log::record::described;
 use replica::problems::{internal, starting};
 use transport::Authority;
@@ -39,14 +39,15 @@ pub(super) fn id(key: &Fingerprint) -> String {
 }
 
 /// Creates an authority, lists it in the topology, and returns its keys. The first one issues at once.
-fn add(manager: &Manager, next: &mut Topology, held: HeldCertificates) -> ApiResult<(Fingerprint, Hidden)> {
+fn add(manager: &Manager, next: &mut Topology, held: ActiveCertificates) -> ApiResult<(Fingerprint, Hidden)> {
     let world = &manager.node.world;
     let created = match manager.first_authority.get().filter(|_| next.trust.online.is_empty()) {
         Some(first) => Authority::load(&first.certificate_pem, &first.key_pem),
         None => Authority::create_online(&next.cluster.name, world.clock.wall_ms(), &*world.entropy),
     };
     let created = created.map_err(|error| internal("an authority could not be created", &error))?;
-    let root: Root = transport::certificate::roots(created.certificate_pem()).pop().ok_or(Problem::Internal)?;
+    let root: RootCertificate =
+        transport::certificate::roots(created.certificate_pem()).pop().ok_or(Problem::Internal)?;
     let trust = &mut next.trust;
     let key = root.key;
     if trust.online.is_empty() {
@@ -59,7 +60,7 @@ fn add(manager: &Manager, next: &mut Topology, held: HeldCertificates) -> ApiRes
 }
 
 /// Stores the key of the first authority, before the adoption commits the topology that lists it.
-pub(super) async fn add_at_adoption(manager: &Manager, next: &mut Topology, held: HeldCertificates) -> ApiResult<()> {
+pub(super) async fn add_at_adoption(manager: &Manager, next: &mut Topology, held: ActiveCertificates) -> ApiResult<()> {
     let (key, private) = add(manager, next, held)?;
     let draft = manager.system_draft(audit::Action::AuthorityCreate, RESOURCE.into(), &id(&key));
     submit(manager, SecretChange::AddAuthority { key, private, update: None }, Vec::new(), draft).await
@@ -116,7 +117,7 @@ pub(super) fn waiting(topology: &Topology, reports: &Reports, now_ms: u64) -> Ve
         let why = match reports.get(id) {
             None => "does not respond: start, remove or revoke it",
             Some(report) if report.newest != trust.online.last().map(|root| root.key) => "lacks the new authority",
-            Some(_) if !trust.has_switched(CertificateUse::Api) => return None,
+            Some(_) if !trust.uses_newest_issuer(CertificateUse::Api) => return None,
             Some(report)
                 if trust.is_superseded(CertificateUse::Link, report.held.link.signed_by)
                     || trust.is_superseded(CertificateUse::Api, report.held.api.signed_by) =>
@@ -131,7 +132,8 @@ pub(super) fn waiting(topology: &Topology, reports: &Reports, now_ms: u64) -> Ve
 }
 
 fn waits_for_clients(trust: &Trust, now_ms: u64) -> bool {
-    trust.has_switched(CertificateUse::Link) && trust.rotation.is_some_and(|rotation| now_ms < rotation.api_from_ms)
+    trust.uses_newest_issuer(CertificateUse::Link)
+        && trust.rotation.is_some_and(|rotation| now_ms < rotation.api_from_ms)
 }
 
 /// Takes the next step of a rotation, and returns its description.
@@ -175,11 +177,11 @@ mod tests {
     use super::*;
     use crate::trust::report::Report;
     use model::NodeId;
-    use model::topology::{HeldCertificate, Member, SignedBy};
+    use model::topology::{ActiveCertificate, CertificateIssuer, Member};
 
     #[test]
     fn a_rotation_waits_for_every_node_that_is_not_revoked_and_for_the_clients() {
-        let [offline, old, new] = [1, 2, 3].map(|byte| Root { key: [byte; 32], certificate: String::new() });
+        let [offline, old, new] = [1, 2, 3].map(|byte| RootCertificate { key: [byte; 32], certificate: String::new() });
         let one = NodeId::new(1);
         let revoked = NodeId::new(2);
         let trust = Trust {
@@ -194,18 +196,18 @@ mod tests {
         let members = [one, revoked].map(|id| (id, Member::default())).into();
         let mut topology = Topology { members, trust, ..Topology::default() };
         assert_eq!(waiting(&topology, &Reports::new(), 0).len(), 1);
-        let mut steps = |newest: &Root, link, api, now_ms| {
-            let held = |signed_by| HeldCertificate { key: [0; 32], signed_by, expires_ms: 0 };
-            let held = HeldCertificates { link: held(link), api: held(api), roots: Vec::new() };
+        let mut steps = |newest: &RootCertificate, link, api, now_ms| {
+            let held = |signed_by| ActiveCertificate { key: [0; 32], signed_by, expires_ms: 0 };
+            let held = ActiveCertificates { link: held(link), api: held(api), roots: Vec::new() };
             let reports: Reports = [(one, Report { held, newest: Some(newest.key) })].into();
             waiting(&topology, &reports, now_ms).is_empty() && step(&mut topology.trust).is_some()
         };
-        let by_old = SignedBy::Online(old.key);
-        let by_new = SignedBy::Online(new.key);
+        let by_old = CertificateIssuer::Online(old.key);
+        let by_new = CertificateIssuer::Online(new.key);
         assert!(!steps(&old, by_old, by_old, 0) && steps(&new, by_old, by_old, 0), "links");
         assert!(!steps(&new, by_new, by_old, 9) && steps(&new, by_new, by_old, 10), "the API");
-        assert!(!steps(&new, by_new, by_old, 10) && !steps(&new, SignedBy::Offline, by_new, 10));
-        assert!(steps(&new, by_new, SignedBy::Foreign, 10), "the operator's own certificate stays");
+        assert!(!steps(&new, by_new, by_old, 10) && !steps(&new, CertificateIssuer::Offline, by_new, 10));
+        assert!(steps(&new, by_new, CertificateIssuer::Foreign, 10), "the operator's own certificate stays");
         let Trust { online, retired, rotation, .. } = topology.trust;
         assert_eq!((online, retired, rotation), (vec![new], vec![old, offline], None));
     }

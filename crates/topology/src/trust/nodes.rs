@@ -6,16 +6,16 @@ use crate::types::NewRevocation;
 use api::types::Who;
 use api::{ApiResult, Problem};
 use machine::draft::AuditDraft;
-use model::topology::{Fingerprint, SignedBy};
+use model::topology::{CertificateIssuer, Fingerprint};
 use model::{NodeId, Topology};
 
 pub(crate) fn admit_key(next: &mut Topology, node: NodeId, key: Fingerprint) {
-    next.trust.keys.insert(node, key);
+    next.trust.pinned_keys.insert(node, key);
 }
 
 /// Forgets a node that is removed. Links refuse it anyway, and its id is never used again.
 pub(crate) fn forget_node(next: &mut Topology, node: NodeId) {
-    next.trust.keys.remove(&node);
+    next.trust.pinned_keys.remove(&node);
     next.trust.revoked.remove(&node);
 }
 
@@ -28,8 +28,8 @@ pub(super) async fn pin_own(manager: &Manager) -> ApiResult<()> {
         topology.is_adopted()
             && topology.members.contains_key(&own)
             && !topology.trust.revoked.contains(&own)
-            && topology.trust.keys.get(&own) != Some(&link.key)
-            && matches!(link.signed_by, SignedBy::Offline | SignedBy::Foreign)
+            && topology.trust.pinned_keys.get(&own) != Some(&link.key)
+            && matches!(link.signed_by, CertificateIssuer::Offline | CertificateIssuer::Foreign)
     };
     // A node that lags would only fill the audit log with refused attempts.
     if !is_due(&node.topology()) || node.confirmed_now().await.is_none() {
@@ -47,13 +47,13 @@ pub(super) async fn pin_own(manager: &Manager) -> ApiResult<()> {
 
 /// Revokes a node, unless a group would be left without a majority.
 fn revoke_in(next: &mut Topology, request: &NewRevocation) -> ApiResult<()> {
-    let (_, node) = next.cluster.node_named(&request.node).ok_or(Problem::not_found("node"))?;
+    let (_, node) = next.cluster.node_by_name(&request.node).ok_or(Problem::not_found("node"))?;
     let id = node.id;
     let name = &request.node;
     if !next.trust.revoked.insert(id) {
         return Err(Problem::conflict(format!("{name} is revoked already")));
     }
-    next.trust.keys.remove(&id);
+    next.trust.pinned_keys.remove(&id);
     let is_lost = |voters: &[NodeId]| {
         let left = voters.iter().filter(|voter| !next.trust.revoked.contains(*voter)).count();
         voters.contains(&id) && 2 * left <= voters.len()

@@ -1,7 +1,7 @@
 //! Asks the nodes for their certificates.
 
 use crate::manager::Manager;
-use model::topology::{Fingerprint, HeldCertificates};
+use model::topology::{ActiveCertificates, Fingerprint};
 use model::{NodeId, Topology};
 use replica::Node;
 use replica::call::{Call, Calls};
@@ -13,7 +13,7 @@ use transport::Peer;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Report {
-    pub held: HeldCertificates,
+    pub held: ActiveCertificates,
     /// The newest online authority in the node's own copy of the control plane, which has its key too.
     pub newest: Option<Fingerprint>,
 }
@@ -38,7 +38,7 @@ pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 }
 
 /// Returns the certificates of this node, if it has any.
-pub(super) fn held(manager: &Manager) -> Option<HeldCertificates> {
+pub(super) fn held(manager: &Manager) -> Option<ActiveCertificates> {
     manager.certificates.lock().as_ref().map(|(held, _)| held.clone())
 }
 

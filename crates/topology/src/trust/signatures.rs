@@ -12,7 +12,7 @@ use machine::compat::since;
 use machine::control::Control;
 use machine::control::secrets::SecretChange;
 use machine::draft::AuditDraft;
-use model::topology::{Root, SignedBy};
+use model::topology::{CertificateIssuer, RootCertificate};
 use replica::Node;
 use replica::audit_log::record::described;
 use replica::call::{Call, Calls};
@@ -38,7 +38,7 @@ impl Call for ApiCertificate {
 pub(super) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
     calls.on(manager, |manager, _: Peer, _: ApiCertificate| async move {
         let (held, pem) = manager.certificates.lock().clone()?;
-        Some((held.api.signed_by != SignedBy::Foreign).then_some(pem))
+        Some((held.api.signed_by != CertificateIssuer::Foreign).then_some(pem))
     });
 }
 
@@ -56,7 +56,7 @@ async fn current(node: &Node) -> ApiResult<Arc<Control>> {
 }
 
 /// Returns the offline authorities that `holdfast init` has created.
-fn signers(control: &Control) -> impl Iterator<Item = &Root> {
+fn signers(control: &Control) -> impl Iterator<Item = &RootCertificate> {
     control.topology.trust.offline.iter().filter(|root| cluster_of(&root.certificate).is_some())
 }
 
@@ -89,7 +89,7 @@ pub(super) async fn requests(node: &Node) -> ApiResult<SigningRequests> {
 }
 
 /// Returns whether clients of an offline authority would accept what a node sends with this certificate.
-fn is_sound(node: &Node, control: &Control, signed: &Root) -> bool {
+fn is_sound(node: &Node, control: &Control, signed: &RootCertificate) -> bool {
     if !is_cross(&signed.certificate) {
         return signers(control).any(|root| is_issued_by(&signed.certificate, &root.certificate));
     }

@@ -77,7 +77,7 @@ pub(super) async fn advance(manager: &Manager) -> ApiResult<()> {
 pub(super) async fn rotate_audit_key(manager: &Manager, who: &Who, request: &NewAuditKey) -> ApiResult<()> {
     let node = &manager.node;
     let name = &request.region;
-    let region = node.cluster().region_named(name).map(|region| region.id).ok_or(Problem::not_found("region"))?;
+    let region = node.cluster().region_by_name(name).map(|region| region.id).ok_or(Problem::not_found("region"))?;
     let salt = Hidden(hex::encode(Secret::generate(&*node.world.entropy).as_bytes()));
     let silent = || Problem::unavailable(Unavailable::Timeout, format!("no node of {name} responds"), RETRY_AFTER);
     let verifiers = node.call_region(region, node.home_id(), &Verifiers(salt.clone())).await.ok_or_else(silent)?;

@@ -6,14 +6,14 @@ use crate::types::{
     AuthorityRotationView, AuthorityView, CertificateView, NodeCertificates, RegionAuditKeys, TrustView,
 };
 use model::NodeId;
-use model::topology::{CertificateUse, HeldCertificate, Root, SignedBy};
+use model::topology::{ActiveCertificate, CertificateIssuer, CertificateUse, RootCertificate};
 
-fn certificate(held: HeldCertificate) -> CertificateView {
+fn certificate(held: ActiveCertificate) -> CertificateView {
     let authority = match held.signed_by {
-        SignedBy::Online(key) => authority::id(&key),
-        SignedBy::Offline => "offline".into(),
-        SignedBy::Retired => "retired".into(),
-        SignedBy::Foreign => "foreign".into(),
+        CertificateIssuer::Online(key) => authority::id(&key),
+        CertificateIssuer::Offline => "offline".into(),
+        CertificateIssuer::Retired => "retired".into(),
+        CertificateIssuer::Foreign => "foreign".into(),
     };
     CertificateView { authority, expires_ms: held.expires_ms }
 }
@@ -24,7 +24,7 @@ pub(super) async fn view(manager: &Manager) -> TrustView {
     let topology = manager.node.topology();
     let trust = &topology.trust;
     let now_ms = manager.node.world.clock.wall_ms();
-    let root = |root: &Root| {
+    let root = |root: &RootCertificate| {
         let uses = [("link", CertificateUse::Link), ("api", CertificateUse::Api)].into_iter();
         AuthorityView {
             id: authority::id(&root.key),
@@ -35,7 +35,7 @@ pub(super) async fn view(manager: &Manager) -> TrustView {
     };
     let node = |id: &NodeId| NodeCertificates {
         node: topology.node_name(*id),
-        pinned: trust.keys.contains_key(id),
+        pinned: trust.pinned_keys.contains_key(id),
         revoked: trust.revoked.contains(id),
         link: reports.get(id).map(|report| certificate(report.held.link)),
         api: reports.get(id).map(|report| certificate(report.held.api)),

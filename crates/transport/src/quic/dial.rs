@@ -74,7 +74,7 @@ async fn run(shared: Arc<Shared>, slot: Arc<Slot>, address: Address) {
             error.to_string()
         }
     };
-    slot.failed(error, shared.entropy.number());
+    slot.failed(error, shared.entropy.random_u64());
 }
 
 async fn reach(shared: &Shared, slot: &Slot, address: &Address) -> Result<(Identity, Established), DialError> {

@@ -94,7 +94,7 @@ impl Shared {
 
     /// Returns the address at which the link reaches itself.
     pub(super) fn own_address(&self) -> std::io::Result<SocketAddr> {
-        self.endpoint.local_addr().map(model::address::loopback_if_any)
+        self.endpoint.local_addr().map(model::address::loopback_if_unspecified)
     }
 
     pub(super) fn count_refusal(&self, address: SocketAddr, reason: String) {

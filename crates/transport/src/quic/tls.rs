@@ -204,7 +204,7 @@ pub(super) struct ConnectionIds(pub(super) Arc<dyn Entropy>);
 
 impl quinn::ConnectionIdGenerator for ConnectionIds {
     fn generate_cid(&mut self) -> quinn::ConnectionId {
-        quinn::ConnectionId::new(&self.0.number().to_be_bytes())
+        quinn::ConnectionId::new(&self.0.random_u64().to_be_bytes())
     }
     fn cid_len(&self) -> usize {
         size_of::<u64>()

@@ -17,7 +17,7 @@ const VALUE_BYTES: usize = 50_000;
 async fn a_partition_moves_under_a_flood_of_large_writes_and_none_fails() {
     let site = Site::on(Bed::start_with(&["--regions", "eu", "--nodes", "1", "--groups", "3"]).await, &["eu"]).await;
     let move_to = |offset| {
-        let group = (site.bed.cluster.home().get() + offset) % 3;
+        let group = (site.bed.cluster.home_group().get() + offset) % 3;
         done(&site.run(&format!("cluster move-partition acme --group {group} --yes --no-wait")));
         site.finish();
     };
@@ -59,7 +59,7 @@ async fn a_copy_of_a_partition_outlasts_an_election() {
     const NODES: [&str; 3] = ["eu-1", "eu-2", "eu-3"];
     const COPYING: &str = "copying a partition";
     let site = Site::on(Bed::start_with(&["--regions", "eu", "--nodes", "3", "--groups", "3"]).await, &["eu"]).await;
-    let [source, target] = [1, 2].map(|offset| (site.bed.cluster.home().get() + offset) % 3);
+    let [source, target] = [1, 2].map(|offset| (site.bed.cluster.home_group().get() + offset) % 3);
     let move_to = |group| done(&site.run(&format!("cluster move-partition acme --group {group} --yes --no-wait")));
     let count = |node: &str, text: &str| std::fs::read_to_string(site.bed.log(node)).unwrap().matches(text).count();
     let total = |text: &str| NODES.iter().map(|node| count(node, text)).sum::<usize>();

@@ -96,7 +96,7 @@ fn incompressible(seed: &str) -> String {
 
 /// Waits until `count` nodes are active, with three copies of each group and similar shares of records and leaders.
 async fn settle(operator: &mut Operator, count: usize) {
-    let home = operator.bed.cluster.home().get();
+    let home = operator.bed.cluster.home_group().get();
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {

@@ -144,12 +144,12 @@ impl Operator {
 
     /// Returns a client of a node with the administrator's session.
     pub fn client(&self, node: &str) -> Client {
-        let (_, node) = self.bed.cluster.node_named(node).expect("the node is described");
-        Client::new(node.api.socket().unwrap(), Path::new(&self.authorities), None).with(&self.token)
+        let (_, node) = self.bed.cluster.node_by_name(node).expect("the node is described");
+        Client::new(node.api.socket_address().unwrap(), Path::new(&self.authorities), None).with(&self.token)
     }
 
     async fn send(&self, node: &str, line: &str, limit: Duration) -> Option<Output> {
-        let api = format!("https://{}", self.bed.cluster.node_named(node).expect("the node is described").1.api);
+        let api = format!("https://{}", self.bed.cluster.node_by_name(node).expect("the node is described").1.api);
         let remote = ["--api", api.as_str(), "--ca", self.authorities.as_str(), "--token", self.token.as_str()];
         run_within(limit, &line.split(' ').chain(remote).collect::<Vec<_>>()).await
     }

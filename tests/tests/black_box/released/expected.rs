@@ -152,7 +152,7 @@ pub fn read<'a>(reads: &'a mut [Read], path: &str) -> &'a mut Read {
 /// Returns the name and a client of each node of a region.
 pub fn nodes(bed: &Bed, region: &str) -> Vec<(String, Client)> {
     let mut names = names(bed);
-    names.retain(|name| bed.cluster.node_named(name).is_some_and(|(its, _)| its.name == region));
+    names.retain(|name| bed.cluster.node_by_name(name).is_some_and(|(its, _)| its.name == region));
     names.into_iter().map(|name| (name.clone(), client(bed, &name))).collect()
 }
 

@@ -283,7 +283,7 @@ pub(super) fn may_have_quotes(text: &str) -> bool {
 
 /// Whether an import must write the empty cells of a field as nulls, because it would get its default otherwise.
 pub(super) fn keeps_nulls(field: &Field) -> bool {
-    field.default.is_some() && !field.required && field.merge != model::Merge::Counter
+    field.default.is_some() && !field.required && field.merge != model::MergeRule::Counter
 }
 
 /// Returns the flag of a Parquet file that makes the empty cells of a column nulls. In CSV, the name has quotes instead.

@@ -12,7 +12,7 @@ use archive::table;
 use clap::{Args, ValueEnum};
 use holdfast_client::{Kind, Method, Request};
 use model::limit::PAGE_RECORDS_MAX;
-use model::sensitive::MASKED;
+use model::sensitive::MASK_PREFIX;
 use model::{FieldKind, Value};
 use serde_json::{Map, Value as Json};
 use sheets::cell::quoted;
@@ -216,7 +216,7 @@ impl<W: Write + Send> Writer<W> {
             }
             Self::Parquet(out) => {
                 // A column of numbers cannot hold the text that stands for a masked one.
-                let is_masked = |json: &Json| json.as_str().is_some_and(|text| text.contains(MASKED));
+                let is_masked = |json: &Json| json.as_str().is_some_and(|text| text.contains(MASK_PREFIX));
                 let typed = fields.iter().map(|field| {
                     let json = values.get(&field.name);
                     ensure!(

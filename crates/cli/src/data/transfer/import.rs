@@ -21,7 +21,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use futures::{Stream, StreamExt as _, stream};
 use indicatif::{ProgressBar, ProgressStyle};
-use model::Merge;
+use model::MergeRule;
 use serde_json::json;
 use sheets::Encoding;
 use std::fs::File;
@@ -229,7 +229,7 @@ impl Import {
         }
         for (field, format) in reader.layout.fields.iter().zip(&reader.survey.formats) {
             let is_written = format.is_some() || self.clear_empty;
-            if matches!(field.merge, Merge::Max | Merge::Min) && is_written && has_met_records {
+            if matches!(field.merge, MergeRule::Max | MergeRule::Min) && is_written && has_met_records {
                 let rule = field.merge.name();
                 eprintln!("warning: {} keeps the {rule} of the stored and the imported value", field.name);
             }

@@ -6,7 +6,7 @@ use super::rows::{Checked, RowReader, ValidRow};
 use anyhow::Result;
 use indicatif::ProgressBar;
 use model::column::ColumnName;
-use model::{Merge, Value};
+use model::{MergeRule, Value};
 use serde_json::Value as Json;
 use std::collections::HashMap;
 use store::types::{FieldSpec as Field, IndexView};
@@ -80,7 +80,7 @@ impl<'a> Scan<'a> {
         let fields = self.reader.layout.fields.iter().zip(&self.gaps);
         let replaces = self.reader.mode == Mode::Replace;
         let at_risk = fields.filter(|(field, (is_absent, is_null))| {
-            matches!(field.merge, Merge::Lww | Merge::Counter) && (*is_null || *is_absent && replaces)
+            matches!(field.merge, MergeRule::Lww | MergeRule::Counter) && (*is_null || *is_absent && replaces)
         });
         at_risk.map(|(field, _)| field.name.as_str()).collect()
     }
@@ -98,7 +98,7 @@ fn entry(index: &IndexView, fields: &[Field], row: &ValidRow) -> Option<Json> {
         let column = ColumnName::parse(column);
         let field = fields.iter().find(|field| field.name == column.field)?;
         let json = row.fields.get(&field.name).filter(|json| !json.is_null())?;
-        Some(column.form.value(Value::from_json(field.kind, json).ok()?).to_text_json())
+        Some(column.form.convert(Value::from_json(field.kind, json).ok()?).to_text_json())
     };
     index.fields.iter().map(value).collect()
 }

@@ -8,7 +8,7 @@ use crate::data::name::TableName;
 use crate::terminal::show::plain;
 use anyhow::Result;
 use holdfast_client::{Kind, Problem, Violation};
-use model::Merge;
+use model::MergeRule;
 use replica::control::OLD_NODES;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -150,8 +150,8 @@ impl<'a> Sender<'a> {
 
     /// Returns one field for a new record without values. The node adds the other defaults.
     fn least_fields(&self) -> Value {
-        let field = self.fields.iter().min_by_key(|field| (field.default.is_none(), field.merge != Merge::Lww));
-        let nothing = |field: &Field| if field.merge == Merge::Counter { 0.into() } else { Value::Null };
+        let field = self.fields.iter().min_by_key(|field| (field.default.is_none(), field.merge != MergeRule::Lww));
+        let nothing = |field: &Field| if field.merge == MergeRule::Counter { 0.into() } else { Value::Null };
         field.iter().map(|field| (&field.name, field.default.clone().unwrap_or_else(|| nothing(field)))).collect()
     }
 

@@ -6,7 +6,7 @@ use jiff::fmt::temporal::Pieces;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use model::Decimal;
 
-/// The number 1 in the scale of [`Decimal::sortable`].
+/// The number 1 in the scale of [`Decimal::sort_key`].
 const ONE: i128 = 10_i128.pow(model::decimal::SCALE_MAX as u32);
 /// Day 0 of spreadsheets, for days after February 1900.
 const DAY_ZERO: DateTime = DateTime::constant(1899, 12, 30, 0, 0, 0, 0);
@@ -51,7 +51,7 @@ pub(super) struct Counts {
 
 impl Counts {
     pub(super) fn add(&mut self, text: &str) {
-        let Ok(number) = text.parse::<Decimal>().map(Decimal::sortable) else { return };
+        let Ok(number) = text.parse::<Decimal>().map(Decimal::sort_key) else { return };
         let whole = number / ONE;
         let is_doubtful = is_doubtful(text);
         // Such small numbers are neither days of spreadsheets nor seconds of the years 1989 to 2103.
@@ -77,7 +77,7 @@ pub enum Repeated {
 
 /// Whether a text is a number that is more likely a time in another unit than in milliseconds, the unit of the API.
 fn is_doubtful(text: &str) -> bool {
-    let Ok(number) = text.parse::<Decimal>().map(Decimal::sortable) else { return false };
+    let Ok(number) = text.parse::<Decimal>().map(Decimal::sort_key) else { return false };
     let whole = number / ONE;
     // These are the years 1989 to 2103 in microseconds and in nanoseconds.
     let is_finer =
@@ -87,7 +87,7 @@ fn is_doubtful(text: &str) -> bool {
 
 /// Rewrites a number as milliseconds or as a local time; `None` if the text is no number.
 pub(super) fn from_number(text: &str, unit: Option<Unit>, column: Counts) -> Result<Option<String>, String> {
-    let Ok(number) = text.replace(',', ".").parse::<Decimal>().map(Decimal::sortable) else { return Ok(None) };
+    let Ok(number) = text.replace(',', ".").parse::<Decimal>().map(Decimal::sort_key) else { return Ok(None) };
     let is_doubted = column.has_doubtful && !CLEAR_MS.contains(&(number / ONE)) || text.contains(',');
     let unit = match unit {
         Some(unit) => unit,

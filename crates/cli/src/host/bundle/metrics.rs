@@ -15,7 +15,7 @@ const LABELS: &str =
 
 /// Returns the allowed parts of a node's metrics.
 pub(super) async fn scrape(config: &Config, cluster: &Cluster, timeout: Duration) -> Result<String> {
-    let (_, member) = cluster.node_named(&config.node).context("the configuration was checked")?;
+    let (_, member) = cluster.node_by_name(&config.node).context("the configuration was checked")?;
     let text = match &config.metrics.token {
         // The certificate has the node's address in the description, not the one on which it listens.
         Some(token) => {

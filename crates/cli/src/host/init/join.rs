@@ -211,7 +211,7 @@ impl Join {
     fn report(&self) -> Result<()> {
         let path = self.folder.join(CONFIG);
         let (config, cluster) = Config::load(&path)?;
-        let (region, node) = cluster.node_named(&config.node).context("the configuration was checked")?;
+        let (region, node) = cluster.node_by_name(&config.node).context("the configuration was checked")?;
         let name = &node.name;
         let shown = path.display();
         if self.json {

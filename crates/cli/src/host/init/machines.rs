@@ -36,7 +36,7 @@ pub(super) struct Member {
 impl Member {
     /// Returns the address on which the S3 endpoint listens: the API's, with its own port.
     pub fn s3(&self) -> SocketAddr {
-        let api = self.listen[1].or_else(|| self.endpoints.api.socket());
+        let api = self.listen[1].or_else(|| self.endpoints.api.socket_address());
         SocketAddr::new(api.map_or(Ipv6Addr::UNSPECIFIED.into(), |api| api.ip()), self.s3_port)
     }
 }

@@ -5,7 +5,7 @@ use crate::terminal::prompt;
 use anyhow::{Context as _, Result, ensure};
 use backup::cipher::Identities;
 use model::cluster::{Cluster, Environment};
-use model::topology::COPIES;
+use model::topology::REPLICATION_FACTOR;
 use node::settings::files::{Files, ROOT};
 use std::io::IsTerminal as _;
 use std::path::{PathBuf, absolute};
@@ -66,7 +66,7 @@ impl Safe {
     pub fn check(&self, cluster: &Cluster) -> Result<()> {
         if cluster.environment == Environment::Production {
             ensure!(
-                cluster.regions.iter().all(|region| region.nodes.len() >= COPIES),
+                cluster.regions.iter().all(|region| region.nodes.len() >= REPLICATION_FACTOR),
                 "--safe: production needs three nodes in each region"
             );
             ensure!(!self.bucket.is_empty(), "--backup-to: production needs s3://BUCKET/PREFIX, with an object lock");

@@ -15,7 +15,7 @@ use super::{content, dates};
 use crate::types::{DateOrder, RegisterEntryInput, RegisterEvidenceInput, RegisterImported};
 use api::limit::VIOLATIONS_MAX;
 use api::problem::Violation;
-use model::register::{Content, Entry, RegisterChange};
+use model::register::{EntryContent, RegisterChange, RegisterEntry};
 use row::{Line, ROWS_MAX, Row};
 use sheets::Encoding;
 use std::collections::BTreeMap;
@@ -155,7 +155,7 @@ impl Plan {
         {
             return Err(wrong("id", format!("{} is also on line {first}", quoted(&id))));
         }
-        let is_open = stored.is_some_and(Entry::is_open);
+        let is_open = stored.is_some_and(RegisterEntry::is_open);
         if row.is_closed && stored.is_some() && !is_open {
             self.counts.unchanged += 1;
             return Ok(());
@@ -187,13 +187,13 @@ impl Plan {
 }
 
 /// Returns the names of the values that an entry loses.
-fn removed<'a>(old: &'a Content, new: &Content) -> Vec<&'a str> {
+fn removed<'a>(old: &'a EntryContent, new: &EntryContent) -> Vec<&'a str> {
     let fields = old.fields.keys().filter(|name| !new.fields.contains_key(*name)).map(String::as_str);
     fields.chain((old.expires_ms.is_some() && new.expires_ms.is_none()).then_some("expires")).collect()
 }
 
 /// Returns the stored content with the changes of a row.
-fn merged(row: &Row, stored: Option<&Content>) -> RegisterEntryInput {
+fn merged(row: &Row, stored: Option<&EntryContent>) -> RegisterEntryInput {
     let mut fields = stored.map(|stored| stored.fields.clone()).unwrap_or_default();
     fields.extend(row.fields.clone());
     RegisterEntryInput {

@@ -60,7 +60,7 @@ pub(in crate::subjects) fn register(calls: &mut Calls, node: &Arc<Node>) {
 async fn serve(searcher: Arc<Searcher>, peer: Peer, search: Search) -> Option<Found> {
     let node = &searcher.node;
     // The readers go only where the tenant's data may be.
-    let tenant = node.control().tenant(&search.sought.tenant).filter(|tenant| tenant.allows(peer.region))?.id;
+    let tenant = node.control().tenant(&search.sought.tenant).filter(|tenant| tenant.allows_region(peer.region))?.id;
     let data = node.data.get(&search.group).filter(|_| node.holds(search.group))?;
     let partition = node.partition_of(tenant);
     settle(node, TIME_MAX / 2).await;

@@ -27,7 +27,7 @@ impl Acme {
     /// Drops `calls`, and creates another table of that name.
     fn replace(&mut self, fields: &[&str]) {
         self.run(ControlCommand::DropTable { tenant: ACME, table: self.calls(), draft: system() });
-        let fields = fields.iter().map(|name| ((*name).to_owned(), FieldKind::Text, Merge::Lww)).collect();
+        let fields = fields.iter().map(|name| ((*name).to_owned(), FieldKind::Text, MergeRule::Lww)).collect();
         self.run(ControlCommand::CreateTable { tenant: ACME, name: "calls".into(), fields, draft: system() });
     }
 }

@@ -6,7 +6,7 @@ use super::files::{Files, name, signed_by};
 use crate::types::StatusLevel::{self, Critical, Warning};
 use model::address::Host;
 use model::duration::DAY_MS;
-use model::topology::{CertificateUse, Fingerprint, Root, SignedBy, Trust};
+use model::topology::{CertificateIssuer, CertificateUse, Fingerprint, RootCertificate, Trust};
 use rustls::pki_types::CertificateDer;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -64,9 +64,9 @@ pub(super) fn expiries(files: &Files, trust: &Trust, is_cross_signed: bool) -> [
         let path = files.configured(of).0;
         let expiry = Expiry::of_other(name(of), path, &pem);
         let (renewer, next) = match signed_by(&pem, of, &configured, trust) {
-            SignedBy::Foreign => return expiry,
+            CertificateIssuer::Foreign => return expiry,
             _ if trust.online.is_empty() => (Renewer::Operator, RENEW),
-            SignedBy::Offline if of == CertificateUse::Api && !is_cross_signed => (Renewer::Operator, SIGN),
+            CertificateIssuer::Offline if of == CertificateUse::Api && !is_cross_signed => (Renewer::Operator, SIGN),
             _ => (Renewer::Node, "holdfast cluster certificates, and see the node's log"),
         };
         Expiry { renewer, next: next.into(), ..expiry }
@@ -86,10 +86,10 @@ pub(super) fn unnamed(files: &Files, trust: &Trust, host: &Host) -> Option<Conce
     let of = CertificateUse::Api;
     let pem = files.certificate(CertificateUse::Api).ok()?;
     let next = match signed_by(&pem, of, &files.configured_roots(), trust) {
-        SignedBy::Online(_) => return None,
-        SignedBy::Offline if trust.online.is_empty() => format!("holdfast cluster adopt, and then {SIGN}"),
-        SignedBy::Offline => SIGN.into(),
-        SignedBy::Retired | SignedBy::Foreign => "get one with this name from its CA".into(),
+        CertificateIssuer::Online(_) => return None,
+        CertificateIssuer::Offline if trust.online.is_empty() => format!("holdfast cluster adopt, and then {SIGN}"),
+        CertificateIssuer::Offline => SIGN.into(),
+        CertificateIssuer::Retired | CertificateIssuer::Foreign => "get one with this name from its CA".into(),
     };
     Some((Warning, format!("the api certificate does not name {host}, so clients refuse the node there"), next))
 }
@@ -185,18 +185,18 @@ impl Unsigned {
     ) -> Option<Self> {
         let of = CertificateUse::Api;
         let configured = files.configured_roots();
-        let is_ours = |root: &&Root| cluster_of(&root.certificate).is_some();
+        let is_ours = |root: &&RootCertificate| cluster_of(&root.certificate).is_some();
         let offline: String = trust.offline.iter().filter(is_ours).map(|root| root.certificate.as_str()).collect();
         let newest = trust.online.last()?;
         let pem = files.certificate(of).ok()?;
         let own = Summary::of(&pem)?;
         let signer = signed_by(&pem, of, &configured, trust);
         let is_wanted = !offline.is_empty() && trust.rotation.is_none_or(|rotation| !rotation.drops_offline);
-        if !is_wanted || signer == SignedBy::Foreign || signatures.contains_key(&newest.key) {
+        if !is_wanted || signer == CertificateIssuer::Foreign || signatures.contains_key(&newest.key) {
             return None;
         }
         let signed = signatures.get(&own.key);
-        if signer == SignedBy::Offline {
+        if signer == CertificateIssuer::Offline {
             return match signed {
                 None => Some(Self::Until(own.until_ms)),
                 Some(_) => (!is_named).then_some(Self::Refused),

@@ -1,7 +1,7 @@
 //! Finds the certificates and authorities in use: those of the configuration, of the data folder, and of the topology.
 
 use crate::config::{self, Config, Tls};
-use model::topology::{CertificateUse, Root, SignedBy, Trust};
+use model::topology::{CertificateIssuer, CertificateUse, RootCertificate, Trust};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use transport::certificate::{Summary, cluster_of, is_issued_by, roots};
@@ -63,7 +63,7 @@ impl Files {
     }
 
     /// Returns the authorities in the configuration; none if they cannot be read.
-    pub fn configured_roots(&self) -> Vec<Root> {
+    pub fn configured_roots(&self) -> Vec<RootCertificate> {
         roots(&std::fs::read_to_string(&self.tls.authority).unwrap_or_default())
     }
 
@@ -74,27 +74,32 @@ impl Files {
     }
 }
 
-pub(super) fn admission(configured: &[Root], trust: &Trust) -> Admission {
+pub(super) fn admission(configured: &[RootCertificate], trust: &Trust) -> Admission {
     Admission {
-        offline_roots_pem: trust.offline_with(configured).iter().map(|root| root.certificate.as_str()).collect(),
+        offline_roots_pem: trust.offline_roots(configured).iter().map(|root| root.certificate.as_str()).collect(),
         online_roots_pem: trust.online.iter().map(|root| root.certificate.as_str()).collect(),
-        keys: trust.keys.clone(),
+        keys: trust.pinned_keys.clone(),
         revoked: trust.revoked.clone(),
         ..Admission::default()
     }
 }
 
-pub(super) fn signed_by(pem: &str, of: CertificateUse, configured: &[Root], trust: &Trust) -> SignedBy {
-    let has_signed = |root: &Root| is_issued_by(pem, &root.certificate);
-    let is_ours = |root: &Root| cluster_of(&root.certificate).is_some();
+pub(super) fn signed_by(
+    pem: &str,
+    of: CertificateUse,
+    configured: &[RootCertificate],
+    trust: &Trust,
+) -> CertificateIssuer {
+    let has_signed = |root: &RootCertificate| is_issued_by(pem, &root.certificate);
+    let is_ours = |root: &RootCertificate| cluster_of(&root.certificate).is_some();
     if let Some(root) = trust.online.iter().find(|root| has_signed(root)) {
-        SignedBy::Online(root.key)
-    } else if trust.offline_with(configured).into_iter().any(|root| is_ours(root) && has_signed(root)) {
-        SignedBy::Offline
+        CertificateIssuer::Online(root.key)
+    } else if trust.offline_roots(configured).into_iter().any(|root| is_ours(root) && has_signed(root)) {
+        CertificateIssuer::Offline
     } else if trust.retired.iter().any(|root| (of == CertificateUse::Link || is_ours(root)) && has_signed(root)) {
-        SignedBy::Retired
+        CertificateIssuer::Retired
     } else {
-        SignedBy::Foreign
+        CertificateIssuer::Foreign
     }
 }
 
@@ -147,10 +152,10 @@ mod tests {
 
         let configured = files.configured_roots();
         let trust = Trust { online: roots(online.certificate_pem()), ..Trust::default() };
-        assert_eq!(signed_by(&renewed, of, &configured, &trust), SignedBy::Online(trust.online[0].key));
-        assert_eq!(signed_by(&first, of, &configured, &trust), SignedBy::Offline);
+        assert_eq!(signed_by(&renewed, of, &configured, &trust), CertificateIssuer::Online(trust.online[0].key));
+        assert_eq!(signed_by(&first, of, &configured, &trust), CertificateIssuer::Offline);
         let dropped = Trust { retired: configured.clone(), ..trust };
-        assert_eq!(signed_by(&first, of, &configured, &dropped), SignedBy::Retired);
+        assert_eq!(signed_by(&first, of, &configured, &dropped), CertificateIssuer::Retired);
         assert_eq!(files.trusted(&dropped).unwrap(), online.certificate_pem());
 
         let files = Files::written(folder.path(), &offline, now_ms);

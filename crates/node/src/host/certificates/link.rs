@@ -6,7 +6,7 @@ use anyhow::Context;
 use machine::state::known_topology::KnownTopology;
 use model::Topology;
 use model::time::Clock;
-use model::topology::{CertificateUse, Root};
+use model::topology::{CertificateUse, RootCertificate};
 use replica::world::SystemEntropy;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -66,7 +66,7 @@ pub(crate) async fn follow(link: Arc<QuicLink>, known: KnownTopology, config: Co
     }
 }
 
-fn apply(link: &QuicLink, topology: &Topology, configured: &[Root]) {
+fn apply(link: &QuicLink, topology: &Topology, configured: &[RootCertificate]) {
     if topology.is_adopted() {
         let mut rules = admission(configured, &topology.trust);
         rules.removed.extend(topology.former_nodes.keys().copied());

@@ -12,7 +12,9 @@ use machine::control::Control;
 use machine::draft::AuditDraft;
 use model::address::Host;
 use model::duration::DAY_MS;
-use model::topology::{CertificateUse, HeldCertificate, HeldCertificates, Root, SignedBy, Trust};
+use model::topology::{
+    ActiveCertificate, ActiveCertificates, CertificateIssuer, CertificateUse, RootCertificate, Trust,
+};
 use replica::Node;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -37,7 +39,7 @@ pub(super) struct Renewal {
     files: Files,
     pairs: Vec<(CertificateUse, Pair)>,
     /// The authorities in the configuration at the start.
-    roots: Vec<Root>,
+    roots: Vec<RootCertificate>,
     link_in_use: Issued,
     api_in_use: Issued,
 }
@@ -46,7 +48,7 @@ pub(super) struct Renewal {
 fn is_due(
     trust: &Trust,
     of: CertificateUse,
-    signed_by: SignedBy,
+    signed_by: CertificateIssuer,
     is_cross_signed: bool,
     validity: Summary,
     now_ms: u64,
@@ -54,10 +56,10 @@ fn is_due(
     let left_ms = validity.until_ms.saturating_sub(now_ms);
     let is_ending = match (signed_by, of) {
         // A certificate that is valid only in the future was issued while the clock was wrong.
-        (SignedBy::Online(_), _) => left_ms < RENEW_BEFORE_MS || validity.from_ms > now_ms,
-        (SignedBy::Offline, CertificateUse::Api) if !is_cross_signed => left_ms < LAST_RESORT_MS,
-        (SignedBy::Offline, _) => left_ms < OFFLINE_MS,
-        (SignedBy::Retired | SignedBy::Foreign, _) => false,
+        (CertificateIssuer::Online(_), _) => left_ms < RENEW_BEFORE_MS || validity.from_ms > now_ms,
+        (CertificateIssuer::Offline, CertificateUse::Api) if !is_cross_signed => left_ms < LAST_RESORT_MS,
+        (CertificateIssuer::Offline, _) => left_ms < OFFLINE_MS,
+        (CertificateIssuer::Retired | CertificateIssuer::Foreign, _) => false,
     };
     is_ending || trust.is_superseded(of, signed_by)
 }
@@ -113,7 +115,7 @@ impl Renewal {
         }
     }
 
-    fn inspect(&self, of: CertificateUse, pem: &str, trust: &Trust) -> anyhow::Result<(Summary, SignedBy)> {
+    fn inspect(&self, of: CertificateUse, pem: &str, trust: &Trust) -> anyhow::Result<(Summary, CertificateIssuer)> {
         let summary = Summary::of(pem).with_context(|| format!("the {} certificate cannot be read", name(of)))?;
         Ok((summary, signed_by(pem, of, &self.roots, trust)))
     }
@@ -123,11 +125,11 @@ impl Renewal {
         let known = self.manager.node.topology();
         let held = |of| {
             let (summary, signed_by) = self.inspect(of, &self.in_use(of).certificate_pem, &known.trust)?;
-            anyhow::Ok(HeldCertificate { key: summary.key, signed_by, expires_ms: summary.until_ms })
+            anyhow::Ok(ActiveCertificate { key: summary.key, signed_by, expires_ms: summary.until_ms })
         };
         let link = held(CertificateUse::Link)?;
         let api = held(CertificateUse::Api)?;
-        let held = HeldCertificates { link, api, roots: self.roots.clone() };
+        let held = ActiveCertificates { link, api, roots: self.roots.clone() };
         topology::trust::hold(&self.manager, held, self.api_in_use.certificate_pem.clone());
         Ok(())
     }
@@ -152,10 +154,10 @@ impl Renewal {
         let known = self.manager.node.topology();
         if of == CertificateUse::Link && !known.trust.online.is_empty() {
             let (summary, signed_by) = self.inspect(of, &issued.certificate_pem, &known.trust)?;
-            let is_pinned = known.trust.keys.get(&self.manager.node.local.id) == Some(&summary.key);
+            let is_pinned = known.trust.pinned_keys.get(&self.manager.node.local.id) == Some(&summary.key);
             let offline = admission(&self.roots, &known.trust).offline_roots_pem;
             let is_admitted =
-                is_pinned && signed_by != SignedBy::Foreign || is_issued_by(&issued.certificate_pem, &offline);
+                is_pinned && signed_by != CertificateIssuer::Foreign || is_issued_by(&issued.certificate_pem, &offline);
             ensure!(
                 is_admitted,
                 "the other nodes would refuse it: the cluster does not trust its authority for this key"
@@ -186,16 +188,16 @@ impl Renewal {
         let is_due = is_due(trust, of, signed_by, cross.is_some(), summary, now_ms);
         let is_wanted = match of {
             // Peers would refuse the online authority's signature for another key.
-            CertificateUse::Link => trust.keys.get(&own.id) == Some(&summary.key) && is_due,
+            CertificateUse::Link => trust.pinned_keys.get(&own.id) == Some(&summary.key) && is_due,
             CertificateUse::Api => {
                 let can_be_named = ServerName::try_from(own.api.host.to_string()).is_ok();
                 let has_moved = can_be_named && !self.api.names(&own.api.host);
                 let lacks_cross = cross.is_some_and(|cross| !old.certificate_pem.ends_with(cross));
                 match signed_by {
-                    SignedBy::Online(_) => is_due || has_moved || lacks_cross,
+                    CertificateIssuer::Online(_) => is_due || has_moved || lacks_cross,
                     // With the cross-signature, the clients of the offline authority accept the new certificate too.
-                    SignedBy::Offline => is_due || has_moved && cross.is_some(),
-                    SignedBy::Retired | SignedBy::Foreign => is_due,
+                    CertificateIssuer::Offline => is_due || has_moved && cross.is_some(),
+                    CertificateIssuer::Retired | CertificateIssuer::Foreign => is_due,
                 }
             }
         };
@@ -211,7 +213,7 @@ impl Renewal {
         &self,
         trust: &Trust,
         control: &'a Control,
-        (in_use, signer): (Summary, SignedBy),
+        (in_use, signer): (Summary, CertificateIssuer),
         host: &Host,
         now_ms: u64,
     ) -> Option<&'a str> {
@@ -220,13 +222,13 @@ impl Renewal {
         let validity = Summary::of(pem).filter(|one| one.from_ms <= now_ms)?;
         let is_cross_signed = topology::trust::cross_certificate(trust, control).is_some();
         let is_better = match signer {
-            SignedBy::Offline => validity.until_ms > in_use.until_ms,
-            SignedBy::Online(_) | SignedBy::Retired => true,
-            SignedBy::Foreign => false,
+            CertificateIssuer::Offline => validity.until_ms > in_use.until_ms,
+            CertificateIssuer::Online(_) | CertificateIssuer::Retired => true,
+            CertificateIssuer::Foreign => false,
         };
         let is_usable = || {
-            !is_due(trust, of, SignedBy::Offline, is_cross_signed, validity, now_ms)
-                && signed_by(pem, of, &self.roots, trust) == SignedBy::Offline
+            !is_due(trust, of, CertificateIssuer::Offline, is_cross_signed, validity, now_ms)
+                && signed_by(pem, of, &self.roots, trust) == CertificateIssuer::Offline
                 && CertificateDer::from_pem_slice(pem.as_bytes()).is_ok_and(|own| names(&own, host))
         };
         (is_better && is_usable()).then_some(pem)
@@ -250,7 +252,7 @@ mod tests {
     #[test]
     fn a_certificate_is_renewed_at_half_and_after_its_expiry_but_never_that_of_another_authority() {
         let trust = Trust::default();
-        let online = SignedBy::Online([0; 32]);
+        let online = CertificateIssuer::Online([0; 32]);
         let validity = Summary { key: [0; 32], from_ms: 10 * DAY_MS, until_ms: 100 * DAY_MS };
         let due = |of, signed_by, days: [u64; 2]| {
             days.map(|day| is_due(&trust, of, signed_by, false, validity, day * DAY_MS))
@@ -258,11 +260,18 @@ mod tests {
         for of in USES {
             assert_eq!(due(of, online, [85, 86]), [false, true]);
             assert_eq!(due(of, online, [9, 200]), [true, true]);
-            assert_eq!(due(of, SignedBy::Online([1; 32]), [10, 85]), [true, true], "its authority is replaced");
-            assert_eq!(due(of, SignedBy::Foreign, [99, 200]), [false, false]);
+            assert_eq!(
+                due(of, CertificateIssuer::Online([1; 32]), [10, 85]),
+                [true, true],
+                "its authority is replaced"
+            );
+            assert_eq!(due(of, CertificateIssuer::Foreign, [99, 200]), [false, false]);
         }
-        assert_eq!(due(CertificateUse::Link, SignedBy::Offline, [55, 56]), [false, true]);
-        assert_eq!(due(CertificateUse::Api, SignedBy::Offline, [99, 100]), [false, true]);
-        assert!(is_due(&trust, CertificateUse::Api, SignedBy::Offline, true, validity, 56 * DAY_MS), "cross-signed");
+        assert_eq!(due(CertificateUse::Link, CertificateIssuer::Offline, [55, 56]), [false, true]);
+        assert_eq!(due(CertificateUse::Api, CertificateIssuer::Offline, [99, 100]), [false, true]);
+        assert!(
+            is_due(&trust, CertificateUse::Api, CertificateIssuer::Offline, true, validity, 56 * DAY_MS),
+            "cross-signed"
+        );
     }
 }

@@ -7,7 +7,7 @@ use blobs::files::Entry;
 use blobs::tier::{Frames, Object, Tier};
 use bytes::Bytes;
 use futures::StreamExt as _;
-use model::register::{Content, RegisterChange, kind, safeguard};
+use model::register::{EntryContent, RegisterChange, kind, safeguard};
 use parking_lot::Mutex;
 use recordings::copies::{ObjectStorage, Policy};
 use serde_json::json;
@@ -64,7 +64,8 @@ async fn objects_follow_recipients_restrictions_erasures_holds_and_retention() {
         pbx.control(ControlCommand::Register { tenant: TenantId::PLATFORM, changes: vec![change], draft: draft() })
             .await
     };
-    let required = Content { kind: kind::SAFEGUARD.into(), id: safeguard::RECIPIENTS.into(), ..Content::default() };
+    let required =
+        EntryContent { kind: kind::SAFEGUARD.into(), id: safeguard::RECIPIENTS.into(), ..EntryContent::default() };
     register(RegisterChange::Put(required.clone())).await;
     let storage = ObjectStorage::new(Arc::clone(&store) as Arc<dyn Tier>, Policy::default());
     pbx.topic(0).copies.set_object_storage(Some(storage));

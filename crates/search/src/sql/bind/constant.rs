@@ -50,10 +50,11 @@ impl<'a> Binder<'a> {
         let Some(oid) = self.environment.session.and_then(|session| session.parameter_types.get(position)) else {
             return Ok(term);
         };
-        let kind = Kind::from_oid(types::element_of(*oid).unwrap_or(*oid));
+        let kind = Kind::from_oid(types::element_oid(*oid).unwrap_or(*oid));
         let scalars = self.scalars;
         let convert = |text: Term| if kind == Kind::Unknown { Ok(text) } else { scalars.cast(text, kind) };
-        term = if types::element_of(*oid).is_some() { cast_to_array(scalars, term, &convert)? } else { convert(term)? };
+        term =
+            if types::element_oid(*oid).is_some() { cast_to_array(scalars, term, &convert)? } else { convert(term)? };
         term.style.parameter = Some(position);
         Ok(term)
     }

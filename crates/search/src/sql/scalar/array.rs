@@ -3,7 +3,7 @@
 use super::kernel::overloads;
 use super::values::{Elements, Outcome};
 use datafusion::arrow::array::{ArrayRef, AsArray as _};
-use model::sql::array::{parse, print};
+use model::sql::array::{format, parse};
 
 pub(in crate::sql) const NO_ARRAY: &str = "a text is not a one-dimensional array: write ARRAY['a', 'b'] or '{a,b}'";
 
@@ -27,7 +27,7 @@ overloads! { _;
     "as element"(a: Text) -> Text = serde_json::Value::from(a).to_string();
     "as list"(a: Array, is_unquoted: Bool) -> Text = list(a, is_unquoted);
     "::"(a: Text) -> Array = parse(a).ok_or(NO_ARRAY)?;
-    "::"(a: Array) -> Text = print(&a);
+    "::"(a: Array) -> Text = format(&a);
 
     "as entry"(order: Text, separator: Text, value: Text) -> Text =
         format!("{order} {} {separator}{value}", separator.len());

@@ -74,7 +74,7 @@ impl Writer<'_> {
     async fn store_settings(&mut self, survey: &Survey) -> Result<bool, LeaseLost> {
         let stored: BTreeMap<NodeId, Option<ArchiveConfig>> =
             or_restart(rows::settings(&*self.node.home().machine.read_space()))?;
-        let gone = stored.keys().filter(|id| self.node.topology().region_of(**id) != Some(self.node.region.id));
+        let gone = stored.keys().filter(|id| self.node.topology().node_region(**id) != Some(self.node.region.id));
         let mut changes = Vec::from_iter(gone.map(|id| rows::write_settings(*id, None::<&()>)));
         for (id, report) in survey {
             if let Some(report) = report.as_ref().ok().filter(|report| stored.get(id) != Some(&report.config)) {

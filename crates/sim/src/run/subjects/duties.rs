@@ -10,7 +10,7 @@ use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use machine::inventory::Place;
 use model::duration::DAY_MS;
-use model::register::{Content, Evidence, RegisterChange};
+use model::register::{EntryContent, Evidence, RegisterChange};
 use serde_json::Value::Null;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(super) async fn begin(world: &World, dana: &Desk) -> Result<(), String> {
     let put = |(kind, id, fields): (&str, &str, &str)| {
         let pairs = fields.split(' ').filter_map(|pair| pair.split_once('='));
         let fields = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        RegisterChange::Put(Content { kind: kind.into(), id: id.into(), fields, ..Content::default() })
+        RegisterChange::Put(EntryContent { kind: kind.into(), id: id.into(), fields, ..EntryContent::default() })
     };
     let security = Evidence { topic: "security".into(), is_passed: true, expires_ms: u64::MAX, ..Evidence::default() };
     let attested = RegisterChange::Attest(("recipient".into(), "printer".into()), security);

@@ -92,6 +92,7 @@ impl Records {
 impl Consumer<'_> {
     /// Returns whether a record exists for the consumer, were it not restricted.
     fn may_have(&self, record: &Record) -> bool {
-        record.exists() && self.mask.as_ref().is_none_or(|mask| record.visible().any(|(id, _)| mask.contains(&id)))
+        record.exists()
+            && self.mask.as_ref().is_none_or(|mask| record.visible_fields().any(|(id, _)| mask.contains(&id)))
     }
 }

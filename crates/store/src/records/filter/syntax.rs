@@ -2,19 +2,19 @@
 //!
 //! No word is reserved: a field may be named `not`, `in` or `fold`.
 
-use model::column::{ColumnName, Form};
-use model::index::Compare;
+use model::column::{ColumnForm, ColumnName};
+use model::index::CompareOp;
 
 /// The operators, also as other languages write them. Each must precede its prefixes.
-const COMPARISONS: [(&str, Compare); 8] = [
-    ("==", Compare::Equal),
-    ("<>", Compare::NotEqual),
-    ("!=", Compare::NotEqual),
-    ("<=", Compare::LessOrEqual),
-    (">=", Compare::GreaterOrEqual),
-    ("=", Compare::Equal),
-    ("<", Compare::Less),
-    (">", Compare::Greater),
+const COMPARISONS: [(&str, CompareOp); 8] = [
+    ("==", CompareOp::Equal),
+    ("<>", CompareOp::NotEqual),
+    ("!=", CompareOp::NotEqual),
+    ("<=", CompareOp::LessOrEqual),
+    (">=", CompareOp::GreaterOrEqual),
+    ("=", CompareOp::Equal),
+    ("<", CompareOp::Less),
+    (">", CompareOp::Greater),
 ];
 /// The number of values in a filter. A filter with more is refused.
 const VALUES_MAX: usize = 128;
@@ -33,8 +33,8 @@ pub(in crate::records) enum Expression<'a> {
 #[derive(Clone, Debug, PartialEq)]
 pub(in crate::records) struct Comparison<'a> {
     pub field: &'a str,
-    pub form: Form,
-    pub compare: Compare,
+    pub form: ColumnForm,
+    pub compare: CompareOp,
     /// `None` for null.
     pub value: Option<String>,
 }
@@ -66,7 +66,7 @@ struct Parser<'a> {
 }
 
 enum Operator {
-    Compare(Compare),
+    Compare(CompareOp),
     /// The `:` of AIP-160.
     Has,
     /// `IN (`.
@@ -113,14 +113,16 @@ impl<'a> Parser<'a> {
         }
         let needs = || format!("'{}' needs one of =, !=, <, <=, >, >=, : or IN, and a value", excerpt(name.field));
         match operator.ok_or_else(needs)? {
-            Operator::Has if name.form == Form::Fold => {
+            Operator::Has if name.form == ColumnForm::Fold => {
                 Err(format!("{} is compared with =, not :", excerpt(&name.to_string())))
             }
-            Operator::Has if name.form == Form::Plain => {
-                self.comparison(ColumnName { form: Form::Each, ..name }, Compare::Equal, false)
+            Operator::Has if name.form == ColumnForm::Plain => {
+                self.comparison(ColumnName { form: ColumnForm::Each, ..name }, CompareOp::Equal, false)
             }
-            Operator::Has => self.comparison(name, Compare::Equal, false),
-            _ if name.form == Form::Words => Err("words are found with a colon, as in words(name):\"ann\"".into()),
+            Operator::Has => self.comparison(name, CompareOp::Equal, false),
+            _ if name.form == ColumnForm::Words => {
+                Err("words are found with a colon, as in words(name):\"ann\"".into())
+            }
             Operator::Compare(compare) => self.comparison(name, compare, false),
             Operator::In => self.list(name),
             Operator::NotIn => Ok(Expression::Not(Box::new(self.list(name)?))),
@@ -136,7 +138,7 @@ impl<'a> Parser<'a> {
         let is_call = text[word.len()..].starts_with('(');
         let size = text.find(')').filter(|_| is_call).map_or(word.len(), |end| end + 1);
         let name = ColumnName::parse(&text[..size]);
-        if is_call && name.form == Form::Plain {
+        if is_call && name.form == ColumnForm::Plain {
             return Err(self.expected("a field, fold(FIELD), each(FIELD) or words(FIELD)"));
         }
         self.skip(size);
@@ -161,9 +163,9 @@ impl<'a> Parser<'a> {
 
     /// Reads the values of `IN` and the closing parenthesis.
     fn list(&mut self, name: ColumnName<'a>) -> Result<Expression<'a>, String> {
-        let mut parts = vec![self.comparison(name, Compare::Equal, true)?];
+        let mut parts = vec![self.comparison(name, CompareOp::Equal, true)?];
         while self.sign(",") {
-            parts.push(self.comparison(name, Compare::Equal, true)?);
+            parts.push(self.comparison(name, CompareOp::Equal, true)?);
         }
         if self.sign(")") { Ok(Expression::Any(parts)) } else { Err(self.expected("',' or ')'")) }
     }
@@ -172,7 +174,7 @@ impl<'a> Parser<'a> {
     fn comparison(
         &mut self,
         name: ColumnName<'a>,
-        compare: Compare,
+        compare: CompareOp,
         is_listed: bool,
     ) -> Result<Expression<'a>, String> {
         self.values += 1;
@@ -180,7 +182,7 @@ impl<'a> Parser<'a> {
             return Err(format!("at most {VALUES_MAX} comparisons and values of IN"));
         }
         let (compare, value) = match self.value(is_listed)? {
-            Some(value) if compare == Compare::Equal && name.form != Form::Words => wildcard(value)?,
+            Some(value) if compare == CompareOp::Equal && name.form != ColumnForm::Words => wildcard(value)?,
             value => (compare, value),
         };
         Ok(Expression::Comparison(Comparison { field: name.field, form: name.form, compare, value }))
@@ -255,8 +257,8 @@ fn likely_typo(value: &str) -> Option<&'static str> {
 }
 
 /// Returns the comparison that `=` stands for: a trailing `*` makes a prefix match, unless a backslash escapes it.
-fn wildcard(value: String) -> Result<(Compare, Option<String>), String> {
-    let Some(start) = value.strip_suffix('*') else { return Ok((Compare::Equal, Some(value))) };
+fn wildcard(value: String) -> Result<(CompareOp, Option<String>), String> {
+    let Some(start) = value.strip_suffix('*') else { return Ok((CompareOp::Equal, Some(value))) };
     // Service codes such as `*21*` begin with a star too, but have no letters.
     if value.starts_with('*') && value.contains(char::is_alphabetic) {
         let advice =
@@ -264,8 +266,8 @@ fn wildcard(value: String) -> Result<(Compare, Option<String>), String> {
         return Err(format!("'{}': {advice}", excerpt(&value)));
     }
     Ok(match start.strip_suffix('\\') {
-        Some(start) => (Compare::Equal, Some(format!("{start}*"))),
-        None => (Compare::Prefix, Some(start.to_owned())),
+        Some(start) => (CompareOp::Equal, Some(format!("{start}*"))),
+        None => (CompareOp::Prefix, Some(start.to_owned())),
     })
 }
 
@@ -278,23 +280,23 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn of<'a>(field: &'a str, compare: Compare, value: Option<&str>) -> Expression<'a> {
-        Expression::Comparison(Comparison { field, form: Form::Plain, compare, value: value.map(str::to_owned) })
+    fn of<'a>(field: &'a str, compare: CompareOp, value: Option<&str>) -> Expression<'a> {
+        Expression::Comparison(Comparison { field, form: ColumnForm::Plain, compare, value: value.map(str::to_owned) })
     }
 
     #[test]
     fn comparisons_are_read_as_people_write_them() {
         let expected = Expression::All(vec![
-            of("city", Compare::Equal, Some("St. \"Gallen\"")),
-            of("age", Compare::GreaterOrEqual, Some("-3")),
-            of("name", Compare::Prefix, Some("An")),
-            of("left", Compare::NotEqual, None),
+            of("city", CompareOp::Equal, Some("St. \"Gallen\"")),
+            of("age", CompareOp::GreaterOrEqual, Some("-3")),
+            of("name", CompareOp::Prefix, Some("An")),
+            of("left", CompareOp::NotEqual, None),
         ]);
         assert_eq!(parse(r#"city = "St. \"Gallen\"" AND age>=-3 and name="An*"   AND left != null "#), Ok(expected));
-        assert_eq!(parse(r#"a="5\\*""#), Ok(of("a", Compare::Equal, Some("5*"))));
-        assert_eq!(parse(r#"a="*21*""#), Ok(of("a", Compare::Prefix, Some("*21"))));
-        assert_eq!(parse(r#"b="null""#), Ok(of("b", Compare::Equal, Some("null"))));
-        assert_eq!(parse("not = (030)1,2"), Ok(of("not", Compare::Equal, Some("(030)1,2"))));
+        assert_eq!(parse(r#"a="5\\*""#), Ok(of("a", CompareOp::Equal, Some("5*"))));
+        assert_eq!(parse(r#"a="*21*""#), Ok(of("a", CompareOp::Prefix, Some("*21"))));
+        assert_eq!(parse(r#"b="null""#), Ok(of("b", CompareOp::Equal, Some("null"))));
+        assert_eq!(parse("not = (030)1,2"), Ok(of("not", CompareOp::Equal, Some("(030)1,2"))));
         let same = [
             (r#"a=="Zoe" AND b<>"Zoe""#, r#"a="Zoe" AND b!="Zoe""#),
             ("a=1 OR b=2 AND NOT c=3", "(a=1) or (b=2 and (not(c=3)))"),

@@ -3,8 +3,10 @@
 //! An index key is its columns' values in order. So equalities on the leading columns fix a prefix, and comparisons on
 //! the next column narrow the range. `after_all` returns the first key after all with a prefix.
 
-use model::filter::Test;
-use model::index::{Compare, OVERFLOW_TAG, after_all, append, append_in, append_kind, append_prefix, invert};
+use model::filter::Predicate;
+use model::index::{
+    CompareOp, OVERFLOW_TAG, append_column_value, append_prefix, append_type_tag, append_value, invert, prefix_end,
+};
 use model::{Column, Value};
 
 /// The degree to which tests narrow an index. More is better.
@@ -17,7 +19,7 @@ pub(super) struct Fit {
 }
 
 impl Fit {
-    pub fn of(columns: &[Column], tests: &[&Test]) -> Self {
+    pub fn of(columns: &[Column], tests: &[&Predicate]) -> Self {
         let equal_count = equal_prefix(columns, tests).len();
         Self { equal_count, has_range: columns.get(equal_count).is_some_and(|next| !ranges(*next, tests).is_empty()) }
     }
@@ -29,20 +31,20 @@ impl Fit {
 }
 
 /// Returns the equalities on the leading columns of an index, in index order.
-pub(super) fn equal_prefix<'a>(columns: &[Column], tests: &[&'a Test]) -> Vec<&'a Test> {
+pub(super) fn equal_prefix<'a>(columns: &[Column], tests: &[&'a Predicate]) -> Vec<&'a Predicate> {
     let equality = |column: &Column| {
-        tests.iter().copied().find(|test| test.compare == Compare::Equal && column.is_like(test.column()))
+        tests.iter().copied().find(|test| test.compare == CompareOp::Equal && column.eq_ignore_direction(test.column()))
     };
     columns.iter().map_while(equality).collect()
 }
 
-pub(super) const fn is_range(compare: Compare) -> bool {
-    !matches!(compare, Compare::Equal | Compare::NotEqual)
+pub(super) const fn is_range(compare: CompareOp) -> bool {
+    !matches!(compare, CompareOp::Equal | CompareOp::NotEqual)
 }
 
 /// Returns the tests that narrow the range of a column.
-fn ranges<'a>(column: Column, tests: &[&'a Test]) -> Vec<&'a Test> {
-    let all = tests.iter().copied().filter(|test| is_range(test.compare) && column.is_like(test.column()));
+fn ranges<'a>(column: Column, tests: &[&'a Predicate]) -> Vec<&'a Predicate> {
+    let all = tests.iter().copied().filter(|test| is_range(test.compare) && column.eq_ignore_direction(test.column()));
     match column.form.is_multi_valued() {
         // Each test may hold for another value, so only one counts: the longest prefix.
         true => all.max_by_key(|test| test.value.size_bytes()).into_iter().collect(),
@@ -52,25 +54,25 @@ fn ranges<'a>(column: Column, tests: &[&'a Test]) -> Vec<&'a Test> {
 
 /// Returns index keys `from..to` that include all matching records, and maybe others; `None` is unbounded. In a
 /// multi-valued index, `for_overflow` selects between the records that have [`OVERFLOW_TAG`] and all others.
-pub(super) fn bounds(columns: &[Column], tests: &[&Test], of_overflow: bool) -> (Vec<u8>, Option<Vec<u8>>) {
+pub(super) fn bounds(columns: &[Column], tests: &[&Predicate], of_overflow: bool) -> (Vec<u8>, Option<Vec<u8>>) {
     let mut start = Vec::new();
     let equal = equal_prefix(columns, tests);
     let overflows = |column: &Column| of_overflow && column.form.is_multi_valued();
     for (column, test) in columns.iter().zip(&equal) {
         match overflows(column) {
             true => start.push(OVERFLOW_TAG),
-            false => append_in(&mut start, *column, &test.value),
+            false => append_column_value(&mut start, *column, &test.value),
         }
     }
     let next = columns.get(equal.len());
     start.extend(next.is_some_and(overflows).then_some(OVERFLOW_TAG));
     let mut from = start.clone();
-    let mut to = after_all(start.clone());
+    let mut to = prefix_end(start.clone());
     let Some(next) = next.filter(|next| !overflows(next)) else { return (from, to) };
     for test in ranges(*next, tests) {
         let [low, high] = ends(*next, test).map(|end| [start.as_slice(), end.as_slice()].concat());
         from = from.max(low);
-        to = match (to, after_all(high)) {
+        to = match (to, prefix_end(high)) {
             (Some(to), Some(high)) => Some(to.min(high)),
             (to, high) => to.or(high),
         };
@@ -79,18 +81,18 @@ pub(super) fn bounds(columns: &[Column], tests: &[&Test], of_overflow: bool) -> 
 }
 
 /// Returns the key prefixes of the first and the last value in a column that may satisfy a comparison.
-fn ends(column: Column, test: &Test) -> [Vec<u8>; 2] {
+fn ends(column: Column, test: &Predicate) -> [Vec<u8>; 2] {
     // `kind` is the prefix of all values of this type. It bounds the open side of a comparison.
     let mut kind = Vec::new();
     let mut value = Vec::new();
-    append_kind(&mut kind, &test.value);
+    append_type_tag(&mut kind, &test.value);
     match (test.compare, &test.value) {
-        (Compare::Prefix, Value::Text(text)) => append_prefix(&mut value, text),
-        (_, found) => append(&mut value, found),
+        (CompareOp::Prefix, Value::Text(text)) => append_prefix(&mut value, text),
+        (_, found) => append_value(&mut value, found),
     }
     let mut ends = match test.compare {
-        Compare::Less | Compare::LessOrEqual => [kind, value],
-        Compare::Greater | Compare::GreaterOrEqual => [value, kind],
+        CompareOp::Less | CompareOp::LessOrEqual => [kind, value],
+        CompareOp::Greater | CompareOp::GreaterOrEqual => [value, kind],
         _ => [value.clone(), value],
     };
     if column.descending {
@@ -106,22 +108,23 @@ fn ends(column: Column, test: &Test) -> [Vec<u8>; 2] {
 mod tests {
     use super::*;
     use model::FieldId;
-    use model::column::Form;
+    use model::column::ColumnForm;
 
     #[test]
     fn the_bounds_hold_all_values_that_fulfil_a_test_and_only_the_bound_besides() {
         let numbers = [Value::Null, Value::Int(i64::MIN), Value::Int(-1), Value::Int(0), Value::Int(i64::MAX)];
-        let compares = [Compare::Less, Compare::LessOrEqual, Compare::Greater, Compare::GreaterOrEqual, Compare::Equal];
+        let compares =
+            [CompareOp::Less, CompareOp::LessOrEqual, CompareOp::Greater, CompareOp::GreaterOrEqual, CompareOp::Equal];
         for (compare, descending) in compares.into_iter().flat_map(|compare| [(compare, false), (compare, true)]) {
-            let column = Column { field: FieldId::new(1), form: Form::Plain, descending };
+            let column = Column { field: FieldId::new(1), form: ColumnForm::Plain, descending };
             for than in &numbers {
-                let test = Test { field: column.field, form: column.form, compare, value: than.clone() };
+                let test = Predicate { field: column.field, form: column.form, compare, value: than.clone() };
                 let (from, to) = bounds(&[column], &[&test], false);
                 for value in &numbers {
                     let mut key = Vec::new();
-                    append_in(&mut key, column, value);
+                    append_column_value(&mut key, column, value);
                     let is_inside = key >= from && to.as_ref().is_none_or(|to| key < *to);
-                    assert_eq!(is_inside, compare.holds(value, than) || value == than, "{value:?} {test:?}");
+                    assert_eq!(is_inside, compare.evaluate(value, than) || value == than, "{value:?} {test:?}");
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! The ranges of keys to which a prefix or a filter confines a list.
 
 use model::filter::Filter;
-use model::index::Compare;
+use model::index::CompareOp;
 
 /// The inclusive first key, and the exclusive end; `None` is unbounded.
 type Range = (String, Option<String>);
@@ -14,18 +14,18 @@ pub(super) fn range(filter: &Filter) -> Range {
             let same = text.clone();
             let next = format!("{text}\0");
             match compare {
-                Compare::Equal => (same, Some(next)),
-                Compare::NotEqual => (all, None),
-                Compare::Less => (all, Some(same)),
-                Compare::LessOrEqual => (all, Some(next)),
-                Compare::Greater => (next, None),
-                Compare::GreaterOrEqual => (same, None),
-                Compare::Prefix => (same, after_prefix(text)),
+                CompareOp::Equal => (same, Some(next)),
+                CompareOp::NotEqual => (all, None),
+                CompareOp::Less => (all, Some(same)),
+                CompareOp::LessOrEqual => (all, Some(next)),
+                CompareOp::Greater => (next, None),
+                CompareOp::GreaterOrEqual => (same, None),
+                CompareOp::Prefix => (same, after_prefix(text)),
             }
         }
         Filter::All(parts) => parts.iter().map(range).reduce(common).unwrap_or_default(),
         Filter::Any(parts) => parts.iter().map(range).reduce(around).unwrap_or_default(),
-        Filter::Test(_) | Filter::Not(_) => Range::default(),
+        Filter::Predicate(_) | Filter::Not(_) => Range::default(),
     }
 }
 
@@ -57,7 +57,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn filters() -> impl Strategy<Value = Filter> {
-        use Compare::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual, Prefix};
+        use CompareOp::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual, NotEqual, Prefix};
         let compare = prop::sample::select(vec![Equal, NotEqual, Less, LessOrEqual, Greater, GreaterOrEqual, Prefix]);
         let test = (compare, "[ab]{0,2}").prop_map(|(compare, text)| Filter::Key(compare, text));
         test.prop_recursive(3, 12, 3, |part| {
@@ -72,7 +72,7 @@ mod tests {
         fn no_matching_key_is_outside_the_range(filter in filters(), key in "[ab]{1,3}") {
             let (from, to) = range(&filter);
             let is_inside = key >= from && to.is_none_or(|to| key < to);
-            prop_assert!(is_inside || !filter.holds(&key, &model::Record::default()));
+            prop_assert!(is_inside || !filter.matches(&key, &model::Record::default()));
         }
 
         #[test]

@@ -8,15 +8,15 @@ use super::bounds::{Fit, bounds, is_range};
 use super::keys;
 use super::query::Order;
 use machine::command::{Plan, Span};
-use model::column::Form;
-use model::filter::{Filter, Test};
-use model::index::{Compare, INDEX_FIELDS_MAX, values_size};
+use model::column::ColumnForm;
+use model::filter::{Filter, Predicate};
+use model::index::{CompareOp, INDEX_FIELDS_MAX, encoded_values_size};
 use model::{Column, Index, Table};
 
 /// The number of branches. A part of an `AND` that would multiply them beyond this does not narrow the search.
 const BRANCHES_MAX: usize = 256;
 
-type Branch<'a> = Vec<&'a Test>;
+type Branch<'a> = Vec<&'a Predicate>;
 
 pub(super) struct Planner<'a> {
     /// The table, with its visible fields.
@@ -44,7 +44,8 @@ impl<'a> Planner<'a> {
         let branches = branches(table, filter);
         let is_constant = |column: &Column| {
             let mut values = branches.iter().map(|branch| {
-                let is_equality = |test: &&&Test| test.compare == Compare::Equal && column.is_like(test.column());
+                let is_equality =
+                    |test: &&&Predicate| test.compare == CompareOp::Equal && column.eq_ignore_direction(test.column());
                 branch.iter().find(is_equality).map(|test| &test.value)
             });
             let first = values.next().flatten();
@@ -54,7 +55,7 @@ impl<'a> Planner<'a> {
         Self {
             table,
             branches,
-            keys: filter.has_key().then(|| keys::range(filter)),
+            keys: filter.uses_key().then(|| keys::range(filter)),
             order: Order { columns, key: order.key },
         }
     }
@@ -148,7 +149,7 @@ impl<'a> Planner<'a> {
             let (index, shared_count) = self.best(indexes, branch, need)?;
             for of_overflow in [false, true].into_iter().take(1 + usize::from(index.is_multi_valued())) {
                 let (from, to) = bounds(self.usable(index), branch, of_overflow);
-                let shared_bytes = u16::try_from(values_size(&from, shared_count)?).ok()?;
+                let shared_bytes = u16::try_from(encoded_values_size(&from, shared_count)?).ok()?;
                 spans.push(Span { index: index.id, shared_bytes, from, to });
             }
         }
@@ -156,7 +157,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Returns the index that fits a branch best, with the number of its columns that the span shares.
-    fn best<'i>(&self, indexes: &[&'i Index], branch: &[&Test], need: &Need) -> Option<(&'i Index, usize)> {
+    fn best<'i>(&self, indexes: &[&'i Index], branch: &[&Predicate], need: &Need) -> Option<(&'i Index, usize)> {
         let candidates = indexes.iter().filter_map(|index| {
             let columns = self.usable(index);
             let index = *index;
@@ -169,7 +170,7 @@ impl<'a> Planner<'a> {
 }
 
 /// Returns how well an index fits a branch and the number of its shared columns, if it serves the branch.
-fn serve(columns: &[Column], branch: &[&Test], need: &Need) -> Option<(Fit, usize)> {
+fn serve(columns: &[Column], branch: &[&Predicate], need: &Need) -> Option<(Fit, usize)> {
     let fit = Fit::of(columns, branch);
     // Without an equality, no index can serve an order better than one that begins with it.
     let helps = fit.used_count() > 0 || need.may_scan && equalities(branch, &need.columns).is_empty();
@@ -183,10 +184,10 @@ fn serve(columns: &[Column], branch: &[&Test], need: &Need) -> Option<(Fit, usiz
 }
 
 /// Returns the columns with an equality that can lead one index, except for those of an order.
-fn equalities(branch: &[&Test], order: &[Column]) -> Vec<Column> {
+fn equalities(branch: &[&Predicate], order: &[Column]) -> Vec<Column> {
     let mut columns = Vec::new();
-    for column in branch.iter().filter(|test| test.compare == Compare::Equal).map(|test| test.column()) {
-        if may_follow(&columns, column) && !order.iter().any(|one| one.is_like(column)) {
+    for column in branch.iter().filter(|test| test.compare == CompareOp::Equal).map(|test| test.column()) {
+        if may_follow(&columns, column) && !order.iter().any(|one| one.eq_ignore_direction(column)) {
             columns.push(column);
         }
     }
@@ -195,16 +196,18 @@ fn equalities(branch: &[&Test], order: &[Column]) -> Vec<Column> {
 
 /// Returns whether an index with these columns can have another one.
 fn may_follow(columns: &[Column], next: Column) -> bool {
-    !columns.iter().any(|one| one.is_like(next) || one.form.is_multi_valued() && next.form.is_multi_valued())
+    !columns
+        .iter()
+        .any(|one| one.eq_ignore_direction(next) || one.form.is_multi_valued() && next.form.is_multi_valued())
 }
 
 fn branches<'a>(table: &Table, filter: &'a Filter) -> Vec<Branch<'a>> {
-    let is_indexable = |test: &Test| {
-        test.form != Form::Plain || table.field_by_id(test.field).is_some_and(|field| !field.kind.is_nested())
+    let is_indexable = |test: &Predicate| {
+        test.form != ColumnForm::Plain || table.field_by_id(test.field).is_some_and(|field| !field.kind.is_nested())
     };
     match filter {
-        Filter::Test(test) if test.compare != Compare::NotEqual && is_indexable(test) => vec![vec![test]],
-        Filter::Test(_) | Filter::Not(_) | Filter::Key(..) => vec![Vec::new()],
+        Filter::Predicate(test) if test.compare != CompareOp::NotEqual && is_indexable(test) => vec![vec![test]],
+        Filter::Predicate(_) | Filter::Not(_) | Filter::Key(..) => vec![Vec::new()],
         Filter::Any(parts) => {
             let all: Vec<Branch<'a>> = parts.iter().flat_map(|part| branches(table, part)).collect();
             if all.len() > BRANCHES_MAX || all.iter().any(Vec::is_empty) { vec![Vec::new()] } else { all }

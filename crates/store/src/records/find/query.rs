@@ -4,8 +4,8 @@ use crate::records::filter::{self, Expression};
 use crate::types::KeyRange;
 use api::ApiResult;
 use api::problem::Problem;
-use model::column::{ColumnName, Form};
-use model::filter::{Filter, Test};
+use model::column::{ColumnForm, ColumnName};
+use model::filter::{Filter, Predicate};
 use model::limit::NAME_BYTES_MAX;
 use model::{Column, Table};
 use replica::auth::authorize::Target;
@@ -52,9 +52,9 @@ impl<'a> Asked<'a> {
 
 impl Query {
     /// Returns the tests of a query that has only plain ones joined by `AND`, and at most one plain field as its order.
-    pub fn simple_tests(&self) -> Option<Vec<&Test>> {
+    pub fn simple_tests(&self) -> Option<Vec<&Predicate>> {
         let Order { columns, key } = &self.order;
-        if key.is_some() || columns.len() > 1 || columns.iter().any(|column| column.form != Form::Plain) {
+        if key.is_some() || columns.len() > 1 || columns.iter().any(|column| column.form != ColumnForm::Plain) {
             return None;
         }
         let parts = match &self.filter {
@@ -62,7 +62,7 @@ impl Query {
             other => std::slice::from_ref(other),
         };
         let tests = parts.iter().map(|part| match part {
-            Filter::Test(test) if test.form == Form::Plain => Some(test),
+            Filter::Predicate(test) if test.form == ColumnForm::Plain => Some(test),
             _ => None,
         });
         tests.collect()
@@ -76,8 +76,8 @@ fn order(table: &Table, names: &[ColumnName<'_>]) -> Result<Order, String> {
             return Err("no two records have the same key, so it comes last".into());
         }
         let column = match table.field(name.field) {
-            Some(field) => name.column(field.id, field.kind)?,
-            None if name.form == Form::Plain && filter::is_key(name.field) => {
+            Some(field) => name.resolve(field.id, field.kind)?,
+            None if name.form == ColumnForm::Plain && filter::is_key(name.field) => {
                 order.key = Some(name.descending);
                 continue;
             }
@@ -91,7 +91,9 @@ fn order(table: &Table, names: &[ColumnName<'_>]) -> Result<Order, String> {
         if column.form.is_multi_valued() {
             return Err(format!("'{name}' has several values in one record, and so no order"));
         }
-        if order.columns.len() == ORDER_COLUMNS_MAX || order.columns.iter().any(|known| known.is_like(column)) {
+        if order.columns.len() == ORDER_COLUMNS_MAX
+            || order.columns.iter().any(|known| known.eq_ignore_direction(column))
+        {
             return Err(format!("at most {ORDER_COLUMNS_MAX} different fields, and then the key"));
         }
         order.columns.push(column);

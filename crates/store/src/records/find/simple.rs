@@ -2,8 +2,8 @@
 
 use super::bounds::{Fit, bounds, equal_prefix};
 use machine::command::IndexRange;
-use model::filter::Test;
-use model::index::{Compare, Condition, TEXT_BYTES_MAX};
+use model::filter::Predicate;
+use model::index::{CompareOp, Condition, TEXT_BYTES_MAX};
 use model::{Column, Index, Value};
 use replica::auth::authorize::Target;
 
@@ -11,7 +11,7 @@ use replica::auth::authorize::Target;
 pub(super) fn choose<'a>(
     target: &Target,
     indexes: &[&'a Index],
-    tests: &[&Test],
+    tests: &[&Predicate],
     order: Option<Column>,
 ) -> Option<&'a Index> {
     // An index with hidden fields serves as one on the fields before them, but its entries have to be sorted again.
@@ -23,9 +23,10 @@ pub(super) fn choose<'a>(
 }
 
 /// Returns the range of an index that has the matching records, without a limit.
-pub(super) fn range(target: &Target, index: &Index, tests: &[&Test], order: Option<Column>) -> IndexRange {
+pub(super) fn range(target: &Target, index: &Index, tests: &[&Predicate], order: Option<Column>) -> IndexRange {
     let (from, to) = bounds(&index.fields, tests, false);
-    let condition = |test: &&Test| Condition { field: test.field, compare: test.compare, value: test.value.clone() };
+    let condition =
+        |test: &&Predicate| Condition { field: test.field, compare: test.compare, value: test.value.clone() };
     IndexRange {
         index: index.id,
         from,
@@ -38,29 +39,30 @@ pub(super) fn range(target: &Target, index: &Index, tests: &[&Test], order: Opti
 }
 
 /// Drops the conditions that the bounds of a [`range`] guarantee, so that its records need not be read.
-pub(super) fn drop_covered(index: &Index, tests: &[&Test], mut range: IndexRange) -> IndexRange {
+pub(super) fn drop_covered(index: &Index, tests: &[&Predicate], mut range: IndexRange) -> IndexRange {
     let exact = equal_prefix(&index.fields, tests);
     // Index entries contain only a prefix of long values.
     let is_untruncated =
         |value: &Value| !matches!(value, Value::Text(_) | Value::Bytes(_)) || value.size_bytes() < TEXT_BYTES_MAX;
     let is_covered = |one: &Condition| match one.compare {
-        Compare::Equal => exact.iter().any(|test| test.field == one.field && test.value == one.value),
+        CompareOp::Equal => exact.iter().any(|test| test.field == one.field && test.value == one.value),
         // The bounds include the value itself.
-        Compare::LessOrEqual | Compare::GreaterOrEqual | Compare::Prefix => {
+        CompareOp::LessOrEqual | CompareOp::GreaterOrEqual | CompareOp::Prefix => {
             index.fields.get(exact.len()).is_some_and(|next| next.field == one.field)
         }
-        Compare::NotEqual | Compare::Less | Compare::Greater => false,
+        CompareOp::NotEqual | CompareOp::Less | CompareOp::Greater => false,
     };
     range.conditions.retain(|one| !(is_covered(one) && is_untruncated(&one.value)));
     range
 }
 
 /// Scores an index. Returns `None` if it does not narrow the scan, or cannot provide the order.
-fn fit(columns: &[Column], tests: &[&Test], order: Option<Column>) -> Option<Fit> {
+fn fit(columns: &[Column], tests: &[&Predicate], order: Option<Column>) -> Option<Fit> {
     let fit = Fit::of(columns, tests);
-    let is_in_order = order.is_none_or(|order| columns.iter().take(fit.equal_count + 1).any(|one| one.is_like(order)));
+    let is_in_order =
+        order.is_none_or(|order| columns.iter().take(fit.equal_count + 1).any(|one| one.eq_ignore_direction(order)));
     // Without an equality, no index can serve an order better than one that begins with its field.
-    let is_for_order = order.is_some() && tests.iter().all(|one| one.compare != Compare::Equal);
+    let is_for_order = order.is_some() && tests.iter().all(|one| one.compare != CompareOp::Equal);
     (is_in_order && (is_for_order || fit.used_count() > 0)).then_some(fit)
 }
 
@@ -72,10 +74,10 @@ mod tests {
     #[test]
     fn an_index_fits_if_it_begins_with_what_is_asked() {
         let [name, city, age] = [1, 2, 3].map(|id| Column::from(FieldId::new(id)));
-        let is = |column: Column, compare, value| Test { field: column.field, form: column.form, compare, value };
-        let basel = is(city, Compare::Equal, Value::Text("Basel".into()));
-        let old = is(age, Compare::Greater, Value::Int(60));
-        let named = is(name, Compare::NotEqual, Value::Null);
+        let is = |column: Column, compare, value| Predicate { field: column.field, form: column.form, compare, value };
+        let basel = is(city, CompareOp::Equal, Value::Text("Basel".into()));
+        let old = is(age, CompareOp::Greater, Value::Int(60));
+        let named = is(name, CompareOp::NotEqual, Value::Null);
         let both = [&basel, &old];
         let some = |equal_count, has_range| Some(Fit { equal_count, has_range });
         assert_eq!(fit(&[city, age], &both, None), some(1, true));

@@ -8,7 +8,7 @@ use super::rows::{BATCH_RECORDS_MAX, Source, is_full, remaining_keys, successor}
 use crate::records::report::copy_target;
 use api::ApiResult;
 use machine::reads::reader::Reader;
-use model::sql::{Batch, Scan};
+use model::sql::{RowBatch, Scan};
 use replica::problems::internal;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -100,7 +100,7 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
     }
 
     /// Returns the next rows with their cells.
-    pub(super) fn next_batch(&mut self) -> ApiResult<(Batch, Vec<u8>)> {
+    pub(super) fn next_batch(&mut self) -> ApiResult<(RowBatch, Vec<u8>)> {
         let mut rows = self.source.no_rows(&self.first);
         let mut records = 0;
         let last_key = 'batch: loop {
@@ -131,7 +131,7 @@ impl<'scope, 'env> ParallelScan<'scope, 'env> {
             }
             self.assign()?;
         };
-        Ok((Batch { rows: rows.count, more: last_key.map(|key| key.as_bytes().to_vec()) }, rows.cells))
+        Ok((RowBatch { rows: rows.count, next_cursor: last_key.map(|key| key.as_bytes().to_vec()) }, rows.cells))
     }
 
     /// Takes the next parts from the cache, or gives them to new threads.

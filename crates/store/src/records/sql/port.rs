@@ -8,9 +8,9 @@ use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
 use model::codec::encode;
-use model::sensitive::Inspection;
-use model::sql::port::{self, CatalogTable, Session, Statement, TextResult, put_cell, take_cell, take_row};
-use model::sql::{Answer, Dialect, Query, types};
+use model::sensitive::Masker;
+use model::sql::port::{self, CatalogTable, PortSession, Statement, TextResult, put_cell, take_cell, take_row};
+use model::sql::{Dialect, Query, QueryOutput, types};
 use model::{Table, Tenant};
 use replica::release::export::Exported;
 use serde::{Serialize, Serializer};
@@ -30,8 +30,8 @@ impl Records {
         if statement.sql.is_empty() {
             return Ok(TextResult::default());
         }
-        let release = |answer: Answer, fields: Fields| async move {
-            let mut result = answer.texts.ok_or_else(program::unexpected)?;
+        let release = |answer: QueryOutput, fields: Fields| async move {
+            let mut result = answer.text_result.ok_or_else(program::unexpected)?;
             let mut rows = Row::split(&result).ok_or_else(program::unexpected)?;
             self.release_rows(who, tenant, fields, &mut rows).await?;
             if rows.iter().any(|row| matches!(row.cells, Cow::Owned(_))) {
@@ -84,11 +84,11 @@ fn with_limits(who: &Who, tenant: &Tenant, statement: Statement) -> ApiResult<Qu
         dialect: Dialect::Postgresql,
         parameters: parameters.into_iter().map(|text| serde_json::Value::from(text).to_string()).collect(),
         time_zone,
-        time: Duration::from_millis(timeout_ms.min(port::TIME_MS_MAX)),
+        timeout: Duration::from_millis(timeout_ms.min(port::TIMEOUT_MS_MAX)),
         memory_bytes: MEMORY_BYTES,
         rows_max: port::ROWS_MAX,
         result_bytes_max: port::RESULT_BYTES_MAX,
-        session: Some(Session { user, database: tenant.name.clone(), ..session }),
+        session: Some(PortSession { user, database: tenant.name.clone(), ..session }),
     })
 }
 
@@ -120,7 +120,7 @@ impl Serialize for Row<'_> {
 }
 
 impl Exported for Row<'_> {
-    fn mask(&mut self, inspection: &mut Inspection) -> bool {
+    fn mask(&mut self, inspection: &mut Masker) -> bool {
         let mut masked = Vec::with_capacity(self.cells.len());
         for (text, (_, oid)) in self.texts().zip(self.columns) {
             let text = text.and_then(|text| mask(text.into_owned(), *oid, inspection));
@@ -135,16 +135,16 @@ impl Exported for Row<'_> {
 }
 
 /// Masks a cell so that it stays valid for its type. A number cannot hold the mask's text, and becomes null.
-fn mask(text: String, oid: u32, inspection: &mut Inspection) -> Option<String> {
+fn mask(text: String, oid: u32, inspection: &mut Masker) -> Option<String> {
     let mut masked = text.clone();
-    if !inspection.text(&mut masked) {
+    if !inspection.mask_text(&mut masked) {
         return Some(text);
     }
-    match (oid, types::element_of(oid)) {
+    match (oid, types::element_oid(oid)) {
         (types::TEXT, _) | (_, Some(types::TEXT)) => Some(masked),
         (types::JSONB, _) => {
             let mut value = serde_json::from_str(&text).ok()?;
-            inspection.json(&mut value);
+            inspection.mask_json(&mut value);
             Some(value.to_string())
         }
         _ => None,
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn masked_values_stay_valid_in_their_types() {
-        let masked = |text: &str, oid| mask(text.replace('#', "4111111111111111"), oid, &mut Inspection::except([]));
+        let masked = |text: &str, oid| mask(text.replace('#', "4111111111111111"), oid, &mut Masker::except([]));
         assert_eq!(masked("card #", types::TEXT).unwrap(), "card [masked card]");
         assert_eq!(masked("{a,#}", 1009).unwrap(), "{a,[masked card]}");
         assert_eq!(masked("[1, #]", types::JSONB).unwrap(), r#"[1,"[masked card]"]"#);

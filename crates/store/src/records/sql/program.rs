@@ -8,7 +8,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use machine::reads::reader::Reader;
 use model::sql::port::CatalogTable;
-use model::sql::{self, Answer, Batch, Failure, Query, Request};
+use model::sql::{self, ExecutorRequest, Query, QueryError, QueryOutput, RowBatch};
 use parking_lot::Mutex;
 use replica::problems::internal;
 use std::io;
@@ -19,7 +19,7 @@ use std::thread;
 
 /// The rows that are read before the process requests them.
 enum Ahead<'scope, 'env> {
-    Batch(ApiResult<(Batch, Vec<u8>)>),
+    Batch(ApiResult<(RowBatch, Vec<u8>)>),
     Parallel(Box<ParallelScan<'scope, 'env>>),
 }
 
@@ -74,15 +74,15 @@ impl Program {
 
     fn tables(&mut self) -> ApiResult<Option<Vec<String>>> {
         match self.receive()? {
-            Request::Catalog => Ok(None),
-            Request::Tables(names) => Ok(Some(names)),
-            Request::Done(Err(failure)) => Err(self.problem(failure)),
-            Request::Rows(_) | Request::Done(Ok(_)) => Err(unexpected()),
+            ExecutorRequest::Catalog => Ok(None),
+            ExecutorRequest::Tables(names) => Ok(Some(names)),
+            ExecutorRequest::Done(Err(failure)) => Err(self.problem(failure)),
+            ExecutorRequest::Rows(_) | ExecutorRequest::Done(Ok(_)) => Err(unexpected()),
         }
     }
 
     /// Sends the schemas of these tables, and then rows until the process has the result.
-    pub(super) fn serve(&mut self, reader: &Reader, sources: &mut [Source]) -> ApiResult<Answer> {
+    pub(super) fn serve(&mut self, reader: &Reader, sources: &mut [Source]) -> ApiResult<QueryOutput> {
         let schemas = rows::schemas(reader, sources)?;
         sql::send(&mut self.input, &schemas).map_err(|error| self.lost(&error))?;
         thread::scope(|scope| {
@@ -90,10 +90,10 @@ impl Program {
             let mut ahead = None;
             loop {
                 let scan = match self.receive()? {
-                    Request::Rows(scan) => scan,
-                    Request::Done(Ok(answer)) => return self.with_cells(answer),
-                    Request::Done(Err(failure)) => return Err(self.problem(failure)),
-                    Request::Catalog | Request::Tables(_) => return Err(unexpected()),
+                    ExecutorRequest::Rows(scan) => scan,
+                    ExecutorRequest::Done(Ok(answer)) => return self.with_cells(answer),
+                    ExecutorRequest::Done(Err(failure)) => return Err(self.problem(failure)),
+                    ExecutorRequest::Catalog | ExecutorRequest::Tables(_) => return Err(unexpected()),
                 };
                 let source = sources.get_mut(scan.table).ok_or_else(unexpected)?;
                 let ((batch, cells), parallel) = match ahead.take().filter(|(expected, _)| *expected == scan) {
@@ -105,7 +105,7 @@ impl Program {
                 let sent = sql::send(&mut self.input, &batch).and_then(|()| sql::write_frame(&mut self.input, &cells));
                 sent.map_err(|error| self.lost(&error))?;
                 // Reads ahead while the process works on this batch.
-                let Some(next) = batch.more.map(|after| scan.next(after)) else { continue };
+                let Some(next) = batch.next_cursor.map(|after| scan.next(after)) else { continue };
                 let rows = match parallel {
                     Some(parallel) => Ahead::Parallel(parallel),
                     None if source.is_table_scan(reader, &next)? => {
@@ -118,14 +118,14 @@ impl Program {
         })
     }
 
-    fn with_cells(&mut self, mut answer: Answer) -> ApiResult<Answer> {
-        if let Some(texts) = &mut answer.texts {
+    fn with_cells(&mut self, mut answer: QueryOutput) -> ApiResult<QueryOutput> {
+        if let Some(texts) = &mut answer.text_result {
             texts.cells = sql::read_frame(&mut self.output).map_err(|error| self.lost(&error))?;
         }
         Ok(answer)
     }
 
-    fn receive(&mut self) -> ApiResult<Request> {
+    fn receive(&mut self) -> ApiResult<ExecutorRequest> {
         sql::receive(&mut self.output).map_err(|error| self.lost(&error))
     }
 
@@ -142,21 +142,21 @@ impl Program {
             return unexpected();
         }
         match self.end() {
-            Ok(Some(sql::TIMEOUT_STATUS)) => {
-                let time_ms = self.query.time.as_millis();
+            Ok(Some(sql::TIMEOUT_EXIT_CODE)) => {
+                let time_ms = self.query.timeout.as_millis();
                 Problem::invalid("sql", format!("the query takes longer than its {time_ms} ms: {ADVICE}"))
             }
             // The process aborts when an allocation fails, and the kernel's OOM killer picks it first.
-            Ok(None) => self.problem(Failure::Memory),
+            Ok(None) => self.problem(QueryError::Memory),
             other => internal("holdfast-search ended without a result", &format!("{other:?}")),
         }
     }
 
-    fn problem(&self, failure: Failure) -> Problem {
+    fn problem(&self, failure: QueryError) -> Problem {
         match failure {
-            Failure::Sql(why) => Problem::invalid("sql", why),
-            Failure::TimeZone => unknown_zone(),
-            Failure::Memory => {
+            QueryError::Sql(why) => Problem::invalid("sql", why),
+            QueryError::TimeZone => unknown_zone(),
+            QueryError::Memory => {
                 let size = self.query.memory_bytes >> 20;
                 Problem::invalid("sql", format!("the query needs more than its {size} MiB of memory: {ADVICE}"))
             }

@@ -8,12 +8,12 @@ use api::ApiResult;
 use machine::command::IndexRange;
 use machine::reads::reader::Reader;
 use machine::records::index::{IndexState, Phase};
-use model::cells::Rows;
+use model::cells::RowCollector;
 use model::codec::{decode, encode};
-use model::column::Form;
+use model::column::ColumnForm;
 use model::filter::Filter;
-use model::index::Compare;
-use model::sql::{Batch, Condition, Scan, Schema};
+use model::index::CompareOp;
+use model::sql::{RowBatch, Scan, ScanCondition, TableSchema};
 use model::{Field, FieldKind, Record, Table, Value};
 use replica::auth::authorize::Target;
 use replica::problems::internal;
@@ -38,11 +38,11 @@ pub(super) struct Source {
     pub(super) count: u64,
 }
 
-pub(super) fn schemas(reader: &Reader, sources: &[Source]) -> ApiResult<Vec<Schema>> {
-    let schema = |source: &Source| -> ApiResult<Schema> {
+pub(super) fn schemas(reader: &Reader, sources: &[Source]) -> ApiResult<Vec<TableSchema>> {
+    let schema = |source: &Source| -> ApiResult<TableSchema> {
         // The stored size is known, but hidden data must not decide the plan, and with it the order of rows.
         let size_rows = if sources.len() > 1 { source.size_rows(reader)? } else { LARGE_TABLE_ROWS };
-        Ok(Schema { columns: columns(&source.target.table), size_rows })
+        Ok(TableSchema { columns: columns(&source.target.table), estimated_rows: size_rows })
     };
     sources.iter().map(schema).collect()
 }
@@ -59,7 +59,7 @@ impl Source {
     }
 
     /// Counts rows as read. Those that were read ahead and never sent are not.
-    pub(super) fn note_sent(&mut self, scan: &Scan, batch: &Batch) {
+    pub(super) fn note_sent(&mut self, scan: &Scan, batch: &RowBatch) {
         let names: Vec<String> =
             scan.columns.iter().filter_map(|column| Some(self.field(*column)?.name.clone())).collect();
         self.fields.extend(names);
@@ -67,20 +67,20 @@ impl Source {
     }
 
     /// Returns the next rows of a scan with their cells.
-    pub(super) fn read(&self, reader: &Reader, scan: &Scan) -> ApiResult<(Batch, Vec<u8>)> {
+    pub(super) fn read(&self, reader: &Reader, scan: &Scan) -> ApiResult<(RowBatch, Vec<u8>)> {
         let mut rows = self.no_rows(scan);
         let more = match self.indexed_filter(reader, &scan.conditions)? {
             Some(filter) => self.by_index(reader, &filter, scan, &mut rows)?,
             None => self.by_key(reader, scan, &mut rows)?,
         };
 
-        Ok((Batch { rows: rows.count, more }, rows.cells))
+        Ok((RowBatch { rows: rows.count, next_cursor: more }, rows.cells))
     }
 
     /// Returns an empty list for the rows of a scan.
-    pub(super) fn no_rows(&self, scan: &Scan) -> Rows {
+    pub(super) fn no_rows(&self, scan: &Scan) -> RowCollector {
         let columns = scan.columns.iter().map(|column| self.field(*column).map(|field| field.id)).collect();
-        Rows::new(columns, visible_ids(&self.target))
+        RowCollector::new(columns, visible_ids(&self.target))
     }
 
     /// Returns a hash of all that the rows of a scan depend on beside the stored records.
@@ -95,18 +95,18 @@ impl Source {
     }
 
     fn size_rows(&self, reader: &Reader) -> ApiResult<usize> {
-        let mut rows = Rows::new(Vec::new(), visible_ids(&self.target));
+        let mut rows = RowCollector::new(Vec::new(), visible_ids(&self.target));
         let more = self.by_key(reader, &Scan { rows_max: COUNTED_ROWS_MAX, ..Scan::default() }, &mut rows)?;
         Ok(if more.is_some() { LARGE_TABLE_ROWS } else { rows.count })
     }
 
     /// Returns whether a scan is long, and reads in the order of keys.
     pub(super) fn is_table_scan(&self, reader: &Reader, scan: &Scan) -> ApiResult<bool> {
-        Ok(scan.rows_max >= Scan::ROWS.1 && self.indexed_filter(reader, &scan.conditions)?.is_none())
+        Ok(scan.rows_max >= Scan::BATCH_ROWS.1 && self.indexed_filter(reader, &scan.conditions)?.is_none())
     }
 
     /// Reads in the order of keys. A position is the last key.
-    fn by_key(&self, reader: &Reader, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
+    fn by_key(&self, reader: &Reader, scan: &Scan, rows: &mut RowCollector) -> ApiResult<Option<Vec<u8>>> {
         let (from, end) = remaining_keys(scan);
         let mut looked = 0;
         let mut more = None;
@@ -128,8 +128,8 @@ impl Source {
         reader: &Reader,
         range: (&str, Option<&str>),
         until: Option<&str>,
-        rows: &mut Rows,
-        mut each: impl FnMut(&str, &Rows) -> ControlFlow<()>,
+        rows: &mut RowCollector,
+        mut each: impl FnMut(&str, &RowCollector) -> ControlFlow<()>,
     ) -> ApiResult<()> {
         let target = &self.target;
         let is_plain = keeps_values(target);
@@ -150,7 +150,13 @@ impl Source {
         decoded.map_err(|error| internal("a record is damaged", &error))
     }
 
-    fn by_index(&self, reader: &Reader, filter: &Filter, scan: &Scan, rows: &mut Rows) -> ApiResult<Option<Vec<u8>>> {
+    fn by_index(
+        &self,
+        reader: &Reader,
+        filter: &Filter,
+        scan: &Scan,
+        rows: &mut RowCollector,
+    ) -> ApiResult<Option<Vec<u8>>> {
         let target = &self.target;
         let mut after = scan.after.clone();
         let is_plain = keeps_values(target) && target.restricted.keys().is_empty();
@@ -181,7 +187,7 @@ impl Source {
     }
 
     /// Returns the conditions as a filter, if one is on the first field of an index, and none on the key.
-    fn indexed_filter(&self, reader: &Reader, conditions: &[Condition]) -> ApiResult<Option<Filter>> {
+    fn indexed_filter(&self, reader: &Reader, conditions: &[ScanCondition]) -> ApiResult<Option<Filter>> {
         if conditions.is_empty() || conditions.iter().any(|condition| condition.column == 0) {
             return Ok(None);
         }
@@ -193,7 +199,7 @@ impl Source {
         let indexes = reader.indexes(self.target.tenant.id, self.target.table.id);
         let indexes = indexes.map_err(|error| internal("the indexes cannot be read", &error))?;
         let helps = |state: &IndexState| {
-            let first = state.index.fields.first().filter(|first| first.form == Form::Plain);
+            let first = state.index.fields.first().filter(|first| first.form == ColumnForm::Plain);
             let is_visible = state.index.fields.iter().all(|one| self.target.table.field_by_id(one.field).is_some());
             state.phase == Phase::Ready && is_visible && first.is_some_and(|first| fields.contains(&first.field))
         };
@@ -203,7 +209,7 @@ impl Source {
     }
 }
 
-pub(super) fn is_full(rows: &Rows, scan: &Scan) -> bool {
+pub(super) fn is_full(rows: &RowCollector, scan: &Scan) -> bool {
     rows.count >= scan.rows_max || rows.cells.len() >= BATCH_BYTES
 }
 
@@ -219,16 +225,16 @@ pub(super) fn remaining_keys(scan: &Scan) -> (String, Option<String>) {
 }
 
 /// Returns the first key that can fulfil the conditions, and one after all that can.
-fn key_range(conditions: &[Condition]) -> (String, Option<String>) {
+fn key_range(conditions: &[ScanCondition]) -> (String, Option<String>) {
     let mut first = String::new();
     let mut ends = Vec::new();
     for condition in conditions.iter().filter(|condition| condition.column == 0) {
         let keys =
             condition.values.iter().filter_map(|value| if let Value::Text(key) = value { Some(key) } else { None });
-        if matches!(condition.compare, Compare::Equal | Compare::GreaterOrEqual) {
+        if matches!(condition.compare, CompareOp::Equal | CompareOp::GreaterOrEqual) {
             first = first.max(keys.clone().min().cloned().unwrap_or_default());
         }
-        if matches!(condition.compare, Compare::Equal | Compare::LessOrEqual) {
+        if matches!(condition.compare, CompareOp::Equal | CompareOp::LessOrEqual) {
             ends.extend(keys.max().map(|last| successor(last)));
         }
     }
@@ -236,17 +242,17 @@ fn key_range(conditions: &[Condition]) -> (String, Option<String>) {
 }
 
 /// Writes a condition in the language of filters, unless it would mean something else there.
-fn spell(field: &Field, condition: &Condition) -> Option<String> {
+fn spell(field: &Field, condition: &ScanCondition) -> Option<String> {
     let has_star = |value: &Value| matches!(value, Value::Text(text) if text.contains('*'));
     if field.kind.is_nested() || condition.values.iter().any(has_star) {
         return None;
     }
     let values: Vec<String> = condition.values.iter().map(|value| value.to_text_json().to_string()).collect();
     match (condition.compare, values.as_slice()) {
-        (Compare::Equal, [value]) => Some(format!("{} = {value}", field.name)),
-        (Compare::Equal, _) => Some(format!("{} IN ({})", field.name, values.join(", "))),
-        (Compare::GreaterOrEqual, [value]) => Some(format!("{} >= {value}", field.name)),
-        (Compare::LessOrEqual, [value]) => Some(format!("{} <= {value}", field.name)),
+        (CompareOp::Equal, [value]) => Some(format!("{} = {value}", field.name)),
+        (CompareOp::Equal, _) => Some(format!("{} IN ({})", field.name, values.join(", "))),
+        (CompareOp::GreaterOrEqual, [value]) => Some(format!("{} >= {value}", field.name)),
+        (CompareOp::LessOrEqual, [value]) => Some(format!("{} <= {value}", field.name)),
         _ => None,
     }
 }
@@ -257,13 +263,13 @@ mod tests {
 
     #[test]
     fn conditions_on_the_key_narrow_the_range() {
-        let on = |column, compare, keys: &[&str]| Condition {
+        let on = |column, compare, keys: &[&str]| ScanCondition {
             column,
             compare,
             values: keys.iter().map(|key| Value::Text((*key).into())).collect(),
         };
-        assert_eq!(key_range(&[on(1, Compare::Equal, &["b"])]), (String::new(), None));
-        let both = [on(0, Compare::Equal, &["d", "b"]), on(0, Compare::LessOrEqual, &["c"])];
+        assert_eq!(key_range(&[on(1, CompareOp::Equal, &["b"])]), (String::new(), None));
+        let both = [on(0, CompareOp::Equal, &["d", "b"]), on(0, CompareOp::LessOrEqual, &["c"])];
         assert_eq!(key_range(&both), ("b".to_owned(), Some("c\0".to_owned())));
     }
 }

@@ -98,7 +98,7 @@ impl Work<'_> {
         !self.follow_up.verification.as_ref().is_some_and(is_over)
             && !self.control.is_deleted(tenant)
             && !self.control.retention.holds.contains_key(&tenant)
-            && self.owner.allows(node.region.id)
+            && self.owner.allows_region(node.region.id)
             && home::of(node, self.owner) == node.region.id
             && node.data_of(tenant).group.is_leader()
     }

@@ -92,7 +92,7 @@ impl Work<'_> {
         let has_erased_data = |version: Record| {
             let may_be_erased =
                 |state: &FieldState| !matches!(state, FieldState::Register { stamp, .. } if !is_erased(*stamp));
-            !version.exists() || version.visible().any(|(_, state)| may_be_erased(state))
+            !version.exists() || version.visible_fields().any(|(_, state)| may_be_erased(state))
         };
         for (table, keys) in records {
             for key in keys {

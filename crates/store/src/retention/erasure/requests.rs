@@ -335,7 +335,7 @@ fn copies(control: &Control, erasure: &Erasure, table: TableId) -> Vec<String> {
 fn removed_meanwhile(control: &Control, erasure: &Erasure) -> Vec<RegionId> {
     let Some(owner) = control.tenants.get(&erasure.tenant) else { return Vec::new() };
     let open = erasure.at_ms..=erasure.ended_ms.unwrap_or(u64::MAX);
-    let former = control.topology.former_regions.iter().filter(|(_, former)| open.contains(&former.at_ms));
+    let former = control.topology.former_regions.iter().filter(|(_, former)| open.contains(&former.removed_ms));
     let former: Vec<RegionId> = former.map(|(region, _)| *region).collect();
     erasure.expected(owner, &control.topology, &former).collect()
 }
@@ -376,7 +376,7 @@ fn undestroyed_nodes(control: &Control, id: u64, erasure: &Erasure) -> Vec<Strin
     let is_concerned = |region: &String| {
         erasure.subject == Subject::Tenant
             || regions.contains(region)
-            || topology.cluster.region_named(region).is_none()
+            || topology.cluster.region_by_name(region).is_none()
     };
     let left = topology.former_nodes.iter().filter(|(node, former)| {
         let is_done = rotation.is_some_and(|rotation| rotation.destroyed_ms(**node).is_some());

@@ -171,7 +171,7 @@ pub async fn raise_fences(node: &Node) {
     let control = node.control();
     let restarted = control.erasures.iter().filter(|(id, _)| control.cuts.contains_key(id));
     for (id, erasure) in restarted {
-        let is_here = control.tenants.get(&erasure.tenant).is_some_and(|owner| owner.allows(node.region.id));
+        let is_here = control.tenants.get(&erasure.tenant).is_some_and(|owner| owner.allows_region(node.region.id));
         let is_open = erasure.ended_ms.is_none();
         let is_of_records = erasure.subject != Subject::Tenant;
         if is_here && is_open && is_of_records {
@@ -284,7 +284,7 @@ impl Work<'_> {
             if found
                 .records
                 .iter()
-                .flat_map(|(_, record)| record.visible())
+                .flat_map(|(_, record)| record.visible_fields())
                 .any(|(_, state)| is_unfenced(state.stamp().origin.region))
             {
                 let row = keys::record(self.owner.id, table, key);
@@ -319,7 +319,8 @@ impl Work<'_> {
     /// region. Their deletions do not reach it any more.
     fn is_at_rest(&self) -> io::Result<bool> {
         let here = self.node.region.id;
-        let is_leaving = self.residence().is_some_and(|of| of.former.contains(&here)) && !self.owner.allows(here);
+        let is_leaving =
+            self.residence().is_some_and(|of| of.former.contains(&here)) && !self.owner.allows_region(here);
         let has_leftovers = is_leaving && self.data.machine.has_records(self.owner.id)?;
         Ok(!has_leftovers
             && !crate::residence::is_filling(self.node, self.owner.id)
@@ -370,7 +371,7 @@ impl Work<'_> {
         let here = self.node.region.id;
         // Records that are deleted already need no fence. Earlier feature versions delete them without one.
         let are_records_deleted = !self.is_of_tenant() && self.erasure.deleted.is_some();
-        !are_records_deleted && self.owner.allows(here) && !self.node.control().is_fenced(self.id, here)
+        !are_records_deleted && self.owner.allows_region(here) && !self.node.control().is_fenced(self.id, here)
     }
 
     /// Runs `defects::ERASED_ONCE`: the home region deletes the records that it has, and no region is fenced.

@@ -18,13 +18,13 @@ impl<'a> Identifiers<'a> {
         let relatives = control.relatives(tenant, table);
         let is_related =
             |name: &str| control.all_tables(tenant).any(|one| one.name == name && relatives.contains(&one.id));
-        let own = register.open(kind::IDENTIFIERS).filter(|entry| is_related(&entry.content.id));
+        let own = register.open_entries(kind::IDENTIFIERS).filter(|entry| is_related(&entry.content.id));
         let mut names: BTreeSet<&str> = own.flat_map(|entry| entry.list("fields")).collect();
         for table in control.all_tables(tenant).filter(|one| relatives.contains(&one.id)) {
             let renamed = Vec::from_iter(names.iter().flat_map(|name| control.renamed_from(tenant, table, name)));
             names.extend(renamed);
         }
-        Self(register.open(kind::IDENTIFIERS).next().map(|_| names))
+        Self(register.open_entries(kind::IDENTIFIERS).next().map(|_| names))
     }
 
     /// Returns whether a match in a field is certain. Applications of earlier releases declare no fields; for them, a

@@ -9,7 +9,7 @@ use crate::types::{MatchPlace, MatchReason};
 use machine::control::Control;
 use machine::control::follow_up::{contains, each};
 use machine::control::restriction::parse_id;
-use model::{Field, FieldId, FieldState, Merge, Record, Table, TableId, Value};
+use model::{Field, FieldId, FieldState, MergeRule, Record, Table, TableId, Value};
 use replica::Node;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,10 +92,10 @@ impl<'a> Judge<'a> {
 
     pub fn record(&mut self, at: At<'_>, record: &Record) {
         self.is_shared = self.refers_to_several(at.table, record);
-        let times = || record.visible().map(|(_, state)| state.stamp().hlc.wall_ms());
+        let times = || record.visible_fields().map(|(_, state)| state.stamp().hlc.wall_ms());
         let later = times().max().filter(|ms| *ms > self.sought.until_ms);
         times().min().into_iter().chain(later).for_each(|ms| self.key(At { ms, ..at }));
-        for (id, state) in record.visible() {
+        for (id, state) in record.visible_fields() {
             match state {
                 FieldState::Register { value, stamp } => self.stored(At { ms: stamp.hlc.wall_ms(), ..at }, id, value),
                 FieldState::Extreme { candidates } => {
@@ -156,7 +156,7 @@ impl<'a> Judge<'a> {
         for (name, json) in values {
             let field = self.fields(at.table).find(|field| field.name == *name);
             let value = match (field.and_then(|field| Value::from_json(field.kind, json).ok()), json) {
-                _ if field.is_some_and(|field| field.merge == Merge::Counter) => continue,
+                _ if field.is_some_and(|field| field.merge == MergeRule::Counter) => continue,
                 (Some(typed), _) => typed,
                 (None, Json::String(text)) => Value::Text(text.clone()),
                 (None, other) => Value::List(format!("[{other}]")),

@@ -57,7 +57,7 @@ impl Search {
         let has_values = self.sought.person.has_values;
         let regions = control.topology.cluster.regions.iter().map(|region| region.id);
         for region in regions.filter(|id| control.topology.has_hosted(owner, *id) && !self.unreached.contains(id)) {
-            let rows = |place| owner.allows(region).then_some(Cursor::Rows(place, Vec::new()));
+            let rows = |place| owner.allows_region(region).then_some(Cursor::Rows(place, Vec::new()));
             let first_page = |place: &Place| match place {
                 Place::AuditValues => Some(Cursor::Audit(GroupId::new(0), 0)),
                 Place::Records => rows(MatchPlace::Record),

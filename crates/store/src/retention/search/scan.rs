@@ -68,7 +68,7 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     let node = &*topic.node;
     let control = topic.node.control();
     let sought = &scan.sought;
-    let owner = control.tenants.get(&sought.tenant).filter(|owner| owner.allows(peer.region))?;
+    let owner = control.tenants.get(&sought.tenant).filter(|owner| owner.allows_region(peer.region))?;
     (control.all_tables(owner.id).map(|table| table.id).max() >= scan.last_table).then_some(())?;
     if matches!(scan.cursor, Cursor::Events(_))
         && let Some(keeper) = topic.consumers.archive_keeper().await
@@ -96,7 +96,7 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
     let space = data.machine.read_space();
     let judge = Judge::new(node, &control, sought);
-    let has_records = read == group && owner.allows(node.region.id);
+    let has_records = read == group && owner.allows_region(node.region.id);
     let mut page = Page { topic: &topic, control: &control, owner, sought, space: &*space, has_records, judge };
     let until = Instant::now() + PAGE_TIME;
     let next = loop {
