@@ -143,7 +143,7 @@ impl Client {
     }
 
     fn authorization(&self, method: &Method, path: &str, time: &str) -> String {
-        let hmac = |key: Vec<u8>, message: &str| MacKey::of_bytes(&key).sign(message.as_bytes()).as_bytes().to_vec();
+        let hmac = |key: Vec<u8>, message: &str| MacKey::from_bytes(&key).sign(message.as_bytes()).as_bytes().to_vec();
         let headers = format!("host:{}\nx-amz-content-sha256:{PAYLOAD}\nx-amz-date:{time}\n", self.host);
         let request = hex::encode(sha256(format!("{method}\n{path}\n\n{headers}\n{SIGNED}\n{PAYLOAD}").as_bytes()));
         let scope = format!("{}/{}/s3/aws4_request", &time[..8], self.key.region);

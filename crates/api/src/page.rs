@@ -31,7 +31,7 @@ impl Seal {
     /// Returns the token of a position. The same position gives the same token: no randomness is involved.
     pub fn seal(&self, position: &str) -> String {
         let key = SealKey::new(self.secrets.first().expect("a cluster with sessions has a session key"));
-        URL_SAFE_NO_PAD.encode(key.seal_derived(position.as_bytes(), &self.context))
+        URL_SAFE_NO_PAD.encode(key.seal_deterministic(position.as_bytes(), &self.context))
     }
 
     /// Returns the position in a token. Refuses tokens of other lists.

@@ -5,7 +5,7 @@
 
 use bytes::{Bytes, BytesMut};
 use keyring::chunk::TAG_SIZE_BYTES;
-use keyring::seal::DoesNotOpen;
+use keyring::seal::DecryptError;
 use keyring::{ChunkKey, Secret};
 use std::ops::Range;
 
@@ -37,7 +37,7 @@ pub fn sealed_range(chunks: &Range<u64>, size: u64) -> Range<u64> {
 }
 
 /// Opens one chunk of a plaintext of `size` bytes in place.
-pub fn open(key: &ChunkKey, number: u64, size: u64, mut sealed: BytesMut) -> Result<Bytes, DoesNotOpen> {
+pub fn open(key: &ChunkKey, number: u64, size: u64, mut sealed: BytesMut) -> Result<Bytes, DecryptError> {
     let length = key.open(number, number + 1 == chunk_count(size), &mut sealed)?.len();
     sealed.truncate(length);
     Ok(sealed.freeze())

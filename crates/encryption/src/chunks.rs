@@ -3,7 +3,7 @@
 
 use crate::head::{HEAD_BYTES, Head};
 use keyring::chunk::TAG_SIZE_BYTES;
-use keyring::seal::DoesNotOpen;
+use keyring::seal::DecryptError;
 use keyring::{ChunkKey, Secret};
 use std::io;
 
@@ -36,9 +36,9 @@ pub(crate) fn unseal(secret: &Secret, sealed: &[u8]) -> io::Result<Vec<u8>> {
         let mut chunk = chunk.to_vec();
         content.extend_from_slice(key.open(number as u64, number + 1 == count, &mut chunk).map_err(damaged)?);
     }
-    if count == 0 { Err(damaged(DoesNotOpen)) } else { Ok(content) }
+    if count == 0 { Err(damaged(DecryptError)) } else { Ok(content) }
 }
 
-pub(crate) fn damaged(_: DoesNotOpen) -> io::Error {
+pub(crate) fn damaged(_: DecryptError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "cannot decrypt file: a chunk is damaged or missing")
 }

@@ -12,7 +12,7 @@ impl Files {
     /// Returns the name to use on disk. The encryption is deterministic, so a file can be found by its plaintext name.
     pub fn hide(&self, name: &str) -> String {
         let Some(key) = self.key() else { return name.to_owned() };
-        let sealed = key.names().seal_derived(name.as_bytes(), PURPOSE);
+        let sealed = key.names().seal_deterministic(name.as_bytes(), PURPOSE);
         format!("{MARK}{}", URL_SAFE_NO_PAD.encode(sealed))
     }
 

@@ -2,7 +2,7 @@
 //! hits.
 
 use keyring::SealKey;
-use keyring::seal::{DoesNotOpen, OVERHEAD_BYTES, VERSION};
+use keyring::seal::{DecryptError, OVERHEAD_BYTES, VERSION};
 use model::entropy::Entropy;
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ impl Records {
     ///
     /// # Errors
     /// It is damaged, from another position, or sealed under another key.
-    pub fn open(&self, position: u64, sealed: &[u8]) -> Result<Vec<u8>, DoesNotOpen> {
+    pub fn open(&self, position: u64, sealed: &[u8]) -> Result<Vec<u8>, DecryptError> {
         self.key.open(sealed, &position.to_be_bytes())
     }
 }

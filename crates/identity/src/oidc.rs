@@ -158,7 +158,7 @@ fn signed_claims(token: &str, keys: &Value) -> Result<Value, &'static str> {
     };
     let named = keys["keys"].as_array().into_iter().flatten().filter(is_named);
     let mut usable = named.filter_map(|key| public_key(header["alg"].as_str()?, key));
-    if !usable.any(|key| key.has_signed(signed.as_bytes(), &signature)) {
+    if !usable.any(|key| key.is_valid_signature(signed.as_bytes(), &signature)) {
         return Err("no key of the provider has signed the ID token with RS256, ES256 or EdDSA");
     }
     json(claims)
@@ -169,7 +169,7 @@ fn public_key(algorithm: &str, key: &Value) -> Option<PublicKey> {
     const UNCOMPRESSED: u8 = 4;
     let bytes = |name: &str| decode(key[name].as_str()?);
     match (algorithm, key["kty"].as_str()?, key["crv"].as_str()) {
-        ("RS256", "RSA", _) => PublicKey::rsa(&bytes("n")?, &bytes("e")?),
+        ("RS256", "RSA", _) => PublicKey::from_rsa_components(&bytes("n")?, &bytes("e")?),
         ("ES256", "EC", Some("P-256")) => {
             PublicKey::parse(Algorithm::Es256Fixed, &[vec![UNCOMPRESSED], bytes("x")?, bytes("y")?].concat())
         }

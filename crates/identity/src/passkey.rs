@@ -171,7 +171,8 @@ impl RelyingParty {
         let (counter, _) = self.authenticator_data(&response.authenticator_data)?;
         let signed = [&response.authenticator_data[..], &sha256(&response.client_data)[..]].concat();
         let has_signed = |one: &&Passkey| {
-            PublicKey::parse(one.algorithm, &one.key).is_some_and(|key| key.has_signed(&signed, &response.signature))
+            PublicKey::parse(one.algorithm, &one.key)
+                .is_some_and(|key| key.is_valid_signature(&signed, &response.signature))
         };
         let passkey = known.iter().find(|one| one.credential == *id).filter(has_signed);
         let passkey = passkey.ok_or("the passkey is not enrolled, or its signature is wrong")?.clone();

@@ -41,7 +41,7 @@ impl RecoveryCode {
     /// Returns whether this is the stored form of a code.
     pub fn is(&self, code: &str) -> bool {
         // Comparing MACs takes the same time for every wrong code.
-        let key = MacKey::of_bytes(&self.0);
+        let key = MacKey::from_bytes(&self.0);
         key.verify(&Self::of(code).0, &key.sign(&self.0)).is_ok()
     }
 

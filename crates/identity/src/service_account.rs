@@ -47,7 +47,7 @@ pub fn verify(
     let program = profile.program.as_ref().ok_or(SessionError::Malformed)?;
     let hash = sha256(token.as_bytes());
     // Comparing MACs takes the same time for every wrong token.
-    let key = MacKey::of_bytes(&hash);
+    let key = MacKey::from_bytes(&hash);
     let tag = key.sign(&hash);
     let secret = program.secrets.iter().find(|secret| key.verify(&secret.hash, &tag).is_ok());
     admit(account, program, secret.ok_or(SessionError::Malformed)?, peer, now_ms, revoked)

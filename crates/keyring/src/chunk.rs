@@ -6,7 +6,7 @@
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
 use crate::Secret;
-use crate::seal::DoesNotOpen;
+use crate::seal::DecryptError;
 
 /// Number of bytes that sealing adds to a chunk.
 pub const TAG_SIZE_BYTES: usize = 16;
@@ -29,9 +29,9 @@ impl ChunkKey {
     }
 
     /// Opens a chunk with its tag in place, and returns the plaintext.
-    pub fn open<'a>(&self, number: u64, is_last: bool, sealed: &'a mut [u8]) -> Result<&'a [u8], DoesNotOpen> {
+    pub fn open<'a>(&self, number: u64, is_last: bool, sealed: &'a mut [u8]) -> Result<&'a [u8], DecryptError> {
         let opened = self.0.open_in_place(nonce(number, is_last), Aad::empty(), sealed);
-        opened.map(|plaintext| &*plaintext).map_err(|_| DoesNotOpen)
+        opened.map(|plaintext| &*plaintext).map_err(|_| DecryptError)
     }
 }
 
@@ -53,21 +53,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_chunk_opens_in_its_place_only() {
+    fn chunk_opens_only_at_its_position() {
         let key = ChunkKey::new(&Secret::from_bytes([9; 32]));
         let mut sealed = b"the second of three".to_vec();
         let tag = key.seal(1, false, &mut sealed);
         sealed.extend_from_slice(&tag);
         assert_eq!(key.open(1, false, &mut sealed.clone()).unwrap(), b"the second of three");
         for (number, is_last) in [(0, false), (2, false), (1, true)] {
-            assert_eq!(key.open(number, is_last, &mut sealed.clone()), Err(DoesNotOpen));
+            assert_eq!(key.open(number, is_last, &mut sealed.clone()), Err(DecryptError));
         }
-        let stranger = ChunkKey::new(&Secret::from_bytes([8; 32]));
-        assert_eq!(stranger.open(1, false, &mut sealed.clone()), Err(DoesNotOpen));
-        for at in 0..sealed.len() {
+        let other_key = ChunkKey::new(&Secret::from_bytes([8; 32]));
+        assert_eq!(other_key.open(1, false, &mut sealed.clone()), Err(DecryptError));
+        for offset in 0..sealed.len() {
             let mut damaged = sealed.clone();
-            damaged[at] ^= 1;
-            assert_eq!(key.open(1, false, &mut damaged), Err(DoesNotOpen), "byte {at}");
+            damaged[offset] ^= 1;
+            assert_eq!(key.open(1, false, &mut damaged), Err(DecryptError), "byte {offset}");
         }
     }
 }

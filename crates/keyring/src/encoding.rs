@@ -31,9 +31,9 @@ pub(crate) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S:
 }
 
 pub(crate) fn deserialize<'de, D: Deserializer<'de>, const N: usize>(deserializer: D) -> Result<[u8; N], D::Error> {
-    struct Fixed<const N: usize>;
+    struct ByteArrayVisitor<const N: usize>;
 
-    impl<'de, const N: usize> Visitor<'de> for Fixed<N> {
+    impl<'de, const N: usize> Visitor<'de> for ByteArrayVisitor<N> {
         type Value = [u8; N];
 
         fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -62,9 +62,9 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>, const N: usize>(deserialize
     }
 
     if deserializer.is_human_readable() {
-        deserializer.deserialize_str(Fixed::<N>)
+        deserializer.deserialize_str(ByteArrayVisitor::<N>)
     } else {
-        deserializer.deserialize_bytes(Fixed::<N>)
+        deserializer.deserialize_bytes(ByteArrayVisitor::<N>)
     }
 }
 
@@ -93,7 +93,7 @@ mod tests {
     use crate::{Secret, Signature, SigningKey};
 
     #[test]
-    fn serde_forms_come_back() {
+    fn json_and_binary_forms_round_trip() {
         let secret = Secret::from_bytes([7; 32]);
         let signature = SigningKey::from_seed(secret.clone()).sign(b"x");
         let json = serde_json::to_string(&secret).unwrap();

@@ -34,7 +34,7 @@ pub struct Tag([u8; TAG_SIZE_BYTES]);
 /// The tag does not match the message and key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("message authentication failed")]
-pub struct Unauthentic;
+pub struct InvalidTagError;
 
 impl MacKey {
     pub fn new(secret: &Secret) -> Self {
@@ -42,7 +42,7 @@ impl MacKey {
     }
 
     /// Creates a key from bytes of any length (RFC 2104), for secrets that are shared with external systems.
-    pub fn of_bytes(bytes: &[u8]) -> Self {
+    pub fn from_bytes(bytes: &[u8]) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, bytes))
     }
 
@@ -67,13 +67,13 @@ impl MacKey {
     }
 
     /// Verifies a tag in constant time.
-    pub fn verify(&self, message: &[u8], tag: &Tag) -> Result<(), Unauthentic> {
+    pub fn verify(&self, message: &[u8], tag: &Tag) -> Result<(), InvalidTagError> {
         self.verify_parts(&[message], tag)
     }
 
     /// Verifies a tag over the concatenated `parts` in constant time.
-    pub fn verify_parts(&self, parts: &[&[u8]], tag: &Tag) -> Result<(), Unauthentic> {
-        constant_time::verify_slices_are_equal(&self.sign_parts(parts).0, &tag.0).map_err(|_| Unauthentic)
+    pub fn verify_parts(&self, parts: &[&[u8]], tag: &Tag) -> Result<(), InvalidTagError> {
+        constant_time::verify_slices_are_equal(&self.sign_parts(parts).0, &tag.0).map_err(|_| InvalidTagError)
     }
 }
 
@@ -110,7 +110,7 @@ mod tests {
     /// RFC 4231 pads keys shorter than the block with zeros, so a padded key of 32 bytes reproduces its first two
     /// cases.
     #[test]
-    fn tags_are_those_of_rfc_4231() {
+    fn tags_match_rfc_4231_vectors() {
         let mut key = [0; 32];
         key[..20].fill(0x0b);
         let tag = MacKey::new(&Secret::from_bytes(key)).sign(b"Hi There");
@@ -128,26 +128,26 @@ mod tests {
             0x3f, 0x08, 0x9d, 0x27, 0x39, 0x83, 0x9d, 0xec, 0x58, 0xb9, 0x64, 0xec, 0x38, 0x43,
         ];
         assert_eq!(tag.as_bytes(), &expected);
-        assert_eq!(MacKey::of_bytes(b"Jefe").sign(b"what do ya want for nothing?").as_bytes(), &expected);
+        assert_eq!(MacKey::from_bytes(b"Jefe").sign(b"what do ya want for nothing?").as_bytes(), &expected);
     }
 
     proptest! {
         #[test]
-        fn a_flipped_bit_is_refused(message in proptest::collection::vec(any::<u8>(), 1..200), at in any::<usize>()) {
+        fn flipped_bit_fails_tag_verification(message in proptest::collection::vec(any::<u8>(), 1..200), bit in any::<usize>()) {
             let key = MacKey::new(&Secret::from_bytes([3; 32]));
             let tag = key.sign(&message);
             prop_assert_eq!(key.verify(&message, &tag), Ok(()));
             let mut other = message.clone();
-            other[at / 8 % message.len()] ^= 1 << (at % 8);
-            prop_assert_eq!(key.verify(&other, &tag), Err(Unauthentic));
+            other[bit / 8 % message.len()] ^= 1 << (bit % 8);
+            prop_assert_eq!(key.verify(&other, &tag), Err(InvalidTagError));
             let mut bytes = *tag.as_bytes();
-            bytes[at / 8 % TAG_SIZE_BYTES] ^= 1 << (at % 8);
-            prop_assert_eq!(key.verify(&message, &Tag::from_bytes(bytes)), Err(Unauthentic));
+            bytes[bit / 8 % TAG_SIZE_BYTES] ^= 1 << (bit % 8);
+            prop_assert_eq!(key.verify(&message, &Tag::from_bytes(bytes)), Err(InvalidTagError));
         }
     }
 
     #[test]
-    fn parts_are_their_concatenation() {
+    fn sign_parts_matches_concatenation() {
         let key = MacKey::new(&Secret::from_bytes([3; 32]));
         assert_eq!(key.sign_parts(&[b"ab", b"", b"c"]).as_bytes(), key.sign(b"abc").as_bytes());
     }

@@ -32,13 +32,13 @@ impl PublicKey {
     }
 
     /// Creates a key for [`Algorithm::Rs256`] from two big-endian numbers.
-    pub fn rsa(modulus: &[u8], exponent: &[u8]) -> Option<Self> {
+    pub fn from_rsa_components(modulus: &[u8], exponent: &[u8]) -> Option<Self> {
         // Some providers write the modulus as a signed number.
         let components = RsaPublicKeyComponents { n: modulus.strip_prefix(&[0]).unwrap_or(modulus), e: exponent };
         components.to_parsed_public_key(&signature::RSA_PKCS1_2048_8192_SHA256).ok().map(Self)
     }
 
-    pub fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
+    pub fn is_valid_signature(&self, message: &[u8], signature: &[u8]) -> bool {
         self.0.verify_sig(message, signature).is_ok()
     }
 }

@@ -78,13 +78,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_form_comes_back() {
+    fn secret_round_trips_through_base64() {
         let secret = Secret::from_bytes([7; 32]);
         assert_eq!(Secret::from_base64(&format!("{}\n", *secret.to_base64())).unwrap(), secret);
     }
 
     #[test]
-    fn stored_form_of_another_length_is_refused() {
+    fn from_base64_rejects_invalid_input() {
         assert_eq!(Secret::from_base64("AAAA"), Err(KeyError::WrongLength { expected: 32, found: 3 }));
         assert_eq!(Secret::from_base64("not base64!"), Err(KeyError::NotBase64));
     }
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn debug_shows_no_byte() {
+    fn debug_output_hides_secret() {
         assert_eq!(format!("{:?}", Secret::from_bytes([0xAB; 32])), "Secret(..)");
     }
 }

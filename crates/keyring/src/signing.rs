@@ -10,14 +10,14 @@ use zeroize::Zeroizing;
 
 use crate::{KeyError, Secret, encoding};
 
-pub const PUBLIC_SIZE_BYTES: usize = 32;
+pub const PUBLIC_KEY_SIZE_BYTES: usize = 32;
 pub const SIGNATURE_SIZE_BYTES: usize = 64;
 
 /// A private key for signing. Clones share it.
 #[derive(Clone)]
-pub struct SigningKey(Arc<Inner>);
+pub struct SigningKey(Arc<SigningKeyInner>);
 
-struct Inner {
+struct SigningKeyInner {
     seed: Secret,
     pair: Ed25519KeyPair,
 }
@@ -25,7 +25,7 @@ struct Inner {
 /// A public key for verifying signatures. It can hold any 32 bytes; if they are not a valid key, every verification
 /// fails.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct VerifyingKey([u8; PUBLIC_SIZE_BYTES]);
+pub struct VerifyingKey([u8; PUBLIC_KEY_SIZE_BYTES]);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Signature([u8; SIGNATURE_SIZE_BYTES]);
@@ -33,7 +33,7 @@ pub struct Signature([u8; SIGNATURE_SIZE_BYTES]);
 /// The signature does not match the message and key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("signature does not verify")]
-pub struct DoesNotVerify;
+pub struct InvalidSignatureError;
 
 impl SigningKey {
     pub fn generate(entropy: &dyn Entropy) -> Self {
@@ -42,7 +42,7 @@ impl SigningKey {
 
     pub fn from_seed(seed: Secret) -> Self {
         let pair = Ed25519KeyPair::from_seed_unchecked(seed.as_bytes()).expect("32 bytes are an Ed25519 seed");
-        Self(Arc::new(Inner { seed, pair }))
+        Self(Arc::new(SigningKeyInner { seed, pair }))
     }
 
     /// Decodes the stored form: the seed in base64.
@@ -92,7 +92,7 @@ impl std::fmt::Debug for SigningKey {
 }
 
 impl VerifyingKey {
-    pub const fn from_bytes(bytes: [u8; PUBLIC_SIZE_BYTES]) -> Self {
+    pub const fn from_bytes(bytes: [u8; PUBLIC_KEY_SIZE_BYTES]) -> Self {
         Self(bytes)
     }
 
@@ -109,12 +109,12 @@ impl VerifyingKey {
         encoding::to_base64(&self.0)
     }
 
-    pub fn as_bytes(&self) -> &[u8; PUBLIC_SIZE_BYTES] {
+    pub fn as_bytes(&self) -> &[u8; PUBLIC_KEY_SIZE_BYTES] {
         &self.0
     }
 
-    pub fn verify(&self, message: &[u8], signature: &Signature) -> Result<(), DoesNotVerify> {
-        UnparsedPublicKey::new(&ED25519, &self.0).verify(message, &signature.0).map_err(|_| DoesNotVerify)
+    pub fn verify(&self, message: &[u8], signature: &Signature) -> Result<(), InvalidSignatureError> {
+        UnparsedPublicKey::new(&ED25519, &self.0).verify(message, &signature.0).map_err(|_| InvalidSignatureError)
     }
 }
 
@@ -157,7 +157,7 @@ mod tests {
 
     /// RFC 8032, section 7.1, test 3: seed, public key, message, signature.
     #[test]
-    fn signature_is_that_of_rfc_8032() {
+    fn signature_matches_rfc_8032_vector() {
         let seed = [
             0xc5, 0xaa, 0x8d, 0xf4, 0x3f, 0x9f, 0x83, 0x7b, 0xed, 0xb7, 0x44, 0x2f, 0x31, 0xdc, 0xb7, 0xb1, 0x66, 0xd3,
             0x85, 0x35, 0x07, 0x6f, 0x09, 0x4b, 0x85, 0xce, 0x3a, 0x2e, 0x0b, 0x44, 0x58, 0xf7,
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_forms_give_the_same_key() {
+    fn keys_round_trip_through_base64_and_pkcs8() {
         let key = SigningKey::from_seed(Secret::from_bytes([5; 32]));
         assert_eq!(SigningKey::from_base64(&key.to_base64()).unwrap().verifying_key(), key.verifying_key());
         assert_eq!(SigningKey::from_pkcs8(&key.to_pkcs8()).unwrap().verifying_key(), key.verifying_key());
@@ -186,23 +186,23 @@ mod tests {
     }
 
     #[test]
-    fn debug_shows_the_public_half_only() {
+    fn debug_output_hides_private_key() {
         let key = SigningKey::from_seed(Secret::from_bytes([5; 32]));
         assert!(!format!("{key:?}").contains(key.to_base64().as_str()));
     }
 
     proptest! {
         #[test]
-        fn a_flipped_bit_is_refused(message in proptest::collection::vec(any::<u8>(), 1..100), at in any::<usize>()) {
+        fn flipped_bit_fails_signature_verification(message in proptest::collection::vec(any::<u8>(), 1..100), bit in any::<usize>()) {
             let key = SigningKey::from_seed(Secret::from_bytes([5; 32]));
             let signature = key.sign(&message);
             prop_assert_eq!(key.verifying_key().verify(&message, &signature), Ok(()));
             let mut other = message.clone();
-            other[at / 8 % message.len()] ^= 1 << (at % 8);
-            prop_assert_eq!(key.verifying_key().verify(&other, &signature), Err(DoesNotVerify));
+            other[bit / 8 % message.len()] ^= 1 << (bit % 8);
+            prop_assert_eq!(key.verifying_key().verify(&other, &signature), Err(InvalidSignatureError));
             let mut bytes = *signature.as_bytes();
-            bytes[at / 8 % SIGNATURE_SIZE_BYTES] ^= 1 << (at % 8);
-            prop_assert_eq!(key.verifying_key().verify(&message, &Signature::from_bytes(bytes)), Err(DoesNotVerify));
+            bytes[bit / 8 % SIGNATURE_SIZE_BYTES] ^= 1 << (bit % 8);
+            prop_assert_eq!(key.verifying_key().verify(&message, &Signature::from_bytes(bytes)), Err(InvalidSignatureError));
         }
 
         #[test]

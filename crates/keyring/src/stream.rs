@@ -55,38 +55,38 @@ mod tests {
 
     use super::*;
 
-    fn bytes<const N: usize>(text: &str) -> [u8; N] {
-        std::array::from_fn(|at| u8::from_str_radix(&text[2 * at..2 * at + 2], 16).unwrap())
+    fn from_hex<const N: usize>(text: &str) -> [u8; N] {
+        std::array::from_fn(|index| u8::from_str_radix(&text[2 * index..2 * index + 2], 16).unwrap())
     }
 
     /// Test vector F.5.5 of SP 800-38A.
     #[test]
-    fn ciphertext_is_that_of_the_nist_vector() {
-        let key = bytes("603deb1015ca71be2b73aef0857d77811f352c073b6108d72d9810a30914dff4");
-        let counter = u128::from_be_bytes(bytes("f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff"));
-        let mut text: [u8; 32] = bytes("6bc1bee22e409f96e93d7e117393172aae2d8a571e03ac9c9eb76fac45af8e51");
+    fn ctr_ciphertext_matches_nist_vector() {
+        let key = from_hex("603deb1015ca71be2b73aef0857d77811f352c073b6108d72d9810a30914dff4");
+        let counter = u128::from_be_bytes(from_hex("f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff"));
+        let mut text: [u8; 32] = from_hex("6bc1bee22e409f96e93d7e117393172aae2d8a571e03ac9c9eb76fac45af8e51");
         StreamKey::new(&Secret::from_bytes(key)).apply_blocks(counter, &mut text);
-        assert_eq!(text, bytes::<32>("601ec313775789a5b7a7f504bbf3d228f443e3ca4d62b59aca84e990cacaf5c5"));
+        assert_eq!(text, from_hex::<32>("601ec313775789a5b7a7f504bbf3d228f443e3ca4d62b59aca84e990cacaf5c5"));
     }
 
     proptest! {
         #[test]
-        fn parts_are_those_of_the_whole(
+        fn split_encryption_matches_single_call(
             plaintext in proptest::collection::vec(any::<u8>(), 0..200),
             start in 0_u64..u64::MAX / 2, cut: proptest::sample::Index,
         ) {
             let key = StreamKey::new(&Secret::from_bytes([9; 32]));
-            let mut whole = plaintext.clone();
-            key.apply(start, &mut whole);
-            let mut parts = plaintext.clone();
+            let mut in_one_call = plaintext.clone();
+            key.apply(start, &mut in_one_call);
+            let mut in_two_calls = plaintext.clone();
             let cut = cut.index(plaintext.len() + 1);
-            let (one, other) = parts.split_at_mut(cut);
-            key.apply(start + cut as u64, other);
-            key.apply(start, one);
-            prop_assert_eq!(&parts, &whole);
-            prop_assert!(plaintext.len() < 8 || whole != plaintext);
-            key.apply(start, &mut whole);
-            prop_assert_eq!(whole, plaintext);
+            let (front, back) = in_two_calls.split_at_mut(cut);
+            key.apply(start + cut as u64, back);
+            key.apply(start, front);
+            prop_assert_eq!(&in_two_calls, &in_one_call);
+            prop_assert!(plaintext.len() < 8 || in_one_call != plaintext);
+            key.apply(start, &mut in_one_call);
+            prop_assert_eq!(in_one_call, plaintext);
         }
     }
 }

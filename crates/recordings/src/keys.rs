@@ -64,7 +64,7 @@ impl TenantKey {
 
     /// Describes a blob that was sealed with `secret`.
     pub(crate) fn wrap(&self, name: BlobName, secret: &Secret, size: u64, hash: [u8; 32]) -> Blob {
-        let wrapped_key = self.key.seal_derived(secret.as_bytes(), name.to_string().as_bytes());
+        let wrapped_key = self.key.seal_deterministic(secret.as_bytes(), name.to_string().as_bytes());
         Blob { size, hash, tenant_key: self.id, wrapped_key }
     }
 

@@ -58,7 +58,7 @@ impl ServiceAccountSecret {
 
     /// Returns a tag that only the cluster and the holder of the secret can compute.
     pub(crate) fn sign(&self, message: &[u8]) -> Tag {
-        MacKey::of_bytes(&self.hash).sign(message)
+        MacKey::from_bytes(&self.hash).sign(message)
     }
 }
 

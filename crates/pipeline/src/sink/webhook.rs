@@ -125,7 +125,7 @@ fn signing_key(path: &Path) -> Result<MacKey, OpenError> {
         let advice = format!("the file holds {} bytes: write at least {SECRET_SIZE_BYTES_MIN}", secret.len());
         return Err(Invalid::new("secret", advice).into());
     }
-    Ok(MacKey::of_bytes(secret.as_bytes()))
+    Ok(MacKey::from_bytes(secret.as_bytes()))
 }
 
 /// Formats a text as a string of structured fields (RFC 9651).

@@ -85,7 +85,7 @@ async fn a_webhook_signs_and_repeats_under_the_same_key_until_it_is_taken() {
         assert_eq!(seconds, (NOW_MS / 1_000).to_string());
         let signed = [seconds.as_bytes(), b".", &request.body].concat();
         let tag = Tag::from_slice(&hex::decode(tag).unwrap()).unwrap();
-        MacKey::of_bytes(SECRET.as_bytes()).verify(&signed, &tag).unwrap();
+        MacKey::from_bytes(SECRET.as_bytes()).verify(&signed, &tag).unwrap();
         let body: serde_json::Value = serde_json::from_slice(&request.body).unwrap();
         assert_eq!((&body["topic"], &body["body"]["class_uid"]), (&"incident".into(), &2005.into()));
     }

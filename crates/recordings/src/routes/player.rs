@@ -107,7 +107,7 @@ struct Claims {
 impl Claims {
     fn sign(&self, secret: &str) -> String {
         let signed = encode(self);
-        let tag = MacKey::of_bytes(secret.as_bytes()).sign(&signed);
+        let tag = MacKey::from_bytes(secret.as_bytes()).sign(&signed);
         format!("{}.{}", URL_SAFE_NO_PAD.encode(&signed), URL_SAFE_NO_PAD.encode(tag.as_bytes()))
     }
 
@@ -117,7 +117,7 @@ impl Claims {
         let signed = URL_SAFE_NO_PAD.decode(signed).ok()?;
         let tag = Tag::from_slice(&URL_SAFE_NO_PAD.decode(tag).ok()?).ok()?;
         let claims: Self = decode(&signed).ok()?;
-        MacKey::of_bytes(secret_of(&claims.key)?.as_bytes()).verify(&signed, &tag).ok()?;
+        MacKey::from_bytes(secret_of(&claims.key)?.as_bytes()).verify(&signed, &tag).ok()?;
         Some(claims)
     }
 }

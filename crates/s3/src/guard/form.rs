@@ -100,8 +100,8 @@ impl Access {
             return Err(signature::malformed("x-amz-signature"));
         }
         let secret = self.host.secret(access_key)?.ok_or_else(|| Failure(Code::InvalidAccessKeyId.into()))?;
-        let derive = |last: MacKey, part: &str| MacKey::of_bytes(last.sign(part.as_bytes()).as_bytes());
-        let signing = scope.split('/').fold(MacKey::of_bytes(format!("AWS4{secret}").as_bytes()), derive);
+        let derive = |last: MacKey, part: &str| MacKey::from_bytes(last.sign(part.as_bytes()).as_bytes());
+        let signing = scope.split('/').fold(MacKey::from_bytes(format!("AWS4{secret}").as_bytes()), derive);
         let tag = Tag::from_slice(&hex::decode(fields.get("x-amz-signature")).unwrap_or_default());
         let is_signed = tag.is_ok_and(|tag| signing.verify(fields.get("policy").as_bytes(), &tag).is_ok());
         is_signed.then(|| access_key.into()).ok_or_else(|| Failure(Code::SignatureDoesNotMatch.into()))
