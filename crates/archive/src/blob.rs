@@ -1,7 +1,7 @@
 //! Reads an archive file that is stored as a blob: from this node's copy, or else block by block from another copy.
 
 use bytes::Bytes;
-use encryption::Content;
+use encryption::ContentFile;
 use keyring::Secret;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ pub trait Store: std::fmt::Debug + Send + Sync {
 pub(crate) struct Reader {
     pub(crate) blob: Blob,
     store: Arc<dyn Store>,
-    local: Option<Content>,
+    local: Option<ContentFile>,
     /// The fetched blocks by number, the latest last.
     blocks: Mutex<VecDeque<(u64, Bytes)>>,
     /// The error of the last fetch, if it failed. The file itself may be intact.
@@ -47,7 +47,7 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) fn open(blob: &Blob, store: &Arc<dyn Store>) -> Self {
-        let local = store.path(blob).and_then(|path| Content::without_head(&path, &blob.key).ok());
+        let local = store.path(blob).and_then(|path| ContentFile::open_headerless(&path, &blob.key).ok());
         let (blocks, outage) = Default::default();
         Self { blob: blob.clone(), store: Arc::clone(store), local, blocks, outage }
     }

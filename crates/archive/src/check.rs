@@ -4,7 +4,7 @@ use crate::file::FileEntry;
 use crate::local::LocalArchive;
 use crate::read::Opened;
 use crate::{ArchiveError, row};
-use encryption::Files;
+use encryption::FileCipher;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +21,7 @@ pub struct Report {
 }
 
 /// Reads all files of an archive completely. `should_continue` gets the number of files read before each further one.
-pub fn check(root: &Path, files: &Files, should_continue: impl Fn(u64) -> bool) -> Report {
+pub fn check(root: &Path, files: &FileCipher, should_continue: impl Fn(u64) -> bool) -> Report {
     let mut report = Report::default();
     let archive = match LocalArchive::list_offline(root, files) {
         Ok(files) => files,

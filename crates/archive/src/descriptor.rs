@@ -2,7 +2,7 @@
 
 use crate::blob;
 use bytes::Bytes;
-use encryption::Content;
+use encryption::ContentFile;
 use parquet::errors::{ParquetError, Result};
 use parquet::file::reader::{ChunkReader, Length};
 use std::io::{self, BufReader, Read};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// A file of the archive. Files of an archive never change.
 #[derive(Clone, Debug)]
 pub(crate) enum Descriptor {
-    Local(Content),
+    Local(ContentFile),
     Blob(Arc<blob::Reader>),
     Memory(Bytes),
 }

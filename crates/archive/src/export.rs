@@ -11,7 +11,7 @@ use arrow_array::builder::StringBuilder;
 use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::{DataType, Field, Schema, SchemaRef};
 use bytes::Bytes;
-use encryption::Files;
+use encryption::FileCipher;
 use events::source::text;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -83,7 +83,7 @@ fn object(partition: &Partition, stray: bool, rows: &[&Row], with_lines: bool) -
     let stray = if stray { "stray-" } else { "" };
     let hash = FileName::hash_of(&blake3::hash(&bytes));
     let name = format!("{stray}{first_ms:013}-{}-{hash}.parquet", rows.len());
-    let path = partition.folder(Path::new(""), &Files::plain()).join(name).to_string_lossy().into_owned();
+    let path = partition.folder(Path::new(""), &FileCipher::plain()).join(name).to_string_lossy().into_owned();
     Ok(Object { path, bytes })
 }
 

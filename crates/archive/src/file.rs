@@ -8,8 +8,8 @@ use crate::layout::{FileName, Partition, Span};
 use crate::write::{self, Effort};
 use arrow_array::RecordBatch;
 use bytes::Bytes;
-use encryption::Files;
-use encryption::content::{Content, secret_of};
+use encryption::FileCipher;
+use encryption::content::{ContentFile, read_file_key};
 use keyring::Secret;
 use parquet::file::metadata::ParquetMetaDataReader;
 use parquet::file::reader::Length as _;
@@ -40,7 +40,7 @@ pub struct FileEntry {
 #[derive(Clone, Debug)]
 pub(crate) enum Access {
     /// A local file, with the keys of the node and of the tenant.
-    Node(Files),
+    Node(FileCipher),
     /// A local file with only its own key, `None` if it is not encrypted. The search process gets no more than this.
     File(Option<Secret>),
     Blob(Blob, Arc<dyn Store>),
@@ -103,7 +103,7 @@ impl FileEntry {
         decoded_bytes: u64,
         (blob, store): (Blob, Arc<dyn Store>),
     ) -> Arc<Self> {
-        let path = partition.folder(Path::new(""), &Files::plain()).join(name.text());
+        let path = partition.folder(Path::new(""), &FileCipher::plain()).join(name.text());
         let entry = Self::new(path, partition, name, blob.size_bytes, Access::Blob(blob, store));
         entry.decoded_bytes.get_or_init(|| decoded_bytes);
         entry
@@ -120,8 +120,8 @@ impl FileEntry {
 
     pub(crate) fn open(&self) -> Result<Descriptor, ArchiveError> {
         let local = match &self.access {
-            Access::Node(files) => Content::open(&self.path, files),
-            Access::File(key) => Content::with(&self.path, key.as_ref()),
+            Access::Node(files) => ContentFile::open(&self.path, files),
+            Access::File(key) => ContentFile::open_with_key(&self.path, key.as_ref()),
             Access::Blob(blob, store) => return Ok(Descriptor::Blob(Arc::new(blob::Reader::open(blob, store)))),
             Access::Memory(bytes) => return Ok(Descriptor::Memory(bytes.clone())),
         };
@@ -141,7 +141,7 @@ impl FileEntry {
     /// Returns the key of a local file, or `None` if it is not encrypted.
     pub(crate) fn key(&self) -> std::io::Result<Option<Secret>> {
         match &self.access {
-            Access::Node(files) => secret_of(&self.path, files),
+            Access::Node(files) => read_file_key(&self.path, files),
             Access::File(key) => Ok(key.clone()),
             Access::Blob(..) | Access::Memory(_) => Ok(None),
         }

@@ -5,14 +5,19 @@ use crate::disk::{self, TEMP_SUFFIX, failed};
 use crate::file::{Access, FileEntry};
 use crate::keys;
 use crate::layout::{self, FileName, Partition};
-use encryption::Files;
+use encryption::FileCipher;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Finds the files in the `TENANT/DAY/HOUR` folders, up to the commit numbered `epoch`. With `remove_leftovers`,
 /// deletes unfinished files and those of later commits, which a crash has left behind, but no foreign files.
-pub(crate) fn find(root: &Path, files: &Files, epoch: u64, tidy: bool) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
+pub(crate) fn find(
+    root: &Path,
+    files: &FileCipher,
+    epoch: u64,
+    tidy: bool,
+) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
     let mut found = Vec::new();
     for (tenant, tenant_path) in entries(root)? {
         let Some(tenant) = layout::tenant_of(&tenant, files) else { continue };

@@ -1,7 +1,7 @@
 //! The keys of tenants. Each tenant's files are encrypted under its own key, so deleting the key erases them.
 
 use crate::{ArchiveError, disk};
-use encryption::Files;
+use encryption::FileCipher;
 use std::path::{Path, PathBuf};
 
 /// Returns the folder with the keys of an archive.
@@ -10,12 +10,12 @@ pub fn folder(root: &Path) -> PathBuf {
 }
 
 /// Returns the path of a tenant's key. In encrypted archives it does not show the tenant's name.
-pub(crate) fn path(root: &Path, files: &Files, tenant: &str) -> PathBuf {
-    folder(root).join(files.hide(tenant))
+pub(crate) fn path(root: &Path, files: &FileCipher, tenant: &str) -> PathBuf {
+    folder(root).join(files.encrypt_name(tenant))
 }
 
 /// Returns the encryption for a tenant's files, with its stored key if it has one.
-pub(crate) fn stored(root: &Path, files: &Files, tenant: &str) -> Result<Files, ArchiveError> {
+pub(crate) fn stored(root: &Path, files: &FileCipher, tenant: &str) -> Result<FileCipher, ArchiveError> {
     let path = path(root, files, tenant);
-    files.of_tenant(&path).map_err(|error| disk::unopened(&path, error))
+    files.for_tenant(&path).map_err(|error| disk::unopened(&path, error))
 }

@@ -6,7 +6,7 @@
 
 pub use model::duration::HOUR_MS;
 
-use encryption::Files;
+use encryption::FileCipher;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -60,8 +60,8 @@ impl Partition {
         Span { from_ms: self.hour * HOUR_MS, to_ms: (self.hour + 1) * HOUR_MS }
     }
     /// Returns the folder below `root`. In encrypted archives it does not show the tenant's name.
-    pub fn folder(&self, root: &Path, files: &Files) -> PathBuf {
-        root.join(format!("{TENANT}{}", files.hide(&self.tenant)))
+    pub fn folder(&self, root: &Path, files: &FileCipher) -> PathBuf {
+        root.join(format!("{TENANT}{}", files.encrypt_name(&self.tenant)))
             .join(format!("day={}", day_text(self.hour / 24)))
             .join(format!("hour={:02}", self.hour % 24))
     }
@@ -75,8 +75,8 @@ impl Partition {
 }
 
 /// Returns the tenant whose folder has this name.
-pub fn tenant_of(folder: &str, files: &Files) -> Option<String> {
-    files.reveal(folder.strip_prefix(TENANT)?)
+pub fn tenant_of(folder: &str, files: &FileCipher) -> Option<String> {
+    files.decrypt_name(folder.strip_prefix(TENANT)?)
 }
 
 /// Whether a text may name a tenant's folder. Such a name never leads outside the archive.
@@ -162,7 +162,7 @@ mod tests {
         #[test]
         fn folders_and_names_are_read_back(hour in 0..70_000_000_u64, epoch: u64, rows: u64, stray: bool, bytes: [u8; 8]) {
             let partition = Partition { tenant: "acme".into(), hour };
-            let files = Files::plain();
+            let files = FileCipher::plain();
             let folder = partition.folder(Path::new(""), &files);
             let names: Vec<_> = folder.iter().map(|name| name.to_str().unwrap()).collect();
             let tenant = tenant_of(names[0], &files).unwrap();

@@ -15,7 +15,7 @@ use crate::find::find;
 use crate::keys::{folder, path, stored};
 use crate::layout::{FileName, TENANT};
 use crate::read::Opened;
-use encryption::Files;
+use encryption::FileCipher;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -56,7 +56,7 @@ pub struct LocalArchive {
     pub archive: Arc<Archive>,
     root: PathBuf,
     /// The encryption settings for files.
-    pub(crate) files: Files,
+    pub(crate) files: FileCipher,
     /// The last commit. The lock serialises all changes of files.
     pub(crate) commit: Mutex<Commit>,
 }
@@ -86,11 +86,11 @@ impl LocalArchive {
 
     /// Opens an archive that is not encrypted; see [`Self::open_with`].
     pub fn open(root: &Path) -> Result<Self, ArchiveError> {
-        Self::open_with(root, &Files::plain())
+        Self::open_with(root, &FileCipher::plain())
     }
 
     /// Opens the archive in a folder, or creates it. Removes the leftovers of a crash.
-    pub fn open_with(root: &Path, files: &Files) -> Result<Self, ArchiveError> {
+    pub fn open_with(root: &Path, files: &FileCipher) -> Result<Self, ArchiveError> {
         fs::create_dir_all(root).map_err(failed(root))?;
         let commit = read_commit(&root.join(COMMIT), files)?;
         for path in &commit.replaced {
@@ -103,7 +103,7 @@ impl LocalArchive {
     }
 
     /// Lists the files of an archive that no node has open, without changing anything.
-    pub(crate) fn list_offline(root: &Path, files: &Files) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
+    pub(crate) fn list_offline(root: &Path, files: &FileCipher) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
         let commit = read_commit(&root.join(COMMIT), files)?;
         let mut found = find(root, files, commit.epoch, false)?;
         found.sort_by(|one, other| one.partition.cmp(&other.partition));
@@ -289,7 +289,7 @@ impl LocalArchive {
 
     /// Returns the encryption for a new file of a tenant, and creates the tenant's key if needed. The caller holds the
     /// commit lock.
-    fn files_for(&self, tenant: &str) -> Result<Files, ArchiveError> {
+    fn files_for(&self, tenant: &str) -> Result<FileCipher, ArchiveError> {
         if self.files.key().is_some() {
             let path = path(self.root(), &self.files, tenant);
             disk::make_folder(self.root(), &folder(self.root()))?;
@@ -314,7 +314,7 @@ impl LocalArchive {
         if !files().is_empty() {
             return Err(failed(&path)(std::io::Error::other("new events of the tenant arrived during the erasure")));
         }
-        let key = stored(self.root(), &self.files, tenant)?.tenant_key().map(str::to_owned);
+        let key = stored(self.root(), &self.files, tenant)?.tenant_key_id().map(str::to_owned);
         if key.is_some() {
             std::fs::remove_file(&path).map_err(failed(&path))?;
         }
@@ -322,7 +322,7 @@ impl LocalArchive {
     }
 }
 
-fn read_commit(path: &Path, files: &Files) -> Result<Commit, ArchiveError> {
+fn read_commit(path: &Path, files: &FileCipher) -> Result<Commit, ArchiveError> {
     let broken = |reason: String| ArchiveError::Broken { path: path.display().to_string(), reason };
     match fs::read(path) {
         Ok(bytes) => {

@@ -153,6 +153,6 @@ mod tests {
         let tenants: Vec<String> = copy.files().iter().map(|file| file.partition.tenant.to_string()).collect();
         assert_eq!((tenants.join(" "), copy.next("events/eu")), ("acme initech".into(), 3));
         assert_eq!(copy.complete_since_ms(), crate::layout::HOUR_MS + NEAR_MS);
-        assert!(crate::check::check(to.path(), &encryption::Files::plain(), |_| true).broken.is_empty());
+        assert!(crate::check::check(to.path(), &encryption::FileCipher::plain(), |_| true).broken.is_empty());
     }
 }

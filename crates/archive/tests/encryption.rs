@@ -6,8 +6,8 @@ mod common;
 use archive::check::check;
 use archive::{Archive, ArchiveError, LocalArchive, Tenants};
 use common::{NOW_MS, event, filled};
-use encryption::Files;
-use encryption::suite::encrypted;
+use encryption::FileCipher;
+use encryption::testing::file_cipher;
 use std::path::Path;
 
 /// Returns the files and folders that show the tenant or an event, by name or by content.
@@ -37,7 +37,7 @@ fn files_from_before_are_read_and_become_encrypted() {
     let folder = tempfile::tempdir().unwrap();
     filled(folder.path(), 10);
     assert!(!shown(folder.path()).is_empty());
-    let archive = LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap();
+    let archive = LocalArchive::open_with(folder.path(), &file_cipher(1)).unwrap();
     for sequence in 10..20 {
         archive.take("events/eu", sequence, Some(event("acme", sequence)), NOW_MS);
     }
@@ -53,9 +53,9 @@ fn files_from_before_are_read_and_become_encrypted() {
     assert_eq!((events(&archive), archive.plain_files().len()), (20, 0));
     drop(reader);
     drop(archive);
-    let archive = LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap();
+    let archive = LocalArchive::open_with(folder.path(), &file_cipher(1)).unwrap();
     assert_eq!((events(&archive), archive.next("events/eu")), (20, 20));
-    let report = check(folder.path(), &encrypted(1), |_| true);
+    let report = check(folder.path(), &file_cipher(1), |_| true);
     assert_eq!((report.rows, report.broken.len()), (20, 0), "{report:?}");
     archive.compact(NOW_MS + 86_400_000, || true).unwrap();
     assert_eq!((events(&archive), archive.files().len()), (20, 1));
@@ -69,30 +69,30 @@ fn a_broken_file_is_reported_and_not_made_good() {
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[100] ^= 1;
     std::fs::write(&path, bytes).unwrap();
-    let archive = LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap();
+    let archive = LocalArchive::open_with(folder.path(), &file_cipher(1)).unwrap();
     archive.encrypt(archive.plain_files().remove(0)).unwrap();
     assert!(archive.broken().contains_key(&path) && archive.plain_files().is_empty());
-    assert_eq!(check(folder.path(), &encrypted(1), |_| true).broken.len(), 1);
+    assert_eq!(check(folder.path(), &file_cipher(1), |_| true).broken.len(), 1);
 }
 
 #[test]
 fn without_its_key_an_archive_is_refused_and_stays() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap();
+    let archive = LocalArchive::open_with(folder.path(), &file_cipher(1)).unwrap();
     archive.take("events/eu", 0, Some(event("acme", 0)), NOW_MS);
     archive.roll().unwrap();
     drop(archive);
-    for files in [Files::plain(), encrypted(2)] {
+    for files in [FileCipher::plain(), file_cipher(2)] {
         assert!(matches!(LocalArchive::open_with(folder.path(), &files), Err(ArchiveError::Broken { .. })));
         assert_eq!(check(folder.path(), &files, |_| true).broken.len(), 1);
     }
-    assert_eq!(events(&LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap()), 1);
+    assert_eq!(events(&LocalArchive::open_with(folder.path(), &file_cipher(1)).unwrap()), 1);
 }
 
 #[test]
 fn a_file_of_an_erased_tenant_does_not_open_if_it_is_put_back() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = LocalArchive::open_with(folder.path(), &encrypted(1)).unwrap();
+    let archive = LocalArchive::open_with(folder.path(), &file_cipher(1)).unwrap();
     for (sequence, tenant) in (0..).zip(["acme", "other"]) {
         archive.take("events/eu", sequence, Some(event(tenant, sequence)), NOW_MS);
     }
@@ -104,7 +104,7 @@ fn a_file_of_an_erased_tenant_does_not_open_if_it_is_put_back() {
     assert_eq!((events(&archive), archive.open_rows(), archive.erase("acme").unwrap()), (1, 0, None));
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(&path, undeleted).unwrap();
-    let report = check(folder.path(), &encrypted(1), |_| true);
+    let report = check(folder.path(), &file_cipher(1), |_| true);
     assert!(report.rows == 1 && report.broken[path.to_str().unwrap()].contains("destroyed"), "{report:?}");
 }
 

@@ -120,8 +120,8 @@ fn files_that_were_put_together_do_not_come_back() {
     assert_eq!(sequences(&LocalArchive::open(&crashed).unwrap()), (0..70).collect::<Vec<_>>());
     drop(held);
     assert_eq!(archive.files().len(), 2);
-    assert_eq!(archive::check::check(&folder, &encryption::Files::plain(), |_| true).rows, 70);
-    assert_eq!(archive::check::check(&before, &encryption::Files::plain(), |_| true).rows, 60);
+    assert_eq!(archive::check::check(&folder, &encryption::FileCipher::plain(), |_| true).rows, 70);
+    assert_eq!(archive::check::check(&before, &encryption::FileCipher::plain(), |_| true).rows, 60);
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn a_commit_that_failed_and_then_did_not_keeps_its_files() {
         let all: Vec<i64> = (0..i64::try_from(end + number).unwrap()).collect();
         assert_eq!(sequences(&archive), all);
         assert_eq!(sequences(&LocalArchive::open(folder.path()).unwrap()), all, "after the next start");
-        assert_eq!(archive::check::check(folder.path(), &encryption::Files::plain(), |_| true).rows, end + number);
+        assert_eq!(archive::check::check(folder.path(), &encryption::FileCipher::plain(), |_| true).rows, end + number);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Encrypts and decrypts the chunks of a file that is written once. Each chunk's tag also covers its number and whether
 //! it is the last, so that reordering and truncation are detected.
 
-use crate::head::{HEAD_BYTES, Head};
+use crate::header::{FileHeader, HEADER_BYTES};
 use keyring::chunk::TAG_SIZE_BYTES;
 use keyring::seal::DecryptError;
 use keyring::{ChunkKey, Secret};
@@ -9,19 +9,19 @@ use std::io;
 
 /// The plaintext size of a chunk. Only the last one may be shorter.
 pub(crate) const CHUNK_BYTES: usize = 64 << 10;
-pub(crate) const SEALED_BYTES: usize = CHUNK_BYTES + TAG_SIZE_BYTES;
+pub(crate) const SEALED_CHUNK_BYTES: usize = CHUNK_BYTES + TAG_SIZE_BYTES;
 
 /// Returns the header followed by the encrypted chunks. Empty content has one empty chunk.
-pub(crate) fn seal(secret: &Secret, head: &Head, content: &[u8]) -> Vec<u8> {
+pub(crate) fn seal(secret: &Secret, head: &FileHeader, content: &[u8]) -> Vec<u8> {
     let key = ChunkKey::new(secret);
     let count = content.len().div_ceil(CHUNK_BYTES).max(1);
-    let mut sealed = Vec::with_capacity(HEAD_BYTES + content.len() + count * TAG_SIZE_BYTES);
+    let mut sealed = Vec::with_capacity(HEADER_BYTES + content.len() + count * TAG_SIZE_BYTES);
     sealed.extend_from_slice(head);
     for number in 0..count {
-        let begin = number * CHUNK_BYTES;
-        let start = sealed.len();
-        sealed.extend_from_slice(&content[begin..content.len().min(begin + CHUNK_BYTES)]);
-        let tag = key.seal(number as u64, number + 1 == count, &mut sealed[start..]);
+        let content_start = number * CHUNK_BYTES;
+        let sealed_start = sealed.len();
+        sealed.extend_from_slice(&content[content_start..content.len().min(content_start + CHUNK_BYTES)]);
+        let tag = key.seal(number as u64, number + 1 == count, &mut sealed[sealed_start..]);
         sealed.extend_from_slice(&tag);
     }
     sealed
@@ -30,15 +30,16 @@ pub(crate) fn seal(secret: &Secret, head: &Head, content: &[u8]) -> Vec<u8> {
 /// Decrypts the bytes that follow the header.
 pub(crate) fn unseal(secret: &Secret, sealed: &[u8]) -> io::Result<Vec<u8>> {
     let key = ChunkKey::new(secret);
-    let count = sealed.len().div_ceil(SEALED_BYTES);
+    let count = sealed.len().div_ceil(SEALED_CHUNK_BYTES);
     let mut content = Vec::with_capacity(sealed.len());
-    for (number, chunk) in sealed.chunks(SEALED_BYTES).enumerate() {
+    for (number, chunk) in sealed.chunks(SEALED_CHUNK_BYTES).enumerate() {
         let mut chunk = chunk.to_vec();
-        content.extend_from_slice(key.open(number as u64, number + 1 == count, &mut chunk).map_err(damaged)?);
+        content
+            .extend_from_slice(key.open(number as u64, number + 1 == count, &mut chunk).map_err(damaged_chunk_error)?);
     }
-    if count == 0 { Err(damaged(DecryptError)) } else { Ok(content) }
+    if count == 0 { Err(damaged_chunk_error(DecryptError)) } else { Ok(content) }
 }
 
-pub(crate) fn damaged(_: DecryptError) -> io::Error {
+pub(crate) fn damaged_chunk_error(_: DecryptError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "cannot decrypt file: a chunk is damaged or missing")
 }

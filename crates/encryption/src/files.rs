@@ -1,16 +1,16 @@
 //! Reads and writes the files of a node, encrypted if it has a key.
 
 use crate::chunks::{seal, unseal};
-use crate::head::{HEAD_BYTES, Head, Hold, Layout, StoreKey, is_marked};
-use crate::records::Records;
+use crate::header::{FileHeader, FileLayout, HEADER_BYTES, RotationGuard, StoreKey, is_encrypted};
+use crate::records::RecordCipher;
 use keyring::Secret;
 use std::io;
 
 /// Encrypts and decrypts a node's files. Without a store key they are written as plaintext.
 #[derive(Clone, Debug, Default)]
-pub struct Files(Option<StoreKey>);
+pub struct FileCipher(Option<StoreKey>);
 
-impl Files {
+impl FileCipher {
     pub fn encrypted(key: StoreKey) -> Self {
         Self(Some(key))
     }
@@ -23,26 +23,26 @@ impl Files {
         self.0.as_ref()
     }
 
-    /// Blocks key rotation; see [`StoreKey::hold`].
-    pub fn hold(&self) -> Option<Hold<'_>> {
-        self.0.as_ref().map(StoreKey::hold)
+    /// Blocks key rotation; see [`StoreKey::block_rotation`].
+    pub fn block_rotation(&self) -> Option<RotationGuard<'_>> {
+        self.0.as_ref().map(StoreKey::block_rotation)
     }
 
     /// Generates the key and the header of a new file. Returns `None` without a store key.
-    pub fn begin(&self, layout: Layout) -> Option<(Secret, Head)> {
-        self.0.as_ref().map(|key| key.begin(layout))
+    pub fn generate_file_key(&self, layout: FileLayout) -> Option<(Secret, FileHeader)> {
+        self.0.as_ref().map(|key| key.generate_file_key(layout))
     }
 
-    /// Returns a file's key from its first bytes ([`HEAD_BYTES`] are enough), or `None` if it is not encrypted.
+    /// Returns a file's key from its first bytes ([`HEADER_BYTES`] are enough), or `None` if it is not encrypted.
     ///
     /// # Errors
     /// The file is encrypted, and does not open with this node's key.
-    pub fn open(&self, layout: Layout, prefix: &[u8]) -> io::Result<Option<Secret>> {
+    pub fn unwrap_file_key(&self, layout: FileLayout, prefix: &[u8]) -> io::Result<Option<Secret>> {
         match &self.0 {
-            Some(key) => key.open(layout, prefix),
-            None if is_marked(prefix) => {
-                let refused = "file is encrypted, and no root key was given";
-                Err(io::Error::new(io::ErrorKind::PermissionDenied, refused))
+            Some(key) => key.unwrap_file_key(layout, prefix),
+            None if is_encrypted(prefix) => {
+                let message = "file is encrypted, and no root key was given";
+                Err(io::Error::new(io::ErrorKind::PermissionDenied, message))
             }
             None => Ok(None),
         }
@@ -50,8 +50,8 @@ impl Files {
 
     /// Encrypts the content of a whole file.
     pub fn seal(&self, content: Vec<u8>) -> Vec<u8> {
-        match self.begin(Layout::Chunks) {
-            Some((secret, head)) => seal(&secret, &head, &content),
+        match self.generate_file_key(FileLayout::Chunks) {
+            Some((secret, header)) => seal(&secret, &header, &content),
             None => content,
         }
     }
@@ -61,15 +61,15 @@ impl Files {
     /// # Errors
     /// The file is encrypted, and is damaged or does not open with this node's key.
     pub fn unseal(&self, stored: Vec<u8>) -> io::Result<Vec<u8>> {
-        match self.open(Layout::Chunks, &stored)? {
-            Some(secret) => unseal(&secret, &stored[HEAD_BYTES..]),
+        match self.unwrap_file_key(FileLayout::Chunks, &stored)? {
+            Some(secret) => unseal(&secret, &stored[HEADER_BYTES..]),
             None => Ok(stored),
         }
     }
 
     /// Returns the key for the records of an append-only file, or `None` without a store key. The key is derived from
     /// `name`, which must never change or be used for another file.
-    pub fn records(&self, name: &str) -> Option<Records> {
-        self.0.as_ref().map(|key| key.records(name))
+    pub fn record_cipher(&self, name: &str) -> Option<RecordCipher> {
+        self.0.as_ref().map(|key| key.record_cipher(name))
     }
 }

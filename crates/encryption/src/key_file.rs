@@ -1,9 +1,9 @@
 //! The file in a node's data folder that holds its store key, wrapped by the root key.
 //!
-//! While the root key is being replaced, the file holds the store key twice: [`KeyFile::add`] wraps it under the new
-//! root key too, and [`KeyFile::keep_only`] drops the old copy. So the node starts after a crash at any step.
+//! While the root key is being replaced, the file holds the store key twice: [`KeyFile::add_root`] wraps it under the new
+//! root key too, and [`KeyFile::retain_root`] drops the old copy. So the node starts after a crash at any step.
 
-use crate::head::StoreKey;
+use crate::header::StoreKey;
 use crate::root::RootKey;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,20 +17,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The name of the file in the data folder.
-pub const FILE: &str = "store-key.json";
+pub const FILE_NAME: &str = "store-key.json";
 const VERSION: u32 = 2;
 /// Binds a wrapped key to its use.
 const PURPOSE: &[u8] = b"holdfast store key";
 
 /// An error in reading or changing the key file. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
-pub enum KeyError {
+pub enum KeyFileError {
     /// The store key is not wrapped under the given root key.
     #[error(
         "{path}: the data opens with the root key {wanted}, and the one given is {given}: put the right one back; \
          `holdfast keys status` shows the name of a key"
     )]
-    OtherRoot {
+    WrongRootKey {
         path: String,
         /// The names of the root keys that open it.
         wanted: String,
@@ -46,24 +46,24 @@ pub enum KeyError {
     Damaged { path: String, reason: String },
     /// The store key cannot be rotated while it is wrapped under two root keys, because a node knows only one.
     #[error("the root key is being replaced: complete that with `holdfast keys rotate --config`")]
-    TwoRoots,
+    RootRotationInProgress,
     /// An I/O error.
     #[error("{path}: {error}")]
     Io { path: String, error: io::Error },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Stored {
+struct StoredKeyFile {
     version: u32,
     /// The store key under each root key that opens it.
-    wrapped: Vec<Wrapped>,
+    wrapped: Vec<WrappedStoreKey>,
     /// The file with the root key, for tools that only know the data folder.
     #[serde(default)]
     root_key: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Wrapped {
+struct WrappedStoreKey {
     /// The fingerprint of the root key.
     root: String,
     /// The wrapped permanent secret of the store key, in base64.
@@ -77,7 +77,7 @@ struct Wrapped {
 #[derive(Debug)]
 pub struct KeyFile {
     path: PathBuf,
-    stored: Stored,
+    stored: StoredKeyFile,
 }
 
 impl KeyFile {
@@ -85,19 +85,19 @@ impl KeyFile {
     ///
     /// # Errors
     /// The file cannot be read or is damaged.
-    pub fn read(data: &Path) -> Result<Option<Self>, KeyError> {
-        let path = data.join(FILE);
+    pub fn read(data_folder: &Path) -> Result<Option<Self>, KeyFileError> {
+        let path = data_folder.join(FILE_NAME);
         let text = match fs::read(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failed(&path)(error)),
+            Err(error) => return Err(io_error(&path)(error)),
         };
-        let damaged = |reason: String| KeyError::Damaged { path: path.display().to_string(), reason };
-        let stored: Stored = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
+        let damaged = |reason: String| KeyFileError::Damaged { path: path.display().to_string(), reason };
+        let stored: StoredKeyFile = serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
         if !(1..=VERSION).contains(&stored.version) {
             return Err(damaged(format!("its version is {}, and this program reads {VERSION}", stored.version)));
         }
-        Ok(Some(Self { path, stored: Stored { version: VERSION, ..stored } }))
+        Ok(Some(Self { path, stored: StoredKeyFile { version: VERSION, ..stored } }))
     }
 
     /// Generates the store key of a new data folder and writes its key file, durably. Call it only if nothing in the
@@ -105,12 +105,16 @@ impl KeyFile {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn create(data: &Path, root: &RootKey, entropy: &Arc<dyn Entropy>) -> Result<(Self, StoreKey), KeyError> {
+    pub fn create(
+        data_folder: &Path,
+        root: &RootKey,
+        entropy: &Arc<dyn Entropy>,
+    ) -> Result<(Self, StoreKey), KeyFileError> {
         let secret = Secret::generate(&**entropy);
         let versions = [Secret::generate(&**entropy)];
         let wrapped = vec![wrap(&secret, &versions, root, &**entropy)];
-        let stored = Stored { version: VERSION, wrapped, root_key: None };
-        let file = Self { path: data.join(FILE), stored };
+        let stored = StoredKeyFile { version: VERSION, wrapped, root_key: None };
+        let file = Self { path: data_folder.join(FILE_NAME), stored };
         file.write()?;
         Ok((file, StoreKey::new(secret, &versions, Arc::clone(entropy))))
     }
@@ -119,26 +123,30 @@ impl KeyFile {
     ///
     /// # Errors
     /// The root key is the wrong one, or the file is damaged.
-    pub fn open(&self, root: &RootKey, entropy: &Arc<dyn Entropy>) -> Result<StoreKey, KeyError> {
+    pub fn open(&self, root: &RootKey, entropy: &Arc<dyn Entropy>) -> Result<StoreKey, KeyFileError> {
         let (secret, versions) = self.unwrap(root)?;
         Ok(StoreKey::new(secret, &versions, Arc::clone(entropy)))
     }
 
-    fn unwrap(&self, root: &RootKey) -> Result<(Secret, Vec<Secret>), KeyError> {
+    fn unwrap(&self, root: &RootKey) -> Result<(Secret, Vec<Secret>), KeyFileError> {
         let path = || self.path.display().to_string();
         let Some(wrapped) = self.stored.wrapped.iter().find(|wrapped| wrapped.root == root.id()) else {
-            return Err(KeyError::OtherRoot { path: path(), wanted: self.roots().join(" or "), given: root.id() });
+            return Err(KeyFileError::WrongRootKey {
+                path: path(),
+                wanted: self.root_ids().join(" or "),
+                given: root.id(),
+            });
         };
         let unwrap = |text: &String| {
-            let secret = STANDARD.decode(text).ok().and_then(|key| root.wraps.unwrap(&key, PURPOSE).ok());
+            let secret = STANDARD.decode(text).ok().and_then(|key| root.wrapping_key.unwrap(&key, PURPOSE).ok());
             let reason = "its root key does not decrypt it".into();
-            secret.ok_or_else(|| KeyError::Damaged { path: path(), reason })
+            secret.ok_or_else(|| KeyFileError::Damaged { path: path(), reason })
         };
         Ok((unwrap(&wrapped.store_key)?, wrapped.versions.iter().map(unwrap).collect::<Result<_, _>>()?))
     }
 
     /// Returns the names of the root keys that open the store key.
-    pub fn roots(&self) -> Vec<String> {
+    pub fn root_ids(&self) -> Vec<String> {
         self.stored.wrapped.iter().map(|wrapped| wrapped.root.clone()).collect()
     }
 
@@ -151,7 +159,7 @@ impl KeyFile {
     ///
     /// # Errors
     /// The key file cannot be written.
-    pub fn note_root_key_file(&mut self, path: Option<&Path>) -> Result<(), KeyError> {
+    pub fn set_root_key_file(&mut self, path: Option<&Path>) -> Result<(), KeyFileError> {
         self.stored.root_key = path.map(Path::to_owned);
         self.write()
     }
@@ -160,7 +168,7 @@ impl KeyFile {
     ///
     /// # Errors
     /// `root` does not open the store key, or the file cannot be written.
-    pub fn add(&mut self, root: &RootKey, new: &RootKey, entropy: &dyn Entropy) -> Result<(), KeyError> {
+    pub fn add_root(&mut self, root: &RootKey, new: &RootKey, entropy: &dyn Entropy) -> Result<(), KeyFileError> {
         let (secret, versions) = self.unwrap(root)?;
         self.stored.wrapped.retain(|wrapped| wrapped.root == root.id());
         self.stored.wrapped.push(wrap(&secret, &versions, new, entropy));
@@ -170,34 +178,39 @@ impl KeyFile {
     /// Removes the copies of the store key that are wrapped under other root keys.
     ///
     /// `root` does not open the store key, or the file cannot be written.
-    pub fn keep_only(&mut self, root: &RootKey) -> Result<(), KeyError> {
+    pub fn retain_root(&mut self, root: &RootKey) -> Result<(), KeyFileError> {
         self.unwrap(root)?;
         self.stored.wrapped.retain(|wrapped| wrapped.root == root.id());
         self.write()
     }
 
-    pub(crate) fn add_version(&mut self, root: &RootKey, new: &Secret, entropy: &dyn Entropy) -> Result<(), KeyError> {
+    pub(crate) fn add_version(
+        &mut self,
+        root: &RootKey,
+        new: &Secret,
+        entropy: &dyn Entropy,
+    ) -> Result<(), KeyFileError> {
         let (secret, mut versions) = self.unwrap(root)?;
         if self.stored.wrapped.len() > 1 {
-            return Err(KeyError::TwoRoots);
+            return Err(KeyFileError::RootRotationInProgress);
         }
         versions.push(new.clone());
         self.stored.wrapped = vec![wrap(&secret, &versions, root, entropy)];
         self.write()
     }
 
-    pub(crate) fn keep_newest_version(&mut self) -> Result<(), KeyError> {
+    pub(crate) fn retain_newest_version(&mut self) -> Result<(), KeyFileError> {
         for wrapped in &mut self.stored.wrapped {
             wrapped.versions = wrapped.versions.pop().into_iter().collect();
         }
         self.write()
     }
 
-    fn write(&self) -> Result<(), KeyError> {
+    fn write(&self) -> Result<(), KeyFileError> {
         let text = serde_json::to_string_pretty(&self.stored).expect("key file serialises as JSON");
         // Opened before the rename, so that the replaced content can still be wiped after it.
         let old = OpenOptions::new().write(true).open(&self.path).ok();
-        replace_secret(&self.path, text).and_then(|()| old.map_or(Ok(()), wipe)).map_err(failed(&self.path))
+        write_secret_file(&self.path, text).and_then(|()| old.map_or(Ok(()), wipe)).map_err(io_error(&self.path))
     }
 }
 
@@ -206,17 +219,17 @@ impl KeyFile {
 ///
 /// # Errors
 /// The folder cannot be opened.
-pub fn lock(data: &Path) -> Result<File, KeyError> {
-    File::open(data).and_then(|folder| folder.lock().map(|()| folder)).map_err(failed(data))
+pub fn lock(data_folder: &Path) -> Result<File, KeyFileError> {
+    File::open(data_folder).and_then(|folder| folder.lock().map(|()| folder)).map_err(io_error(data_folder))
 }
 
-/// Zeroes a key file and deletes it durably, together with the temporary copy that an interrupted [`replace_secret`]
+/// Zeroes a key file and deletes it durably, together with the temporary copy that an interrupted [`write_secret_file`]
 /// may have left. A missing file is not an error.
 ///
 /// # Errors
 /// An I/O error.
 pub fn destroy(path: &Path) -> io::Result<()> {
-    for path in [path.to_owned(), temporary_of(path)] {
+    for path in [path.to_owned(), temporary_path(path)] {
         let mut file = match OpenOptions::new().write(true).open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             file => file?,
@@ -224,17 +237,17 @@ pub fn destroy(path: &Path) -> io::Result<()> {
         io::copy(&mut io::repeat(0).take(file.metadata()?.len()), &mut file)?;
         file.sync_data()?;
         fs::remove_file(&path)?;
-        sync_folder_of(&path)?;
+        sync_parent(&path)?;
     }
     Ok(())
 }
 
-fn sync_folder_of(path: &Path) -> io::Result<()> {
+fn sync_parent(path: &Path) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(folder)?.sync_all()
 }
 
-fn temporary_of(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
     temporary.into()
@@ -242,21 +255,21 @@ fn temporary_of(path: &Path) -> PathBuf {
 
 /// Overwrites a replaced file, so that its keys do not stay in free blocks.
 fn wipe(mut old: File) -> io::Result<()> {
-    let found = old.metadata()?;
+    let metadata = old.metadata()?;
     // A file that still has a name, such as a hard link, is somebody's copy and stays intact.
-    if found.nlink() == 0 {
-        io::copy(&mut io::repeat(0).take(found.len()), &mut old)?;
+    if metadata.nlink() == 0 {
+        io::copy(&mut io::repeat(0).take(metadata.len()), &mut old)?;
     }
     old.sync_data()
 }
 
-fn wrap(secret: &Secret, versions: &[Secret], root: &RootKey, entropy: &dyn Entropy) -> Wrapped {
-    let wrap = |secret| STANDARD.encode(root.wraps.wrap(entropy, secret, PURPOSE));
-    Wrapped { root: root.id(), store_key: wrap(secret), versions: versions.iter().map(wrap).collect() }
+fn wrap(secret: &Secret, versions: &[Secret], root: &RootKey, entropy: &dyn Entropy) -> WrappedStoreKey {
+    let wrap = |secret| STANDARD.encode(root.wrapping_key.wrap(entropy, secret, PURPOSE));
+    WrappedStoreKey { root: root.id(), store_key: wrap(secret), versions: versions.iter().map(wrap).collect() }
 }
 
-fn failed(path: &Path) -> impl Fn(io::Error) -> KeyError + '_ {
-    |error| KeyError::Io { path: path.display().to_string(), error }
+fn io_error(path: &Path) -> impl Fn(io::Error) -> KeyFileError + '_ {
+    |error| KeyFileError::Io { path: path.display().to_string(), error }
 }
 
 /// Writes a file that only its owner may read, or replaces it: after a crash it has the old content or the new one. A
@@ -264,8 +277,8 @@ fn failed(path: &Path) -> impl Fn(io::Error) -> KeyError + '_ {
 ///
 /// # Errors
 /// An I/O error.
-pub fn replace_secret(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
-    let temporary = &temporary_of(path);
+pub fn write_secret_file(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
+    let temporary = &temporary_path(path);
     let mut file = OpenOptions::new().create(true).write(true).truncate(true).mode(0o600).open(temporary)?;
     if let Ok(old) = fs::metadata(path) {
         file.set_permissions(old.permissions())?;
@@ -278,63 +291,66 @@ pub fn replace_secret(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> 
     file.write_all(content.as_ref())?;
     file.sync_all()?;
     fs::rename(temporary, path)?;
-    sync_folder_of(path)
+    sync_parent(path)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::suite::Counting;
+    use crate::testing::CountingEntropy;
 
     fn root(seed: u8) -> RootKey {
         RootKey::new(Secret::from_bytes([seed; 32]))
     }
 
     #[test]
-    fn the_store_key_opens_with_its_root_key_only() {
-        let data = tempfile::tempdir().unwrap();
-        let entropy: Arc<dyn Entropy> = Arc::new(Counting::default());
-        assert!(KeyFile::read(data.path()).unwrap().is_none());
-        let (_, store) = KeyFile::create(data.path(), &root(1), &entropy).unwrap();
-        let file = KeyFile::read(data.path()).unwrap().unwrap();
+    fn store_key_opens_only_with_its_root_key() {
+        let data_folder = tempfile::tempdir().unwrap();
+        let entropy: Arc<dyn Entropy> = Arc::new(CountingEntropy::default());
+        assert!(KeyFile::read(data_folder.path()).unwrap().is_none());
+        let (_, store) = KeyFile::create(data_folder.path(), &root(1), &entropy).unwrap();
+        let file = KeyFile::read(data_folder.path()).unwrap().unwrap();
         assert_eq!(file.open(&root(1), &entropy).unwrap().id(), store.id());
         let error = file.open(&root(2), &entropy).unwrap_err().to_string();
         assert!(error.contains(&root(1).id()) && error.contains(&root(2).id()), "{error}");
-        let mode = fs::metadata(data.path().join(FILE)).unwrap().mode();
+        let mode = fs::metadata(data_folder.path().join(FILE_NAME)).unwrap().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
 
     // Invariant (encryption): At every step of a rotation the root key in use opens the data.
     #[test]
-    fn at_every_step_of_a_rotation_the_root_key_in_use_opens_the_store_key() {
-        let data = tempfile::tempdir().unwrap();
-        let entropy: Arc<dyn Entropy> = Arc::new(Counting::default());
-        let (mut file, store) = KeyFile::create(data.path(), &root(1), &entropy).unwrap();
+    fn store_key_opens_throughout_root_rotation() {
+        let data_folder = tempfile::tempdir().unwrap();
+        let entropy: Arc<dyn Entropy> = Arc::new(CountingEntropy::default());
+        let (mut file, store) = KeyFile::create(data_folder.path(), &root(1), &entropy).unwrap();
         let opens = |seed| {
-            let file = KeyFile::read(data.path()).unwrap().unwrap();
-            file.open(&root(seed), &entropy).is_ok_and(|found| found.id() == store.id())
+            let file = KeyFile::read(data_folder.path()).unwrap().unwrap();
+            file.open(&root(seed), &entropy).is_ok_and(|key| key.id() == store.id())
         };
-        file.add(&root(1), &root(2), &*entropy).unwrap();
+        file.add_root(&root(1), &root(2), &*entropy).unwrap();
         assert!(opens(1) && opens(2));
-        file.add(&root(1), &root(3), &*entropy).unwrap();
+        file.add_root(&root(1), &root(3), &*entropy).unwrap();
         assert!(opens(1) && !opens(2) && opens(3), "a rotation that was begun anew leaves nothing behind");
-        assert!(file.keep_only(&root(4)).is_err());
-        file.keep_only(&root(3)).unwrap();
+        assert!(file.retain_root(&root(4)).is_err());
+        file.retain_root(&root(3)).unwrap();
         assert!(!opens(1) && opens(3));
     }
 
     #[test]
-    fn a_damaged_file_is_explained_and_stays() {
-        let data = tempfile::tempdir().unwrap();
-        let entropy: Arc<dyn Entropy> = Arc::new(Counting::default());
-        KeyFile::create(data.path(), &root(1), &entropy).unwrap();
-        let path = data.path().join(FILE);
+    fn damaged_key_file_is_reported_and_preserved() {
+        let data_folder = tempfile::tempdir().unwrap();
+        let entropy: Arc<dyn Entropy> = Arc::new(CountingEntropy::default());
+        KeyFile::create(data_folder.path(), &root(1), &entropy).unwrap();
+        let path = data_folder.path().join(FILE_NAME);
         let text = fs::read_to_string(&path).unwrap();
-        let at = text.find("store_key\": \"").unwrap() + 40;
-        let other = if text.as_bytes()[at] == b'A' { "B" } else { "A" };
-        for damaged in [text[..at].to_owned(), format!("{}{other}{}", &text[..at], &text[at + 1..]), String::new()] {
+        let offset = text.find("store_key\": \"").unwrap() + 40;
+        let other = if text.as_bytes()[offset] == b'A' { "B" } else { "A" };
+        for damaged in
+            [text[..offset].to_owned(), format!("{}{other}{}", &text[..offset], &text[offset + 1..]), String::new()]
+        {
             fs::write(&path, &damaged).unwrap();
-            let opened = KeyFile::read(data.path()).and_then(|file| file.unwrap().open(&root(1), &entropy).map(drop));
+            let opened =
+                KeyFile::read(data_folder.path()).and_then(|file| file.unwrap().open(&root(1), &entropy).map(drop));
             let error = opened.unwrap_err().to_string();
             assert!(error.contains("from a copy") && error.contains("--rejoin"), "{error}");
             assert_eq!(fs::read_to_string(&path).unwrap(), damaged);

@@ -8,17 +8,17 @@ use std::sync::Arc;
 
 /// The key for the records of one file.
 #[derive(Clone)]
-pub struct Records {
+pub struct RecordCipher {
     key: SealKey,
     entropy: Arc<dyn Entropy>,
 }
 
-impl Records {
+impl RecordCipher {
     /// The number of bytes that sealing adds to a record.
     pub const OVERHEAD_BYTES: usize = OVERHEAD_BYTES;
 
     /// Returns whether these bytes have the form of a sealed record. Others may have it by chance.
-    pub fn may_be(sealed: &[u8]) -> bool {
+    pub fn looks_sealed(sealed: &[u8]) -> bool {
         sealed.len() > OVERHEAD_BYTES && sealed[0] == VERSION
     }
 
@@ -40,7 +40,7 @@ impl Records {
     }
 }
 
-impl std::fmt::Debug for Records {
+impl std::fmt::Debug for RecordCipher {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Records(..)")
     }
@@ -48,15 +48,15 @@ impl std::fmt::Debug for Records {
 
 #[cfg(test)]
 mod tests {
-    use crate::suite::encrypted;
+    use crate::testing::file_cipher;
 
     #[test]
-    fn a_record_opens_in_its_place_only() {
-        let records = encrypted(1).records("a/1").unwrap();
-        let sealed = records.seal(7, b"a record");
-        assert_eq!(records.open(7, &sealed).unwrap(), b"a record");
-        assert!(records.open(8, &sealed).is_err());
-        assert!(encrypted(1).records("a/2").unwrap().open(7, &sealed).is_err());
-        assert!(encrypted(2).records("a/1").unwrap().open(7, &sealed).is_err());
+    fn record_opens_only_at_its_position() {
+        let cipher = file_cipher(1).record_cipher("a/1").unwrap();
+        let sealed = cipher.seal(7, b"a record");
+        assert_eq!(cipher.open(7, &sealed).unwrap(), b"a record");
+        assert!(cipher.open(8, &sealed).is_err());
+        assert!(file_cipher(1).record_cipher("a/2").unwrap().open(7, &sealed).is_err());
+        assert!(file_cipher(2).record_cipher("a/1").unwrap().open(7, &sealed).is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! The operator's root key: 32 random bytes as base64, in a file or printed by a command.
 
-use crate::head::id_of;
+use crate::header::fingerprint;
 use keyring::{SealKey, Secret};
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -20,17 +20,17 @@ const OTHERS_MODE_BITS: u32 = 0o007;
 /// The key that wraps the store keys of nodes.
 pub struct RootKey {
     secret: Secret,
-    pub(crate) wraps: SealKey,
+    pub(crate) wrapping_key: SealKey,
 }
 
 impl RootKey {
     pub fn new(secret: Secret) -> Self {
-        Self { wraps: SealKey::new(&secret.derive("store keys")), secret }
+        Self { wrapping_key: SealKey::new(&secret.derive("store keys")), secret }
     }
 
     /// Returns the key's fingerprint, which reveals nothing about the key.
     pub fn id(&self) -> String {
-        id_of(&self.secret)
+        fingerprint(&self.secret)
     }
 
     /// Returns the secret, to write it to a new file.
@@ -47,7 +47,7 @@ impl std::fmt::Debug for RootKey {
 
 /// The source from which a root key is read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum RootSource {
+pub enum RootKeySource {
     File(PathBuf),
     /// A program and its arguments. It prints the key.
     Command(Vec<String>),
@@ -55,7 +55,7 @@ pub enum RootSource {
 
 /// An error in reading the root key. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
-pub enum NoRootKey {
+pub enum RootKeyError {
     /// The file cannot be read.
     #[error(
         "{path}: the root key cannot be read: {error}; put it back from its copy, for this node's data opens with no \
@@ -64,10 +64,10 @@ pub enum NoRootKey {
     Unreadable { path: String, error: io::Error },
     /// Other users may read the file.
     #[error("{path}: every user of this machine may read the root key: run `chmod o= {path}`, and rotate the key")]
-    Exposed { path: String },
+    WorldReadable { path: String },
     /// The text is not a key.
     #[error("{location}: no root key: it must be 32 random bytes as base64, as `openssl rand -base64 32` prints them")]
-    NotAKey {
+    Malformed {
         /// The file or the command.
         location: String,
     },
@@ -76,29 +76,29 @@ pub enum NoRootKey {
     Command { command: String, reason: String },
 }
 
-impl RootSource {
+impl RootKeySource {
     /// Reads the key.
     ///
     /// The key is missing or malformed, or other users of this machine may read it.
-    pub fn read(&self) -> Result<RootKey, NoRootKey> {
-        let secret =
-            Secret::from_base64(&self.text()?).map_err(|_| NoRootKey::NotAKey { location: self.to_string() })?;
+    pub fn read(&self) -> Result<RootKey, RootKeyError> {
+        let secret = Secret::from_base64(&self.read_text()?)
+            .map_err(|_| RootKeyError::Malformed { location: self.to_string() })?;
         Ok(RootKey::new(secret))
     }
 
     /// Returns the content of the file, or the output of the command.
-    pub fn text(&self) -> Result<String, NoRootKey> {
+    pub fn read_text(&self) -> Result<String, RootKeyError> {
         Ok(match self {
             Self::File(path) => read_file(path)?,
             Self::Command(command) => {
-                let failed = |reason| NoRootKey::Command { command: self.to_string(), reason };
-                run_command(command).map_err(failed)?
+                let command_error = |reason| RootKeyError::Command { command: self.to_string(), reason };
+                run_command(command).map_err(command_error)?
             }
         })
     }
 }
 
-impl std::fmt::Display for RootSource {
+impl std::fmt::Display for RootKeySource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::File(path) => path.display().fmt(f),
@@ -108,14 +108,14 @@ impl std::fmt::Display for RootSource {
     }
 }
 
-fn read_file(path: &Path) -> Result<String, NoRootKey> {
-    let unreadable = |error| NoRootKey::Unreadable { path: path.display().to_string(), error };
+fn read_file(path: &Path) -> Result<String, RootKeyError> {
+    let unreadable = |error| RootKeyError::Unreadable { path: path.display().to_string(), error };
     let file = File::open(path).map_err(unreadable)?;
     if file.metadata().map_err(unreadable)?.permissions().mode() & OTHERS_MODE_BITS != 0 {
-        return Err(NoRootKey::Exposed { path: path.display().to_string() });
+        return Err(RootKeyError::WorldReadable { path: path.display().to_string() });
     }
     let mut text = String::new();
-    // `InvalidData` means that the file is not UTF-8: the text stays empty, and the caller reports `NotAKey`.
+    // `InvalidData` means that the file is not UTF-8: the text stays empty, and the caller reports `Malformed`.
     match file.take(TEXT_BYTES_MAX).read_to_string(&mut text) {
         Err(error) if error.kind() != io::ErrorKind::InvalidData => Err(unreadable(error)),
         _ => Ok(text),
@@ -133,10 +133,10 @@ fn run_command(command: &[String]) -> Result<String, String> {
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         let mut text = String::new();
-        let read = output.take(TEXT_BYTES_MAX).read_to_string(&mut text);
-        let _ = sender.send(read.map(|_| text));
+        let result = output.take(TEXT_BYTES_MAX).read_to_string(&mut text);
+        let _ = sender.send(result.map(|_| text));
     });
-    let Ok(read) = receiver.recv_timeout(COMMAND_TIMEOUT) else {
+    let Ok(result) = receiver.recv_timeout(COMMAND_TIMEOUT) else {
         let _ = child.kill().and_then(|()| child.wait());
         return Err(format!("it printed nothing within {} seconds", COMMAND_TIMEOUT.as_secs()));
     };
@@ -144,7 +144,7 @@ fn run_command(command: &[String]) -> Result<String, String> {
     if !status.success() {
         return Err(format!("it failed with {status}; its own message is above"));
     }
-    read.map_err(|error| error.to_string())
+    result.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -152,68 +152,69 @@ mod tests {
     use super::*;
     use std::fs::Permissions;
 
-    fn command(script: &str) -> RootSource {
-        RootSource::Command(["sh", "-c", script].map(str::to_owned).to_vec())
+    fn command(script: &str) -> RootKeySource {
+        RootKeySource::Command(["sh", "-c", script].map(str::to_owned).to_vec())
     }
 
     #[test]
-    fn the_key_comes_from_a_file_or_from_a_command() {
+    fn root_key_loads_from_file_or_command() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("root.key");
         let text = Secret::from_bytes([3; 32]).to_base64();
         std::fs::write(&path, format!("{}\n", *text)).unwrap();
         std::fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
-        let from_file = RootSource::File(path.clone()).read().unwrap();
+        let from_file = RootKeySource::File(path.clone()).read().unwrap();
         let from_command = command(&format!("cat {}", path.display())).read().unwrap();
         assert_eq!(
             (from_file.id(), from_command.id()),
             (RootKey::new(Secret::from_bytes([3; 32])).id(), from_file.id())
         );
         std::fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
-        let error = RootSource::File(path.clone()).read().unwrap_err().to_string();
+        let error = RootKeySource::File(path.clone()).read().unwrap_err().to_string();
         assert!(error.contains(&format!("chmod o= {}", path.display())), "{error}");
     }
 
     /// Runs a program of SoftHSM or OpenSC with its own folder of tokens.
-    fn token(folder: &Path, program: &str, arguments: &[&str]) -> io::Result<std::process::Output> {
+    fn run_token_tool(folder: &Path, program: &str, arguments: &[&str]) -> io::Result<std::process::Output> {
         Command::new(program).args(arguments).env("SOFTHSM2_CONF", folder.join("softhsm2.conf")).output()
     }
 
     #[test]
-    fn a_token_derives_the_key_and_gives_it_to_nobody_without_its_pin() {
+    fn pkcs11_token_requires_pin_to_derive_key() {
         const MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name).display().to_string();
         std::fs::create_dir(path("tokens")).unwrap();
         std::fs::write(path("softhsm2.conf"), format!("directories.tokendir = {}\n", path("tokens"))).unwrap();
         let init = ["--init-token", "--free", "--label", "eu", "--so-pin", "12345678", "--pin", "1234"];
-        let made = token(folder.path(), "softhsm2-util", &init).expect("softhsm2 is installed, as by ./dev test");
-        assert!(made.status.success(), "{made:?}");
-        let key = ["--keygen", "--key-type", "GENERIC:32", "--label", "holdfast", "--usage-sign"];
+        let initialised =
+            run_token_tool(folder.path(), "softhsm2-util", &init).expect("softhsm2 is installed, as by ./dev test");
+        assert!(initialised.status.success(), "{initialised:?}");
+        let keygen = ["--keygen", "--key-type", "GENERIC:32", "--label", "holdfast", "--usage-sign"];
         let login = ["--module", MODULE, "--token-label", "eu", "--login", "--pin", "1234"];
-        let drawn = token(folder.path(), "pkcs11-tool", &[&login[..], &key].concat());
-        let drawn = drawn.expect("opensc is installed, as by ./dev test");
-        assert!(drawn.status.success(), "{drawn:?}");
+        let generated = run_token_tool(folder.path(), "pkcs11-tool", &[&login[..], &keygen].concat());
+        let generated = generated.expect("opensc is installed, as by ./dev test");
+        assert!(generated.status.success(), "{generated:?}");
         let read = |pin: &str| {
             std::fs::write(path("pin"), pin).unwrap();
             let script = "../../deploy/token-root-key";
             let conf = format!("SOFTHSM2_CONF={}", path("softhsm2.conf"));
             let command = ["env", &conf, script, MODULE, "eu", &path("pin")];
-            RootSource::Command(command.map(str::to_owned).to_vec()).read()
+            RootKeySource::Command(command.map(str::to_owned).to_vec()).read()
         };
         assert_eq!(read("1234").unwrap().id(), read("1234").unwrap().id());
         assert!(read("9999").unwrap_err().to_string().contains("it failed"));
     }
 
     #[test]
-    fn a_missing_key_is_explained() {
-        let error = |source: RootSource| source.read().unwrap_err().to_string();
-        assert!(error(RootSource::File("/nowhere/root.key".into())).contains("put it back from its copy"));
+    fn missing_root_key_error_gives_reason() {
+        let error = |source: RootKeySource| source.read().unwrap_err().to_string();
+        assert!(error(RootKeySource::File("/nowhere/root.key".into())).contains("put it back from its copy"));
         assert!(error(command("echo aaaa")).contains("openssl rand -base64 32"));
         assert!(error(command("exit 3")).contains("exit status: 3"));
         assert!(
-            error(RootSource::Command(vec!["/nowhere/unlock".into(), "secret".into()])).contains("/nowhere/unlock:")
+            error(RootKeySource::Command(vec!["/nowhere/unlock".into(), "secret".into()])).contains("/nowhere/unlock:")
         );
-        assert!(error(RootSource::Command(Vec::new())).contains("it is empty"));
+        assert!(error(RootKeySource::Command(Vec::new())).contains("it is empty"));
     }
 }

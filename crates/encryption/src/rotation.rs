@@ -6,7 +6,7 @@
 //! Invariant: the new version is durable before any header uses it, and old versions are destroyed only after all new
 //! headers are durable. So every existing file stays readable after a crash at any step.
 
-use crate::head::{HEAD_BYTES, Head, Layout, StoreKey, WrappingKey};
+use crate::header::{FileHeader, FileLayout, HEADER_BYTES, StoreKey, WrappingKey};
 use crate::key_file::KeyFile;
 use crate::root::RootKey;
 use keyring::Secret;
@@ -17,11 +17,11 @@ use std::path::{Path, PathBuf};
 
 /// A completed rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rotated {
+pub struct RotationResult {
     /// The fingerprint of the new version.
-    pub key: String,
+    pub new_version: String,
     /// The fingerprints of the destroyed versions.
-    pub destroyed: Vec<String>,
+    pub destroyed_versions: Vec<String>,
 }
 
 impl StoreKey {
@@ -29,38 +29,39 @@ impl StoreKey {
     ///
     /// # Errors
     /// A file cannot be read or written. All files remain readable after an error or a crash.
-    pub fn rotate(&self, file: &mut KeyFile, root: &RootKey, folders: &[PathBuf]) -> io::Result<Rotated> {
-        let entropy = &*self.shared.entropy;
-        let destroyed = self.versions();
+    pub fn rotate(&self, file: &mut KeyFile, root: &RootKey, folders: &[PathBuf]) -> io::Result<RotationResult> {
+        let entropy = &*self.inner.entropy;
+        let destroyed_versions = self.versions();
         let new = Secret::generate(entropy);
         file.add_version(root, &new, entropy).map_err(io::Error::other)?;
-        self.shared.versions.write().push(WrappingKey::new(&new));
+        self.inner.versions.write().push(WrappingKey::new(&new));
         // The first pass locks per file, so that writers continue. The second finds files that were moved meanwhile.
         for path in walk(folders)? {
-            let _exclusive = self.shared.rotation_lock.write();
-            ignore_missing(&path, self.rewrap(&path))?;
+            let _exclusive = self.inner.rotation_lock.write();
+            ignore_missing(&path, self.rewrap_file(&path))?;
         }
-        let exclusive = self.shared.rotation_lock.write();
+        let exclusive = self.inner.rotation_lock.write();
         for path in walk(folders)? {
-            ignore_missing(&path, self.rewrap(&path))?;
+            ignore_missing(&path, self.rewrap_file(&path))?;
         }
         drop(exclusive);
-        sync(folders)?;
-        file.keep_newest_version().map_err(io::Error::other)?;
+        sync_file_systems(folders)?;
+        file.retain_newest_version().map_err(io::Error::other)?;
         let new = WrappingKey::new(&new);
         let key = new.id.clone();
-        *self.shared.versions.write() = vec![new];
-        Ok(Rotated { key, destroyed })
+        *self.inner.versions.write() = vec![new];
+        Ok(RotationResult { new_version: key, destroyed_versions })
     }
 
     /// Rewrites the header of a database file or of a tenant's key. Versions wrap no other files, so those are skipped.
-    fn rewrap(&self, path: &Path) -> io::Result<()> {
-        let mut head = [0; HEAD_BYTES];
-        if path.is_dir() || File::open(path)?.read_at(&mut head, 0)? < HEAD_BYTES {
+    fn rewrap_file(&self, path: &Path) -> io::Result<()> {
+        let mut header = [0; HEADER_BYTES];
+        if path.is_dir() || File::open(path)?.read_at(&mut header, 0)? < HEADER_BYTES {
             return Ok(());
         }
-        let Some(new) =
-            [Layout::Stream, Layout::TenantKey].into_iter().find_map(|layout| self.rewrapped(layout, &head))
+        let Some(new) = [FileLayout::Stream, FileLayout::TenantKey]
+            .into_iter()
+            .find_map(|layout| self.rewrap_header(layout, &header))
         else {
             return Ok(());
         };
@@ -69,16 +70,16 @@ impl StoreKey {
     }
 
     /// Returns the header wrapped under the newest version; `None` if it already is, or does not unwrap as this layout.
-    fn rewrapped(&self, layout: Layout, head: &Head) -> Option<Head> {
-        if self.shared.versions.read().last()?.open(layout, head).is_some() {
+    fn rewrap_header(&self, layout: FileLayout, header: &FileHeader) -> Option<FileHeader> {
+        if self.inner.versions.read().last()?.unwrap_file_key(layout, header).is_some() {
             return None;
         }
-        Some(self.head(layout, &self.open(layout, head).ok()??))
+        Some(self.wrap_file_key(layout, &self.unwrap_file_key(layout, header).ok()??))
     }
 }
 
 /// Makes all headers durable, and all deletions: a file that reappeared after a power failure would not decrypt.
-fn sync(folders: &[PathBuf]) -> io::Result<()> {
+fn sync_file_systems(folders: &[PathBuf]) -> io::Result<()> {
     for folder in folders {
         // Syncing file by file would miss one that is renamed meanwhile.
         ignore_missing(folder, File::open(folder).and_then(|folder| Ok(rustix::fs::syncfs(folder)?)))?;
@@ -88,17 +89,17 @@ fn sync(folders: &[PathBuf]) -> io::Result<()> {
 
 /// Returns these folders and everything below them.
 fn walk(folders: &[PathBuf]) -> io::Result<Vec<PathBuf>> {
-    let mut found = folders.to_vec();
+    let mut paths = folders.to_vec();
     let mut next = 0;
-    while let Some(path) = found.get(next) {
+    while let Some(path) = paths.get(next) {
         next += 1;
         if path.is_dir() {
             let entries: io::Result<Vec<_>> =
                 fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-            found.extend(ignore_missing(path, entries)?);
+            paths.extend(ignore_missing(path, entries)?);
         }
     }
-    Ok(found)
+    Ok(paths)
 }
 
 /// Ignores that a file was removed meanwhile, and names the file in other errors.
@@ -112,21 +113,21 @@ fn ignore_missing<T: Default>(path: &Path, result: io::Result<T>) -> io::Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Files;
-    use crate::suite::Counting;
+    use crate::FileCipher;
+    use crate::testing::CountingEntropy;
     use model::entropy::Entropy;
     use std::sync::Arc;
 
-    struct Node {
+    struct TestNode {
         data: tempfile::TempDir,
         root: RootKey,
         entropy: Arc<dyn Entropy>,
     }
 
-    impl Node {
+    impl TestNode {
         fn new() -> Self {
             let root = RootKey::new(Secret::from_bytes([1; 32]));
-            let entropy = Arc::new(Counting::default());
+            let entropy = Arc::new(CountingEntropy::default());
             let node = Self { data: tempfile::tempdir().unwrap(), root, entropy };
             KeyFile::create(node.data.path(), &node.root, &node.entropy).unwrap();
             node
@@ -134,93 +135,95 @@ mod tests {
         fn path(&self, name: &str) -> PathBuf {
             self.data.path().join(name)
         }
-        fn file(&self) -> KeyFile {
+        fn key_file(&self) -> KeyFile {
             KeyFile::read(self.data.path()).unwrap().unwrap()
         }
-        fn start(&self) -> StoreKey {
-            self.file().open(&self.root, &self.entropy).unwrap()
+        fn open_key(&self) -> StoreKey {
+            self.key_file().open(&self.root, &self.entropy).unwrap()
         }
-        fn rotate(&self, key: &StoreKey) -> io::Result<Rotated> {
-            key.rotate(&mut self.file(), &self.root, &[self.path(""), self.path("absent")])
+        fn rotate(&self, key: &StoreKey) -> io::Result<RotationResult> {
+            key.rotate(&mut self.key_file(), &self.root, &[self.path(""), self.path("absent")])
         }
     }
 
     #[test]
-    fn files_that_exist_keep_their_keys_and_deleted_ones_open_no_more() {
-        let node = Node::new();
-        let key = node.start();
-        let (secret, kept) = key.begin(Layout::Stream);
-        let (_, deleted) = key.begin(Layout::Stream);
-        fs::write(node.path("table"), [&kept[..], b"content"].concat()).unwrap();
+    fn rotation_rewraps_existing_files_and_shreds_deleted() {
+        let node = TestNode::new();
+        let key = node.open_key();
+        let (secret, existing) = key.generate_file_key(FileLayout::Stream);
+        let (_, deleted) = key.generate_file_key(FileLayout::Stream);
+        fs::write(node.path("table"), [&existing[..], b"content"].concat()).unwrap();
         let before = key.versions();
         let rotated = node.rotate(&key).unwrap();
-        assert_eq!((rotated.destroyed, vec![rotated.key]), (before, key.versions()));
+        assert_eq!((rotated.destroyed_versions, vec![rotated.new_version]), (before, key.versions()));
         let table = fs::read(node.path("table")).unwrap();
-        assert_eq!(&table[HEAD_BYTES..], b"content");
-        for key in [key, node.start()] {
-            assert_eq!(key.open(Layout::Stream, &table).unwrap(), Some(secret.clone()));
-            assert!(key.open(Layout::Stream, &deleted).is_err());
+        assert_eq!(&table[HEADER_BYTES..], b"content");
+        for key in [key, node.open_key()] {
+            assert_eq!(key.unwrap_file_key(FileLayout::Stream, &table).unwrap(), Some(secret.clone()));
+            assert!(key.unwrap_file_key(FileLayout::Stream, &deleted).is_err());
         }
     }
 
     #[test]
-    fn a_tenants_files_open_with_its_key_only_and_not_with_a_destroyed_one_that_is_put_back() {
-        let node = Node::new();
-        let files = Files::encrypted(node.start());
-        let of = |tenant: &str| files.of_tenant(&node.path(tenant));
+    fn rotation_invalidates_deleted_tenant_key() {
+        let node = TestNode::new();
+        let cipher = FileCipher::encrypted(node.open_key());
+        let for_tenant = |tenant: &str| cipher.for_tenant(&node.path(tenant));
         let [acme, other] = ["acme", "other"].map(|tenant| {
-            files.generate_tenant_key(&node.path(tenant)).unwrap();
-            of(tenant).unwrap().seal(tenant.into())
+            cipher.generate_tenant_key(&node.path(tenant)).unwrap();
+            for_tenant(tenant).unwrap().seal(tenant.into())
         });
-        assert!(files.unseal(acme.clone()).is_err() && of("other").unwrap().unseal(acme.clone()).is_err());
-        files.generate_tenant_key(&node.path("acme")).unwrap();
-        assert_eq!(of("acme").unwrap().unseal(acme).unwrap(), b"acme");
+        assert!(cipher.unseal(acme.clone()).is_err() && for_tenant("other").unwrap().unseal(acme.clone()).is_err());
+        cipher.generate_tenant_key(&node.path("acme")).unwrap();
+        assert_eq!(for_tenant("acme").unwrap().unseal(acme).unwrap(), b"acme");
         let undeleted = fs::read(node.path("acme")).unwrap();
         fs::remove_file(node.path("acme")).unwrap();
-        node.rotate(files.key().unwrap()).unwrap();
+        node.rotate(cipher.key().unwrap()).unwrap();
         fs::write(node.path("acme"), undeleted).unwrap();
-        assert!(of("acme").is_err());
-        assert_eq!(of("other").unwrap().unseal(other).unwrap(), b"other");
+        assert!(for_tenant("acme").is_err());
+        assert_eq!(for_tenant("other").unwrap().unseal(other).unwrap(), b"other");
     }
 
     #[test]
-    fn a_rotation_that_fails_destroys_nothing_and_the_next_one_completes_it() {
-        let node = Node::new();
-        let (_, head) = node.start().begin(Layout::Stream);
-        fs::write(node.path("table"), head).unwrap();
+    fn failed_rotation_destroys_nothing_and_can_be_retried() {
+        let node = TestNode::new();
+        let (_, header) = node.open_key().generate_file_key(FileLayout::Stream);
+        fs::write(node.path("table"), header).unwrap();
         std::os::unix::fs::symlink("unreadable", node.path("unreadable")).unwrap();
-        assert!(node.rotate(&node.start()).unwrap_err().to_string().contains("unreadable"));
-        assert!(node.start().open(Layout::Stream, &head).is_ok());
+        assert!(node.rotate(&node.open_key()).unwrap_err().to_string().contains("unreadable"));
+        assert!(node.open_key().unwrap_file_key(FileLayout::Stream, &header).is_ok());
         fs::remove_file(node.path("unreadable")).unwrap();
-        assert_eq!(node.rotate(&node.start()).unwrap().destroyed.len(), 2);
-        assert!(node.start().open(Layout::Stream, &fs::read(node.path("table")).unwrap()).is_ok());
+        assert_eq!(node.rotate(&node.open_key()).unwrap().destroyed_versions.len(), 2);
+        assert!(node.open_key().unwrap_file_key(FileLayout::Stream, &fs::read(node.path("table")).unwrap()).is_ok());
     }
 
     #[test]
-    fn a_rotation_waits_for_that_of_the_root_key_which_keeps_the_version() {
-        let mut node = Node::new();
-        let key = node.start();
+    fn rotation_is_rejected_during_root_rotation() {
+        let mut node = TestNode::new();
+        let key = node.open_key();
         let new = RootKey::new(Secret::from_bytes([2; 32]));
-        node.file().add(&node.root, &new, &*node.entropy).unwrap();
+        node.key_file().add_root(&node.root, &new, &*node.entropy).unwrap();
         assert!(node.rotate(&key).unwrap_err().to_string().contains("complete"));
-        node.file().keep_only(&new).unwrap();
+        node.key_file().retain_root(&new).unwrap();
         node.root = new;
-        assert_eq!(node.start().versions(), key.versions());
+        assert_eq!(node.open_key().versions(), key.versions());
         node.rotate(&key).unwrap();
     }
 
     #[test]
-    fn a_key_file_of_the_first_version_gets_a_version_of_its_key() {
-        let node = Node::new();
-        let path = node.path(crate::key_file::FILE);
+    fn rotation_upgrades_version_1_key_file() {
+        let node = TestNode::new();
+        let path = node.path(crate::key_file::FILE_NAME);
         let mut stored: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         stored["version"] = 1.into();
         stored["wrapped"][0].as_object_mut().unwrap().remove("versions").unwrap();
         fs::write(&path, stored.to_string()).unwrap();
-        let (secret, head) = node.start().begin(Layout::Stream);
-        fs::write(node.path("table"), head).unwrap();
-        assert_eq!(node.rotate(&node.start()).unwrap().destroyed, [""; 0]);
+        let (secret, header) = node.open_key().generate_file_key(FileLayout::Stream);
+        fs::write(node.path("table"), header).unwrap();
+        assert_eq!(node.rotate(&node.open_key()).unwrap().destroyed_versions, [""; 0]);
         let table = fs::read(node.path("table")).unwrap();
-        assert!(table != head && node.start().open(Layout::Stream, &table).unwrap() == Some(secret));
+        assert!(
+            table != header && node.open_key().unwrap_file_key(FileLayout::Stream, &table).unwrap() == Some(secret)
+        );
     }
 }

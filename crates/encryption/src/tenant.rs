@@ -3,28 +3,28 @@
 //! Invariant: generating a tenant's key never replaces an existing one, which would make that tenant's files
 //! unreadable.
 
-use crate::files::Files;
-use crate::head::{Layout, StoreKey, WrappingKey};
-use crate::key_file::replace_secret;
+use crate::files::FileCipher;
+use crate::header::{FileLayout, StoreKey, WrappingKey};
+use crate::key_file::write_secret_file;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
-impl Files {
-    /// Returns [`Files`] that encrypt under the tenant's key at `key_path`. If that file does not exist, the result
+impl FileCipher {
+    /// Returns [`FileCipher`] that encrypt under the tenant's key at `key_path`. If that file does not exist, the result
     /// uses the store key, and cannot open files that were encrypted under a tenant's key.
     ///
     /// # Errors
     /// The key cannot be read, or is damaged.
-    pub fn of_tenant(&self, key_path: &Path) -> io::Result<Self> {
+    pub fn for_tenant(&self, key_path: &Path) -> io::Result<Self> {
         let Some(key) = self.key() else { return Ok(Self::plain()) };
-        let _hold = key.hold();
-        let head = match fs::read(key_path) {
+        let _guard = key.block_rotation();
+        let header = match fs::read(key_path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(self.clone()),
-            head => head?,
+            header => header?,
         };
         let damaged = || io::Error::new(io::ErrorKind::InvalidData, "tenant key file is damaged");
-        let secret = key.open(Layout::TenantKey, &head)?.ok_or_else(damaged)?;
+        let secret = key.unwrap_file_key(FileLayout::TenantKey, &header)?.ok_or_else(damaged)?;
         Ok(Self::encrypted(StoreKey { tenant: Some(Arc::new(WrappingKey::new(&secret))), ..key.clone() }))
     }
 
@@ -34,12 +34,16 @@ impl Files {
     /// The key cannot be written.
     pub fn generate_tenant_key(&self, key_path: &Path) -> io::Result<()> {
         let Some(key) = self.key() else { return Ok(()) };
-        let _hold = key.hold();
-        if key_path.try_exists()? { Ok(()) } else { replace_secret(key_path, key.begin(Layout::TenantKey).1) }
+        let _guard = key.block_rotation();
+        if key_path.try_exists()? {
+            Ok(())
+        } else {
+            write_secret_file(key_path, key.generate_file_key(FileLayout::TenantKey).1)
+        }
     }
 
     /// Returns the fingerprint of the tenant's key, if these are the files of a tenant that has one.
-    pub fn tenant_key(&self) -> Option<&str> {
+    pub fn tenant_key_id(&self) -> Option<&str> {
         Some(&self.key()?.tenant.as_ref()?.id)
     }
 }

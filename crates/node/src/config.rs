@@ -5,7 +5,7 @@
 use backup::TierConfig;
 use backup::schedule::destination::BackupConfig;
 use detection::sigma::RuleError;
-use encryption::RootSource;
+use encryption::RootKeySource;
 use iam::accounts::logins::Sessions;
 use model::address::Address;
 use model::cluster::{Cluster, Node};
@@ -584,10 +584,10 @@ impl RootKeyLocation {
         }
     }
 
-    pub fn source(&self) -> RootSource {
+    pub fn source(&self) -> RootKeySource {
         match self {
-            Self::File(path) => RootSource::File(path.clone()),
-            Self::Command(command) => RootSource::Command(command.clone()),
+            Self::File(path) => RootKeySource::File(path.clone()),
+            Self::Command(command) => RootKeySource::Command(command.clone()),
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::record::{Record, Stored};
 use crate::transform::Refusal;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use encryption::{Files, Records};
+use encryption::{FileCipher, RecordCipher};
 use events::{Reject, SourceKind};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -166,7 +166,7 @@ impl Wanted {
 #[derive(Debug)]
 pub struct DeadLetters {
     folder: PathBuf,
-    keys: Files,
+    keys: FileCipher,
     max_bytes: u64,
     /// The files by number. The last one is never deleted, so that no id is given twice.
     files: BTreeMap<u64, LetterFile>,
@@ -184,7 +184,7 @@ struct LetterFile {
 
 impl DeadLetters {
     /// Opens or creates the folder. Truncates an incomplete last line, and encrypts plaintext letters.
-    pub fn open(folder: &Path, keys: &Files, max_bytes: u64) -> io::Result<Self> {
+    pub fn open(folder: &Path, keys: &FileCipher, max_bytes: u64) -> io::Result<Self> {
         std::fs::create_dir_all(folder.join(REPLAY))?;
         std::fs::create_dir_all(folder.join(ACTS))?;
         let mut files = BTreeMap::new();
@@ -350,7 +350,7 @@ impl DeadLetters {
 ///
 /// # Errors
 /// An I/O error, or they are encrypted and there is no key.
-pub fn list(folder: &Path, keys: &Files) -> io::Result<(Vec<(LetterId, DeadLetter)>, u64)> {
+pub fn list(folder: &Path, keys: &FileCipher) -> io::Result<(Vec<(LetterId, DeadLetter)>, u64)> {
     let gone = read_gone(folder)?;
     let mut letters = Vec::new();
     let mut unreadable = 0;
@@ -402,7 +402,7 @@ fn next_line(reader: &mut impl io::BufRead) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Writes an operation to `acts/`. Callers do this before they execute it.
-fn record_act(folder: &Path, keys: &Files, doing: Doing, by: &str, ids: &[LetterId]) -> io::Result<()> {
+fn record_act(folder: &Path, keys: &FileCipher, doing: Doing, by: &str, ids: &[LetterId]) -> io::Result<()> {
     let Some(first) = ids.first() else { return Ok(()) };
     let letters = ids.iter().take(ACT_IDS_MAX).map(ToString::to_string).collect();
     let act = Act { doing, by: by.to_owned(), count: ids.len(), letters };
@@ -424,7 +424,7 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Returns the operations that are not in the audit log yet, with their files.
-pub fn acts(folder: &Path, keys: &Files) -> io::Result<Vec<(PathBuf, Act)>> {
+pub fn acts(folder: &Path, keys: &FileCipher) -> io::Result<Vec<(PathBuf, Act)>> {
     let mut acts = Vec::new();
     for entry in std::fs::read_dir(folder.join(ACTS))? {
         let path = entry?.path();
@@ -438,13 +438,13 @@ pub fn acts(folder: &Path, keys: &Files) -> io::Result<Vec<(PathBuf, Act)>> {
 }
 
 /// Records that letters are shown. The caller must not show them if this fails.
-pub fn show(folder: &Path, keys: &Files, letters: &[(LetterId, DeadLetter)], by: &str) -> io::Result<()> {
+pub fn show(folder: &Path, keys: &FileCipher, letters: &[(LetterId, DeadLetter)], by: &str) -> io::Result<()> {
     let ids: Vec<LetterId> = letters.iter().map(|(id, _)| *id).collect();
     record_act(folder, keys, Doing::View, by, &ids)
 }
 
 /// Drops letters.
-pub fn drop_letters(folder: &Path, keys: &Files, ids: &[LetterId], by: &str) -> io::Result<()> {
+pub fn drop_letters(folder: &Path, keys: &FileCipher, ids: &[LetterId], by: &str) -> io::Result<()> {
     record_act(folder, keys, Doing::Drop, by, ids)?;
     mark_gone(folder, ids)
 }
@@ -459,7 +459,7 @@ fn mark_gone(folder: &Path, ids: &[LetterId]) -> io::Result<()> {
 
 /// Hands letters to the node, so that the component that failed processes them again, and drops them here. Samples
 /// stay. Returns the number of letters handed over.
-pub fn replay(folder: &Path, keys: &Files, letters: &[(LetterId, DeadLetter)], by: &str) -> io::Result<usize> {
+pub fn replay(folder: &Path, keys: &FileCipher, letters: &[(LetterId, DeadLetter)], by: &str) -> io::Result<usize> {
     let replayable: Vec<_> = letters.iter().filter(|(_, letter)| !letter.is_sample).collect();
     let Some((first, _)) = replayable.first() else { return Ok(0) };
     let ids: Vec<LetterId> = replayable.iter().map(|(id, _)| *id).collect();
@@ -486,7 +486,7 @@ pub struct Replay {
 }
 
 /// Returns the files that wait for replay with their letters, sorted by name.
-pub fn replays(folder: &Path, keys: &Files) -> io::Result<Vec<(PathBuf, Replay)>> {
+pub fn replays(folder: &Path, keys: &FileCipher) -> io::Result<Vec<(PathBuf, Replay)>> {
     let mut paths: Vec<PathBuf> = Vec::new();
     for entry in std::fs::read_dir(folder.join(REPLAY))? {
         let path = entry?.path();
@@ -541,11 +541,11 @@ fn file_path(folder: &Path, number: u64) -> PathBuf {
 mod tests;
 
 /// Encodes and decodes the lines of one file: JSON or, with a key, sealed JSON in base64.
-struct LineCodec(Option<Records>);
+struct LineCodec(Option<RecordCipher>);
 
 impl LineCodec {
-    fn of(files: &Files, number: u64) -> Self {
-        Self(files.records(&format!("dead letters {number}")))
+    fn of(files: &FileCipher, number: u64) -> Self {
+        Self(files.record_cipher(&format!("dead letters {number}")))
     }
 
     /// Appends a letter with its newline.
@@ -571,7 +571,9 @@ impl LineCodec {
         if let Ok(letter) = serde_json::from_slice(line) {
             return Ok(Some(letter));
         }
-        let Some(sealed) = STANDARD.decode(line).ok().filter(|sealed| Records::may_be(sealed)) else { return Ok(None) };
+        let Some(sealed) = STANDARD.decode(line).ok().filter(|sealed| RecordCipher::looks_sealed(sealed)) else {
+            return Ok(None);
+        };
         let records = self.0.as_ref().ok_or_else(no_key)?;
         Ok(records.open(0, &sealed).ok().and_then(|text| serde_json::from_slice(&text).ok()))
     }

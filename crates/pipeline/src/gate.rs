@@ -186,7 +186,7 @@ mod tests {
         let at = |address: &str| -> SourceConfig {
             toml::from_str(&format!("type = 'syslog'\nmode = 'tcp'\naddress = '{address}'")).unwrap()
         };
-        let files = encryption::Files::plain();
+        let files = encryption::FileCipher::plain();
         let ctx = Context {
             clock: Arc::new(Stopped),
             folder: ".".into(),

@@ -2,7 +2,7 @@
 //!
 //! All functions block. A copy that cannot be read or written is logged, and stops nothing.
 
-use encryption::Files;
+use encryption::FileCipher;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -26,11 +26,11 @@ impl Verdict {
 #[derive(Clone)]
 pub struct LastGood {
     folder: PathBuf,
-    files: Files,
+    files: FileCipher,
 }
 
 impl LastGood {
-    pub fn new(folder: PathBuf, files: Files) -> Self {
+    pub fn new(folder: PathBuf, files: FileCipher) -> Self {
         Self { folder, files }
     }
 

@@ -26,7 +26,7 @@ const IN_FLIGHT: usize = 16;
 const SIGABRT: i32 = 6;
 
 fn options() -> Options {
-    Options { files: encryption::suite::encrypted(1), ..Options::default() }
+    Options { files: encryption::testing::file_cipher(1), ..Options::default() }
 }
 
 fn entry(group: GroupId, index: u64) -> Vec<u8> {

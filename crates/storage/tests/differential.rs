@@ -1,7 +1,7 @@
 //! Applies the same operations to both engines and expects the same content, also after crashes.
 //! The ranges that RocksDB's engine caches must equal their rows.
 
-use encryption::Files;
+use encryption::FileCipher;
 use model::GroupId;
 use proptest::prelude::*;
 use std::fs;
@@ -153,7 +153,7 @@ proptest! {
         operations in prop::collection::vec(operation(), 1..40), is_encrypted: bool,
     ) {
         let options = || {
-            let files = if is_encrypted { encryption::suite::encrypted(1) } else { Files::plain() };
+            let files = if is_encrypted { encryption::testing::file_cipher(1) } else { FileCipher::plain() };
             Options { files, ..Options::default() }
         };
         let mut directory = tempfile::tempdir().expect("a directory");

@@ -2,8 +2,8 @@
 //! transfer between nodes with different keys.
 
 use encryption::key_file::KeyFile;
-use encryption::suite::{Counting, encrypted};
-use encryption::{Files, RootKey};
+use encryption::testing::{CountingEntropy, file_cipher};
+use encryption::{FileCipher, RootKey};
 use model::GroupId;
 use model::entropy::Entropy;
 use std::ops::Bound::Unbounded;
@@ -17,7 +17,7 @@ const GROUP: GroupId = GroupId::new(1);
 const ROWS: Keyspace = Keyspace(0);
 const MARK: &str = "MARKED-4711";
 
-fn open(directory: &Path, files: Files) -> Result<RocksEngine, OpenError> {
+fn open(directory: &Path, files: FileCipher) -> Result<RocksEngine, OpenError> {
     RocksEngine::open(directory, Options { files, ..Options::default() })
 }
 
@@ -57,7 +57,7 @@ fn marked(folder: &Path) -> Vec<String> {
 
 #[test]
 fn a_disk_shows_nothing_without_the_key() {
-    for (files, is_hidden) in [(Files::plain(), false), (encrypted(1), true)] {
+    for (files, is_hidden) in [(FileCipher::plain(), false), (file_cipher(1), true)] {
         let directory = tempfile::tempdir().expect("a directory");
         let engine = open(directory.path(), files.clone()).expect("it opens");
         let space = write(&engine, 1);
@@ -76,21 +76,21 @@ fn a_disk_shows_nothing_without_the_key() {
 #[test]
 fn data_opens_with_its_own_key_only_and_stays_as_it_is() {
     let directory = tempfile::tempdir().expect("a directory");
-    drop(write(&open(directory.path(), encrypted(1)).expect("it opens"), 1));
-    assert!(matches!(open(directory.path(), Files::plain()), Err(OpenError::Locked)));
-    assert!(matches!(open(directory.path(), encrypted(2)), Err(OpenError::OtherKey { .. })));
-    let engine = open(directory.path(), encrypted(1)).expect("it opens");
+    drop(write(&open(directory.path(), file_cipher(1)).expect("it opens"), 1));
+    assert!(matches!(open(directory.path(), FileCipher::plain()), Err(OpenError::Locked)));
+    assert!(matches!(open(directory.path(), file_cipher(2)), Err(OpenError::OtherKey { .. })));
+    let engine = open(directory.path(), file_cipher(1)).expect("it opens");
     assert_eq!(engine.log().bounds(GROUP).expect("readable"), Some((1, 1)));
 }
 
 #[test]
 fn data_from_before_is_read_and_becomes_encrypted() {
     let directory = tempfile::tempdir().expect("a directory");
-    let engine = open(directory.path(), Files::plain()).expect("it opens");
+    let engine = open(directory.path(), FileCipher::plain()).expect("it opens");
     let space = write(&engine, 1);
     space.flush().expect("a flush");
     drop((space, engine));
-    let engine = open(directory.path(), encrypted(1)).expect("it opens");
+    let engine = open(directory.path(), file_cipher(1)).expect("it opens");
     let space = write(&engine, 2);
     assert_eq!((rows(&*space), engine.log().bounds(GROUP).expect("readable")), (2, Some((1, 2))));
     assert!(!marked(directory.path()).is_empty(), "old tables are still plaintext");
@@ -101,13 +101,13 @@ fn data_from_before_is_read_and_becomes_encrypted() {
     assert_eq!(marked(directory.path()), [""; 0]);
     assert_eq!(rows(&*space), 2);
     drop((space, engine));
-    let engine = open(directory.path(), encrypted(1)).expect("it opens again");
+    let engine = open(directory.path(), file_cipher(1)).expect("it opens again");
     assert_eq!(engine.log().bounds(GROUP).expect("readable"), Some((1, 2)));
 }
 
 #[test]
 fn a_checkpoint_goes_to_a_node_with_another_key_or_none() {
-    let keys = [Files::plain(), encrypted(1), encrypted(2)];
+    let keys = [FileCipher::plain(), file_cipher(1), file_cipher(2)];
     for from in &keys {
         for to in &keys {
             let one = tempfile::tempdir().expect("a directory");
@@ -126,7 +126,7 @@ fn a_checkpoint_goes_to_a_node_with_another_key_or_none() {
 #[test]
 fn deleted_rows_and_purged_entries_are_in_no_file_after_a_compaction() {
     let directory = tempfile::tempdir().expect("a directory");
-    let engine = open(directory.path(), Files::plain()).expect("it opens");
+    let engine = open(directory.path(), FileCipher::plain()).expect("it opens");
     let space = write(&engine, 1);
     let checkpoint = space.checkpoint().expect("a checkpoint");
     let mut batch = Batch::default();
@@ -148,7 +148,7 @@ fn deleted_rows_and_purged_entries_are_in_no_file_after_a_compaction() {
 #[test]
 fn a_compaction_waits_for_snapshots_that_see_deleted_rows() {
     let directory = tempfile::tempdir().expect("a directory");
-    let engine = open(directory.path(), Files::plain()).expect("it opens");
+    let engine = open(directory.path(), FileCipher::plain()).expect("it opens");
     let space = write(&engine, 1);
     let older = std::cell::Cell::new(Some(space.snapshot().expect("a snapshot")));
     let mut batch = Batch::default();
@@ -174,9 +174,9 @@ fn no_file_loses_its_key_in_rotations_beside_writes_and_checkpoints() {
     const WRITES: u64 = 40;
     let directory = tempfile::tempdir().expect("a directory");
     let root = RootKey::new(keyring::Secret::from_bytes([1; 32]));
-    let entropy: Arc<dyn Entropy> = Arc::new(Counting::default());
+    let entropy: Arc<dyn Entropy> = Arc::new(CountingEntropy::default());
     let (mut file, key) = KeyFile::create(directory.path(), &root, &entropy).expect("writable");
-    let engine = open(directory.path(), Files::encrypted(key.clone())).expect("it opens");
+    let engine = open(directory.path(), FileCipher::encrypted(key.clone())).expect("it opens");
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for index in 1..=WRITES {
@@ -191,7 +191,7 @@ fn no_file_loses_its_key_in_rotations_beside_writes_and_checkpoints() {
     });
     drop(engine);
     let key = KeyFile::read(directory.path()).expect("readable").expect("there").open(&root, &entropy);
-    let engine = open(directory.path(), Files::encrypted(key.expect("it opens"))).expect("it opens again");
+    let engine = open(directory.path(), FileCipher::encrypted(key.expect("it opens"))).expect("it opens again");
     assert_eq!(rows(&*engine.space("g0", &["rows"]).expect("it opens")) as u64, WRITES);
     assert_eq!(engine.log().bounds(GROUP).expect("readable"), Some((1, WRITES)));
 }

@@ -18,7 +18,7 @@ use anyhow::{Context as _, bail};
 use archive::LocalArchive;
 use blobs::{BlobName, Id};
 use encryption::key_file::KeyFile;
-use encryption::{Files, RootKey};
+use encryption::{FileCipher, RootKey};
 use keyring::Secret;
 use machine::backups::rebuild::Rebuild;
 use machine::command::Select;
@@ -44,7 +44,7 @@ const PAGE_RECORDS: u32 = 1_000;
 
 struct Temporary {
     engine: RocksEngine,
-    files: Files,
+    files: FileCipher,
     // Declared last, so that the folder is removed after everything is closed.
     folder: TempDir,
 }
@@ -56,7 +56,7 @@ impl Temporary {
             folder.with_context(|| format!("the scratch folder {} must exist and be writable", below.display()))?;
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let (_, key) = KeyFile::create(folder.path(), &RootKey::new(Secret::generate(&SystemEntropy)), &entropy)?;
-        let files = Files::encrypted(key);
+        let files = FileCipher::encrypted(key);
         let engine = RocksEngine::open(folder.path(), Options { files: files.clone(), ..Options::default() })?;
         Ok(Self { engine, files, folder })
     }

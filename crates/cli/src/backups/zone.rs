@@ -69,8 +69,8 @@ impl Zone {
     fn identities(&self) -> Result<Arc<Identities>> {
         match &self.identity {
             RootKeyLocation::File(path) => read_identities(path),
-            command => match command.source().text() {
-                Err(encryption::NoRootKey::Command { command, reason }) => bail!("identity: {command}: {reason}"),
+            command => match command.source().read_text() {
+                Err(encryption::RootKeyError::Command { command, reason }) => bail!("identity: {command}: {reason}"),
                 text => Ok(Arc::new(Identities::parse(&text?).context("identity")?)),
             },
         }

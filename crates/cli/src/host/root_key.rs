@@ -3,9 +3,9 @@
 use super::start::Configuration;
 use anyhow::{Context, Result, bail};
 use clap::Subcommand;
-use encryption::head::is_marked;
-use encryption::key_file::{self, KeyFile, replace_secret};
-use encryption::{Files, RootKey, RootSource, StoreKey};
+use encryption::header::is_encrypted;
+use encryption::key_file::{self, KeyFile, write_secret_file};
+use encryption::{FileCipher, RootKey, RootKeySource, StoreKey};
 use keyring::Secret;
 use model::entropy::Entropy;
 use node::config::Config;
@@ -53,24 +53,24 @@ fn entropy() -> Arc<dyn Entropy> {
     Arc::new(SystemEntropy)
 }
 
-/// Returns the `Files` that decrypt a data folder, for commands that have no node.toml. The root key is read from the
+/// Returns the `FileCipher` that decrypt a data folder, for commands that have no node.toml. The root key is read from the
 /// path that the folder's key file records. Fails if it cannot be read, or is the wrong key.
-pub fn files_of(data: &Path) -> Result<Files> {
-    let Some(file) = KeyFile::read(data)? else { return Ok(Files::plain()) };
+pub fn files_of(data: &Path) -> Result<FileCipher> {
+    let Some(file) = KeyFile::read(data)? else { return Ok(FileCipher::plain()) };
     let path = file.root_key_file().with_context(|| {
         format!(
             "{}: the data is encrypted, and its root key is not in a file: ask the running node instead",
             data.display()
         )
     })?;
-    let root = RootSource::File(path.to_owned()).read()?;
-    Ok(Files::encrypted(file.open(&root, &entropy())?))
+    let root = RootKeySource::File(path.to_owned()).read()?;
+    Ok(FileCipher::encrypted(file.open(&root, &entropy())?))
 }
 
 fn status(config: &Config, as_json: bool) -> Result<()> {
     let root = data_keys::root_key(config)?;
     let file = KeyFile::read(&config.data)?;
-    let root_ids = file.as_ref().map(KeyFile::roots).unwrap_or_default();
+    let root_ids = file.as_ref().map(KeyFile::root_ids).unwrap_or_default();
     let files = data_keys::look(&config.data, root.as_ref(), &entropy())?.unwrap_or_default();
     let versions = files.key().map(StoreKey::versions).unwrap_or_default();
     let tenants = std::fs::read_dir(archive::keys::folder(&config.data.join("archive"))).map_or(0, Iterator::count);
@@ -121,7 +121,7 @@ fn data_sizes(folder: &Path) -> Result<(u64, u64)> {
             let size_bytes = file.metadata()?.len();
             let mut prefix = Vec::new();
             file.take(8).read_to_end(&mut prefix)?;
-            *if is_marked(&prefix) { &mut encrypted } else { &mut plain } += size_bytes;
+            *if is_encrypted(&prefix) { &mut encrypted } else { &mut plain } += size_bytes;
         }
     }
     Ok((encrypted, plain))
@@ -137,7 +137,7 @@ fn rotate(config: &Config, new_key: Option<&Path>) -> Result<()> {
         RootKeyLocation::File(path) => rotate_file(&mut file, path, new_key),
         RootKeyLocation::Command(_) => {
             let new_key = new_key.context("a command prints the root key: give the new one with --new-key")?;
-            rotate_command(&mut file, &location.source().read()?, &RootSource::File(new_key.to_owned()).read()?)
+            rotate_command(&mut file, &location.source().read()?, &RootKeySource::File(new_key.to_owned()).read()?)
         }
     }
 }
@@ -145,27 +145,27 @@ fn rotate(config: &Config, new_key: Option<&Path>) -> Result<()> {
 /// Replaces a root key in a file: stages the new key in `PATH.new`, wraps the store key with both, replaces `PATH`, and
 /// drops the old wrapping. After a crash between any two steps the node starts, and the command can be run again.
 fn rotate_file(file: &mut KeyFile, path: &Path, new_key: Option<&Path>) -> Result<()> {
-    let old = RootSource::File(path.to_owned()).read()?;
+    let old = RootKeySource::File(path.to_owned()).read()?;
     let mut staged = path.as_os_str().to_owned();
     staged.push(".new");
     let staged = PathBuf::from(staged);
     let new = match new_key {
-        Some(given) => RootSource::File(given.to_owned()).read()?,
+        Some(given) => RootKeySource::File(given.to_owned()).read()?,
         // An earlier run was interrupted.
-        None if staged.exists() => RootSource::File(staged.clone()).read()?,
+        None if staged.exists() => RootKeySource::File(staged.clone()).read()?,
         None => {
             let new = RootKey::new(Secret::generate(&SystemEntropy));
-            replace_secret(&staged, new.secret().to_base64()).with_context(|| staged.display().to_string())?;
+            write_secret_file(&staged, new.secret().to_base64()).with_context(|| staged.display().to_string())?;
             new
         }
     };
     // Equal ids mean that an interrupted run has already done this step.
     if new.id() != old.id() {
-        file.add(&old, &new, &SystemEntropy)?;
-        replace_secret(path, new.secret().to_base64()).with_context(|| path.display().to_string())?;
+        file.add_root(&old, &new, &SystemEntropy)?;
+        write_secret_file(path, new.secret().to_base64()).with_context(|| path.display().to_string())?;
     }
-    file.keep_only(&new)?;
-    file.note_root_key_file(Some(&std::path::absolute(path)?))?;
+    file.retain_root(&new)?;
+    file.set_root_key_file(Some(&std::path::absolute(path)?))?;
     if staged.exists() {
         std::fs::remove_file(&staged).with_context(|| staged.display().to_string())?;
     }
@@ -178,15 +178,19 @@ fn rotate_file(file: &mut KeyFile, path: &Path, new_key: Option<&Path>) -> Resul
 /// prints it, drops the old one.
 fn rotate_command(file: &mut KeyFile, printed: &RootKey, new: &RootKey) -> Result<()> {
     if printed.id() == new.id() {
-        file.keep_only(new)?;
+        file.retain_root(new)?;
         println!("The data opens with root key {} alone.", new.id());
         return Ok(());
     }
     // `roots` are the keys that open the data. During a rotation, the printed key must be one of them.
-    if file.roots().len() > 1 && !file.roots().contains(&printed.id()) {
-        bail!("the command prints root key {}, and the data opens with {}", printed.id(), file.roots().join(" and "));
+    if file.root_ids().len() > 1 && !file.root_ids().contains(&printed.id()) {
+        bail!(
+            "the command prints root key {}, and the data opens with {}",
+            printed.id(),
+            file.root_ids().join(" and ")
+        );
     }
-    file.add(printed, new, &SystemEntropy)?;
+    file.add_root(printed, new, &SystemEntropy)?;
     println!("The data opens with root key {} too. Let the command print it, and run this again.", new.id());
     Ok(())
 }

@@ -4,7 +4,7 @@
 
 use super::machine::Finding;
 use blobs::BlobName;
-use encryption::head::{MARKER, is_marked};
+use encryption::header::{MARKER, is_encrypted};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
@@ -97,7 +97,7 @@ fn is_encrypted(path: &Path) -> io::Result<Option<bool>> {
     file.read_exact_at(&mut start, 0)?;
     file.read_exact_at(&mut end, last)?;
     let has_plain_end = PLAIN_ENDS.iter().any(|plain| end.ends_with(plain));
-    Ok((start != [0; MARKER.len()]).then_some(is_marked(&start) && !has_plain_end))
+    Ok((start != [0; MARKER.len()]).then_some(is_encrypted(&start) && !has_plain_end))
 }
 
 /// A blob has no marker, so it is judged by the distribution of its first bytes. Well compressed plaintext passes too.
@@ -123,8 +123,8 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 mod tests {
     use super::*;
     use blobs::format::Sealer;
-    use encryption::Files;
-    use encryption::suite::encrypted;
+    use encryption::FileCipher;
+    use encryption::testing::file_cipher;
     use pipeline::buffer::{Buffer, BufferConfig, Sync, WhenFull};
 
     fn write(data: &Path, name: &str, bytes: &[u8]) {
@@ -133,7 +133,7 @@ mod tests {
         std::fs::write(path, bytes).unwrap();
     }
 
-    fn journal(folder: &Path, files: &Files) {
+    fn journal(folder: &Path, files: &FileCipher) {
         let config = BufferConfig { max_bytes: 1 << 20, when_full: WhenFull::Block, sync: Sync::System };
         Buffer::open_with(folder, config, files).unwrap().append(&[b"a read".to_vec()]).unwrap();
     }
@@ -146,8 +146,8 @@ mod tests {
         write(data, "log/000004.log", b"");
         assert!(take(data).is_err(), "a scan without data files must not pass");
 
-        write(data, "spaces/control/generation-1/000007.sst", &encrypted(1).seal(b"rows".to_vec()));
-        journal(&data.join("reads/0"), &encrypted(1));
+        write(data, "spaces/control/generation-1/000007.sst", &file_cipher(1).seal(b"rows".to_vec()));
+        journal(&data.join("reads/0"), &file_cipher(1));
         assert!(take(data).unwrap().unwrap().starts_with("2 files "));
 
         let blob = format!("recordings/00/{:032}-1-2", 0);
@@ -160,7 +160,7 @@ mod tests {
 
         write(data, "log/000009.sst", &[MARKER.as_slice(), b"rows behind a marker", PLAIN_ENDS[0]].concat());
         write(data, "archive/tenant=acme/1.parquet", b"PAR1 events PAR1");
-        journal(&data.join("reads/1"), &Files::plain());
+        journal(&data.join("reads/1"), &FileCipher::plain());
         let found = take(data).unwrap().unwrap_err();
         assert_eq!(found, "there are files that are not encrypted in log/, archive/, reads/, recordings/");
     }

@@ -83,7 +83,7 @@ pub(super) async fn conclude(node: &Node, config: &Config, divergence: Divergenc
     node.stopping.store(true, Ordering::Release);
     let why = divergence.to_string();
     let marker = config.data.join(MARKER);
-    if let Err(error) = key_file::replace_secret(&marker, format!("{why}\n")) {
+    if let Err(error) = key_file::write_secret_file(&marker, format!("{why}\n")) {
         tracing::error!(%error, "cannot write the divergence marker");
     }
     let draft = AuditDraft {

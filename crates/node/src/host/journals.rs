@@ -1,7 +1,7 @@
 //! The journals of reads on disk, which keep a read until the audit log has it. Each is a [`Buffer`], the pipeline's
 //! queue of numbered records; `confirm(n)` removes those up to and including `n`.
 
-use encryption::Files;
+use encryption::FileCipher;
 use futures::future::BoxFuture;
 use model::GroupId;
 use pipeline::buffer::{Buffer, BufferConfig, Next, Sync, WhenFull};
@@ -16,7 +16,7 @@ const BYTES_MAX: u64 = 64 * 1024 * 1024;
 pub struct DiskJournals {
     pub folder: PathBuf,
     /// The encryption of its files.
-    pub files: Files,
+    pub files: FileCipher,
 }
 
 impl Journals for DiskJournals {
@@ -72,7 +72,7 @@ mod tests {
     #[tokio::test]
     async fn records_are_there_after_a_restart_until_they_are_removed() {
         let folder = tempfile::tempdir().unwrap();
-        let disk = DiskJournals { folder: folder.path().into(), files: Files::plain() };
+        let disk = DiskJournals { folder: folder.path().into(), files: FileCipher::plain() };
         let memory = MemoryJournals::default();
         for journals in [&disk as &dyn Journals, &memory] {
             let open = || journals.open(GroupId::new(1)).unwrap();

@@ -25,7 +25,8 @@ pub(super) async fn run(node: Arc<Node>, data: PathBuf) {
         let age = node.auth.confirmation.get().map(|confirmation| confirmation.age(clock.monotonic()));
         if let Some(age) = age.filter(|age| *age < INTERVAL && node.control().has_baseline()) {
             let text = clock.wall_ms().saturating_sub(age.as_millis() as u64).to_string();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || key_file::replace_secret(&path, text)).await {
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || key_file::write_secret_file(&path, text)).await
+            {
                 tracing::warn!(%error, "the time of the last confirmation cannot be stored");
             }
         }

@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::keys::data_keys::{self, blocking};
 use crate::start::Running;
 use anyhow::Context as _;
-use encryption::{Files, key_file};
+use encryption::{FileCipher, key_file};
 use machine::state::known_topology::KnownTopology;
 use model::cluster::Cluster;
 use model::entropy::Entropy;
@@ -74,7 +74,7 @@ impl Marker {
 
     fn write(&self, data: &Path) -> anyhow::Result<()> {
         let path = data.join(MARKER);
-        key_file::replace_secret(&path, toml::to_string(self)?).with_context(|| path.display().to_string())
+        key_file::write_secret_file(&path, toml::to_string(self)?).with_context(|| path.display().to_string())
     }
 }
 
@@ -102,7 +102,12 @@ pub(super) async fn told(node: &Node) {
 }
 
 /// Destroys the keys of a node that serves no client any more, reports that, and stops it. [`conclude`] follows.
-pub(super) async fn leave(running: Running, data: &Path, files: Files, signals: &mut Signals) -> anyhow::Result<()> {
+pub(super) async fn leave(
+    running: Running,
+    data: &Path,
+    files: FileCipher,
+    signals: &mut Signals,
+) -> anyhow::Result<()> {
     let node = Arc::clone(&running.node);
     let folder = data.to_owned();
     topology::leave::flush(&node).await;
@@ -157,7 +162,7 @@ pub async fn resume(config: &Config, described: &Cluster) -> anyhow::Result<bool
 }
 
 /// Writes the marker unless there is one, and overwrites the store key and the keys of tenants. Blocks.
-fn destroy(data: &Path, files: &Files) -> anyhow::Result<Marker> {
+fn destroy(data: &Path, files: &FileCipher) -> anyhow::Result<Marker> {
     // A rotation that is still running would write the store key again.
     let _lock = key_file::lock(data)?;
     let tenants = contents(&archive::keys::folder(&data.join(siem::search::archiver::FOLDER)))?;
@@ -166,7 +171,7 @@ fn destroy(data: &Path, files: &Files) -> anyhow::Result<Marker> {
         None => Marker { keys: key_names(data, files, &tenants), is_recorded: false },
     };
     marker.write(data)?;
-    for path in tenants.iter().chain([&data.join(key_file::FILE)]) {
+    for path in tenants.iter().chain([&data.join(key_file::FILE_NAME)]) {
         key_file::destroy(path).with_context(|| path.display().to_string())?;
     }
     tracing::info!(keys = marker.keys.join(", "), "the keys of this node are destroyed");
@@ -174,7 +179,7 @@ fn destroy(data: &Path, files: &Files) -> anyhow::Result<Marker> {
 }
 
 /// Returns no name unless destroying the keys makes all data unreadable, so that the record claims no more than that.
-fn key_names(data: &Path, files: &Files, tenants: &[PathBuf]) -> Vec<String> {
+fn key_names(data: &Path, files: &FileCipher, tenants: &[PathBuf]) -> Vec<String> {
     let Some(key) = files.key() else { return Vec::new() };
     if let Ok(Err(plain)) = census::take(data) {
         tracing::warn!("{plain}: destroy this disk, and record that");
@@ -258,21 +263,21 @@ mod tests {
         let root = RootKey::new(Secret::from_bytes([1; 32]));
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let (_, key) = KeyFile::create(data, &root, &entropy).unwrap();
-        let files = Files::encrypted(key.clone());
+        let files = FileCipher::encrypted(key.clone());
         let tenant = data.join("archive/keys/acme");
         std::fs::create_dir_all(data.join("archive/keys")).unwrap();
         files.generate_tenant_key(&tenant).unwrap();
         std::fs::write(data.join(stored_topology::FILE), "peers").unwrap();
         // A hard link keeps the file's blocks readable after its deletion.
         let blocks = elsewhere.path().join("blocks");
-        std::fs::hard_link(data.join(key_file::FILE), &blocks).unwrap();
+        std::fs::hard_link(data.join(key_file::FILE_NAME), &blocks).unwrap();
 
         let keys = destroy(data, &files).unwrap().keys;
         assert_eq!((keys.len(), &keys[0]), (3, &format!("store key {}", key.id())));
         assert!(!tenant.exists() && KeyFile::read(data).unwrap().is_none());
         assert!(std::fs::read(blocks).unwrap().iter().all(|byte| *byte == 0));
 
-        let marker = destroy(data, &Files::plain()).unwrap();
+        let marker = destroy(data, &FileCipher::plain()).unwrap();
         assert_eq!(marker.keys, keys);
         delete_data(data, &marker).unwrap();
         assert_eq!(contents(data).unwrap().len(), 2, "the report still needs the topology");
@@ -285,6 +290,6 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir(folder.path().join("log")).unwrap();
         std::fs::write(folder.path().join("log/000004.sst"), "rows from before the encryption").unwrap();
-        assert!(destroy(folder.path(), &encryption::suite::encrypted(1)).unwrap().keys.is_empty());
+        assert!(destroy(folder.path(), &encryption::testing::file_cipher(1)).unwrap().keys.is_empty());
     }
 }

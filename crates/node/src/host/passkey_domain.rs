@@ -1,6 +1,6 @@
 //! Stores the domain for which the cluster's passkeys were created, because the passkeys themselves do not include it.
 
-use encryption::key_file::replace_secret;
+use encryption::key_file::write_secret_file;
 use replica::Node;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) async fn note(node: Arc<Node>, data: PathBuf, domain: String) {
     let path = data.join(FILE);
     while !path.exists() {
         if node.control().profiles.values().any(|profile| !profile.passkeys.is_empty())
-            && let Err(error) = replace_secret(&path, &domain)
+            && let Err(error) = write_secret_file(&path, &domain)
         {
             tracing::warn!(%error, "cannot store the domain of the passkeys");
         }

@@ -22,7 +22,7 @@ use crate::topics::Settings;
 use anyhow::{Context, bail};
 use backup::restore::region;
 use consensus::Timing;
-use encryption::Files;
+use encryption::FileCipher;
 use iam::access::uses;
 use machine::state::known_topology::KnownTopology;
 use model::GroupId;
@@ -397,7 +397,7 @@ fn start_parameters(
     world: World,
     addresses: &Arc<Addresses>,
     rules: watch::Receiver<RuleSnapshot>,
-    files: &Files,
+    files: &FileCipher,
     blobs: Arc<dyn blobs::files::Files>,
 ) -> Start {
     let config = &prepared.config;
@@ -457,7 +457,7 @@ fn disk(config: &Config, cluster: &Arc<Cluster>, folder_state: &FolderState) -> 
     }
 }
 
-fn open_engine(prepared: &Prepared, files: &Files) -> anyhow::Result<Arc<RocksEngine>> {
+fn open_engine(prepared: &Prepared, files: &FileCipher) -> anyhow::Result<Arc<RocksEngine>> {
     let data = &prepared.config.data;
     let open_files_max = open_files_max(prepared.cluster.groups);
     let cache_bytes = prepared.config.storage.cache_bytes;

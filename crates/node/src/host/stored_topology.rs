@@ -7,7 +7,7 @@ use super::certificates;
 use crate::config::Config;
 use crate::keys::data_keys::blocking;
 use anyhow::{Context as _, ensure};
-use encryption::key_file::replace_secret;
+use encryption::key_file::write_secret_file;
 use machine::state::known_topology::KnownTopology;
 use model::address::Address;
 use model::cluster::Cluster;
@@ -68,7 +68,7 @@ impl StoredTopology {
 
     pub(super) fn write(&self, data: &Path) -> anyhow::Result<()> {
         let path = data.join(FILE);
-        replace_secret(&path, encode(self)).with_context(|| path.display().to_string())
+        write_secret_file(&path, encode(self)).with_context(|| path.display().to_string())
     }
 
     fn advance(&mut self, topology: Topology) {

@@ -41,7 +41,7 @@ pub(super) async fn told(link: &QuicLink, config: &Config) -> anyhow::Error {
             return super::diverged::runs_already(config, &format!("and is connected to the node with the id {}", peer.get()));
         }
     };
-    if let Err(error) = key_file::replace_secret(&config.data.join(MARKER), format!("told by {peer}\n")) {
+    if let Err(error) = key_file::write_secret_file(&config.data.join(MARKER), format!("told by {peer}\n")) {
         tracing::error!(%error, "cannot write the eviction marker");
     }
     refusal(config)

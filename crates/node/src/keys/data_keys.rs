@@ -3,8 +3,8 @@
 use crate::config::{Config, RootKeyLocation};
 use anyhow::{Context, bail};
 use archive::LocalArchive;
-use encryption::key_file::{self, FILE, KeyFile};
-use encryption::{Files, RootKey};
+use encryption::key_file::{self, FILE_NAME, KeyFile};
+use encryption::{FileCipher, RootKey};
 use model::entropy::Entropy;
 use replica::Node;
 use siem::search::Search;
@@ -29,16 +29,16 @@ pub fn root_key(config: &Config) -> anyhow::Result<Option<RootKey>> {
 ///
 /// # Errors
 /// The root key is wrong, or the store key is missing or damaged. Nothing is changed.
-pub fn look(data: &Path, root: Option<&RootKey>, entropy: &Arc<dyn Entropy>) -> anyhow::Result<Option<Files>> {
+pub fn look(data: &Path, root: Option<&RootKey>, entropy: &Arc<dyn Entropy>) -> anyhow::Result<Option<FileCipher>> {
     let Some(root) = root else { return Ok(None) };
     if let Some(file) = KeyFile::read(data)? {
-        return Ok(Some(Files::encrypted(file.open(root, entropy)?)));
+        return Ok(Some(FileCipher::encrypted(file.open(root, entropy)?)));
     }
     if is_encrypted(data).with_context(|| data.display().to_string())? {
         bail!(
             "{}: the data is encrypted, and its wrapped store key is missing: put the file back from a copy; without \
              one, move the data folder away and start this node with --rejoin to copy the data from the other nodes",
-            data.join(FILE).display()
+            data.join(FILE_NAME).display()
         );
     }
     Ok(None)
@@ -48,14 +48,14 @@ pub fn look(data: &Path, root: Option<&RootKey>, entropy: &Arc<dyn Entropy>) -> 
 ///
 /// # Errors
 /// As for [`look`], or the new key cannot be written.
-pub(crate) fn open(config: &Config, root: Option<&RootKey>, entropy: &Arc<dyn Entropy>) -> anyhow::Result<Files> {
-    let (data, Some(root)) = (&config.data, root) else { return Ok(Files::plain()) };
+pub(crate) fn open(config: &Config, root: Option<&RootKey>, entropy: &Arc<dyn Entropy>) -> anyhow::Result<FileCipher> {
+    let (data, Some(root)) = (&config.data, root) else { return Ok(FileCipher::plain()) };
     let files = if let Some(files) = look(data, Some(root), entropy)? {
         files
     } else {
         let (_, key) = KeyFile::create(data, root, entropy)?;
         tracing::info!(root_key = root.id(), "this node's data is encrypted from now on");
-        Files::encrypted(key)
+        FileCipher::encrypted(key)
     };
     if let Err(error) = note_root_key(config) {
         tracing::warn!(%error, "commands that take --data may not find the root key");
@@ -69,7 +69,7 @@ fn note_root_key(config: &Config) -> anyhow::Result<()> {
     let path = std::path::absolute(path)?;
     let _lock = key_file::lock(&config.data)?;
     if let Some(mut file) = KeyFile::read(&config.data)?.filter(|file| file.root_key_file() != Some(&path)) {
-        file.note_root_key_file(Some(&path))?;
+        file.set_root_key_file(Some(&path))?;
     }
     Ok(())
 }

@@ -8,9 +8,9 @@ use super::data_keys::{blocking, root_key};
 use crate::config::Config;
 use anyhow::{Context as _, ensure};
 use consensus::Group;
-use encryption::Files;
+use encryption::FileCipher;
 use encryption::key_file::{self, KeyFile};
-use encryption::rotation::Rotated;
+use encryption::rotation::RotationResult;
 use machine::command::Command;
 use machine::control::ControlCommand;
 use machine::control::erasure::Subject;
@@ -45,7 +45,7 @@ pub(crate) struct Keys {
     pub(crate) node: Arc<Node>,
     pub(crate) search: Arc<Search>,
     pub(crate) engine: Arc<RocksEngine>,
-    pub(crate) files: Files,
+    pub(crate) files: FileCipher,
     pub(crate) config: Config,
 }
 
@@ -97,8 +97,10 @@ impl Keys {
             progress.compacted = *last;
         }
         let keys = Arc::clone(self);
-        let (key, destroyed) =
-            blocking(move || keys.rotate()).await??.map(|rotated| (rotated.key, rotated.destroyed)).unzip();
+        let (key, destroyed) = blocking(move || keys.rotate())
+            .await??
+            .map(|rotated| (rotated.new_version, rotated.destroyed_versions))
+            .unzip();
         progress.destroyed.splice(..0, destroyed.unwrap_or_default());
         let done = Replaced { at_ms: self.node.world.clock.wall_ms(), key, destroyed: progress.destroyed.clone() };
         let new = serde_json::json!({"rotation": last, "key": done.key, "destroyed": done.destroyed}).to_string();
@@ -180,7 +182,7 @@ impl Keys {
     }
 
     /// Replaces the store key, if there is one.
-    fn rotate(&self) -> anyhow::Result<Option<Rotated>> {
+    fn rotate(&self) -> anyhow::Result<Option<RotationResult>> {
         let (Some(key), data) = (self.files.key(), &self.config.data) else { return Ok(None) };
         let _lock = key_file::lock(data)?;
         // Read again, because it may have been replaced since the start.

@@ -80,7 +80,7 @@ impl Region {
     async fn open(&self, index: usize, config: &ArchiveConfig) {
         let topics = &self.nodes[index].topics;
         let data = self.folders[index].path();
-        let folders = Folders { data, blobs: data.join("recordings"), encryption: &encryption::Files::plain() };
+        let folders = Folders { data, blobs: data.join("recordings"), encryption: &encryption::FileCipher::plain() };
         topics.open_archive(config, Some(folders), PACE).await.unwrap();
         tokio::spawn(archiver::run(Arc::clone(&topics.search)));
     }

@@ -80,7 +80,7 @@ async fn dead_letters_are_chosen_or_all_are_and_never_by_saying_nothing() {
         DeadLetter::of_reject(1, &component.into(), detection::normalise::normalise(&raw).unwrap_err())
     };
     let folder = pipeline::runtime::dead_letters_folder(&siem::ingest::topology::folder(&client.data));
-    let mut letters = DeadLetters::open(&folder, &encryption::Files::plain(), BYTES_MAX).unwrap();
+    let mut letters = DeadLetters::open(&folder, &encryption::FileCipher::plain(), BYTES_MAX).unwrap();
     letters.append(&["fields", "fields", "fields", "syslog"].map(letter)).unwrap();
     // These letters hold only samples, so a replay cannot resend them, and counts the selected ones in `stay`.
     for (body, status, chosen) in [

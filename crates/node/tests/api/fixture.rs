@@ -212,7 +212,7 @@ impl Client {
         let node = Arc::clone(&running.node);
         let topics = Arc::clone(&running.topics);
         let folder = tempfile::tempdir().unwrap();
-        let files = encryption::Files::plain();
+        let files = encryption::FileCipher::plain();
         let config = Default::default();
         let data = folder.path().to_owned();
         topics.open_archive(&Default::default(), None, Default::default()).await.unwrap();

@@ -3,7 +3,7 @@
 //! Pure. The header's checksum detects a damaged length. After damage, reading resumes at the next marker with valid
 //! checksums, so that one damaged record does not affect others.
 
-use encryption::Records;
+use encryption::RecordCipher;
 
 /// The first bytes of a segment.
 pub(super) const MAGIC: [u8; 8] = *b"HFSEG\x00\x01\n";
@@ -15,12 +15,12 @@ pub(super) const HEADER_BYTES: usize = 4 + 4 + 8 + 4 + 4;
 /// The maximum size of a record's content, in bytes.
 pub const RECORD_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The maximum size of a record's content on the disk.
-const STORED_BYTES_MAX: usize = RECORD_BYTES_MAX + Records::OVERHEAD_BYTES;
-/// Set in the length of a record whose content is sealed: encrypted with the key of its segment, a [`Records`].
+const STORED_BYTES_MAX: usize = RECORD_BYTES_MAX + RecordCipher::OVERHEAD_BYTES;
+/// Set in the length of a record whose content is sealed: encrypted with the key of its segment, a [`RecordCipher`].
 const SEALED: u32 = 1 << 31;
 
 /// Appends a record. With a key, its content is sealed.
-pub(super) fn write(out: &mut Vec<u8>, sequence: u64, content: &[u8], key: Option<&Records>) {
+pub(super) fn write(out: &mut Vec<u8>, sequence: u64, content: &[u8], key: Option<&RecordCipher>) {
     let sealed = key.map(|key| key.seal(sequence, content));
     let bytes = sealed.as_deref().unwrap_or(content);
     let start = out.len();
@@ -49,7 +49,7 @@ pub(super) struct Found<'a> {
 
 impl Found<'_> {
     /// Returns the content, or `None` if it is sealed and does not open with this key.
-    pub(super) fn content(&self, key: Option<&Records>) -> Option<Vec<u8>> {
+    pub(super) fn content(&self, key: Option<&RecordCipher>) -> Option<Vec<u8>> {
         if self.is_sealed { key?.open(self.sequence, self.bytes).ok() } else { Some(self.bytes.to_vec()) }
     }
 }
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn all(segment: &[u8], key: Option<&Records>) -> Vec<(u64, Vec<u8>)> {
+    fn all(segment: &[u8], key: Option<&RecordCipher>) -> Vec<(u64, Vec<u8>)> {
         let mut at = 0;
         let mut found = Vec::new();
         while let Some(record) = next(segment, at, u64::MAX) {
@@ -148,7 +148,7 @@ mod tests {
             records in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 1..12),
             at: proptest::sample::Index, with in 1..=255_u8, is_encrypted: bool,
         ) {
-            let key = encryption::suite::encrypted(1).records("x").filter(|_| is_encrypted);
+            let key = encryption::testing::file_cipher(1).record_cipher("x").filter(|_| is_encrypted);
             let mut segment = Vec::new();
             let mut ends = Vec::new();
             for (sequence, bytes) in records.iter().enumerate() {

@@ -12,7 +12,7 @@ mod segment;
 pub use frame::fuzz;
 pub use frame::{RECORD_BYTES_MAX, is_sealed};
 
-use encryption::{Files, Records};
+use encryption::{FileCipher, RecordCipher};
 use segment::Segment;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -107,8 +107,8 @@ pub struct Buffer {
     /// The file of the last segment.
     tail: File,
     /// The key for the records of the last segment, if they are encrypted.
-    tail_key: Option<Records>,
-    files: Files,
+    tail_key: Option<RecordCipher>,
+    files: FileCipher,
     /// The sequence number of the next record to append.
     next_sequence: u64,
     /// The sequence number of the first unconfirmed record.
@@ -122,7 +122,7 @@ pub struct Buffer {
 struct ReadState {
     /// The segment whose content is in `bytes`, identified by its first record.
     first: Option<u64>,
-    key: Option<Records>,
+    key: Option<RecordCipher>,
     bytes: Vec<u8>,
     at: usize,
     /// The sequence number of the next record, unless it is damaged.
@@ -132,11 +132,11 @@ struct ReadState {
 impl Buffer {
     /// Opens a buffer that is not encrypted; see [`Self::open_with`].
     pub fn open(folder: &Path, config: BufferConfig) -> io::Result<Self> {
-        Self::open_with(folder, config, &Files::plain())
+        Self::open_with(folder, config, &FileCipher::plain())
     }
 
     /// Opens or creates the buffer of a folder. Truncates an incomplete end, and encrypts plaintext records.
-    pub fn open_with(folder: &Path, config: BufferConfig, files: &Files) -> io::Result<Self> {
+    pub fn open_with(folder: &Path, config: BufferConfig, files: &FileCipher) -> io::Result<Self> {
         std::fs::create_dir_all(folder)?;
         let mut segments: VecDeque<Segment> = Segment::list(folder)?.into();
         let mut torn_bytes = 0;
@@ -218,7 +218,7 @@ impl Buffer {
         let mut framed = Vec::new();
         let mut pending = 0;
         for bytes in records {
-            let overhead = self.tail_key.as_ref().map_or(0, |_| Records::OVERHEAD_BYTES);
+            let overhead = self.tail_key.as_ref().map_or(0, |_| RecordCipher::OVERHEAD_BYTES);
             let size = (frame::HEADER_BYTES + bytes.len() + overhead) as u64;
             if bytes.len() > RECORD_BYTES_MAX || size + frame::MAGIC.len() as u64 > self.config.max_bytes {
                 refused = Some(NotAppended::TooLarge);

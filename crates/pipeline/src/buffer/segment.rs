@@ -1,7 +1,7 @@
 //! Segment files. Each is named after its first record, appended to, read as a whole and deleted as a whole.
 
 use super::frame;
-use encryption::{Files, Records};
+use encryption::{FileCipher, RecordCipher};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -43,13 +43,13 @@ impl Segment {
     }
 
     /// Returns the key for the segment's records, if they are encrypted.
-    pub(super) fn key(&self, folder: &Path, files: &Files) -> Option<Records> {
+    pub(super) fn key(&self, folder: &Path, files: &FileCipher) -> Option<RecordCipher> {
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
-        files.records(&format!("buffer {name} {}", self.first))
+        files.record_cipher(&format!("buffer {name} {}", self.first))
     }
 
     /// Encrypts a segment that was written in plaintext. Its records keep their sequence numbers.
-    pub(super) fn encrypt(&mut self, folder: &Path, key: &Records) -> io::Result<()> {
+    pub(super) fn encrypt(&mut self, folder: &Path, key: &RecordCipher) -> io::Result<()> {
         let mut bytes = Vec::new();
         self.read_rest(folder, &mut bytes)?;
         // Plaintext records never follow sealed ones, so checking the first record is enough.

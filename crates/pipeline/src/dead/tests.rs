@@ -1,8 +1,8 @@
 use super::*;
 use proptest::prelude::*;
 
-fn keys() -> Files {
-    encryption::suite::encrypted(1)
+fn keys() -> FileCipher {
+    encryption::testing::file_cipher(1)
 }
 
 fn letter(text: &str) -> DeadLetter {
@@ -75,15 +75,15 @@ fn the_oldest_file_goes_where_the_bound_is_met() {
 #[test]
 fn letters_from_before_keep_their_ids_and_become_encrypted() {
     let folder = tempfile::tempdir().unwrap();
-    let mut dead = DeadLetters::open(folder.path(), &Files::plain(), BYTES_MAX).unwrap();
+    let mut dead = DeadLetters::open(folder.path(), &FileCipher::plain(), BYTES_MAX).unwrap();
     dead.append(&[letter("a"), letter("b")]).unwrap();
-    let (before, _) = list(folder.path(), &Files::plain()).unwrap();
+    let (before, _) = list(folder.path(), &FileCipher::plain()).unwrap();
     let shows = || std::fs::read(file_path(folder.path(), 1)).unwrap().windows(5).any(|part| part == b"parse");
     assert!(shows());
     DeadLetters::open(folder.path(), &keys(), BYTES_MAX).unwrap().append(&[letter("c")]).unwrap();
     let (after, _) = list(folder.path(), &keys()).unwrap();
     assert!(!shows() && after[..2] == before && after.len() == 3);
-    assert!(list(folder.path(), &Files::plain()).unwrap_err().to_string().contains("no root key"));
+    assert!(list(folder.path(), &FileCipher::plain()).unwrap_err().to_string().contains("no root key"));
 }
 
 proptest! {
@@ -120,7 +120,7 @@ proptest! {
 #[test]
 fn a_tenant_that_floods_the_folder_loses_only_its_own_letters() {
     let folder = tempfile::tempdir().unwrap();
-    let keys = Files::plain();
+    let keys = FileCipher::plain();
     let of = |tenant: &str, at_ms| {
         let mut letter = DeadLetter::of_damage(at_ms, &"sink".into(), &Refusal::Damaged { bytes: 1, records: 1 });
         letter.event.tenant = Some(tenant.into());

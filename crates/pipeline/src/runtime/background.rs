@@ -4,7 +4,7 @@ use super::pump::Shared;
 use crate::dead::{self, Act};
 use crate::record::Record;
 use async_trait::async_trait;
-use encryption::Files;
+use encryption::FileCipher;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,7 +29,11 @@ pub trait Witness: Send + Sync + 'static {
 
 /// Polls the dead letter folder `root` for files that operators' commands have left. Audits each operation ([`Act`]),
 /// and replays each file of letters. A file is deleted only after that has succeeded.
-pub(super) async fn poll_letters(shared: Shared, (root, keys): (PathBuf, Files), witness: Option<Arc<dyn Witness>>) {
+pub(super) async fn poll_letters(
+    shared: Shared,
+    (root, keys): (PathBuf, FileCipher),
+    witness: Option<Arc<dyn Witness>>,
+) {
     for poll in 1.. {
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Some(witness) = &witness {
@@ -70,7 +74,7 @@ pub(super) async fn poll_letters(shared: Shared, (root, keys): (PathBuf, Files),
 }
 
 /// Writes pending operations to the audit log, and deletes the file of each one that was written.
-async fn audit_acts(witness: &dyn Witness, folder: &Path, keys: &Files) {
+async fn audit_acts(witness: &dyn Witness, folder: &Path, keys: &FileCipher) {
     let acts = match dead::acts(folder, keys) {
         Ok(acts) => acts,
         Err(error) => return tracing::warn!(%error, "cannot read pending dead letter operations"),

@@ -16,7 +16,7 @@ use crate::sink::Sink;
 use crate::source::{self, Closing, Context, Parked, Source, SourceConfig};
 use crate::switch::Switch;
 use crate::topology::parts::SourceEntry;
-use encryption::Files;
+use encryption::FileCipher;
 use futures::future::BoxFuture;
 use model::time::Clock;
 use std::path::PathBuf;
@@ -159,7 +159,7 @@ pub(super) async fn finish(all: Vec<Tasks>, deadline: Instant) -> bool {
 pub(super) struct Starter {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) folder: PathBuf,
-    pub(super) files: Files,
+    pub(super) files: FileCipher,
     pub(super) node: Arc<str>,
     pub(super) tenant: Arc<str>,
     pub(super) gate: Gate,

@@ -7,7 +7,7 @@ use crate::buffer::{Buffer, BufferConfig, Next, NotAppended, WhenFull};
 use crate::dead::DeadLetter;
 use crate::record::{Record, Stored};
 use crate::transform::Refusal;
-use encryption::Files;
+use encryption::FileCipher;
 use parking_lot::Mutex;
 use std::io;
 use std::path::Path;
@@ -57,7 +57,7 @@ fn stopped(_: tokio::task::JoinError) -> io::Error {
 impl Disk {
     pub(super) fn open(
         name: &Arc<str>,
-        (folder, files): (&Path, &Files),
+        (folder, files): (&Path, &FileCipher),
         config: &BufferConfig,
         counters: Arc<Counters>,
         dead_letters: Arc<DeadLetterQueue>,
@@ -270,7 +270,7 @@ mod tests {
     #[tokio::test]
     async fn an_empty_read_does_not_confirm_records_that_a_sink_collects() {
         let folder = tempfile::tempdir().unwrap();
-        let files = Files::plain();
+        let files = FileCipher::plain();
         let letters = DeadLetters::open(&folder.path().join("dead"), &files, 1 << 20).unwrap();
         let letters = Arc::new(DeadLetterQueue::new(letters, Default::default(), Arc::new(Stopped)));
         let path = folder.path().join("buffer");

@@ -7,7 +7,7 @@ use crate::plan::PlanError;
 use crate::resource::OpenError;
 use crate::sink::Sink;
 use crate::source::Source;
-use encryption::Files;
+use encryption::FileCipher;
 use model::time::Clock;
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +21,7 @@ pub struct Host {
     /// The folder for buffers, dead letters and the read positions of sources.
     pub folder: PathBuf,
     /// The encryption of the files in that folder.
-    pub files: Files,
+    pub files: FileCipher,
     /// The name of this node. Names of streams begin with it, so that positions are unique across nodes.
     pub node: Arc<str>,
     /// The tenant of events whose source has none.

@@ -27,7 +27,7 @@ pub use net::{CONNECTIONS_MAX, HANDSHAKE_TIME_MAX, PEER_CONNECTIONS_MAX};
 pub use web::{BODY_SIZE_BYTES, BODY_SIZE_BYTES_MAX};
 
 use bytes::Bytes;
-use encryption::Files;
+use encryption::FileCipher;
 use events::source::ndjson;
 use events::source::syslog::count;
 use events::{RawEvent, Reject, SourceKind};
@@ -118,7 +118,7 @@ pub struct Context {
     /// The folder for checkpoints, one file per source.
     pub folder: PathBuf,
     /// The encryption of those files.
-    pub files: Files,
+    pub files: FileCipher,
     /// The counters of the source, which continue when it is reopened.
     pub counters: Arc<Counters>,
     pub closing: Closing,

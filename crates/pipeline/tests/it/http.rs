@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use crate::support;
-use encryption::Files;
+use encryption::FileCipher;
 
 use pipeline::source::{Batch, Context, Counters, SourceConfig, channel};
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ impl Running {
             closing: Default::default(),
             clock: clock(),
             folder: folder.path().to_owned(),
-            files: Files::plain(),
+            files: FileCipher::plain(),
             counters: Arc::default(),
         };
         let source = config.open("http", &around).await.unwrap();

@@ -1,6 +1,6 @@
 //! Tests of lists as their publishers write them, and of what happens when a download fails.
 
-use encryption::Files;
+use encryption::FileCipher;
 use events::{RawEvent, SourceKind};
 use pipeline::last_good::LastGood;
 use pipeline::plan::{Entry, Plan};
@@ -180,7 +180,7 @@ fn a_failed_download_keeps_the_last_good_list_also_over_a_restart() {
     let path = folder.path().join("l.txt");
     let text = text("l.txt", NETWORK);
     let start =
-        || read(folder.path(), &text, Lists::kept_in(LastGood::new(folder.path().join("kept"), Files::plain())));
+        || read(folder.path(), &text, Lists::kept_in(LastGood::new(folder.path().join("kept"), FileCipher::plain())));
     assert_eq!(look_up(&start(), "203.0.113.199"), json!({}), "a node goes on without a list");
     let good: String = (0..200).map(|host| format!("203.0.113.{host}\n")).collect();
     std::fs::write(&path, &good).unwrap();
@@ -212,7 +212,7 @@ fn a_node_does_not_go_on_without_a_list_that_decides_what_is_redacted() {
     let redact =
         "[transforms.hide]\ntype = 'redact'\ninputs = ['add']\nmask = ['a']\nwhere = { 'list.listed' = true }\n";
     let text = text("missing.txt", "").replace("inputs = ['add']", "inputs = ['hide']") + redact;
-    let lists = Lists::kept_in(LastGood::new(folder.path().join("kept"), Files::plain()));
+    let lists = Lists::kept_in(LastGood::new(folder.path().join("kept"), FileCipher::plain()));
     let (_, findings) = Topology::read_with("t.toml", &text, folder.path().to_owned(), lists);
     assert!(findings[0].to_string().ends_with("without this list 'hide' might not redact"), "{findings:?}");
 }

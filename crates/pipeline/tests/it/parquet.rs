@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use crate::support;
-use encryption::Files;
+use encryption::FileCipher;
 
 use bytes::Bytes;
 use events::SourceKind;
@@ -96,7 +96,7 @@ async fn events_are_acknowledged_once_their_file_is_there_whole() {
     assert_eq!((&all[0]["user_name"], &all[0]["tenant_name"]), (&text("ann"), &text("platform")));
     assert_eq!(all[0]["raw"], text(&line(2, NOW_MS - 3_600_000)));
     assert_ne!(all[1]["uid"], all[2]["uid"]);
-    let letters = dead::list(&dead_letters_folder(folder.path()), &Files::plain()).unwrap().0;
+    let letters = dead::list(&dead_letters_folder(folder.path()), &FileCipher::plain()).unwrap().0;
     assert_eq!(letters.iter().map(|(_, letter)| letter.code.as_str()).collect::<Vec<_>>(), ["not_json"]);
     assert_eq!((counts(&world).sent, counts(&world).dead_lettered), (3, 1));
     world.pipeline.stop().await;

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use crate::support;
-use encryption::Files;
+use encryption::FileCipher;
 
 use async_trait::async_trait;
 use events::{RawEvent, SourceKind};
@@ -256,14 +256,14 @@ async fn what_cannot_be_dealt_with_is_a_dead_letter_and_can_be_replayed() {
     let told = world.give(&["no json", r#"{"n":"bad"}"#, r#"{"n":"good"}"#]).await;
     soon(told).await.unwrap();
     assert_eq!(world.outside.wait_for(1).await, [r#"{"n":"good"}"#]);
-    let letters = dead::list(&dead_letters_folder(folder.path()), &Files::plain()).unwrap().0;
+    let letters = dead::list(&dead_letters_folder(folder.path()), &FileCipher::plain()).unwrap().0;
     let codes: Vec<_> = letters.iter().map(|(_, letter)| (&*letter.component, letter.code.as_str())).collect();
     assert_eq!(codes, [("json", "not_json"), ("outside", "sink_refused")]);
     *world.outside.hates.lock() = None;
-    dead::replay(&dead_letters_folder(folder.path()), &Files::plain(), &letters[1..], "ann").unwrap();
+    dead::replay(&dead_letters_folder(folder.path()), &FileCipher::plain(), &letters[1..], "ann").unwrap();
     assert_eq!(world.outside.wait_for(2).await[1], r#"{"n":"bad"}"#);
     assert_eq!(world.copy.wait_for(2).await.len(), 2, "the replay went to the sink that refused it, and nowhere else");
-    assert_eq!(dead::list(&dead_letters_folder(folder.path()), &Files::plain()).unwrap().0.len(), 1);
+    assert_eq!(dead::list(&dead_letters_folder(folder.path()), &FileCipher::plain()).unwrap().0.len(), 1);
     tokio::time::timeout(SOON, world.witness.changed.notified()).await.expect("the replay is audited");
     let acts = world.witness.acts.lock().clone();
     assert_eq!((acts.len(), acts[0].doing, acts[0].count, &*acts[0].by), (1, Doing::Replay, 1, "ann"));
@@ -424,7 +424,7 @@ async fn what_detection_would_not_take_is_a_dead_letter_of_the_detector() {
     std::fs::write(folder.path().join("in.log"), lines).unwrap();
     let world = start(folder.path(), text).await;
     assert_eq!(world.log.wait_for(2).await, [r#"{"time":"soon"}"#, r#"{"n":1}"#]);
-    let letters = dead::list(&dead_letters_folder(folder.path()), &Files::plain()).unwrap().0;
+    let letters = dead::list(&dead_letters_folder(folder.path()), &FileCipher::plain()).unwrap().0;
     let codes: Vec<_> = letters.iter().map(|(_, letter)| (&*letter.component, letter.code.as_str())).collect();
     assert_eq!(codes, [("detector", "not_json")]);
     assert_eq!(world.pipeline.monitor().status().components["detector"].dead_lettered, 1);

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use crate::support;
-use encryption::Files;
+use encryption::FileCipher;
 
 use bytes::Bytes;
 use events::RejectReason;
@@ -299,7 +299,7 @@ fn around(folder: &Path) -> Context {
     Context {
         clock: clock(),
         folder: folder.to_owned(),
-        files: Files::plain(),
+        files: FileCipher::plain(),
         counters: Arc::default(),
         closing: Default::default(),
     }

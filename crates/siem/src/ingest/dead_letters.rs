@@ -12,7 +12,7 @@ use crate::types::{
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Who;
-use encryption::Files;
+use encryption::FileCipher;
 use pipeline::dead::{self, DeadLetter, Doing, LetterId, Wanted};
 use pipeline::record::Record;
 use replica::problems::internal;
@@ -54,7 +54,7 @@ impl Ingestion {
         let wanted = Wanted { component: filter.component.clone(), code: filter.code.clone(), ids: None };
         let page = filter.page.clone();
         let node = self.node.local.name.clone();
-        let work = move |folder: &Path, keys: &Files| {
+        let work = move |folder: &Path, keys: &FileCipher| {
             let (mut letters, unreadable) = dead::list(folder, keys)?;
             letters.retain(|one| wanted.has(one));
             let total = letters.len() as u64;
@@ -112,7 +112,7 @@ impl Ingestion {
         // The pipeline writes a record of each operation beside the dead letters, and the node audits it from there.
         // This also covers operations on the command line.
         let by = who.session.account().login.as_str().to_owned();
-        let work = move |folder: &Path, keys: &Files| {
+        let work = move |folder: &Path, keys: &FileCipher| {
             let (mut letters, _) = dead::list(folder, keys)?;
             letters.retain(|one| wanted.has(one));
             if wanted.ids.as_ref().is_some_and(|ids| ids.len() != letters.len()) {
@@ -136,7 +136,7 @@ impl Ingestion {
     /// megabytes and no event must be replayed twice.
     async fn with_letters<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Path, &Files) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&Path, &FileCipher) -> io::Result<T> + Send + 'static,
     ) -> ApiResult<T> {
         let running = self.running_pipeline()?;
         let folder = running.dead_letters.clone();

@@ -10,7 +10,7 @@ use super::loader::{Loaded, Loader, check_is_whole, check_new_lists};
 use super::topology::{self, DeadLetterAudit, RegionLog, RunningPipeline, TENANT};
 use crate::config::DetectionConfig;
 use anyhow::Context as _;
-use encryption::Files;
+use encryption::FileCipher;
 use machine::command::Command;
 use machine::draft::AuditDraft;
 use model::time::Clock;
@@ -51,7 +51,7 @@ pub type Reconfigure = (DetectionConfig, oneshot::Sender<anyhow::Result<()>>);
 pub struct Intake {
     loader: Arc<Loader>,
     folder: PathBuf,
-    files: Files,
+    files: FileCipher,
     text: Text,
     /// The topology of the file. If that has an `error`, its last good copy, or else one without components.
     loaded: Arc<Loaded>,
@@ -63,7 +63,7 @@ impl Intake {
     /// Reads the lists and the topology, and opens its sinks. Keeps `addresses` at the list of the settings. Blocks.
     pub fn load(
         config: &DetectionConfig,
-        (data, files): (&Path, &Files),
+        (data, files): (&Path, &FileCipher),
         addresses: Arc<Addresses>,
         clock: &Arc<dyn Clock>,
         gate: &Gate,

@@ -6,7 +6,7 @@ use super::egress::Egress;
 use super::topology;
 use crate::config::DetectionConfig;
 use anyhow::{anyhow, bail};
-use encryption::Files;
+use encryption::FileCipher;
 use model::time::Clock;
 use pipeline::exposure;
 use pipeline::gate::Gate;
@@ -63,7 +63,7 @@ pub(super) struct Loader {
 impl Loader {
     pub(super) fn new(
         config: &DetectionConfig,
-        (data, files): (&Path, &Files),
+        (data, files): (&Path, &FileCipher),
         addresses: Arc<Addresses>,
         clock: &Arc<dyn Clock>,
         gate: &Gate,

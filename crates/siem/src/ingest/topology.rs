@@ -7,7 +7,7 @@ use crate::sources::Sources;
 use anyhow::{Context, ensure};
 use async_trait::async_trait;
 use detection::{Event, RawEvent};
-use encryption::Files;
+use encryption::FileCipher;
 use machine::command::Identity;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -113,7 +113,7 @@ pub struct RunningPipeline {
     /// The folder with the dead letters.
     pub(crate) dead_letters: PathBuf,
     /// The encryption of its files.
-    pub(crate) files: Files,
+    pub(crate) files: FileCipher,
     /// A lock that admits one request on dead letters at a time.
     pub(crate) lock: Arc<tokio::sync::Mutex<()>>,
 }

@@ -11,7 +11,7 @@ use archive::job::Jobs;
 use archive::transfer::Export;
 use archive::{LocalArchive, Span};
 use detection::rules::RuleSet;
-use encryption::Files;
+use encryption::FileCipher;
 use replica::Node;
 use replica::call::Calls;
 use std::io;
@@ -32,7 +32,7 @@ const FORECAST_MS: u64 = 24 * 3_600_000;
 pub struct Folders<'a> {
     pub data: &'a Path,
     pub blobs: PathBuf,
-    pub encryption: &'a Files,
+    pub encryption: &'a FileCipher,
 }
 
 impl Search {

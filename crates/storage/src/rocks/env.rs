@@ -9,7 +9,7 @@
 
 use super::stream_file::{PAGE_BYTES, begin, open};
 use encryption::StoreKey;
-use encryption::head::Hold;
+use encryption::header::RotationGuard;
 use keyring::StreamKey;
 use rocksdb::{AsRawPtr as _, DB};
 use std::ffi::{CStr, c_void};
@@ -27,8 +27,8 @@ struct Functions {
     apply: unsafe extern "C" fn(*const StreamKey, u64, *mut u8, usize),
     end: unsafe extern "C" fn(*mut StreamKey),
     release: unsafe extern "C" fn(*mut StoreKey),
-    hold: unsafe extern "C" fn(*const StoreKey) -> *mut Hold<'static>,
-    resume: unsafe extern "C" fn(*mut Hold<'static>),
+    hold: unsafe extern "C" fn(*const StoreKey) -> *mut RotationGuard<'static>,
+    resume: unsafe extern "C" fn(*mut RotationGuard<'static>),
 }
 
 #[expect(improper_ctypes, reason = "the C++ side hands keys back and never looks into them")]
@@ -91,12 +91,12 @@ unsafe extern "C" fn release(store_key: *mut StoreKey) {
     drop(unsafe { Box::from_raw(store_key) });
 }
 
-unsafe extern "C" fn hold(store_key: *const StoreKey) -> *mut Hold<'static> {
+unsafe extern "C" fn hold(store_key: *const StoreKey) -> *mut RotationGuard<'static> {
     // SAFETY: the guard is dropped within the environment's call that takes it, so before the store key is freed.
-    Box::into_raw(Box::new(unsafe { &*store_key }.hold()))
+    Box::into_raw(Box::new(unsafe { &*store_key }.block_rotation()))
 }
 
-unsafe extern "C" fn resume(hold: *mut Hold<'static>) {
+unsafe extern "C" fn resume(hold: *mut RotationGuard<'static>) {
     // SAFETY: it came from `Box::into_raw`, on this thread.
     drop(unsafe { Box::from_raw(hold) });
 }

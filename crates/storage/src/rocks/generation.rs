@@ -11,7 +11,7 @@ use super::range_cache::{Owner, RangeCache};
 use super::row_cache::RowCache;
 use super::stream_file::StreamFile;
 use crate::engine::FileMeta;
-use encryption::Files;
+use encryption::FileCipher;
 use parking_lot::Mutex;
 use rocksdb::{BoundColumnFamily, ColumnFamilyDescriptor, DB, Range};
 use std::collections::BTreeMap;
@@ -124,7 +124,7 @@ impl Generation {
     }
 
     /// Returns the digest of a file of this generation, or of a hard link to one.
-    pub(super) fn digest(&self, path: &Path, name: &str, size_bytes: u64, files: &Files) -> io::Result<[u8; 32]> {
+    pub(super) fn digest(&self, path: &Path, name: &str, size_bytes: u64, files: &FileCipher) -> io::Result<[u8; 32]> {
         if !is_immutable(name) {
             return digest_file(path, files);
         }
@@ -155,7 +155,7 @@ pub(super) fn is_immutable(name: &str) -> bool {
 }
 
 /// Returns the digest of a file's content, which is the same on every node.
-pub(super) fn digest_file(path: &Path, files: &Files) -> io::Result<[u8; 32]> {
+pub(super) fn digest_file(path: &Path, files: &FileCipher) -> io::Result<[u8; 32]> {
     let file = StreamFile::open(path, files)?;
     let mut offset = 0;
     let mut hasher = blake3::Hasher::new();

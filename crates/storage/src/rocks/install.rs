@@ -104,7 +104,7 @@ impl Install for RocksInstall {
         let files = &self.space.shared.options.files;
         let size_bytes = StreamFile::open(&local, files).and_then(|found| found.size_bytes());
         // Blocks key rotation, which must not miss the new link.
-        let hold = files.hold();
+        let hold = files.block_rotation();
         if size_bytes.unwrap_or(0) != file.size_bytes || fs::hard_link(&local, &link).is_err() {
             return Ok(false);
         }

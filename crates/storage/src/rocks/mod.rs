@@ -33,7 +33,7 @@ pub use rewrite::PlainTable;
 pub use space::{KEYSPACES_MAX, directory_of};
 
 use crate::engine::{Engine, Log, StateStore};
-use encryption::Files;
+use encryption::FileCipher;
 use log::RocksLog;
 use options::Shared;
 use parking_lot::Mutex;
@@ -138,7 +138,7 @@ fn lock(directory: &Path) -> Result<File, OpenError> {
 }
 
 /// Checks the lock, format and key of a data directory as [`RocksEngine::open`] would, without changing anything.
-pub fn look(directory: &Path, files: &Files) -> Result<(), OpenError> {
+pub fn look(directory: &Path, files: &FileCipher) -> Result<(), OpenError> {
     if directory.join("LOCK").exists() {
         drop(lock(directory)?);
     }
@@ -160,12 +160,12 @@ enum Contents {
     Encrypted,
 }
 
-fn format(files: &Files) -> String {
+fn format(files: &FileCipher) -> String {
     files.key().map_or_else(|| PLAIN_FORMAT.to_owned(), |key| format!("{ENCRYPTED}{}\n", key.id()))
 }
 
 /// Classifies the directory. Fails if its key is not given, if another version wrote it, or if its log is missing.
-fn inspect(directory: &Path, files: &Files) -> Result<Contents, OpenError> {
+fn inspect(directory: &Path, files: &FileCipher) -> Result<Contents, OpenError> {
     let Some(format) = disk::read_small(&directory.join("FORMAT"))? else { return Ok(Contents::Nothing) };
     let found = match (format.strip_prefix(ENCRYPTED), files.key()) {
         (Some(_), None) => return Err(OpenError::Locked),

@@ -2,7 +2,7 @@
 
 use super::env;
 use super::range_cache::RangeCache;
-use encryption::Files;
+use encryption::FileCipher;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Env, LogLevel, LruCacheOptions,
     WriteBufferManager,
@@ -29,7 +29,7 @@ pub struct Options {
     /// Maximum number of open files per database.
     pub open_files_max: i32,
     /// The key that encrypts the files, if there is one.
-    pub files: Files,
+    pub files: FileCipher,
     pub on_fatal: OnFatal,
 }
 
@@ -41,7 +41,7 @@ impl Default for Options {
             memtable_bytes: 8 << 20,
             log_memtable_bytes: 16 << 20,
             open_files_max: 256,
-            files: Files::plain(),
+            files: FileCipher::plain(),
             on_fatal: Box::new(abort),
         }
     }

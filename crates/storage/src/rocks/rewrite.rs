@@ -3,7 +3,7 @@
 use super::RocksEngine;
 use super::compact::compact_range;
 use super::error::{Part, io_error};
-use encryption::head::{MARKER, is_marked};
+use encryption::header::{MARKER, is_encrypted};
 use rocksdb::DB;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -73,7 +73,7 @@ fn plain_tables_in(part: &Part, db: &DB) -> io::Result<Vec<PlainTable>> {
 fn is_plain(db: &DB, name: &str) -> io::Result<bool> {
     let mut prefix = [0; MARKER.len()];
     match File::open(db.path().join(name.trim_start_matches('/'))) {
-        Ok(mut file) => file.read_exact(&mut prefix).map(|()| !is_marked(&prefix)),
+        Ok(mut file) => file.read_exact(&mut prefix).map(|()| !is_encrypted(&prefix)),
         // Compaction removed it.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),

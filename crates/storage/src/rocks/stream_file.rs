@@ -3,7 +3,7 @@
 //! An encrypted file begins with a page that holds its wrapped key. The content follows under a stream cipher, indexed
 //! by the offset in the file. Only RocksDB's checksums protect it against changes.
 
-use encryption::{Files, Layout, StoreKey, head};
+use encryption::{FileCipher, FileLayout, StoreKey, header};
 use keyring::StreamKey;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -15,19 +15,19 @@ pub(super) const PAGE_BYTES: usize = 4 << 10;
 
 /// Fills the first page of a new file, and returns its key.
 pub(super) fn begin(store_key: &StoreKey, page: &mut [u8]) -> StreamKey {
-    let (secret, head) = store_key.begin(Layout::Stream);
+    let (secret, head) = store_key.generate_file_key(FileLayout::Stream);
     page[..head.len()].copy_from_slice(&head);
     StreamKey::new(&secret)
 }
 
 /// Returns the key of a file that begins with these bytes, or `None` if it is not encrypted.
 pub(super) fn open(store_key: &StoreKey, prefix: &[u8]) -> io::Result<Option<StreamKey>> {
-    Ok(store_key.open(Layout::Stream, prefix)?.as_ref().map(StreamKey::new))
+    Ok(store_key.unwrap_file_key(FileLayout::Stream, prefix)?.as_ref().map(StreamKey::new))
 }
 
 /// Decrypts a whole file. Returns its content and the offset at which that starts, which is 0 for an unencrypted file.
-pub(super) fn content(stored: &[u8], files: &Files) -> io::Result<(Vec<u8>, usize)> {
-    let Some(secret) = files.open(Layout::Stream, stored)? else { return Ok((stored.to_vec(), 0)) };
+pub(super) fn content(stored: &[u8], files: &FileCipher) -> io::Result<(Vec<u8>, usize)> {
+    let Some(secret) = files.unwrap_file_key(FileLayout::Stream, stored)? else { return Ok((stored.to_vec(), 0)) };
     let mut content = stored.get(PAGE_BYTES..).unwrap_or_default().to_vec();
     StreamKey::new(&secret).apply(PAGE_BYTES as u64, &mut content);
     Ok((content, PAGE_BYTES))
@@ -40,14 +40,14 @@ pub(super) struct StreamFile {
 }
 
 impl StreamFile {
-    pub(super) fn open(path: &Path, files: &Files) -> io::Result<Self> {
-        let _hold = files.hold();
+    pub(super) fn open(path: &Path, files: &FileCipher) -> io::Result<Self> {
+        let _hold = files.block_rotation();
         Self::of(File::open(path)?, files)
     }
 
     /// Opens a file for appending, or creates it.
-    pub(super) fn append_to(path: &Path, files: &Files) -> io::Result<Self> {
-        let _hold = files.hold();
+    pub(super) fn append_to(path: &Path, files: &FileCipher) -> io::Result<Self> {
+        let _hold = files.block_rotation();
         let mut file = File::options().create(true).read(true).append(true).open(path)?;
         // Only an empty file on a node with a key gets a first page; any other continues as it is.
         let Some(store_key) = files.key().filter(|_| fs::metadata(path).is_ok_and(|file| file.len() == 0)) else {
@@ -59,10 +59,10 @@ impl StreamFile {
         Ok(Self { file, key: Some(key) })
     }
 
-    fn of(file: File, files: &Files) -> io::Result<Self> {
-        let mut prefix = [0; head::HEAD_BYTES];
+    fn of(file: File, files: &FileCipher) -> io::Result<Self> {
+        let mut prefix = [0; header::HEADER_BYTES];
         let length = file.read_at(&mut prefix, 0)?;
-        let secret = files.open(Layout::Stream, &prefix[..length])?;
+        let secret = files.unwrap_file_key(FileLayout::Stream, &prefix[..length])?;
         Ok(Self { file, key: secret.as_ref().map(StreamKey::new) })
     }
 

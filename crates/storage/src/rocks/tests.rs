@@ -5,8 +5,8 @@ use crate::suite::{self, Fixture};
 use std::fs;
 use tempfile::TempDir;
 
-fn files() -> Files {
-    if module_path!().ends_with("encrypted") { encryption::suite::encrypted(1) } else { Files::plain() }
+fn files() -> FileCipher {
+    if module_path!().ends_with("encrypted") { encryption::testing::file_cipher(1) } else { FileCipher::plain() }
 }
 
 fn options() -> Options {

@@ -13,7 +13,7 @@
 //! length and kind. A write is one `FULL` record, or is fragmented into `FIRST`, any number of `MIDDLE`, and `LAST`.
 
 use super::{disk, stream_file};
-use encryption::Files;
+use encryption::FileCipher;
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
@@ -52,7 +52,7 @@ pub(super) enum Tail {
 }
 
 /// Cuts off an unfinished write at the end of the log in `dir`. Returns `InvalidData` for any other damage.
-pub(super) fn repair(dir: &Path, keys: &Files) -> io::Result<()> {
+pub(super) fn repair(dir: &Path, keys: &FileCipher) -> io::Result<()> {
     let mut files: Vec<String> = disk::names(dir)?;
     files.retain(|name| name.ends_with(".log"));
     let mut contents = Vec::new();

@@ -3,7 +3,7 @@
 use super::people::{change_password, codes};
 use crate::connection::Client;
 use anyhow::{Context as _, Result, bail, ensure};
-use encryption::key_file::replace_secret;
+use encryption::key_file::write_secret_file;
 use identity::totp::STEP_SECONDS;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -55,7 +55,7 @@ pub(super) struct Analyst {
 impl Access {
     pub fn save(&self, folder: &Path) -> Result<()> {
         let path = folder.join(FILE);
-        replace_secret(&path, serde_json::to_string_pretty(self)?).with_context(|| path.display().to_string())
+        write_secret_file(&path, serde_json::to_string_pretty(self)?).with_context(|| path.display().to_string())
     }
 
     /// Reads the logins of a kept cluster.

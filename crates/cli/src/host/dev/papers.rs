@@ -7,7 +7,7 @@ use crate::connection::Client;
 use crate::controls::template;
 use anyhow::{Context as _, Result, ensure};
 use backup::cipher::Identities;
-use encryption::key_file::replace_secret;
+use encryption::key_file::write_secret_file;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -49,7 +49,7 @@ impl Shell<'_> {
 pub(super) fn configure_backups(folder: &Path, config: &Path) -> Result<()> {
     let (private, public) = Identities::generate();
     let zone = Identities::parse(&private)?.signing_key().verifying_key().to_base64();
-    replace_secret(&folder.join(BACKUP_KEY), private)?;
+    write_secret_file(&folder.join(BACKUP_KEY), private)?;
     std::fs::create_dir(folder.join("backups"))?;
     let section = format!("\n[backup]\nto = \"../../backups\"\nrecipients = [\"{public}\"]\nzone = \"{zone}\"\n");
     let archive = "\n[archive]\nretention_days = [1096, 1096, 1096, 1096]\n";

@@ -10,7 +10,7 @@ use super::plan;
 use crate::connection::kind;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use encryption::key_file::replace_secret;
+use encryption::key_file::write_secret_file;
 use holdfast_client::{Error, Kind, Method, Request};
 use keyring::{Secret, SigningKey};
 use model::address::{Address, Host};
@@ -169,7 +169,7 @@ impl Join {
     fn secret(&self, name: &str, generate: impl FnOnce() -> Result<String>) -> Result<String> {
         let path = self.folder.join(name);
         if !path.exists() {
-            replace_secret(&path, generate()?).with_context(|| path.display().to_string())?;
+            write_secret_file(&path, generate()?).with_context(|| path.display().to_string())?;
         }
         std::fs::read_to_string(&path).with_context(|| path.display().to_string())
     }
@@ -204,7 +204,7 @@ impl Join {
             like.map_or_else(|| Ok(metrics.unwrap_or_default() + &response.archive), |like| like.copy_to(folder))?;
         let path = folder.join(CONFIG);
         let text = files::config("join", &member, ("", &root_key), has_pack, &s3, &sections);
-        replace_secret(&path, text).with_context(|| path.display().to_string())
+        write_secret_file(&path, text).with_context(|| path.display().to_string())
     }
 
     /// Prints the node's name and addresses, and anything that would prevent its start.

@@ -2,7 +2,7 @@
 //!
 //! It contains no content of the files, only hashes of a few bytes.
 
-use encryption::Files;
+use encryption::FileCipher;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -82,7 +82,7 @@ impl Digest {
 
 impl Checkpoint {
     /// Loads a checkpoint. If there is none, creates a new one and returns `true` with it.
-    pub(super) fn load(path: &Path, files: &Files, now_ms: u64) -> io::Result<(Self, bool)> {
+    pub(super) fn load(path: &Path, files: &FileCipher, now_ms: u64) -> io::Result<(Self, bool)> {
         let bytes = match std::fs::metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let new = Self { version: VERSION, born_ms: now_ms, next: 0, files: BTreeMap::new() };
@@ -101,7 +101,7 @@ impl Checkpoint {
         }
     }
 
-    pub(super) fn store(&self, path: &Path, files: &Files) -> io::Result<()> {
+    pub(super) fn store(&self, path: &Path, files: &FileCipher) -> io::Result<()> {
         replace(path, &files.seal(serde_json::to_vec_pretty(self)?))
     }
 }
@@ -127,7 +127,7 @@ mod tests {
     fn what_is_kept_is_found_and_rubbish_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("deeper/a.checkpoint.json");
-        let files = encryption::suite::encrypted(1);
+        let files = encryption::testing::file_cipher(1);
         let (mut new, is_new) = Checkpoint::load(&path, &files, 7).unwrap();
         assert!(is_new);
         let place = Cursor { offset: 3, lines: 1, skips: false, head: Digest::of(b"a\nb"), tail: Digest::of(b"b") };
@@ -144,7 +144,7 @@ mod tests {
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("c");
-            let files = Files::plain();
+            let files = FileCipher::plain();
             std::fs::write(&path, &bytes).unwrap();
             let _ = Checkpoint::load(&path, &files, 8);
         }

@@ -4,7 +4,7 @@
 //! that it is unchanged.
 
 use super::checkpoint::{Cursor, replace};
-use encryption::Files;
+use encryption::FileCipher;
 use model::codec::{decode, encode};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +49,7 @@ struct Known {
 
 pub(super) struct Closed {
     folder: PathBuf,
-    files: Files,
+    files: FileCipher,
     known: BTreeMap<u64, Known>,
     /// The number of files that each segment is still needed for.
     uses: BTreeMap<u32, usize>,
@@ -59,7 +59,7 @@ pub(super) struct Closed {
 
 impl Closed {
     /// Finds the segments of a checkpoint. If the checkpoint is new, existing segments are stale and are deleted.
-    pub(super) fn open(checkpoint: &Path, files: Files, is_new: bool) -> io::Result<Self> {
+    pub(super) fn open(checkpoint: &Path, files: FileCipher, is_new: bool) -> io::Result<Self> {
         let folder = checkpoint.with_extension("closed");
         let mut unloaded = BTreeSet::new();
         if is_new && folder.exists() {

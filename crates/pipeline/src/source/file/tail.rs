@@ -22,7 +22,7 @@ use super::join::Joiner;
 use super::open::{HEAD_SIZE_BYTES, OpenFile, TAIL_SIZE_BYTES, read_at};
 use super::split::{Record, Splitter};
 use bytes::Bytes;
-use encryption::Files;
+use encryption::FileCipher;
 use sheets::framing::{Framing, trimmed};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Metadata};
@@ -66,7 +66,7 @@ pub(crate) struct Settings {
     pub(crate) quiet: Duration,
     pub(crate) checkpoint: PathBuf,
     /// The encryption of the checkpoint file.
-    pub(crate) files: Files,
+    pub(crate) files: FileCipher,
 }
 
 /// Records of one file, in order.

@@ -1,7 +1,7 @@
 //! Topologies whose events come from the test. The audit stream replaces any source, because it needs no socket.
 
 use super::{NOW_MS, SOON, clock};
-use encryption::Files;
+use encryption::FileCipher;
 use events::{Position, RawEvent, SourceKind};
 use futures::future::BoxFuture;
 use pipeline::dead;
@@ -73,7 +73,7 @@ pub fn host(folder: &Path, sinks: Sinks) -> (Host, Feed) {
         folder: folder.to_owned(),
         node: "eu-1".into(),
         tenant: "platform".into(),
-        files: Files::plain(),
+        files: FileCipher::plain(),
         dead_letters_bytes_max: dead::BYTES_MAX,
         inlets: BTreeMap::new(),
         own_sources: BTreeMap::from([("audit".into(), Box::new(Fed(fed)) as Box<dyn Source>)]),

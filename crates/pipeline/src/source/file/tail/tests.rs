@@ -61,7 +61,7 @@ impl World {
             from_end: false,
             quiet: QUIET,
             checkpoint: self.path("checkpoint"),
-            files: Files::plain(),
+            files: FileCipher::plain(),
         };
         self.tail.get_or_insert_with(|| Tail::open(settings, 1).unwrap())
     }
@@ -78,7 +78,7 @@ impl World {
     /// Returns whether the reader has found the current file.
     fn is_known(&self) -> bool {
         let Ok(metadata) = std::fs::metadata(self.path("log")) else { return true };
-        let stored = || Checkpoint::load(&self.path("checkpoint"), &Files::plain(), 1).unwrap().0;
+        let stored = || Checkpoint::load(&self.path("checkpoint"), &FileCipher::plain(), 1).unwrap().0;
         let state = self.tail.as_ref().map_or_else(stored, |tail| tail.state.clone());
         state.files.values().any(|mark| mark.inode == metadata.ino())
     }
@@ -419,7 +419,7 @@ fn reading_from_the_end_begins_with_the_next_whole_line() {
         from_end: true,
         quiet: QUIET,
         checkpoint: world.path("other"),
-        files: Files::plain(),
+        files: FileCipher::plain(),
     };
     world.tail = Some(Tail::open(settings, 1).unwrap());
     world.read(9);
