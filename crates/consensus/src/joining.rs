@@ -106,7 +106,7 @@ impl Joining {
 
     async fn delete(&self, machine: &dyn Machine) -> io::Result<()> {
         // A checkpoint without files is an empty store.
-        blocking(|| machine.space().install()?.finish(&[]))?;
+        blocking(|| machine.space().start_install()?.finish(&[]))?;
         machine.reloaded()?;
         let group = self.group;
         let forget = |key| LogWrite::Meta { group, key, value: Vec::new() };

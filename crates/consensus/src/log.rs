@@ -414,7 +414,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let group = self.shared.group;
         // Writes the position first: if only that survives a crash, the old entries are ignored.
         self.write_in_background(
-            vec![self.meta_write(PURGED, &upto), LogWrite::PurgeUpto { group, upto: upto.index() }],
+            vec![self.meta_write(PURGED, &upto), LogWrite::PurgeUpTo { group, upto: upto.index() }],
             false,
         );
         Ok(())

@@ -495,7 +495,7 @@ mod tests {
         let options = GroupOptions::new(GroupId::new(1), NodeId::new(1));
         let machine = crate::test_machine::Journal::open(&MemoryEngine::auto_sync());
         let factory = Factory::new(&options, machine, link, Arc::default(), Arc::default());
-        let checkpoint = MemoryEngine::auto_sync().space("s", &[]).unwrap().checkpoint().unwrap();
+        let checkpoint = MemoryEngine::auto_sync().state_store("s", &[]).unwrap().checkpoint().unwrap();
         let meta = crate::types::SnapshotMeta::default();
         let offer = Offer { group: options.group, vote: Vote::new(1, 1), meta, files: Vec::new() };
         factory.client(2, true).ship(offer, checkpoint).await

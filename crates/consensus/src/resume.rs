@@ -14,7 +14,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use storage::Install;
+use storage::CheckpointInstaller;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ const SENDER_WAIT: Duration = Duration::from_secs(30);
 
 /// The files of an unfinished snapshot.
 pub(crate) struct Partial {
-    pub install: Box<dyn Install>,
+    pub install: Box<dyn CheckpointInstaller>,
     pub sender: NodeId,
     pub began: Instant,
     /// The time at which the last bytes arrived.
@@ -35,7 +35,7 @@ pub(crate) struct Partial {
 }
 
 impl Partial {
-    pub fn new(install: Box<dyn Install>, sender: NodeId) -> Self {
+    pub fn new(install: Box<dyn CheckpointInstaller>, sender: NodeId) -> Self {
         Self { install, sender, began: Instant::now(), arrived: Instant::now(), contested: None }
     }
 

@@ -249,7 +249,7 @@ async fn receive_files(
     let disk = |_: std::io::Error| "the disk failed";
     let mut kept = match partial.take() {
         Some(earlier) => earlier,
-        None => Partial::new(blocking(|| space.install()).map_err(disk)?, sender),
+        None => Partial::new(blocking(|| space.start_install()).map_err(disk)?, sender),
     };
     blocking(|| kept.install.retain(&offer.files)).map_err(disk)?;
     let Partial { install, arrived, contested, .. } = partial.insert(kept);
@@ -261,7 +261,7 @@ async fn receive_files(
             send(frames, &Receipt::Working).await?;
             last_sent = Instant::now();
         }
-        if !blocking(|| install.has(file)).map_err(disk)? {
+        if !blocking(|| install.try_reuse(file)).map_err(disk)? {
             // Creates empty files too, because no chunk will follow for them.
             blocking(|| install.append(&file.name, &[])).map_err(disk)?;
             wanted.push(u32::try_from(index).map_err(|_| "too many files")?);

@@ -7,14 +7,14 @@ use crate::options::{SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_NAME_BYT
 use std::fmt;
 use std::io;
 use std::sync::Arc;
-use storage::{CHECKPOINT_FILES_MAX, Checkpoint, FileMeta, Install};
+use storage::{CHECKPOINT_FILES_MAX, Checkpoint, CheckpointInstaller, FileMeta};
 
 /// The content of a snapshot. The state itself is never held in memory.
 pub(crate) enum Shipment {
     /// A checkpoint on this node's disk.
     Local(Arc<dyn Checkpoint>),
     /// A complete set of files from another node, not yet installed.
-    Received { install: Box<dyn Install>, files: Vec<FileMeta> },
+    Received { install: Box<dyn CheckpointInstaller>, files: Vec<FileMeta> },
 }
 
 impl fmt::Debug for Shipment {
@@ -27,10 +27,10 @@ impl fmt::Debug for Shipment {
 }
 
 /// Copies a local checkpoint into an install.
-pub(crate) fn copy(checkpoint: &dyn Checkpoint, mut install: Box<dyn Install>) -> io::Result<()> {
+pub(crate) fn copy(checkpoint: &dyn Checkpoint, mut install: Box<dyn CheckpointInstaller>) -> io::Result<()> {
     let files = checkpoint.files()?;
     for file in &files {
-        if install.has(file)? {
+        if install.try_reuse(file)? {
             continue;
         }
         let mut offset = 0;

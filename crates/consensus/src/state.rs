@@ -203,7 +203,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let space = self.machine.space();
         blocking(|| match shipment {
             Shipment::Received { install, files } => install.finish(&files),
-            Shipment::Local(checkpoint) => copy(&*checkpoint, space.install()?),
+            Shipment::Local(checkpoint) => copy(&*checkpoint, space.start_install()?),
         })?;
         self.machine.reloaded()?;
         self.position = Position::load(&*self.machine)?;

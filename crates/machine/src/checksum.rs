@@ -98,7 +98,7 @@ fn hash_slice(space: &dyn StateStore, mut at: Cursor, skips_values: bool) -> io:
     let mut size_bytes = 0;
     while let Some(keyspace) = COMPARED.get(at.keyspaces) {
         let from = at.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let rows = space.scan_within(*keyspace, from, Bound::Unbounded, false, SCAN_ROWS, SCAN_BYTES)?;
+        let rows = space.scan_bounded(*keyspace, from, Bound::Unbounded, false, SCAN_ROWS, SCAN_BYTES)?;
         if rows.is_empty() {
             at = Cursor { keyspaces: at.keyspaces + 1, after: None };
         }
@@ -121,7 +121,7 @@ mod tests {
 
     /// Returns the digests of all slices of a state in which one row may have another value.
     fn slices(changed: Option<(Keyspace, u8)>) -> Vec<[u8; 32]> {
-        let space = MemoryEngine::auto_sync().space("s", &keys::KEYSPACES).unwrap();
+        let space = MemoryEngine::auto_sync().state_store("s", &keys::KEYSPACES).unwrap();
         let mut batch = Batch::default();
         for (keyspace, key) in COMPARED.into_iter().flat_map(|keyspace| (0..7).map(move |key| (keyspace, key))) {
             batch.put(keyspace, [key], [u8::from(changed == Some((keyspace, key))); 100]);

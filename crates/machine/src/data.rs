@@ -33,7 +33,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use storage::chunks::Chunked;
+use storage::chunks::ChunkedStore;
 use storage::{Batch, StateStore};
 use tokio::sync::watch;
 
@@ -151,7 +151,7 @@ impl DataMachine {
         log_writer: AuditLogWriter,
         observer: Arc<dyn Observer>,
     ) -> io::Result<Self> {
-        let space = Chunked::over(space, keys::CHUNKED);
+        let space = ChunkedStore::wrap(space, keys::CHUNKED);
         let groups = log_writer.groups();
         let state = State {
             basis: Basis::Unknown,

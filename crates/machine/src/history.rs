@@ -103,7 +103,7 @@ impl Reader {
         let to = keys::version(&prefix, Hlc::ZERO);
         let from = Bound::Included(from.as_slice());
         let to = Bound::Included(to.as_slice());
-        let rows = self.space.scan_within(keys::HISTORY, from, to, false, limit, PAGE_BYTES)?;
+        let rows = self.space.scan_bounded(keys::HISTORY, from, to, false, limit, PAGE_BYTES)?;
         let versions = rows.iter().map(|(row, value)| Ok((keys::began(row), stored(value)?)));
         Ok((versions.collect::<io::Result<_>>()?, has_more(&rows, limit, PAGE_BYTES)))
     }

@@ -45,7 +45,7 @@ pub const BUCKET: Keyspace = Keyspace(9);
 pub const DUTY: Keyspace = Keyspace(10);
 
 /// The keyspaces whose rows may be in [chunks](storage::chunks), with the size of their keys.
-pub const CHUNKED: storage::chunks::Logs = &[(AUDIT_LEAF, 8), (AUDIT_DETAIL, 8), (AUDIT_NODE, 9)];
+pub const CHUNKED: storage::chunks::LogKeyspaces = &[(AUDIT_LEAF, 8), (AUDIT_DETAIL, 8), (AUDIT_NODE, 9)];
 
 /// The applied Raft position.
 pub const META_POSITION: &[u8] = b"position";

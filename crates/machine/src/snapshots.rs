@@ -57,7 +57,7 @@ impl DataMachine {
         let Content::Records(records) = &mut piece.content else { return Ok(None) };
         let from = Bound::Included(piece.keys.0.as_slice());
         let to = Bound::Excluded(piece.keys.1.as_slice());
-        let local = self.space.scan_within(keys::DATA, from, to, false, PIECE_ROWS + 1, self.sizes.piece_bytes)?;
+        let local = self.space.scan_bounded(keys::DATA, from, to, false, PIECE_ROWS + 1, self.sizes.piece_bytes)?;
         // If the scan reached a limit, its last row (`cut`) begins the rest. The chunk must keep a range before it.
         let Some((cut, _)) = local.last().filter(|(key, _)| local.len() > 1 && *key > piece.keys.0) else {
             return Ok(None);

@@ -107,7 +107,7 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) fn new(region: u16) -> Self {
-        Self::on(MemoryEngine::new().space("data", &KEYSPACES).unwrap(), region)
+        Self::on(MemoryEngine::new().state_store("data", &KEYSPACES).unwrap(), region)
     }
 
     /// Continues with the contents of a store.

@@ -55,7 +55,7 @@ impl View {
     /// Returns the values of several keys like [`StateStore::get_many`], including pending writes.
     pub fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
         if self.pauses {
-            return storage::many::sequentially(keys, bytes_max, &|key| {
+            return storage::multi_get::read_sequential(keys, bytes_max, &|key| {
                 #[expect(clippy::disallowed_methods, reason = "a planted bug that only real threads show")]
                 std::thread::sleep(std::time::Duration::from_millis(2));
                 self.get(keyspace, key)
@@ -64,7 +64,7 @@ impl View {
         if self.pending.is_empty() && self.ranges.is_empty() {
             return self.space.get_many(keyspace, keys, bytes_max);
         }
-        storage::many::sequentially(keys, bytes_max, &|key| self.get(keyspace, key))
+        storage::multi_get::read_sequential(keys, bytes_max, &|key| self.get(keyspace, key))
     }
 
     pub fn put(&mut self, keyspace: Keyspace, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
@@ -196,7 +196,7 @@ impl Rows<'_> {
         let Some(from) = self.next.take() else { return Ok(()) };
         let start = from.as_ref().map(Vec::as_slice);
         let (from, to) = if self.backwards { (self.end, start) } else { (start, self.end) };
-        let mut rows = self.space.scan_within(self.keyspace, from, to, self.backwards, self.at_once, SCAN_BYTES)?;
+        let mut rows = self.space.scan_bounded(self.keyspace, from, to, self.backwards, self.at_once, SCAN_BYTES)?;
         let size_bytes: usize = rows.iter().map(|(_, value)| value.len()).sum();
         if rows.len() >= self.at_once || size_bytes >= SCAN_BYTES {
             self.next = rows.last().map(|(key, _)| Bound::Excluded(key.clone()));
@@ -268,7 +268,7 @@ mod tests {
             backwards: bool,
         ) {
             prop_assume!(from < to);
-            let space = MemoryEngine::new().space("rows", &["rows"]).unwrap();
+            let space = MemoryEngine::new().state_store("rows", &["rows"]).unwrap();
             // The largest values fill one scan by themselves.
             let value = |size: usize| vec![7; size * SCAN_BYTES / 2 + 1];
             let mut batch = Batch::default();

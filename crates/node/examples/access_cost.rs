@@ -28,7 +28,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::Arc;
 use storage::RocksEngine;
-use storage::rocks::Options;
+use storage::rocks::RocksOptions;
 use transport::{MemoryNetwork, Peer};
 
 const PASSWORD: &str = "Unlikely-horse-7-battery";
@@ -175,7 +175,7 @@ async fn cost_us<T>(rounds: usize, work: impl AsyncFn() -> Result<T>) -> Result<
 async fn start(folder: &Path) -> Result<Running> {
     let cluster = Arc::new(Cluster::parse(CLUSTER)?);
     let (region, member) = cluster.nodes().next().context("the cluster has no node")?;
-    let options = Options { files: encryption::testing::file_cipher(1), ..Options::default() };
+    let options = RocksOptions { cipher: encryption::testing::file_cipher(1), ..RocksOptions::default() };
     let world = World {
         background: tokio::runtime::Handle::current(),
         detection: tokio::runtime::Handle::current(),

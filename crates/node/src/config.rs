@@ -361,7 +361,7 @@ pub struct Storage {
 
 impl Default for Storage {
     fn default() -> Self {
-        Self { cache_bytes: storage::rocks::Options::default().cache_bytes }
+        Self { cache_bytes: storage::rocks::RocksOptions::default().cache_bytes }
     }
 }
 

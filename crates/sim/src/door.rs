@@ -23,7 +23,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use storage::batch::{Update, Write};
 use storage::{
-    Batch, Checkpoint, Done, Engine, Install, Keyspace, Log, LogCounters, LogWrite, MemoryEngine, StateStore,
+    Batch, Checkpoint, CheckpointInstaller, Engine, Keyspace, Log, LogCounters, LogWrite, MemoryEngine, StateStore,
+    SubmitCallback,
 };
 use tokio::sync::Notify;
 use transport::{FrameSink, FrameSource, FrameStream, Handler, Link, LinkError, MemoryLink, Peer, Service};
@@ -95,8 +96,8 @@ impl Engine for WatchedEngine {
     fn log(&self) -> Arc<dyn Log> {
         Arc::clone(&self.log) as Arc<dyn Log>
     }
-    fn space(&self, name: &str, keyspaces: &[&'static str]) -> io::Result<Arc<dyn StateStore>> {
-        let inner = self.inner.space(name, keyspaces)?;
+    fn state_store(&self, name: &str, keyspaces: &[&'static str]) -> io::Result<Arc<dyn StateStore>> {
+        let inner = self.inner.state_store(name, keyspaces)?;
         let has_data = name != "control";
         Ok(Arc::new(WatchedSpace { inner, has_data, watch: self.watch.clone() }))
     }
@@ -117,7 +118,7 @@ impl WatchedLog {
 }
 
 impl Log for WatchedLog {
-    fn submit(&self, writes: Vec<LogWrite>, sync: bool, done: Done) {
+    fn submit(&self, writes: Vec<LogWrite>, sync: bool, done: SubmitCallback) {
         let mut kept = Vec::with_capacity(writes.len());
         for write in writes {
             match write {
@@ -246,7 +247,7 @@ impl StateStore for WatchedSpace {
         let forgotten = |lease: Lease| Lease { number: 0, ..lease };
         Ok(value.map(|value| decode(&value).map_or(value, |lease| encode(&forgotten(lease)))))
     }
-    fn scan_within(
+    fn scan_bounded(
         &self,
         keyspace: Keyspace,
         from: Bound<&[u8]>,
@@ -255,7 +256,7 @@ impl StateStore for WatchedSpace {
         limit: usize,
         bytes_max: usize,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let mut rows = self.inner.scan_within(keyspace, from, to, reverse, limit, bytes_max)?;
+        let mut rows = self.inner.scan_bounded(keyspace, from, to, reverse, limit, bytes_max)?;
         if self.watch.plant == Some(Plant::StateForgotten) && keyspace == keys::DUTY {
             rows.retain(|(key, _)| !key.starts_with(SHARD) || key.ends_with(CURSOR));
         }
@@ -295,11 +296,11 @@ impl StateStore for WatchedSpace {
     fn checkpoint(&self) -> io::Result<Arc<dyn Checkpoint>> {
         self.inner.checkpoint()
     }
-    fn frozen(&self) -> io::Result<Arc<dyn StateStore>> {
-        self.inner.frozen()
+    fn frozen_view(&self) -> io::Result<Arc<dyn StateStore>> {
+        self.inner.frozen_view()
     }
-    fn install(&self) -> io::Result<Box<dyn Install>> {
-        self.inner.install()
+    fn start_install(&self) -> io::Result<Box<dyn CheckpointInstaller>> {
+        self.inner.start_install()
     }
     fn size_bytes(&self) -> u64 {
         self.inner.size_bytes()

@@ -437,8 +437,8 @@ impl World {
     /// Stops a process that has left the network, and returns its disk.
     async fn end(&mut self, id: NodeId, process: Process, kept: u64) -> MemoryEngine {
         self.crashes.push((self.conditions.region_of(id), self.trace.now_us()));
-        let kept = usize::try_from(kept).unwrap_or(0).min(process.engine.pending());
-        let disk = process.engine.crash_keeping(kept);
+        let kept = usize::try_from(kept).unwrap_or(0).min(process.engine.pending_count());
+        let disk = process.engine.crash_after_writing(kept);
         drop(process.tasks);
         process.ended.send_replace(true);
         let groups = groups_of(&process.node);
@@ -498,7 +498,7 @@ impl World {
     }
     /// Sets whether the disks of running nodes acknowledge syncs without doing them.
     pub fn lie(&self, lies: bool) {
-        self.processes.values().for_each(|process| process.engine.lie(lies));
+        self.processes.values().for_each(|process| process.engine.set_fake_syncs(lies));
     }
     /// Returns the leader of a group. If several nodes believe they lead, the one with the highest term counts.
     pub fn leader(&self, region: Option<usize>, group: GroupId) -> Option<NodeId> {
@@ -516,7 +516,7 @@ impl World {
             let node = &process.node;
             let group = groups_of(node).into_iter().find_map(|group| group.status().fault);
             let group = group.or(node.divergence().map(|why| why.to_string()));
-            process.engine.failed().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.local.name))
+            process.engine.failure().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.local.name))
         })
     }
 }

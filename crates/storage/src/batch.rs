@@ -76,13 +76,13 @@ impl Batch {
     }
     /// Appends the writes of an encoded batch. If the bytes are malformed, returns an error and appends nothing.
     pub fn append(&mut self, encoded: &[u8]) -> io::Result<()> {
-        check(encoded)?;
+        validate(encoded)?;
         self.bytes.extend_from_slice(encoded);
         Ok(())
     }
     /// Wraps encoded writes. Returns an error if they are malformed.
     pub fn decode(bytes: Vec<u8>) -> io::Result<Self> {
-        check(&bytes).map(|()| Self { bytes })
+        validate(&bytes).map(|()| Self { bytes })
     }
     pub fn writes(&self) -> impl Iterator<Item = Write<'_>> + Clone {
         let mut rest = self.bytes.as_slice();
@@ -96,7 +96,7 @@ impl Batch {
     }
 }
 
-fn check(mut encoded: &[u8]) -> io::Result<()> {
+fn validate(mut encoded: &[u8]) -> io::Result<()> {
     while !encoded.is_empty() {
         take_write(&mut encoded).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "malformed write batch"))?;
     }
@@ -151,7 +151,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_encoding_is_golden() {
+    fn encoding_matches_golden_bytes() {
         let mut batch = Batch::default();
         batch.put(Keyspace(3), "ab", "c");
         batch.put(Keyspace(0), "", [7; 200]);
@@ -159,13 +159,13 @@ mod tests {
         batch.delete_range(Keyspace(2), "e", "gh");
         batch.delete_range(Keyspace(2), "e", "e");
         let range = [0x82, 1, 3, b'e', b'g', b'h'];
-        let expect = [&[3, 2, 2, b'a', b'b', b'c', 0, 0, 0xc9, 1][..], &[7; 200], &[1, 1, 0, b'd'], &range].concat();
-        assert_eq!(batch.as_bytes(), expect);
+        let expected = [&[3, 2, 2, b'a', b'b', b'c', 0, 0, 0xc9, 1][..], &[7; 200], &[1, 1, 0, b'd'], &range].concat();
+        assert_eq!(batch.as_bytes(), expected);
     }
 
     proptest! {
         #[test]
-        fn every_batch_is_read_back(
+        fn batches_round_trip(
             writes in proptest::collection::vec(
                 (0..RANGE_FLAG, proptest::collection::vec(any::<u8>(), 0..200), any::<Vec<u8>>(), 0..3_u8),
                 0..9,
@@ -188,7 +188,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_are_refused_whole_or_taken_whole(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
+        fn append_is_all_or_nothing(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
             let mut batch = Batch::default();
             match batch.append(&bytes) {
                 Ok(()) => prop_assert_eq!(batch.as_bytes(), bytes),

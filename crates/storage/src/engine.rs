@@ -7,7 +7,7 @@
 pub use crate::batch::Keyspace;
 
 use crate::batch::Batch;
-use crate::many;
+use crate::multi_get;
 use model::GroupId;
 use serde::{Deserialize, Serialize};
 use std::any::Any;
@@ -21,7 +21,7 @@ pub trait Engine: Send + Sync + 'static {
     fn log(&self) -> Arc<dyn Log>;
 
     /// Opens or creates the state store of one group. The position in `keyspaces` is the [`Keyspace`] number.
-    fn space(&self, name: &str, keyspaces: &[&'static str]) -> io::Result<Arc<dyn StateStore>>;
+    fn state_store(&self, name: &str, keyspaces: &[&'static str]) -> io::Result<Arc<dyn StateStore>>;
 }
 
 /// One write to the shared log.
@@ -40,7 +40,7 @@ pub enum LogWrite {
         after: Option<u64>,
     },
     /// Removes every entry up to and including `upto`.
-    PurgeUpto {
+    PurgeUpTo {
         group: GroupId,
         /// The last index to remove.
         upto: u64,
@@ -52,14 +52,14 @@ pub enum LogWrite {
 /// Callback with the result of a submission: durable, or failed permanently.
 ///
 /// Runs on the thread that writes the log, so it must return at once and never block.
-pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub type SubmitCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The log shared by all groups of a node: one writer, one sync per batch, callbacks in order.
 pub trait Log: Send + Sync + 'static {
     /// Queues writes. They become durable in the order of submission across all groups. `on_done` is called in the same
     /// order, after the sync that covers the writes. With `sync: false` the writes may wait for the next sync, and
     /// `on_done` may be called as soon as they are written.
-    fn submit(&self, writes: Vec<LogWrite>, sync: bool, done: Done);
+    fn submit(&self, writes: Vec<LogWrite>, sync: bool, on_done: SubmitCallback);
 
     /// Returns entries with `from <= index < to`, up to `bytes_max` bytes, but at least one if there is one. Queued
     /// writes are not visible.
@@ -87,26 +87,26 @@ pub struct LogCounters {
 }
 
 /// A callback that receives the key and the value of each row.
-pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+pub type RowVisitor<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// A value that was computed from a range of rows.
-pub type Computed = Arc<dyn Any + Send + Sync>;
+pub type ProjectionValue = Arc<dyn Any + Send + Sync>;
 
 /// The result of looking up the start of a range in the projection cache.
 #[derive(Default)]
-pub struct Cached {
+pub struct CacheLookup {
     /// The end of the cached value's range. On a miss, the caller should end the range that it computes there.
     pub end: Option<Vec<u8>>,
-    pub value: Option<Computed>,
+    pub value: Option<ProjectionValue>,
 }
 
 /// Caches projections (values computed from a range of rows) until a row in the range is written. Equal names must mean
 /// the same computation.
-pub trait Projections {
-    fn get(&self, name: &[u8], range: Range<&[u8]>) -> Cached;
+pub trait ProjectionCache {
+    fn get(&self, name: &[u8], range: Range<&[u8]>) -> CacheLookup;
 
     /// Offers a value that was computed from this snapshot, with its size in bytes.
-    fn insert(&self, name: &[u8], range: Range<&[u8]>, value: (Computed, usize));
+    fn insert(&self, name: &[u8], range: Range<&[u8]>, value: (ProjectionValue, usize));
 }
 
 /// The state store of one group.
@@ -115,7 +115,7 @@ pub trait StateStore: Send + Sync + 'static {
 
     /// Returns the values of keys, in their order. May stop once the values have reached `bytes_max` bytes.
     fn get_many(&self, keyspace: Keyspace, keys: &[Vec<u8>], bytes_max: usize) -> io::Result<Vec<Option<Vec<u8>>>> {
-        many::sequentially(keys, bytes_max, &|key| self.get(keyspace, key))
+        multi_get::read_sequential(keys, bytes_max, &|key| self.get(keyspace, key))
     }
 
     /// Returns keys and values in key order (descending if `reverse`), at most `limit` of them.
@@ -127,11 +127,11 @@ pub trait StateStore: Send + Sync + 'static {
         reverse: bool,
         limit: usize,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        self.scan_within(keyspace, from, to, reverse, limit, usize::MAX)
+        self.scan_bounded(keyspace, from, to, reverse, limit, usize::MAX)
     }
 
     /// Like [`StateStore::scan`], but stops after the row with which the values reach `bytes_max` bytes.
-    fn scan_within(
+    fn scan_bounded(
         &self,
         keyspace: Keyspace,
         from: Bound<&[u8]>,
@@ -143,12 +143,12 @@ pub trait StateStore: Send + Sync + 'static {
 
     /// Calls `visitor` with the rows in `from..to`, in key order, until it breaks. For scans of whole tables: an engine
     /// need not copy the rows, and keeps them out of its caches.
-    fn visit(&self, keyspace: Keyspace, from: &[u8], to: &[u8], each: &mut Visitor<'_>) -> io::Result<()> {
-        visit_scanned(self, keyspace, (from, to), each)
+    fn visit(&self, keyspace: Keyspace, from: &[u8], to: &[u8], visitor: &mut RowVisitor<'_>) -> io::Result<()> {
+        visit_by_scan(self, keyspace, (from, to), visitor)
     }
 
     /// Returns the cache of a [`StateStore::snapshot`], if the engine has one for the keyspace.
-    fn projections(&self, _: Keyspace) -> Option<&dyn Projections> {
+    fn projection_cache(&self, _: Keyspace) -> Option<&dyn ProjectionCache> {
         None
     }
 
@@ -162,42 +162,43 @@ pub trait StateStore: Send + Sync + 'static {
     fn checkpoint(&self) -> io::Result<Arc<dyn Checkpoint>>;
 
     /// Returns a read-only view of the current state for long reads, such as a backup. Later writes do not change it.
-    fn frozen(&self) -> io::Result<Arc<dyn StateStore>>;
+    fn frozen_view(&self) -> io::Result<Arc<dyn StateStore>>;
 
-    /// Like [`StateStore::frozen`], for short reads such as one request. It is as cheap to create as a read, but while
+    /// Like [`StateStore::frozen_view`], for short reads such as one request. It is as cheap to create as a read, but while
     /// it is open the engine must keep every row that is replaced.
     fn snapshot(&self) -> io::Result<Arc<dyn StateStore>> {
-        self.frozen()
+        self.frozen_view()
     }
 
     /// Starts to replace the whole content with a checkpoint from another node. One without files empties the store.
-    fn install(&self) -> io::Result<Box<dyn Install>>;
+    fn start_install(&self) -> io::Result<Box<dyn CheckpointInstaller>>;
 
     /// Returns the approximate number of bytes used, for status and metrics.
     fn size_bytes(&self) -> u64;
 
     /// Returns the size of the keys and values in `from..to`. An engine may estimate it for large ranges.
     fn range_bytes(&self, keyspace: Keyspace, from: &[u8], to: &[u8]) -> io::Result<u64> {
-        scanned_bytes(self, keyspace, (from, to), u64::MAX)
+        measure_by_scan(self, keyspace, (from, to), u64::MAX)
     }
 }
 
 /// The size of the values that are read at once to measure or visit a range, in bytes.
-const MEASURED_BYTES: usize = 256 << 10;
-const MEASURED_ROWS: usize = 4_096;
+const SCAN_PAGE_BYTES: usize = 256 << 10;
+const SCAN_PAGE_ROWS: usize = 4_096;
 
 /// Visits a range by scanning it page by page.
-pub(crate) fn visit_scanned<S: StateStore + ?Sized>(
-    space: &S,
+pub(crate) fn visit_by_scan<S: StateStore + ?Sized>(
+    store: &S,
     keyspace: Keyspace,
     (from, to): (&[u8], &[u8]),
-    each: &mut Visitor<'_>,
+    visitor: &mut RowVisitor<'_>,
 ) -> io::Result<()> {
     let mut last = None::<Vec<u8>>;
     loop {
         let start = last.as_deref().map_or(Bound::Included(from), Bound::Excluded);
-        let mut rows = space.scan_within(keyspace, start, Bound::Excluded(to), false, MEASURED_ROWS, MEASURED_BYTES)?;
-        if rows.is_empty() || rows.iter().any(|(key, value)| each(key, value).is_break()) {
+        let mut rows =
+            store.scan_bounded(keyspace, start, Bound::Excluded(to), false, SCAN_PAGE_ROWS, SCAN_PAGE_BYTES)?;
+        if rows.is_empty() || rows.iter().any(|(key, value)| visitor(key, value).is_break()) {
             return Ok(());
         }
         last = rows.pop().map(|(key, _)| key);
@@ -205,8 +206,8 @@ pub(crate) fn visit_scanned<S: StateStore + ?Sized>(
 }
 
 /// Measures a range by reading it, and stops once it has counted `bytes_max`.
-pub(crate) fn scanned_bytes<S: StateStore + ?Sized>(
-    space: &S,
+pub(crate) fn measure_by_scan<S: StateStore + ?Sized>(
+    store: &S,
     keyspace: Keyspace,
     (from, to): (&[u8], &[u8]),
     bytes_max: u64,
@@ -215,7 +216,8 @@ pub(crate) fn scanned_bytes<S: StateStore + ?Sized>(
     let mut last = None::<Vec<u8>>;
     while size_bytes < bytes_max {
         let start = last.as_deref().map_or(Bound::Included(from), Bound::Excluded);
-        let mut rows = space.scan_within(keyspace, start, Bound::Excluded(to), false, MEASURED_ROWS, MEASURED_BYTES)?;
+        let mut rows =
+            store.scan_bounded(keyspace, start, Bound::Excluded(to), false, SCAN_PAGE_ROWS, SCAN_PAGE_BYTES)?;
         size_bytes += rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
         let Some((key, _)) = rows.pop() else { break };
         last = Some(key);
@@ -244,13 +246,13 @@ pub trait Checkpoint: Send + Sync + 'static {
 }
 
 /// Receives the files of a checkpoint, and then replaces the state store's content with them.
-pub trait Install: Send {
+pub trait CheckpointInstaller: Send {
     /// Resumes after an interruption: drops the received files that are incomplete, or not among `files`.
     fn retain(&mut self, files: &[FileMeta]) -> io::Result<()>;
 
     /// Reuses an identical local or already received file, if there is one. Returns `true` if the peer need not send
     /// it.
-    fn has(&mut self, file: &FileMeta) -> io::Result<bool>;
+    fn try_reuse(&mut self, file: &FileMeta) -> io::Result<bool>;
     /// Appends bytes to a received file, and creates it on the first call.
     fn append(&mut self, name: &str, bytes: &[u8]) -> io::Result<()>;
     /// Checks every file against `files`, makes them durable and switches the state store to them. On any error the

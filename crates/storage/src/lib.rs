@@ -8,17 +8,18 @@
 pub mod batch;
 pub mod chunks;
 pub mod engine;
-pub mod many;
 pub mod memory;
+pub mod multi_get;
 pub mod rocks;
 pub mod suite;
 
-mod checked;
+mod checksum;
 mod name;
 
 pub use batch::Batch;
 pub use engine::{
-    CHECKPOINT_FILES_MAX, Checkpoint, Done, Engine, FileMeta, Install, Keyspace, Log, LogCounters, LogWrite, StateStore,
+    CHECKPOINT_FILES_MAX, Checkpoint, CheckpointInstaller, Engine, FileMeta, Keyspace, Log, LogCounters, LogWrite,
+    StateStore, SubmitCallback,
 };
 pub use memory::MemoryEngine;
 pub use rocks::RocksEngine;

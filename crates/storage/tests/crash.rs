@@ -11,10 +11,10 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
-use storage::rocks::Options;
+use storage::rocks::RocksOptions;
 use storage::{Batch, Engine, Keyspace, LogWrite, RocksEngine};
 
-const DIRECTORY: &str = "HOLDFAST_STORAGE_TEST_DIRECTORY";
+const DIRECTORY_VARIABLE: &str = "HOLDFAST_STORAGE_TEST_DIRECTORY";
 const GROUPS: [GroupId; 3] = [GroupId::new(0), GroupId::new(7), GroupId::CONTROL];
 const KEYSPACES: [&str; 2] = ["rows", "meta"];
 const ROWS: Keyspace = Keyspace(0);
@@ -25,74 +25,74 @@ const ROW_BYTES: usize = 1000;
 const IN_FLIGHT: usize = 16;
 const SIGABRT: i32 = 6;
 
-fn options() -> Options {
-    Options { files: encryption::testing::file_cipher(1), ..Options::default() }
+fn options() -> RocksOptions {
+    RocksOptions { cipher: encryption::testing::file_cipher(1), ..RocksOptions::default() }
 }
 
 fn entry(group: GroupId, index: u64) -> Vec<u8> {
     // Some entries span several blocks of the write-ahead log.
     let size = if index.is_multiple_of(7) { 100_000 } else { 50 + index as usize % 400 };
-    (0..size).map(|at| (at as u64 ^ index ^ u64::from(group.get())) as u8).collect()
+    (0..size).map(|offset| (offset as u64 ^ index ^ u64::from(group.get())) as u8).collect()
 }
 
 /// The writing process. Does nothing unless another test of this file started it.
 #[test]
 fn writer_process() {
     #[expect(clippy::disallowed_methods, reason = "how a test talks to its own second process")]
-    let Ok(directory) = std::env::var(DIRECTORY) else { return };
-    let engine = RocksEngine::open(&directory, Options { memtable_bytes: MEMTABLE_BYTES, ..options() });
+    let Ok(directory) = std::env::var(DIRECTORY_VARIABLE) else { return };
+    let engine = RocksEngine::open(&directory, RocksOptions { memtable_bytes: MEMTABLE_BYTES, ..options() });
     let engine = engine.expect("it opens");
-    let space = engine.space("state", &KEYSPACES).expect("the store opens");
+    let store = engine.state_store("state", &KEYSPACES).expect("the store opens");
     let log = engine.log();
-    let (tell, told) = mpsc::sync_channel(IN_FLIGHT);
+    let (sender, receiver) = mpsc::sync_channel(IN_FLIGHT);
     let mut next: BTreeMap<GroupId, u64> = BTreeMap::new();
     for group in GROUPS {
         next.insert(group, log.bounds(group).expect("readable").map_or(1, |(_, last)| last + 1));
     }
-    let mut applied = space.get(META, b"applied").expect("readable").map_or(0, |bytes| number(&bytes));
+    let mut applied = store.get(META, b"applied").expect("readable").map_or(0, |bytes| decode_u64(&bytes));
     for round in 0_usize.. {
         let group = GROUPS[round % GROUPS.len()];
         let index = next[&group];
         next.insert(group, index + 1);
-        let tell = tell.clone();
+        let sender = sender.clone();
         let done = move |result: std::io::Result<()>| {
             println!("{} {} {index}", if result.is_ok() { "ack" } else { "refused" }, group.get());
-            let _ = tell.try_send(());
+            let _ = sender.try_send(());
         };
         let append = LogWrite::Append { group, entries: vec![(index, entry(group, index))] };
         let vote = LogWrite::Meta { group, key: "vote", value: index.to_be_bytes().to_vec() };
         log.submit(vec![append, vote], true, Box::new(done));
         if round >= IN_FLIGHT {
-            told.recv().expect("callback runs");
+            receiver.recv().expect("callback runs");
         }
         applied += 1;
         let mut batch = Batch::default();
         batch.put(ROWS, applied.to_be_bytes(), vec![applied as u8; ROW_BYTES]);
         batch.put(META, "applied", applied.to_be_bytes());
-        space.write(batch).expect("the store takes writes");
+        store.write(batch).expect("the store takes writes");
         if applied.is_multiple_of(150) {
-            space.flush().expect("a flush");
+            store.flush().expect("a flush");
             println!("flushed 0 {applied}");
         }
     }
 }
 
-fn number(bytes: &[u8]) -> u64 {
+fn decode_u64(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(bytes.try_into().expect("eight bytes"))
 }
 
 /// The acknowledgements and flushes that the writing process has printed.
 #[derive(Default)]
-struct Said {
+struct WriterReport {
     acknowledged: BTreeMap<u16, u64>,
     flushed: u64,
     refused: usize,
     lines: usize,
 }
 
-impl Said {
+impl WriterReport {
     /// Parses one line and ignores a line that the kill cut off.
-    fn hear(&mut self, line: &str) {
+    fn parse_line(&mut self, line: &str) {
         let Some(line) = line.strip_suffix('\n') else { return };
         let words: Vec<&str> = line.split(' ').collect();
         let [kind, group, index] = words[..] else { return };
@@ -107,54 +107,54 @@ impl Said {
     }
 }
 
-fn start(directory: &Path, mut command: Command) -> Child {
-    command.env(DIRECTORY, directory).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+fn spawn_writer(directory: &Path, mut command: Command) -> Child {
+    command.env(DIRECTORY_VARIABLE, directory).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command.spawn().expect("the writer starts")
 }
 
-fn this_binary() -> std::path::PathBuf {
+fn test_binary() -> std::path::PathBuf {
     std::env::current_exe().expect("a test has a binary")
 }
 
-const ARGUMENTS: [&str; 3] = ["writer_process", "--exact", "--nocapture"];
+const WRITER_ARGUMENTS: [&str; 3] = ["writer_process", "--exact", "--nocapture"];
 
 /// Opens the remaining data and compares it with the reports.
-fn check(directory: &Path, said: &Said) {
+fn check_recovered_data(directory: &Path, report: &WriterReport) {
     let engine = RocksEngine::open(directory, options()).expect("a killed node opens again");
     let log = engine.log();
     for group in GROUPS {
-        let Some(acknowledged) = said.acknowledged.get(&group.get()) else { continue };
+        let Some(acknowledged) = report.acknowledged.get(&group.get()) else { continue };
         let (first, last) = log.bounds(group).expect("readable").expect("there are entries");
         assert!(first == 1 && last >= *acknowledged, "{group}: {acknowledged} was acknowledged, {last} is there");
         let entries = log.entries(group, 0, u64::MAX, usize::MAX).expect("readable");
         assert!(entries.iter().map(|(index, _)| *index).eq(1..=last), "{group} has no hole");
         assert!(entries.iter().all(|(index, bytes)| *bytes == entry(group, *index)));
         let vote = log.meta(group, "vote").expect("readable").expect("there is a vote");
-        assert_eq!(number(&vote), last, "what is written together is there together");
+        assert_eq!(decode_u64(&vote), last, "what is written together is there together");
     }
-    let space = engine.space("state", &KEYSPACES).expect("the store opens");
-    let applied = space.get(META, b"applied").expect("readable").map_or(0, |bytes| number(&bytes));
-    assert!(applied >= said.flushed, "{} was flushed, {applied} is there", said.flushed);
-    let rows = space.scan(ROWS, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).expect("readable");
-    assert!(rows.iter().map(|(key, _)| number(key)).eq(1..=applied), "keyspaces were flushed together");
+    let store = engine.state_store("state", &KEYSPACES).expect("the store opens");
+    let applied = store.get(META, b"applied").expect("readable").map_or(0, |bytes| decode_u64(&bytes));
+    assert!(applied >= report.flushed, "{} was flushed, {applied} is there", report.flushed);
+    let rows = store.scan(ROWS, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).expect("readable");
+    assert!(rows.iter().map(|(key, _)| decode_u64(key)).eq(1..=applied), "keyspaces were flushed together");
 }
 
 // Invariant (durability): An acknowledged write survives kill −9 of the process.
 #[test]
-fn a_killed_writer_loses_nothing_that_it_acknowledged() {
+fn killed_writer_loses_no_acknowledged_write() {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut said = Said::default();
+    let mut report = WriterReport::default();
     for kill_after in [3, 40, 111, 160, 200, 333] {
-        let mut command = Command::new(this_binary());
-        command.args(ARGUMENTS);
-        let mut child = start(directory.path(), command);
+        let mut command = Command::new(test_binary());
+        command.args(WRITER_ARGUMENTS);
+        let mut child = spawn_writer(directory.path(), command);
         let mut output = BufReader::new(child.stdout.take().expect("piped"));
-        let enough = said.lines + kill_after;
+        let target_lines = report.lines + kill_after;
         let mut line = String::new();
-        while said.lines < enough {
+        while report.lines < target_lines {
             line.clear();
             assert!(output.read_line(&mut line).expect("readable") > 0, "the writer ended by itself");
-            said.hear(&line);
+            report.parse_line(&line);
         }
         child.kill().expect("a SIGKILL");
         loop {
@@ -162,27 +162,27 @@ fn a_killed_writer_loses_nothing_that_it_acknowledged() {
             if output.read_line(&mut line).expect("readable") == 0 {
                 break;
             }
-            said.hear(&line);
+            report.parse_line(&line);
         }
         child.wait().expect("it ended");
-        check(directory.path(), &said);
+        check_recovered_data(directory.path(), &report);
     }
 }
 
 // Invariant (durability): A full disk stops the process and loses nothing acknowledged.
 #[test]
-fn a_full_disk_stops_the_process_and_nothing_acknowledged_is_lost() {
+fn full_disk_aborts_without_losing_acknowledged_writes() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = Command::new("sh");
     // A file size limit makes writes fail as they do on a full disk.
     command.args(["-c", "trap '' XFSZ; ulimit -f 2000; ulimit -c 0; exec \"$0\" \"$@\""]);
-    command.arg(this_binary()).args(ARGUMENTS);
-    let mut child = start(directory.path(), command);
-    let mut said = Said::default();
+    command.arg(test_binary()).args(WRITER_ARGUMENTS);
+    let mut child = spawn_writer(directory.path(), command);
+    let mut report = WriterReport::default();
     let mut output = BufReader::new(child.stdout.take().expect("piped"));
     let mut line = String::new();
     while output.read_line(&mut line).expect("readable") > 0 {
-        said.hear(&line);
+        report.parse_line(&line);
         line.clear();
     }
     let mut errors = String::new();
@@ -190,6 +190,6 @@ fn a_full_disk_stops_the_process_and_nothing_acknowledged_is_lost() {
     let status = child.wait().expect("it ended");
     assert_eq!(status.signal(), Some(SIGABRT), "{errors}");
     assert!(errors.contains("this node stops"), "{errors}");
-    assert!(said.lines > 0 && said.refused == 0, "nothing is reported after the error");
-    check(directory.path(), &said);
+    assert!(report.lines > 0 && report.refused == 0, "nothing is reported after the error");
+    check_recovered_data(directory.path(), &report);
 }

@@ -8,15 +8,15 @@ use std::fs;
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
-use storage::rocks::Options;
-use storage::suite::ship;
+use storage::rocks::RocksOptions;
+use storage::suite::transfer_checkpoint;
 use storage::{Batch, Engine, Keyspace, LogWrite, MemoryEngine, RocksEngine, StateStore};
 use tempfile::TempDir;
 
 const GROUPS: [GroupId; 2] = [GroupId::new(0), GroupId::CONTROL];
-const SPACES: [&str; 2] = ["a", "b"];
+const STORES: [&str; 2] = ["a", "b"];
 const KEYSPACES: [&str; 2] = ["data", "meta"];
-const METAS: [&str; 2] = ["vote", "committed"];
+const META_KEYS: [&str; 2] = ["vote", "committed"];
 
 #[derive(Clone, Debug)]
 enum Operation {
@@ -24,39 +24,39 @@ enum Operation {
     Truncate { group: usize, keep: u64 },
     Purge { group: usize, count: u64 },
     Meta { group: usize, key: usize, value: u8 },
-    Write { space: usize, writes: Vec<(u8, u8, Option<u8>)> },
-    DeleteRange { space: usize, keyspace: u8, from: u8, to: u8 },
-    Flush { space: usize },
+    Write { store: usize, writes: Vec<(u8, u8, Option<u8>)> },
+    DeleteRange { store: usize, keyspace: u8, from: u8, to: u8 },
+    Flush { store: usize },
     Copy { from: usize, to: usize },
     Crash,
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
     let group = 0..GROUPS.len();
-    let space = 0..SPACES.len();
+    let store = 0..STORES.len();
     let write = (0..KEYSPACES.len() as u8, 0_u8..20, prop::option::weighted(0.7, any::<u8>()));
     prop_oneof![
         6 => (group.clone(), 1_u64..6, 0_usize..3000).prop_map(|(group, count, size)| Operation::Append { group, count, size }),
         2 => (group.clone(), 0_u64..8).prop_map(|(group, keep)| Operation::Truncate { group, keep }),
         2 => (group.clone(), 0_u64..8).prop_map(|(group, count)| Operation::Purge { group, count }),
-        2 => (group, 0..METAS.len(), any::<u8>()).prop_map(|(group, key, value)| Operation::Meta { group, key, value }),
-        6 => (space.clone(), prop::collection::vec(write, 0..12)).prop_map(|(space, writes)| Operation::Write { space, writes }),
-        2 => (space.clone(), 0..KEYSPACES.len() as u8, 0_u8..20, 0_u8..20)
-            .prop_map(|(space, keyspace, from, to)| Operation::DeleteRange { space, keyspace, from, to }),
-        2 => space.clone().prop_map(|space| Operation::Flush { space }),
-        1 => (space.clone(), space).prop_map(|(from, to)| Operation::Copy { from, to }),
+        2 => (group, 0..META_KEYS.len(), any::<u8>()).prop_map(|(group, key, value)| Operation::Meta { group, key, value }),
+        6 => (store.clone(), prop::collection::vec(write, 0..12)).prop_map(|(store, writes)| Operation::Write { store, writes }),
+        2 => (store.clone(), 0..KEYSPACES.len() as u8, 0_u8..20, 0_u8..20)
+            .prop_map(|(store, keyspace, from, to)| Operation::DeleteRange { store, keyspace, from, to }),
+        2 => store.clone().prop_map(|store| Operation::Flush { store }),
+        1 => (store.clone(), store).prop_map(|(from, to)| Operation::Copy { from, to }),
         2 => Just(Operation::Crash),
     ]
 }
 
 fn commit(engine: &dyn Engine, write: LogWrite) {
-    let (tell, told) = mpsc::channel();
-    engine.log().submit(vec![write], true, Box::new(move |result| tell.send(result).expect("the test waits")));
-    told.recv().expect("the engine calls back").expect("the disk takes writes");
+    let (sender, receiver) = mpsc::channel();
+    engine.log().submit(vec![write], true, Box::new(move |result| sender.send(result).expect("the test waits")));
+    receiver.recv().expect("the engine calls back").expect("the disk takes writes");
 }
 
-fn space(engine: &dyn Engine, number: usize) -> Arc<dyn StateStore> {
-    engine.space(SPACES[number], &KEYSPACES).expect("the store opens")
+fn open_store(engine: &dyn Engine, number: usize) -> Arc<dyn StateStore> {
+    engine.state_store(STORES[number], &KEYSPACES).expect("the store opens")
 }
 
 fn apply(engine: &dyn Engine, operation: &Operation) {
@@ -75,13 +75,13 @@ fn apply(engine: &dyn Engine, operation: &Operation) {
         Operation::Purge { group, count } => {
             let group = GROUPS[*group];
             let first = engine.log().bounds(group).expect("readable").map_or(1, |(first, _)| first);
-            commit(engine, LogWrite::PurgeUpto { group, upto: first + count });
+            commit(engine, LogWrite::PurgeUpTo { group, upto: first + count });
         }
         Operation::Meta { group, key, value } => {
-            let write = LogWrite::Meta { group: GROUPS[*group], key: METAS[*key], value: vec![*value] };
+            let write = LogWrite::Meta { group: GROUPS[*group], key: META_KEYS[*key], value: vec![*value] };
             commit(engine, write);
         }
-        Operation::Write { space: number, writes } => {
+        Operation::Write { store: number, writes } => {
             let mut batch = Batch::default();
             for (keyspace, key, value) in writes {
                 match value {
@@ -89,56 +89,56 @@ fn apply(engine: &dyn Engine, operation: &Operation) {
                     None => batch.delete(Keyspace(*keyspace), [*key]),
                 }
             }
-            space(engine, *number).write(batch).expect("the store takes writes");
+            open_store(engine, *number).write(batch).expect("the store takes writes");
         }
-        Operation::DeleteRange { space: number, keyspace, from, to } => {
+        Operation::DeleteRange { store: number, keyspace, from, to } => {
             let mut batch = Batch::default();
             batch.delete_range(Keyspace(*keyspace), [*from], [*to]);
-            space(engine, *number).write(batch).expect("the store takes writes");
+            open_store(engine, *number).write(batch).expect("the store takes writes");
         }
-        Operation::Flush { space: number } => space(engine, *number).flush().expect("a flush"),
+        Operation::Flush { store: number } => open_store(engine, *number).flush().expect("a flush"),
         Operation::Copy { from, to } => {
-            let checkpoint = space(engine, *from).checkpoint().expect("a checkpoint");
-            let install = space(engine, *to).install().expect("an install");
-            ship(&*checkpoint, install).expect("the checkpoint arrives");
+            let checkpoint = open_store(engine, *from).checkpoint().expect("a checkpoint");
+            let install = open_store(engine, *to).start_install().expect("an install");
+            transfer_checkpoint(&*checkpoint, install).expect("the checkpoint arrives");
         }
         Operation::Crash => unreachable!("the test crashes the engines itself"),
     }
 }
 
 /// Renders everything that can be read from an engine.
-fn view(engine: &dyn Engine) -> String {
+fn dump(engine: &dyn Engine) -> String {
     let log = engine.log();
-    let mut seen = String::new();
+    let mut text = String::new();
     for group in GROUPS {
         let entries = log.entries(group, 0, u64::MAX, usize::MAX).expect("readable");
-        let metas = METAS.map(|key| log.meta(group, key).expect("readable"));
-        seen += &format!("{:?} {entries:?} {metas:?}\n", log.bounds(group).expect("readable"));
+        let metas = META_KEYS.map(|key| log.meta(group, key).expect("readable"));
+        text += &format!("{:?} {entries:?} {metas:?}\n", log.bounds(group).expect("readable"));
     }
-    for number in 0..SPACES.len() {
+    for number in 0..STORES.len() {
         for keyspace in 0..KEYSPACES.len() as u8 {
-            let space = space(engine, number);
-            let rows = space.scan(Keyspace(keyspace), Bound::Unbounded, Bound::Unbounded, false, usize::MAX);
-            seen += &format!("{:?}\n", rows.expect("readable"));
+            let store = open_store(engine, number);
+            let rows = store.scan(Keyspace(keyspace), Bound::Unbounded, Bound::Unbounded, false, usize::MAX);
+            text += &format!("{:?}\n", rows.expect("readable"));
         }
     }
-    seen
+    text
 }
 
 /// Copies the files as a killed process leaves them, without closing anything.
-fn image_of(directory: &Path) -> TempDir {
+fn crash_image(directory: &Path) -> TempDir {
     let image = tempfile::tempdir().expect("a directory");
-    copy(directory, image.path());
+    copy_directory(directory, image.path());
     image
 }
 
-fn copy(from: &Path, to: &Path) {
+fn copy_directory(from: &Path, to: &Path) {
     for entry in fs::read_dir(from).expect("readable") {
         let entry = entry.expect("readable");
         let target = to.join(entry.file_name());
         if entry.file_type().expect("readable").is_dir() {
             fs::create_dir(&target).expect("writable");
-            copy(&entry.path(), &target);
+            copy_directory(&entry.path(), &target);
         } else {
             fs::copy(entry.path(), target).expect("writable");
         }
@@ -149,12 +149,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn both_engines_show_the_same_also_after_a_crash(
+    fn engines_agree_across_operations_and_crashes(
         operations in prop::collection::vec(operation(), 1..40), is_encrypted: bool,
     ) {
         let options = || {
-            let files = if is_encrypted { encryption::testing::file_cipher(1) } else { FileCipher::plain() };
-            Options { files, ..Options::default() }
+            let cipher = if is_encrypted { encryption::testing::file_cipher(1) } else { FileCipher::plain() };
+            RocksOptions { cipher, ..RocksOptions::default() }
         };
         let mut directory = tempfile::tempdir().expect("a directory");
         let mut rocks = RocksEngine::open(directory.path(), options()).expect("it opens");
@@ -162,36 +162,36 @@ proptest! {
         for operation in &operations {
             if let Operation::Crash = operation {
                 // Opens every state store, so that both engines have the same ones.
-                for number in 0..SPACES.len() {
-                    space(&rocks, number);
-                    space(&memory, number);
+                for number in 0..STORES.len() {
+                    open_store(&rocks, number);
+                    open_store(&memory, number);
                 }
-                let image = image_of(directory.path());
+                let image = crash_image(directory.path());
                 drop(rocks);
                 rocks = RocksEngine::open(image.path(), options()).expect("it opens");
                 directory = image;
                 memory = memory.crash();
-                prop_assert_eq!(view(&rocks), view(&memory));
+                prop_assert_eq!(dump(&rocks), dump(&memory));
             } else {
                 apply(&rocks, operation);
                 apply(&memory, operation);
             }
         }
-        prop_assert_eq!(view(&rocks), view(&memory));
+        prop_assert_eq!(dump(&rocks), dump(&memory));
     }
 
     #[test]
-    fn cached_ranges_equal_the_rows_of_each_snapshot(
-        steps in prop::collection::vec((operation(), 0..SPACES.len(), 0_u8..4, any::<prop::sample::Index>()), 1..60),
+    fn cached_ranges_match_snapshot_rows(
+        steps in prop::collection::vec((operation(), 0..STORES.len(), 0_u8..4, any::<prop::sample::Index>()), 1..60),
     ) {
         let directory = tempfile::tempdir().expect("a directory");
-        let rocks = RocksEngine::open(directory.path(), Options::default()).expect("it opens");
+        let rocks = RocksEngine::open(directory.path(), RocksOptions::default()).expect("it opens");
         let mut snapshots = Vec::new();
         for (operation, number, part, older) in steps {
             if matches!(operation, Operation::Write { .. } | Operation::DeleteRange { .. } | Operation::Copy { .. }) {
                 apply(&rocks, &operation);
             }
-            let latest = space(&rocks, number).snapshot().expect("a snapshot");
+            let latest = open_store(&rocks, number).snapshot().expect("a snapshot");
             snapshots.push(Arc::clone(&latest));
             let from = [part * 5];
             let to = [part * 5 + 5];
@@ -206,7 +206,7 @@ proptest! {
 fn check_cached_range(snapshot: &dyn StateStore, from: &[u8], to: &[u8]) -> bool {
     let stored = snapshot.scan(Keyspace(0), Bound::Included(from), Bound::Excluded(to), false, usize::MAX);
     let stored = stored.expect("the rows are readable");
-    let cache = snapshot.projections(Keyspace(0)).expect("records have a cache");
+    let cache = snapshot.projection_cache(Keyspace(0)).expect("records have a cache");
     let Some(cached) = cache.get(b"rows", from..to).value else {
         cache.insert(b"rows", from..to, (Arc::new(stored), 1));
         return false;

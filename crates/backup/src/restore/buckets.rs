@@ -105,7 +105,7 @@ struct Bucket {
 impl<'a> Buckets<'a> {
     /// Finds the buckets in the storage that [`rebuild`](super::region::rebuild) has filled; `None` if there are none.
     pub fn find(source: &'a Source, chain: &'a Chain, engine: &dyn Engine) -> anyhow::Result<Option<Self>> {
-        let space = engine.space(CONTROL, &KEYSPACES)?;
+        let space = engine.state_store(CONTROL, &KEYSPACES)?;
         let described = space.get(keys::META, keys::META_DESCRIPTION)?.context("the control plane is not restored")?;
         let cluster = Cluster::parse(&String::from_utf8(described)?)?;
         let control = Control::load(&*space, &cluster)?;
@@ -113,9 +113,9 @@ impl<'a> Buckets<'a> {
         for (&(tenant, table), _) in control.table_details.iter().filter(|(_, details)| details.bucket.is_some()) {
             let group = chain.group_of(cluster.partition(tenant), cluster.groups);
             let has_keys = !control.is_deleted(tenant) && !control.topology.residences.contains_key(&tenant);
-            all.push(Bucket { space: engine.space(&part_name(group), &KEYSPACES)?, tenant, table, has_keys });
+            all.push(Bucket { space: engine.state_store(&part_name(group), &KEYSPACES)?, tenant, table, has_keys });
         }
-        let home = engine.space(&part_name(cluster.home_group()), &KEYSPACES)?;
+        let home = engine.state_store(&part_name(cluster.home_group()), &KEYSPACES)?;
         if !FileRow::page(&*home, Bound::Unbounded, 1)?.is_empty() {
             all.push(Bucket { space: home, tenant: ARCHIVE.0, table: ARCHIVE.1, has_keys: true });
         }
@@ -201,7 +201,7 @@ impl Bucket {
         loop {
             let from = Bound::Excluded(&after[..]);
             let to = Bound::Excluded(&end[..]);
-            let mut rows = self.space.scan_within(keys::DATA, from, to, false, PAGE_ROWS, PAGE_BYTES)?;
+            let mut rows = self.space.scan_bounded(keys::DATA, from, to, false, PAGE_ROWS, PAGE_BYTES)?;
             let page = rows.iter().filter_map(|(_, value)| self.needed(value).transpose());
             each(&page.collect::<io::Result<Vec<Needed>>>()?)?;
             let Some((last, _)) = rows.pop() else { return Ok(()) };
@@ -394,7 +394,7 @@ mod tests {
         let source = Source { catalog: catalog.clone(), cipher, at_ms: None, defect };
         let stored = Folder(&catalog).list(0..=u8::MAX).unwrap();
         let reader = Reader { source: &source, stored, last: Some(tag(1)), files: Some(&disk) };
-        let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+        let space = MemoryEngine::new().state_store("data", &KEYSPACES).unwrap();
         let name = blob(1).0.name;
         let bucket = Bucket { space, tenant: name.tenant, table: name.bucket, has_keys: true };
         let restore = |reader: &Reader<'_>, number| {

@@ -214,7 +214,7 @@ mod tests {
         for (first, goes_on) in
             [("ab", true), ("abc", true), ("x", false), ("ax", false), ("xb", false), ("abcde", false)]
         {
-            let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+            let space = MemoryEngine::new().state_store("data", &KEYSPACES).unwrap();
             attempt(&space, first.as_bytes(), false).unwrap();
             assert_eq!(attempt(&space, b"abc", true).is_ok(), goes_on, "after {first}");
             if goes_on {

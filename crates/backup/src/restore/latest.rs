@@ -98,7 +98,7 @@ impl Source {
 
     /// Loads the control plane from a segment. Returns `None` if its digest is not the one in the manifest.
     fn objects_in(&self, segment: &Segment, manifest: &Manifest, cluster: &Cluster) -> io::Result<Option<Control>> {
-        let space = MemoryEngine::new().space(CONTROL, &KEYSPACES)?;
+        let space = MemoryEngine::new().state_store(CONTROL, &KEYSPACES)?;
         let mut rows = Batch::default();
         self.read(self.open(segment), &|_| {}, |batch| {
             batch.writes().filter(|(keyspace, ..)| *keyspace == keys::DATA).for_each(|row| rows.push(row));

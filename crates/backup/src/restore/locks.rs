@@ -123,7 +123,7 @@ impl Source {
             locks.remove(&name);
             let Some(Row::Version(later)) = row else { return Ok(()) };
             let key = keys::record(name.tenant, name.bucket, &name.id.to_string());
-            let restored = engine.space(&part(chain, name.tenant), &KEYSPACES)?.get(keys::DATA, &key)?;
+            let restored = engine.state_store(&part(chain, name.tenant), &KEYSPACES)?.get(keys::DATA, &key)?;
             let lock = match restored.and_then(|row| row_of(&row)) {
                 Some(Row::Version(restored)) => restored.lock,
                 // Another region may have had it at that time.

@@ -86,7 +86,7 @@ pub fn rebuild(
     target: &Target<'_>,
     progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
-    let space = target.engine.space(CONTROL, &KEYSPACES)?;
+    let space = target.engine.state_store(CONTROL, &KEYSPACES)?;
     // `restored_control` is the control plane at the point in time; `latest` is the newest one, whose erasures and
     // holds still apply.
     let plane = source.control(chain, &space, progress)?;
@@ -135,7 +135,7 @@ pub fn rebuild(
     };
     let begun = timeline::begin(&space, cluster, &beginning)?;
     for group in begun.topology.group_ids() {
-        let space = target.engine.space(&part_name(group), &KEYSPACES)?;
+        let space = target.engine.state_store(&part_name(group), &KEYSPACES)?;
         drop(source.data((chain, &plane), (group, None), Arc::clone(&space), progress)?);
         space.flush()?;
     }
@@ -143,7 +143,7 @@ pub fn rebuild(
         fill_archive(source, chain, archive, progress)?;
     }
     let mut notes = notes((&plane, &begun), &latest, cluster, region);
-    let home = target.engine.space(&part_name(cluster.home_group()), &KEYSPACES)?;
+    let home = target.engine.state_store(&part_name(cluster.home_group()), &KEYSPACES)?;
     if chain.archive.is_none() && recordings::archive::Head::read(&*home)?.is_none() {
         notes.push("The backups have no archive: only events that the region's log still had can be searched.".into());
     }
@@ -295,7 +295,7 @@ fn topology_notes(before: &Topology, cluster: &Cluster) -> Vec<String> {
 pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io::Result<()> {
     let data = (0..groups).map(GroupId::new).map(|group| (group, part_name(group)));
     for (group, name) in data.chain(starts.then(|| (GroupId::CONTROL, CONTROL.to_owned()))) {
-        let space = engine.space(&name, &KEYSPACES)?;
+        let space = engine.state_store(&name, &KEYSPACES)?;
         let mut batch = Batch::default();
         rebuild::finish(&*space)?;
         batch.put(keys::META, keys::META_POSITION, consensus::begin_restored(group, node, &*engine.log())?);

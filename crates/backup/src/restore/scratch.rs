@@ -35,7 +35,7 @@ use replica::world::SystemEntropy;
 use replication::evolve::seen;
 use std::path::Path;
 use std::sync::Arc;
-use storage::rocks::Options;
+use storage::rocks::RocksOptions;
 use storage::{Engine as _, RocksEngine};
 use store::types::TableView;
 use tempfile::TempDir;
@@ -57,7 +57,8 @@ impl Temporary {
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let (_, key) = KeyFile::create(folder.path(), &RootKey::new(Secret::generate(&SystemEntropy)), &entropy)?;
         let files = FileCipher::encrypted(key);
-        let engine = RocksEngine::open(folder.path(), Options { files: files.clone(), ..Options::default() })?;
+        let engine =
+            RocksEngine::open(folder.path(), RocksOptions { cipher: files.clone(), ..RocksOptions::default() })?;
         Ok(Self { engine, files, folder })
     }
 }
@@ -92,7 +93,7 @@ pub fn rehearse(
 pub fn description(source: &Source, below: &Path) -> anyhow::Result<Cluster> {
     let chain = source.region_chain()?;
     let temporary = Temporary::new(below)?;
-    let plane = source.control(&chain, &temporary.engine.space(CONTROL, &KEYSPACES)?, &|_| {})?;
+    let plane = source.control(&chain, &temporary.engine.state_store(CONTROL, &KEYSPACES)?, &|_| {})?;
     Ok(Cluster::clone(&plane.cluster))
 }
 
@@ -138,7 +139,7 @@ impl Scratch {
             // The next backup of a running region will have a later point in time, so the last one is no stand-in.
             chain = source.chain()?;
         }
-        let mut plane = source.control(&chain, &temporary.engine.space(CONTROL, &KEYSPACES)?, progress)?;
+        let mut plane = source.control(&chain, &temporary.engine.state_store(CONTROL, &KEYSPACES)?, progress)?;
         if let Err(lack) = find(source, &plane, tenant) {
             // The tenant has left the region, or the region has lost it.
             let all = |control: &Control| {
@@ -146,11 +147,11 @@ impl Scratch {
             };
             let earlier = source.at_ms.is_none().then(|| source.last_with(&plane.cluster, all)).transpose()?.flatten();
             chain = source.catalog.chain_to(earlier.ok_or(lack)?.manifest.number, u64::MAX)?;
-            plane = source.control(&chain, &temporary.engine.space("earlier", &KEYSPACES)?, progress)?;
+            plane = source.control(&chain, &temporary.engine.state_store("earlier", &KEYSPACES)?, progress)?;
         }
         let tenant = find(source, &plane, tenant)?;
         let group = chain.group_of(plane.cluster.partition(tenant.id), plane.cluster.groups);
-        let space = temporary.engine.space(&part_name(group), &KEYSPACES)?;
+        let space = temporary.engine.state_store(&part_name(group), &KEYSPACES)?;
         let rebuild = source.data((&chain, &plane), (group, Some(tenant.id)), space, progress)?;
         let tables = tenant.tables.iter().map(|table| (tenant.id, table.id)).collect();
         let locks = source.later_locks(&chain, &plane, tables, &temporary.engine)?;

@@ -145,7 +145,7 @@ impl Past {
 fn has_value(space: &dyn StateStore, mut first: u64, text: &[u8]) -> io::Result<bool> {
     loop {
         let from = keys::number(first);
-        let rows = space.scan_within(
+        let rows = space.scan_bounded(
             keys::AUDIT_DETAIL,
             Bound::Included(&from),
             Bound::Unbounded,

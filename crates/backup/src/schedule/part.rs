@@ -68,7 +68,7 @@ impl Source {
         // A full backup scans rows that change, so it needs a frozen state. An increment reads numbered rows up to its
         // summary, which later entries leave alone; if they are purged meanwhile, it fails.
         let now = if is_full {
-            space = space.frozen()?;
+            space = space.frozen_view()?;
             Summary::of(&*space)?
         } else {
             data.machine.summary(&summary_of(&before))?
@@ -95,7 +95,7 @@ impl Source {
     }
 
     pub(super) fn of_control(node: &Node, before: State) -> io::Result<Self> {
-        let space = node.control.machine.read_space().frozen()?;
+        let space = node.control.machine.read_space().frozen_view()?;
         let objects = hex::encode(rebuild::objects(&*space, |_| Ok(()))?);
         let now = State { objects, ..state_of(&Summary::of(&*space)?) };
         // This replica may lag: a region that is cut off is backed up too.

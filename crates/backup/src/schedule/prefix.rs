@@ -35,7 +35,7 @@ mod tests {
 
     /// Returns a log whose entries differ from the index `fork` on, and its state.
     fn log(size: u64, fork: u64) -> (Arc<dyn StateStore>, State) {
-        let space = MemoryEngine::new().space("data", &keys::KEYSPACES).unwrap();
+        let space = MemoryEngine::new().state_store("data", &keys::KEYSPACES).unwrap();
         let mut tree = Frontier::new();
         let mut batch = Batch::default();
         for index in 0..size {

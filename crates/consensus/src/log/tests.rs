@@ -39,7 +39,7 @@ async fn holes_falling_terms_garbage_and_lost_ends_are_refused() {
     let group = GROUP;
     let append = |index, bytes| LogWrite::Append { group, entries: vec![(index, bytes)] };
     let committed = |index| LogWrite::Meta { group, key: COMMITTED, value: codec::encode(&id(2, index)) };
-    check_refused(vec![LogWrite::PurgeUpto { group, upto: 4 }], 0).await;
+    check_refused(vec![LogWrite::PurgeUpTo { group, upto: 4 }], 0).await;
     check_refused(vec![append(12, codec::encode(&entry(2, 12, 5)))], 10).await;
     check_refused(vec![append(10, codec::encode(&entry(1, 10, 5)))], 10).await;
     check_refused(vec![append(10, codec::encode(&entry(2, 11, 5)))], 10).await;

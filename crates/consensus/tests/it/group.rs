@@ -384,7 +384,7 @@ async fn a_damaged_log_is_refused() {
     }
     world.settle().await;
     world.crash(2).await;
-    assert!(world.disks[&2].flip_log(GROUP, 10, 3));
+    assert!(world.disks[&2].flip_log_bit(GROUP, 10, 3));
     let refused = world.start(2).await;
     assert!(matches!(refused, Err(StartError::Damaged { index: 10, .. } | StartError::Disk { .. })), "{refused:?}");
 }
@@ -399,7 +399,7 @@ async fn a_full_disk_stops_the_group_and_says_why() {
     group.changes().wait_for(|pulse| pulse.role == Role::Leader).await.unwrap();
     assert!(!group.changes().has_changed().unwrap(), "a new receiver sees only later changes");
     group.propose(Bytes::from_static(b"fits")).await.unwrap();
-    engine.full(true);
+    engine.set_disk_full(true);
     assert_eq!(group.propose(Bytes::from_static(b"does not")).await, Err(ProposeError::Unknown));
     group.changes().wait_for(|pulse| pulse.role == Role::Stopped).await.unwrap();
     assert!(group.status().fault.is_some());
@@ -504,7 +504,7 @@ async fn a_group_begins_with_a_restored_state_and_gives_it_to_nodes_that_join() 
     let mut state = Batch::default();
     state.put(Keyspace(0), "position", position);
     state.put(Keyspace(1), 0_u64.to_be_bytes(), "restored");
-    disk.space("journal", &["meta", "data"]).unwrap().write(state).unwrap();
+    disk.state_store("journal", &["meta", "data"]).unwrap().write(state).unwrap();
     world.disks.insert(1, disk);
     world.start(1).await.unwrap();
     world.write("after").await;

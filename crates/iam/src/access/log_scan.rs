@@ -243,7 +243,7 @@ mod tests {
     use identity::access::LogKind;
     use std::ops::Bound;
     use std::sync::atomic::{AtomicU64, Ordering};
-    use storage::{Batch, Checkpoint, Install, Keyspace, StateStore};
+    use storage::{Batch, Checkpoint, CheckpointInstaller, Keyspace, StateStore};
 
     const SIZE: u64 = 100_000_000;
     /// The time between two entries. At this rate the log covers more than a quarter.
@@ -286,7 +286,7 @@ mod tests {
         fn get(&self, _: Keyspace, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
             Ok(Some(self.leaf(index_of(key))))
         }
-        fn scan_within(
+        fn scan_bounded(
             &self,
             _: Keyspace,
             from: Bound<&[u8]>,
@@ -307,10 +307,10 @@ mod tests {
         fn checkpoint(&self) -> io::Result<Arc<dyn Checkpoint>> {
             Err(io::ErrorKind::Unsupported.into())
         }
-        fn frozen(&self) -> io::Result<Arc<dyn StateStore>> {
+        fn frozen_view(&self) -> io::Result<Arc<dyn StateStore>> {
             Err(io::ErrorKind::Unsupported.into())
         }
-        fn install(&self) -> io::Result<Box<dyn Install>> {
+        fn start_install(&self) -> io::Result<Box<dyn CheckpointInstaller>> {
             Err(io::ErrorKind::Unsupported.into())
         }
         fn size_bytes(&self) -> u64 {

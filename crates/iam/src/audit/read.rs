@@ -459,7 +459,7 @@ mod tests {
 
     /// Creates a log of entries with these times, each with old and new values of this size.
     fn log(name: &str, times_ms: &[u64], size_bytes: usize) -> LogReader {
-        let space = MemoryEngine::new().space("data", &keys::KEYSPACES).unwrap();
+        let space = MemoryEngine::new().state_store("data", &keys::KEYSPACES).unwrap();
         let detail = serde_json::to_vec(&"x".repeat(size_bytes)).unwrap();
         let mut batch = Batch::default();
         for (index, time_ms) in (0..).zip(times_ms) {

@@ -264,7 +264,7 @@ pub(crate) fn rows(
     let mut last: Option<Vec<u8>> = None;
     loop {
         let start = last.as_deref().map_or(from, Bound::Excluded);
-        let batch = space.scan_within(keyspace, start, to, false, SCAN_ROWS, SCAN_BYTES)?;
+        let batch = space.scan_bounded(keyspace, start, to, false, SCAN_ROWS, SCAN_BYTES)?;
         let Some((key, _)) = batch.last() else { return Ok(()) };
         last = Some(key.clone());
         batch.iter().try_for_each(|(key, value)| each(key, value))?;

@@ -29,7 +29,7 @@ pub(super) struct Plane {
 
 impl Plane {
     pub fn new() -> Self {
-        let space = MemoryEngine::new().space("control", &KEYSPACES).unwrap();
+        let space = MemoryEngine::new().state_store("control", &KEYSPACES).unwrap();
         let log_writer = AuditLogWriter::new(cluster(), "control", GroupId::CONTROL);
         Self { machine: ControlMachine::open(space, cluster(), log_writer).unwrap(), index: 0 }
     }

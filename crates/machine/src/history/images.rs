@@ -117,7 +117,7 @@ impl Reader {
         let from = Bound::Excluded(from.as_slice());
         let to = Bound::Included(to.as_slice());
         let count = usize::try_from(last.saturating_sub(after)).unwrap_or(usize::MAX);
-        let rows = self.space.scan_within(keys::CHANGE, from, to, false, count, BETWEEN_BYTES_MAX)?;
+        let rows = self.space.scan_bounded(keys::CHANGE, from, to, false, count, BETWEEN_BYTES_MAX)?;
         if rows.len() < count {
             return Ok(None);
         }

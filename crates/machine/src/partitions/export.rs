@@ -173,7 +173,7 @@ impl DataMachine {
         let Stage::Importing(import) = stage else { return Ok(None) };
         let start = Bound::Included(from.as_slice());
         let end = Bound::Excluded(to.as_slice());
-        let rows = space.scan_within(storage::Keyspace(*keyspace), start, end, false, SCAN_ROWS, COMPARED_BYTES)?;
+        let rows = space.scan_bounded(storage::Keyspace(*keyspace), start, end, false, SCAN_ROWS, COMPARED_BYTES)?;
         let hashes = rows.into_iter().map(|(key, value)| (key, blake3::hash(&value).into())).collect();
         Ok((import.attempt == attempt).then_some(Imported { tenants: import.tenants, hashes }))
     }
@@ -196,7 +196,7 @@ impl DataMachine {
             export.ranges.extend(self.occupied((keyspace, from, to))?);
             return Ok(export.pieces(&batch));
         };
-        let rows = self.space.scan_within(
+        let rows = self.space.scan_bounded(
             keyspace,
             Bound::Included(&from),
             Bound::Excluded(&end),
@@ -228,7 +228,7 @@ impl DataMachine {
             let left_bytes = end_bytes - batch.as_bytes().len();
             let start = Bound::Included(from.as_slice());
             let end = Bound::Excluded(to.as_slice());
-            let rows = self.space.scan_within(keyspace, start, end, false, SCAN_ROWS, left_bytes)?;
+            let rows = self.space.scan_bounded(keyspace, start, end, false, SCAN_ROWS, left_bytes)?;
             rows.iter().for_each(|(key, value)| batch.put(keyspace, key, value));
             if let Some((last, _)) = rows.last().filter(|_| has_more(&rows, SCAN_ROWS, left_bytes)) {
                 ranges.push_front((keyspace, after(last), to));

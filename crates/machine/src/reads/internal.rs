@@ -123,7 +123,7 @@ impl DataMachine {
         let start = keys::conflict(tenant, after.unwrap_or_default());
         let end = (tenant.get() + 1).to_be_bytes();
         let from = if after.is_some() { Bound::Excluded(start.as_slice()) } else { Bound::Included(start.as_slice()) };
-        let scan = || self.space.scan_within(keys::CONFLICT, from, Bound::Excluded(&end), false, limit, PAGE_BYTES);
+        let scan = || self.space.scan_bounded(keys::CONFLICT, from, Bound::Excluded(&end), false, limit, PAGE_BYTES);
         let rows = self.while_open(tenant.partition(self.partitions), scan)?;
         let more = has_more(&rows, limit, PAGE_BYTES);
         let conflicts = rows.into_iter().map(|(key, value)| Ok((key[8..].to_vec(), stored(&value)?)));
@@ -227,7 +227,7 @@ fn changes_from(
     let last = key(u64::MAX);
     let at = at.as_ref().map(|key| &key[..]);
     let (from, to) = if backwards { (Bound::Included(&first[..]), at) } else { (at, Bound::Included(&last[..])) };
-    let rows = space.scan_within(keys::CHANGE, from, to, backwards, limit, CHANGES_BYTES)?;
+    let rows = space.scan_bounded(keys::CHANGE, from, to, backwards, limit, CHANGES_BYTES)?;
     let more = has_more(&rows, limit, CHANGES_BYTES);
     Ok((rows.iter().map(|(_, value)| stored(value)).collect::<io::Result<_>>()?, more))
 }

@@ -9,7 +9,7 @@ use model::limit::PAGE_RECORDS_MAX;
 use model::{TableId, TenantId};
 use std::io;
 use std::ops::{Bound, ControlFlow};
-use storage::engine::Computed;
+use storage::engine::ProjectionValue;
 
 /// The number of steps through a table that cost as much as one search.
 const STEPS_MAX: usize = 8;
@@ -43,9 +43,9 @@ impl Reader {
         table: (TenantId, TableId),
         name: &[u8],
         range: (&str, Option<&str>),
-    ) -> (Option<Computed>, Option<String>) {
+    ) -> (Option<ProjectionValue>, Option<String>) {
         let (start, end) = stored_range(table, range);
-        let cached = self.space.projections(keys::DATA).map(|all| all.get(name, &start..&end)).unwrap_or_default();
+        let cached = self.space.projection_cache(keys::DATA).map(|all| all.get(name, &start..&end)).unwrap_or_default();
         (cached.value, cached.end.filter(|key| *key < end).map(|key| keys::record_key(&key).to_owned()))
     }
 
@@ -55,10 +55,10 @@ impl Reader {
         table: (TenantId, TableId),
         name: &[u8],
         range: (&str, Option<&str>),
-        value: (Computed, usize),
+        value: (ProjectionValue, usize),
     ) {
         let (start, end) = stored_range(table, range);
-        if let Some(projections) = self.space.projections(keys::DATA) {
+        if let Some(projections) = self.space.projection_cache(keys::DATA) {
             projections.insert(name, &start..&end, value);
         }
     }

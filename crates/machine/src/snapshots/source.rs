@@ -96,7 +96,7 @@ impl DataMachine {
         let start = Bound::Included(from);
         let stop = Bound::Excluded(&end[..]);
         let piece_bytes = self.sizes.piece_bytes;
-        let mut rows = reader.space.scan_within(keyspace, start, stop, false, PIECE_ROWS, piece_bytes)?;
+        let mut rows = reader.space.scan_bounded(keyspace, start, stop, false, PIECE_ROWS, piece_bytes)?;
         if let Some((large, _)) = rows.pop_if(|(key, row)| row.len() > piece_bytes && key.as_slice() != from) {
             return Ok((rows, large));
         }

@@ -236,7 +236,7 @@ fn changes_of_another_region_that_rewrite_much_are_left_to_every_replica() {
 #[test]
 fn a_crash_in_the_middle_of_a_large_entry_does_nothing_twice() {
     let commands: Vec<Command> = (0..8).map(|number| Command::Transact(touch(number..number + 1))).collect();
-    let open = |engine: &MemoryEngine| engine.space("data", &KEYSPACES).unwrap();
+    let open = |engine: &MemoryEngine| engine.state_store("data", &KEYSPACES).unwrap();
     let mut whole = Fixture::new(1);
     whole.evaluates = false;
     fill(&*whole.machine.read_space(), 8, BATCH_BYTES / 2);
@@ -245,7 +245,7 @@ fn a_crash_in_the_middle_of_a_large_entry_does_nothing_twice() {
         let engine = MemoryEngine::new();
         fill(&*open(&engine), 8, BATCH_BYTES / 2);
         open(&engine).flush().unwrap();
-        engine.cut_after(writes);
+        engine.cut_power_after(writes);
         let mut fixture = Fixture { evaluates: false, ..Fixture::on(open(&engine), 1) };
         assert!(fixture.try_apply(&commands, false).is_err(), "no crash after {writes} batches");
         let engine = engine.crash();

@@ -102,7 +102,7 @@ struct Plane {
 impl Plane {
     fn new() -> Self {
         let open = || {
-            let space = MemoryEngine::new().space("control", &KEYSPACES).unwrap();
+            let space = MemoryEngine::new().state_store("control", &KEYSPACES).unwrap();
             ControlMachine::open(space, cluster(), AuditLogWriter::new(cluster(), "control", GroupId::CONTROL)).unwrap()
         };
         Self { machines: [open(), open()], index: 0, wall_ms: 1_000 }

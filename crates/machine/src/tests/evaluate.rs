@@ -45,7 +45,7 @@ fn assert_equal(one: &Fixture, other: &Fixture) {
 
 #[test]
 fn many_audit_log_entries_are_stored_as_chunks_and_read_like_single_ones() {
-    let stored = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+    let stored = MemoryEngine::new().state_store("data", &KEYSPACES).unwrap();
     let mut leader = Fixture::on(stored.clone(), 1);
     let mut executing = Fixture::new(1);
     executing.evaluates = false;
@@ -193,7 +193,7 @@ fn small_entries_with_large_effects_are_written_in_several_batches() {
 #[test]
 fn the_control_plane_is_the_same_whoever_evaluated() {
     let open = || {
-        let space = MemoryEngine::new().space("control", &KEYSPACES).unwrap();
+        let space = MemoryEngine::new().state_store("control", &KEYSPACES).unwrap();
         ControlMachine::open(space, cluster(), AuditLogWriter::new(cluster(), "control", GroupId::CONTROL)).unwrap()
     };
     let one = open();

@@ -41,7 +41,7 @@ fn log_writer(group: GroupId) -> AuditLogWriter {
 }
 
 fn empty() -> Arc<dyn StateStore> {
-    MemoryEngine::new().space("data", &KEYSPACES).unwrap()
+    MemoryEngine::new().state_store("data", &KEYSPACES).unwrap()
 }
 
 /// Returns the group that has the partition at first, and the other one.

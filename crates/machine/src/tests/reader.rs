@@ -72,7 +72,7 @@ fn a_reader_sees_nothing_that_is_written_after_it_began() {
 
 #[test]
 fn a_record_that_is_newer_than_the_vector_in_memory_comes_with_its_own() {
-    let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+    let space = MemoryEngine::new().state_store("data", &KEYSPACES).unwrap();
     let mut writer = Fixture::on(space.clone(), 1);
     put(&mut writer, "a", "old");
     // Like a machine whose batch is in the store, and which has not published the vector yet.

@@ -64,7 +64,7 @@ fn back_up(fixture: &Fixture, before: Option<&Summary>) -> Backup {
         Ok(())
     };
     let Some(before) = before else {
-        let frozen = space.frozen().unwrap();
+        let frozen = space.frozen_view().unwrap();
         dump::full_state(&*frozen, false, keep).unwrap();
         return (rows, Summary::of(&*frozen).unwrap());
     };
@@ -79,7 +79,7 @@ fn restore(backups: &[Backup]) -> Rebuild {
 
 /// Restores with a checkpoint after every fifth row. Each attempt but the last is cut off after a number of rows.
 fn restore_with_cuts(backups: &[Backup], cuts: &[usize]) -> Rebuild {
-    let space = MemoryEngine::new().space("data", &KEYSPACES).unwrap();
+    let space = MemoryEngine::new().state_store("data", &KEYSPACES).unwrap();
     let attempt = |mut left: usize| {
         let mut rebuild = rebuild(Arc::clone(&space));
         let marked: (usize, usize) = rebuild.marked().unwrap().map_or((0, 0), |mark| decode(&mark).unwrap());

@@ -119,7 +119,7 @@ fn copy_of_a_tenant_that_is_written_to_has_every_increment_and_version() {
 
 /// Returns a region that begins a copy with more records than one chunk replaces, and that chunk, which is empty.
 fn crowded(engine: &MemoryEngine) -> (Fixture, Command) {
-    let space = engine.space("data", &keys::KEYSPACES).unwrap();
+    let space = engine.state_store("data", &keys::KEYSPACES).unwrap();
     let mut bed = Fixture { evaluates: false, ..Fixture::on(Arc::clone(&space), 2) };
     // The long keys of the records and of their index entries make the deletions larger than a batch.
     let indexes = vec![Index { id: 0, fields: vec![NAME.into()], unique: false }];
@@ -147,10 +147,10 @@ fn shortened_piece_ends_at_the_same_key_after_a_crash_in_its_middle() {
 
     let (mut cut, _) = crowded(&engines[1]);
     let index = cut.index;
-    engines[1].cut_after(1);
+    engines[1].cut_power_after(1);
     assert!(cut.try_apply(std::slice::from_ref(&command), false).is_err());
     let engine = engines[1].crash();
-    let space = engine.space("data", &keys::KEYSPACES).unwrap();
+    let space = engine.state_store("data", &keys::KEYSPACES).unwrap();
     let mut again = Fixture { evaluates: false, index, ..Fixture::on(space, 2) };
     assert!((101..2_000).contains(&rows(&again, keys::DATA).len()), "the chunk is partly applied");
     again.one(command);

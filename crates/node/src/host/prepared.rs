@@ -180,7 +180,7 @@ impl Prepared {
         let addresses = self.check_pipeline()?;
         self.concerns.extend(telemetry::check(&self.config.telemetry)?);
         let files = data_keys::look(&self.config.data, self.root_key.as_ref(), &entropy())?.unwrap_or_default();
-        let inspected = storage::rocks::look(&self.config.data, &files);
+        let inspected = storage::rocks::check_directory(&self.config.data, &files);
         let is_running = matches!(inspected, Err(OpenError::InUse));
         if !is_running {
             inspected.map_err(|error| open_error(&self.config.data, error))?;
@@ -320,9 +320,9 @@ fn advice(error: &OpenError) -> &'static str {
             ": its disk is full; nothing is lost: make room and start the node again"
         }
         OpenError::InUse
-        | OpenError::Format { .. }
-        | OpenError::Locked
-        | OpenError::OtherKey { .. }
+        | OpenError::UnsupportedFormat { .. }
+        | OpenError::MissingKey
+        | OpenError::WrongKey { .. }
         | OpenError::Io(_) => "",
     }
 }

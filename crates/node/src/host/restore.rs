@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use storage::RocksEngine;
-use storage::rocks::{Options, directory_of};
+use storage::rocks::{RocksOptions, store_directory};
 
 /// Marks a folder during a restore. Its content identifies the backups and the point in time, while the restore can
 /// resume.
@@ -74,7 +74,7 @@ pub(crate) async fn record_restore(node: Arc<Node>, data: PathBuf) {
 
 /// Removes the control plane and the log of a restored node, which gets them from the cluster that it rejoins.
 pub(crate) fn remove_control(data: &Path) -> anyhow::Result<()> {
-    [data.join("FORMAT"), data.join("log"), directory_of(data, CONTROL)].iter().try_for_each(|path| remove(path))
+    [data.join("FORMAT"), data.join("log"), store_directory(data, CONTROL)].iter().try_for_each(|path| remove(path))
 }
 
 /// The restore of a node's region.
@@ -135,7 +135,7 @@ impl Job<'_> {
         clear(data, &format!("{} {:?}", chain.last.digest(), source.at_ms))?;
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
         let files = data_keys::open(config, data_keys::root_key(config)?.as_ref(), &entropy)?;
-        let engine = RocksEngine::open(data, Options { files: files.clone(), ..Options::default() })?;
+        let engine = RocksEngine::open(data, RocksOptions { cipher: files.clone(), ..RocksOptions::default() })?;
         let archive = chain
             .archive
             .is_some()
@@ -183,7 +183,7 @@ fn clear(data: &Path, subject: &str) -> anyhow::Result<()> {
     let marker = data.join(UNFINISHED);
     if fs::read(&marker).is_ok_and(|before| before == subject.as_bytes()) {
         // The control plane is restored again: it is small, and is changed after it was compared with its backup.
-        return remove(&directory_of(data, CONTROL));
+        return remove(&store_directory(data, CONTROL));
     }
     fs::File::create(&marker).and_then(|emptied| emptied.sync_all()).with_context(|| marker.display().to_string())?;
     super::files::contents(data)?.iter().filter(|path| **path != marker).try_for_each(|path| remove(path))?;

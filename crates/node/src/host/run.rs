@@ -43,7 +43,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use storage::rocks::Options;
+use storage::rocks::RocksOptions;
 use storage::{Engine as _, RocksEngine};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Handle;
@@ -461,7 +461,7 @@ fn open_engine(prepared: &Prepared, files: &FileCipher) -> anyhow::Result<Arc<Ro
     let data = &prepared.config.data;
     let open_files_max = open_files_max(prepared.cluster.groups);
     let cache_bytes = prepared.config.storage.cache_bytes;
-    let options = Options { files: files.clone(), open_files_max, cache_bytes, ..Options::default() };
+    let options = RocksOptions { cipher: files.clone(), open_files_max, cache_bytes, ..RocksOptions::default() };
     let engine = RocksEngine::open(data, options).map_err(|error| open_error(data, error))?;
     if let StartMode::Kept(Found::Name(_)) = prepared.folder_state.mode {
         check_groups(data, prepared.cluster.groups, &*engine.log())?;
@@ -483,7 +483,7 @@ fn open_files_max(groups: u16) -> i32 {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
     // Half is for connections. A backup opens the database of each group a second time.
     let share = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4 / u64::from(groups.max(1));
-    i32::try_from(share).unwrap_or(i32::MAX).clamp(Options::default().open_files_max, OPEN_TABLES_MAX)
+    i32::try_from(share).unwrap_or(i32::MAX).clamp(RocksOptions::default().open_files_max, OPEN_TABLES_MAX)
 }
 
 /// Checks the number of groups by counting their logs. Data of earlier versions has no record of that number.

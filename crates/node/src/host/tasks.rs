@@ -125,7 +125,7 @@ pub(crate) async fn reclaim(engine: Arc<storage::RocksEngine>, node: Arc<Node>) 
         for (id, data) in node.data.iter() {
             let engine = Arc::clone(&engine);
             let name = format!("data-{}", id.get());
-            if tokio::task::spawn_blocking(move || engine.reclaim(&name)).await.unwrap_or(false) {
+            if tokio::task::spawn_blocking(move || engine.reclaim_deleted_range(&name)).await.unwrap_or(false) {
                 // The last checkpoint has links to the old files.
                 let _ = data.group.checkpoint().await;
             }

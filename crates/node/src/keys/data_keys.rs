@@ -98,7 +98,7 @@ async fn encrypt_all(
     node: &Node,
 ) -> anyhow::Result<usize> {
     let same = Arc::clone(engine);
-    let tables = blocking(move || same.plain_tables()).await??;
+    let tables = blocking(move || same.unencrypted_tables()).await??;
     let files = match archive.cloned() {
         Some(archive) => blocking(move || archive.plain_files()).await?,
         None => Vec::new(),
@@ -114,7 +114,7 @@ async fn encrypt_all(
     for table in tables {
         left_bytes -= table.size_bytes;
         let engine = Arc::clone(engine);
-        blocking(move || engine.encrypt(&table)).await??;
+        blocking(move || engine.encrypt_table(&table)).await??;
         node.metrics.plain_bytes.set(left_bytes as f64);
     }
     for (file, archive) in files.into_iter().zip(archive.into_iter().cycle().cloned()) {

@@ -136,7 +136,8 @@ impl Keys {
             groups.push((&data.group, index));
         }
         let keys = Arc::clone(self);
-        let spaces = move || keys.engine.compact_spaces(&UNTOUCHED, &|| !keys.node.stopping.load(Ordering::Acquire));
+        let spaces =
+            move || keys.engine.compact_state_stores(&UNTOUCHED, &|| !keys.node.stopping.load(Ordering::Acquire));
         let outdated = blocking(spaces).await??;
         // Starts again after each timeout, until the old files are gone or an error occurs.
         while tokio::time::timeout(PAUSE, self.release_files(&groups, &outdated)).await.ok().transpose()?.is_none() {
@@ -189,7 +190,7 @@ impl Keys {
         let root = root_key(&self.config)?.context("there is no root key")?;
         let mut file = KeyFile::read(data)?.context("the wrapped store key is missing")?;
         let tenants = archive::keys::folder(&data.join(siem::search::archiver::FOLDER));
-        let folders: Vec<PathBuf> = self.engine.folders().into_iter().chain([tenants]).collect();
+        let folders: Vec<PathBuf> = self.engine.database_directories().into_iter().chain([tenants]).collect();
         Ok(Some(key.rotate(&mut file, &root, &folders)?))
     }
 

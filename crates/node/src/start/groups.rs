@@ -111,7 +111,7 @@ impl Opener {
 
     pub async fn control(&mut self) -> Result<ControlGroup, StartFailed> {
         let founding = Arc::new(self.topology.get().founding.clone());
-        let space = self.world.engine.space("control", &KEYSPACES)?;
+        let space = self.world.engine.state_store("control", &KEYSPACES)?;
         let log_writer = AuditLogWriter::new(self.topology.clone(), "control", GroupId::CONTROL);
         let machine = Arc::new(ControlMachine::open(space, founding, log_writer)?);
         // The first entry of this version prevents a downgrade to any release before the previous one. So a node that
@@ -142,7 +142,7 @@ impl Opener {
         let reads = PendingReads::new(&*self.world.entropy, self.journals.open(id)?)?;
         // Creating a database syncs dozens of files, and the node may be serving.
         let engine = Arc::clone(&self.world.engine);
-        let space = aside(move || engine.space(&format!("data-{}", id.get()), &KEYSPACES)).await;
+        let space = aside(move || engine.state_store(&format!("data-{}", id.get()), &KEYSPACES)).await;
         let space = space.map_err(|problem| std::io::Error::other(problem.to_string()))??;
         let log_writer = AuditLogWriter::new(self.topology.clone(), self.region.name.as_str(), id);
         let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;

@@ -137,7 +137,8 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
     let mail = Scripted::new("mail", |_| Ok(()));
     let fixture = Fixture::start(sinks(&[&mail])).await;
     fixture.policy(&policy("low", "\"person:ann\"", "")).await;
-    let space = fixture.node.world.engine.space(&format!("data-{}", fixture.node.home_id().get()), &keys::KEYSPACES);
+    let space =
+        fixture.node.world.engine.state_store(&format!("data-{}", fixture.node.home_id().get()), &keys::KEYSPACES);
     let space = space.unwrap();
     // The record of a rejected notification, which cannot be decoded.
     let broken = keys::record(TenantId::PLATFORM, platform::REFUSED, "mail/a");

@@ -75,7 +75,7 @@ impl Scan {
         }
         let from = Bound::Included(&from[..]);
         let to = Bound::Excluded(&to[..]);
-        let rows = space.scan_within(keyspace, from, to, self.is_backwards, self.limit, SCAN_BYTES)?;
+        let rows = space.scan_bounded(keyspace, from, to, self.is_backwards, self.limit, SCAN_BYTES)?;
         let size_bytes: usize = rows.iter().map(|(_, value)| value.len()).sum();
         let is_full = rows.len() >= self.limit || size_bytes >= SCAN_BYTES;
         let numbered = |(key, value): (Vec<u8>, Vec<u8>)| Some((u64::from_be_bytes(*key.last_chunk::<8>()?), value));

@@ -23,7 +23,7 @@ pub(super) struct Disk {
 impl Disk {
     pub(super) async fn run(mut self) {
         loop {
-            let waiting = self.engine.pending();
+            let waiting = self.engine.pending_count();
             if waiting == 0 {
                 self.queued.notified().await;
                 continue;
@@ -31,7 +31,7 @@ impl Disk {
             let is_slow = self.slow_until.load(Ordering::Relaxed) > self.trace.now_us() || self.random.below(200) == 0;
             let pause = if is_slow { self.random.micros(5_000, 80_000) } else { self.random.micros(50, 1_500) };
             tokio::time::sleep(pause + self.conditions.stall_left(self.node)).await;
-            self.engine.sync_some(waiting);
+            self.engine.sync_first(waiting);
         }
     }
 }

@@ -16,7 +16,7 @@ impl World {
     /// Takes a snapshot of a machine, whether its node runs or not.
     pub fn image(&self, id: NodeId) -> Option<Image> {
         let engine = self.processes.get(&id).map(|process| &process.engine).or(self.machines[&id].disk.as_ref())?;
-        Some(Image { engine: engine.image(), files: self.files_of(id) })
+        Some(Image { engine: engine.disk_image(), files: self.files_of(id) })
     }
 
     /// Gives a crashed node the disk of a snapshot.

@@ -178,7 +178,7 @@ impl World {
         let led = region::lead(&engine, restored.groups, nodes[0], starts);
         led.and_then(|()| if starts { Ok(()) } else { clear_control(&engine) })
             .map_err(|error| format!("backups: {error}"))?;
-        engine.sync_at_once(false);
+        engine.set_auto_sync(false);
         self.machine(nodes[0]).disk = Some(engine.crash());
         self.machine(nodes[0]).incarnation = restored.incarnation;
         let first = (nodes[0], if starts { Disk::Restored } else { lost(Some(Box::new(restored))) });
@@ -187,7 +187,7 @@ impl World {
 }
 
 fn clear_control(engine: &MemoryEngine) -> std::io::Result<()> {
-    let space = engine.space("control", &KEYSPACES)?;
+    let space = engine.state_store("control", &KEYSPACES)?;
     let mut batch = Batch::default();
     (0..).take(KEYSPACES.len()).for_each(|keyspace| batch.delete_range(Keyspace(keyspace), [0], [u8::MAX; 9]));
     space.write(batch).and_then(|()| space.flush())

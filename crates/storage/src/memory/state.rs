@@ -1,8 +1,8 @@
 //! The state of the in-memory engine: a visible copy of log and stores, and the durable copy that survives a crash.
 
 use crate::batch::Keyspace;
-use crate::checked;
-use crate::engine::{Done, LogCounters, LogWrite};
+use crate::checksum;
+use crate::engine::{LogCounters, LogWrite, SubmitCallback};
 use model::GroupId;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
@@ -30,7 +30,7 @@ impl LogImage {
         match write {
             LogWrite::Append { group, entries } => {
                 for (index, bytes) in entries {
-                    let stored = checked::wrap(&entry_key(*group, *index), bytes);
+                    let stored = checksum::wrap(&entry_key(*group, *index), bytes);
                     self.entries.insert((*group, *index), Arc::new(stored));
                 }
             }
@@ -38,9 +38,9 @@ impl LogImage {
                 Some(u64::MAX) => {}
                 _ => self.remove(*group, after.map_or(0, |after| after + 1), u64::MAX),
             },
-            LogWrite::PurgeUpto { group, upto } => self.remove(*group, 0, *upto),
+            LogWrite::PurgeUpTo { group, upto } => self.remove(*group, 0, *upto),
             LogWrite::Meta { group, key, value } => {
-                let stored = checked::wrap(key.as_bytes(), value);
+                let stored = checksum::wrap(key.as_bytes(), value);
                 self.metas.insert((*group, (*key).to_owned()), Arc::new(stored));
             }
         }
@@ -48,21 +48,21 @@ impl LogImage {
 
     /// Removes `first..=last`.
     fn remove(&mut self, group: GroupId, first: u64, last: u64) {
-        let gone: Vec<_> = self.entries.range((group, first)..=(group, last)).map(|(key, _)| *key).collect();
-        for key in gone {
+        let removed: Vec<_> = self.entries.range((group, first)..=(group, last)).map(|(key, _)| *key).collect();
+        for key in removed {
             self.entries.remove(&key);
         }
     }
 
-    fn flip(&mut self, group: GroupId, index: u64, bit: usize) -> bool {
+    fn flip_bit(&mut self, group: GroupId, index: u64, bit: usize) -> bool {
         let Some(stored) = self.entries.get_mut(&(group, index)) else { return false };
-        flip(Arc::make_mut(stored).as_mut_slice(), bit);
+        flip_bit(Arc::make_mut(stored).as_mut_slice(), bit);
         true
     }
 }
 
 impl LogState {
-    pub(super) fn restored(durable: LogImage) -> Self {
+    pub(super) fn from_durable(durable: LogImage) -> Self {
         Self { visible: durable.clone(), durable, unsynced: Vec::new() }
     }
 
@@ -77,9 +77,9 @@ impl LogState {
         }
     }
 
-    pub(super) fn flip(&mut self, group: GroupId, index: u64, bit: usize) -> bool {
-        self.durable.flip(group, index, bit);
-        self.visible.flip(group, index, bit)
+    pub(super) fn flip_bit(&mut self, group: GroupId, index: u64, bit: usize) -> bool {
+        self.durable.flip_bit(group, index, bit);
+        self.visible.flip_bit(group, index, bit)
     }
 }
 
@@ -91,61 +91,61 @@ pub(super) fn entry_key(group: GroupId, index: u64) -> [u8; 10] {
 }
 
 /// Flips bit number `bit`, modulo the length. The checksum guarantees that there is at least one byte.
-pub(super) fn flip(stored: &mut [u8], bit: usize) {
-    let at = (bit / 8) % stored.len();
-    stored[at] ^= 1 << (bit % 8);
+pub(super) fn flip_bit(stored: &mut [u8], bit: usize) {
+    let index = (bit / 8) % stored.len();
+    stored[index] ^= 1 << (bit % 8);
 }
 
 /// The rows of one keyspace, copied on write.
-pub(super) type Rows = Arc<BTreeMap<Vec<u8>, Vec<u8>>>;
+pub(super) type KeyspaceRows = Arc<BTreeMap<Vec<u8>, Vec<u8>>>;
 
 /// A state store on the simulated disk.
 #[derive(Default)]
-pub(super) struct SpaceState {
+pub(super) struct StoreState {
     pub(super) keyspaces: Vec<String>,
-    pub(super) visible: Vec<Rows>,
-    pub(super) durable: Vec<Rows>,
+    pub(super) visible: Vec<KeyspaceRows>,
+    pub(super) durable: Vec<KeyspaceRows>,
 }
 
-impl SpaceState {
+impl StoreState {
     /// Checks that the known keyspaces match and appends new ones.
     pub(super) fn open(&mut self, keyspaces: &[&'static str]) -> io::Result<()> {
-        let known = self.keyspaces.len().min(keyspaces.len());
-        if keyspaces.len() > usize::from(u8::MAX) || self.keyspaces[..known] != keyspaces[..known] {
+        let common_count = self.keyspaces.len().min(keyspaces.len());
+        if keyspaces.len() > usize::from(u8::MAX) || self.keyspaces[..common_count] != keyspaces[..common_count] {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the state store has other keyspaces"));
         }
-        for name in &keyspaces[known..] {
-            crate::name::check(name)?;
+        for name in &keyspaces[common_count..] {
+            crate::name::validate(name)?;
             self.keyspaces.push((*name).to_owned());
-            self.visible.push(Rows::default());
-            self.durable.push(Rows::default());
+            self.visible.push(KeyspaceRows::default());
+            self.durable.push(KeyspaceRows::default());
         }
         Ok(())
     }
 
     /// Returns the state after a crash.
-    pub(super) fn restored(&self) -> Self {
+    pub(super) fn after_crash(&self) -> Self {
         Self { keyspaces: self.keyspaces.clone(), visible: self.durable.clone(), durable: self.durable.clone() }
     }
 
-    pub(super) fn flip(&mut self, keyspace: Keyspace, key: &[u8], bit: usize) -> bool {
-        let at = usize::from(keyspace.0);
-        let mut was_there = false;
-        for rows in [self.durable.get_mut(at), self.visible.get_mut(at)].into_iter().flatten() {
+    pub(super) fn flip_bit(&mut self, keyspace: Keyspace, key: &[u8], bit: usize) -> bool {
+        let index = usize::from(keyspace.0);
+        let mut exists = false;
+        for rows in [self.durable.get_mut(index), self.visible.get_mut(index)].into_iter().flatten() {
             if let Some(stored) = Arc::make_mut(rows).get_mut(key) {
-                flip(stored, bit);
-                was_there = true;
+                flip_bit(stored, bit);
+                exists = true;
             }
         }
-        was_there
+        exists
     }
 
-    pub(super) fn rows(&self, keyspace: Keyspace) -> io::Result<&Rows> {
-        self.visible.get(usize::from(keyspace.0)).ok_or_else(no_keyspace)
+    pub(super) fn rows(&self, keyspace: Keyspace) -> io::Result<&KeyspaceRows> {
+        self.visible.get(usize::from(keyspace.0)).ok_or_else(unknown_keyspace_error)
     }
 }
 
-fn no_keyspace() -> io::Error {
+fn unknown_keyspace_error() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, "unknown keyspace")
 }
 
@@ -155,102 +155,104 @@ fn no_keyspace() -> io::Error {
 pub const QUEUE_LENGTH_MAX: usize = 1 << 16;
 
 /// State shared by the engine, its log and its state stores.
-pub(crate) struct Core {
-    pub(super) state: Mutex<State>,
+pub(crate) struct MemoryCore {
+    pub(super) state: Mutex<DiskState>,
 }
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct DiskState {
     /// Set by a crash. Every later access through this engine fails.
-    pub(super) is_dead: bool,
-    pub(super) syncs_at_once: bool,
+    pub(super) has_crashed: bool,
+    pub(super) auto_sync: bool,
     pub(super) fakes_syncs: bool,
     pub(super) is_full: bool,
     /// The number of writes to state stores that succeed before a simulated power cut; `None` if none is planned.
-    pub(super) writes_left: Option<usize>,
+    pub(super) writes_until_power_cut: Option<usize>,
     /// The reason of the first failed write. Once set, the log and all flushes fail until a restart.
-    pub(super) failed: Option<String>,
-    pub(super) queue: VecDeque<Submission>,
+    pub(super) failure: Option<String>,
+    pub(super) queue: VecDeque<MemorySubmission>,
     pub(super) log: LogState,
-    pub(super) spaces: BTreeMap<String, SpaceState>,
+    pub(super) stores: BTreeMap<String, StoreState>,
     pub(super) counters: LogCounters,
 }
 
-pub(super) struct Submission {
+pub(super) struct MemorySubmission {
     pub(super) writes: Vec<LogWrite>,
     pub(super) wants_sync: bool,
-    pub(super) done: Done,
+    pub(super) on_done: SubmitCallback,
 }
 
-impl Core {
-    pub(super) fn submit(&self, submission: Submission) {
+impl MemoryCore {
+    pub(super) fn submit(&self, submission: MemorySubmission) {
         let mut state = self.state.lock();
-        if state.is_dead {
+        if state.has_crashed {
             drop(state);
             return; // The node has crashed, so the callback is dropped uncalled.
         }
-        if let Some(reason) = state.failed.clone() {
+        if let Some(reason) = state.failure.clone() {
             drop(state);
-            return (submission.done)(Err(io::Error::other(reason)));
+            return (submission.on_done)(Err(io::Error::other(reason)));
         }
         if state.queue.len() >= QUEUE_LENGTH_MAX {
             drop(state);
-            return (submission.done)(Err(io::Error::new(io::ErrorKind::WouldBlock, "the log's queue is full")));
+            return (submission.on_done)(Err(io::Error::new(io::ErrorKind::WouldBlock, "the log's queue is full")));
         }
         state.queue.push_back(submission);
-        let at_once = state.syncs_at_once;
+        let auto_sync = state.auto_sync;
         drop(state);
-        if at_once {
-            self.sync_some(usize::MAX);
+        if auto_sync {
+            self.sync_first(usize::MAX);
         }
     }
 
-    pub(super) fn sync_some(&self, count: usize) -> usize {
+    pub(super) fn sync_first(&self, count: usize) -> usize {
         let mut state = self.state.lock();
-        if state.is_dead {
+        if state.has_crashed {
             return 0;
         }
-        let result = state.check_room();
+        let result = state.check_writable();
         // After a failure every queued submission fails, because callbacks must keep the order of the log.
         let count = if result.is_err() { state.queue.len() } else { count.min(state.queue.len()) };
-        let batch: Vec<Submission> = state.queue.drain(..count).collect();
+        let batch: Vec<MemorySubmission> = state.queue.drain(..count).collect();
         if result.is_ok() {
             state.write(&batch);
         }
         drop(state);
         for submission in batch {
-            (submission.done)(result.as_ref().map(|_| ()).map_err(|e| io::Error::new(e.kind(), e.to_string())));
+            (submission.on_done)(
+                result.as_ref().map(|_| ()).map_err(|error| io::Error::new(error.kind(), error.to_string())),
+            );
         }
         count
     }
 }
 
-impl State {
+impl DiskState {
     pub(super) fn check_alive(&self) -> io::Result<()> {
-        if self.is_dead { Err(io::Error::new(io::ErrorKind::BrokenPipe, "this node has crashed")) } else { Ok(()) }
+        if self.has_crashed { Err(io::Error::new(io::ErrorKind::BrokenPipe, "this node has crashed")) } else { Ok(()) }
     }
 
     /// Returns an error if the disk takes no writes. After the first such error all writes fail until a restart.
-    pub(super) fn check_room(&mut self) -> io::Result<()> {
+    pub(super) fn check_writable(&mut self) -> io::Result<()> {
         self.check_alive()?;
-        if let Some(reason) = &self.failed {
+        if let Some(reason) = &self.failure {
             return Err(io::Error::other(reason.clone()));
         }
         if self.is_full {
-            self.failed = Some("no space left on the disk".into());
+            self.failure = Some("no space left on the disk".into());
             return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on the disk"));
         }
         Ok(())
     }
 
-    /// Counts a write to a state store towards [`MemoryEngine::cut_after`]. Returns whether it is durable at once.
+    /// Counts a write to a state store towards [`MemoryEngine::cut_power_after`]. Returns whether it is durable at once.
     pub(super) fn count_write(&mut self) -> io::Result<bool> {
-        let Some(left) = &mut self.writes_left else { return Ok(false) };
-        *left = left.checked_sub(1).ok_or_else(|| io::Error::other("simulated power cut"))?;
+        let Some(remaining) = &mut self.writes_until_power_cut else { return Ok(false) };
+        *remaining = remaining.checked_sub(1).ok_or_else(|| io::Error::other("simulated power cut"))?;
         Ok(true)
     }
 
-    pub(super) fn write(&mut self, batch: &[Submission]) {
+    pub(super) fn write(&mut self, batch: &[MemorySubmission]) {
         for write in batch.iter().flat_map(|submission| &submission.writes) {
             self.log.write(write);
             if let LogWrite::Append { entries, .. } = write {

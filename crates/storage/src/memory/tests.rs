@@ -6,14 +6,14 @@ use std::sync::mpsc;
 const GROUP: GroupId = GroupId::new(3);
 const DATA: Keyspace = Keyspace(0);
 
-struct MemoryBed(MemoryEngine);
+struct MemoryFixture(MemoryEngine);
 
-impl Fixture for MemoryBed {
+impl Fixture for MemoryFixture {
     type Engine = MemoryEngine;
     fn engine(&self) -> &MemoryEngine {
         &self.0
     }
-    fn settle(&self) {
+    fn sync(&self) {
         self.0.sync();
     }
     fn restart(&mut self) {
@@ -26,121 +26,121 @@ fn bounds(engine: &MemoryEngine) -> Option<(u64, u64)> {
 }
 
 fn submit(engine: &MemoryEngine, index: u64, sync: bool) -> mpsc::Receiver<io::Result<()>> {
-    let (tell, told) = mpsc::channel();
-    engine.log().submit(vec![append(GROUP, index..=index)], sync, Box::new(move |result| drop(tell.send(result))));
-    told
+    let (sender, receiver) = mpsc::channel();
+    engine.log().submit(vec![append(GROUP, index..=index)], sync, Box::new(move |result| drop(sender.send(result))));
+    receiver
 }
 
-fn put(space: &dyn StateStore, key: &str, value: &str) {
+fn put(store: &dyn StateStore, key: &str, value: &str) {
     let mut batch = Batch::default();
     batch.put(DATA, key, value);
-    space.write(batch).unwrap();
+    store.write(batch).unwrap();
 }
 
 #[test]
-fn does_what_every_engine_does() {
-    suite::check_all(|| MemoryBed(MemoryEngine::new()));
-    suite::check_all(|| MemoryBed(MemoryEngine::auto_sync()));
+fn memory_engine_passes_conformance_suite() {
+    suite::check_all(|| MemoryFixture(MemoryEngine::new()));
+    suite::check_all(|| MemoryFixture(MemoryEngine::auto_sync()));
 }
 
 #[test]
-fn a_crash_drops_what_no_sync_covered_and_calls_nobody() {
+fn crash_drops_unsynced_writes_and_callbacks() {
     let engine = MemoryEngine::new();
     let first = submit(&engine, 1, true);
-    assert_eq!(engine.sync_some(1), 1);
+    assert_eq!(engine.sync_first(1), 1);
     let unsynced = submit(&engine, 2, false);
     let queued = submit(&engine, 3, true);
-    assert_eq!((engine.sync_some(1), engine.pending()), (1, 1));
+    assert_eq!((engine.sync_first(1), engine.pending_count()), (1, 1));
     assert!(first.recv().unwrap().is_ok() && unsynced.recv().unwrap().is_ok());
     assert_eq!(bounds(&engine), Some((1, 2)), "written, not yet durable");
-    let next = engine.crash();
+    let restarted = engine.crash();
     assert!(queued.recv().is_err(), "dropped without a call");
-    assert_eq!(bounds(&next), Some((1, 1)));
-    let dead = submit(&engine, 4, true);
-    assert!(dead.recv().is_err() && engine.log().bounds(GROUP).is_err() && engine.sync() == 0);
-    assert_eq!(bounds(&next), Some((1, 1)), "a crashed engine writes nothing");
+    assert_eq!(bounds(&restarted), Some((1, 1)));
+    let after_crash = submit(&engine, 4, true);
+    assert!(after_crash.recv().is_err() && engine.log().bounds(GROUP).is_err() && engine.sync() == 0);
+    assert_eq!(bounds(&restarted), Some((1, 1)), "a crashed engine writes nothing");
 }
 
 #[test]
-fn a_crash_may_keep_what_was_queued_but_never_acknowledged() {
+fn crash_may_persist_unacknowledged_writes() {
     let engine = MemoryEngine::new();
     let receivers: Vec<_> = (1..=3).map(|index| submit(&engine, index, true)).collect();
-    let next = engine.crash_keeping(2);
-    assert_eq!(bounds(&next), Some((1, 2)));
-    assert!(receivers.iter().all(|told| told.recv().is_err()));
+    let restarted = engine.crash_after_writing(2);
+    assert_eq!(bounds(&restarted), Some((1, 2)));
+    assert!(receivers.iter().all(|receiver| receiver.recv().is_err()));
 }
 
 #[test]
-fn a_space_goes_back_to_its_last_flush_as_a_whole() {
+fn crash_reverts_store_to_last_flush() {
     let engine = MemoryEngine::new();
-    let space = engine.space("g3", &["data"]).unwrap();
-    put(&*space, "a", "flushed");
-    space.flush().unwrap();
-    put(&*space, "a", "lost");
-    put(&*space, "b", "lost");
-    let next = engine.crash();
-    assert!(space.get(DATA, b"a").is_err(), "a handle from before the crash fails");
-    let space = next.space("g3", &["data", "added-later"]).unwrap();
-    assert_eq!(suite::all(&*space, DATA), [(b"a".to_vec(), b"flushed".to_vec())]);
-    assert!(next.space("g3", &["other"]).is_err());
+    let store = engine.state_store("g3", &["data"]).unwrap();
+    put(&*store, "a", "flushed");
+    store.flush().unwrap();
+    put(&*store, "a", "lost");
+    put(&*store, "b", "lost");
+    let restarted = engine.crash();
+    assert!(store.get(DATA, b"a").is_err(), "a handle from before the crash fails");
+    let store = restarted.state_store("g3", &["data", "added-later"]).unwrap();
+    assert_eq!(suite::all_rows(&*store, DATA), [(b"a".to_vec(), b"flushed".to_vec())]);
+    assert!(restarted.state_store("g3", &["other"]).is_err());
 }
 
 #[test]
-fn a_lying_disk_acknowledges_what_a_crash_then_loses() {
+fn fake_sync_loses_acknowledged_writes() {
     let engine = MemoryEngine::new();
-    let space = engine.space("g3", &["data"]).unwrap();
-    engine.lie(true);
-    let bed = MemoryBed(engine.clone());
-    commit(&bed, vec![append(GROUP, 1..=2)]).unwrap();
-    put(&*space, "a", "1");
-    space.flush().unwrap();
-    let next = engine.crash();
-    assert_eq!(bounds(&next), None);
-    assert!(suite::all(&*next.space("g3", &["data"]).unwrap(), DATA).is_empty());
+    let store = engine.state_store("g3", &["data"]).unwrap();
+    engine.set_fake_syncs(true);
+    let fixture = MemoryFixture(engine.clone());
+    commit(&fixture, vec![append(GROUP, 1..=2)]).unwrap();
+    put(&*store, "a", "1");
+    store.flush().unwrap();
+    let restarted = engine.crash();
+    assert_eq!(bounds(&restarted), None);
+    assert!(suite::all_rows(&*restarted.state_store("g3", &["data"]).unwrap(), DATA).is_empty());
 }
 
 #[test]
-fn an_honest_sync_makes_up_for_the_lies_before_it() {
+fn real_sync_covers_earlier_fake_syncs() {
     let engine = MemoryEngine::new();
-    engine.lie(true);
-    commit(&MemoryBed(engine.clone()), vec![append(GROUP, 1..=2)]).unwrap();
-    engine.lie(false);
-    commit(&MemoryBed(engine.clone()), vec![append(GROUP, 3..=3)]).unwrap();
+    engine.set_fake_syncs(true);
+    commit(&MemoryFixture(engine.clone()), vec![append(GROUP, 1..=2)]).unwrap();
+    engine.set_fake_syncs(false);
+    commit(&MemoryFixture(engine.clone()), vec![append(GROUP, 3..=3)]).unwrap();
     assert_eq!(bounds(&engine.crash()), Some((1, 3)));
 }
 
 #[test]
-fn a_full_disk_fails_everything_until_the_node_restarts() {
+fn full_disk_fails_writes_until_restart() {
     let engine = MemoryEngine::new();
-    let space = engine.space("g3", &["data"]).unwrap();
-    commit(&MemoryBed(engine.clone()), vec![append(GROUP, 1..=1)]).unwrap();
-    engine.full(true);
+    let store = engine.state_store("g3", &["data"]).unwrap();
+    commit(&MemoryFixture(engine.clone()), vec![append(GROUP, 1..=1)]).unwrap();
+    engine.set_disk_full(true);
     let receivers: Vec<_> = (2..=4).map(|index| submit(&engine, index, true)).collect();
-    engine.sync_some(1);
-    assert!(receivers.iter().all(|told| told.recv().unwrap().is_err()), "no write after the error succeeds");
-    assert!(engine.failed().is_some() && space.flush().is_err() && space.checkpoint().is_err());
-    engine.full(false);
+    engine.sync_first(1);
+    assert!(receivers.iter().all(|receiver| receiver.recv().unwrap().is_err()), "no write after the error succeeds");
+    assert!(engine.failure().is_some() && store.flush().is_err() && store.checkpoint().is_err());
+    engine.set_disk_full(false);
     assert!(submit(&engine, 5, true).recv().unwrap().is_err(), "a failed disk is not trusted again");
-    let next = engine.crash();
-    assert_eq!(bounds(&next), Some((1, 1)));
-    commit(&MemoryBed(next.clone()), vec![append(GROUP, 2..=2)]).unwrap();
+    let restarted = engine.crash();
+    assert_eq!(bounds(&restarted), Some((1, 1)));
+    commit(&MemoryFixture(restarted.clone()), vec![append(GROUP, 2..=2)]).unwrap();
 }
 
 #[test]
-fn a_flipped_bit_is_reported_and_never_read() {
+fn flipped_bit_returns_invalid_data() {
     let engine = MemoryEngine::auto_sync();
-    let space = engine.space("g3", &["data"]).unwrap();
-    put(&*space, "a", "1");
-    space.flush().unwrap();
-    let bed = MemoryBed(engine.clone());
-    commit(&bed, vec![append(GROUP, 1..=3)]).unwrap();
-    assert!(engine.flip_log(GROUP, 2, 77) && !engine.flip_log(GROUP, 9, 0));
-    assert!(engine.flip_space("g3", DATA, b"a", 5) && !engine.flip_space("g4", DATA, b"a", 5));
-    let next = engine.crash();
-    let error = next.log().entries(GROUP, 1, 4, usize::MAX).unwrap_err();
+    let store = engine.state_store("g3", &["data"]).unwrap();
+    put(&*store, "a", "1");
+    store.flush().unwrap();
+    let fixture = MemoryFixture(engine.clone());
+    commit(&fixture, vec![append(GROUP, 1..=3)]).unwrap();
+    assert!(engine.flip_log_bit(GROUP, 2, 77) && !engine.flip_log_bit(GROUP, 9, 0));
+    assert!(engine.flip_store_bit("g3", DATA, b"a", 5) && !engine.flip_store_bit("g4", DATA, b"a", 5));
+    let restarted = engine.crash();
+    let error = restarted.log().entries(GROUP, 1, 4, usize::MAX).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-    assert_eq!(next.log().entries(GROUP, 3, 4, usize::MAX).unwrap().len(), 1);
-    let space = next.space("g3", &["data"]).unwrap();
-    assert_eq!(space.get(DATA, b"a").unwrap_err().kind(), io::ErrorKind::InvalidData);
-    assert!(space.checkpoint().is_err(), "damaged data is not put into a checkpoint");
+    assert_eq!(restarted.log().entries(GROUP, 3, 4, usize::MAX).unwrap().len(), 1);
+    let store = restarted.state_store("g3", &["data"]).unwrap();
+    assert_eq!(store.get(DATA, b"a").unwrap_err().kind(), io::ErrorKind::InvalidData);
+    assert!(store.checkpoint().is_err(), "damaged data is not put into a checkpoint");
 }

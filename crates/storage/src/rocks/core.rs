@@ -1,8 +1,8 @@
 //! The open database of a group, which its store, snapshots, checkpoints and installs share.
 
-use super::error::{Part, io_error};
+use super::error::{DataPart, io_error};
 use super::generation::Generation;
-use super::options::Shared;
+use super::options::SharedResources;
 use crate::batch::Keyspace;
 use parking_lot::{Condvar, Mutex, RwLock};
 use rocksdb::{FlushOptions, ReadOptions};
@@ -14,24 +14,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-pub(super) struct Core {
+pub(super) struct StoreCore {
     pub(super) directory: PathBuf,
-    pub(super) part: Part,
+    pub(super) part: DataPart,
     pub(super) keyspaces: Vec<&'static str>,
     /// Reads and writes take the read lock; only installing a checkpoint takes the write lock. A snapshot keeps its
     /// generation open without the lock.
     pub(super) generation: RwLock<Arc<Generation>>,
-    pub(super) readers: Readers,
+    pub(super) snapshots: SnapshotTracker,
     /// Declared after the database, so that the directory lock is released last.
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedResources>,
     /// The number of the next directory; never reused while the process runs.
     pub(super) next_number: AtomicU64,
     /// Whether this is a view of an earlier state, which takes no writes.
     pub(super) is_frozen: bool,
 }
 
-impl Core {
-    pub(super) fn name_of(&self, keyspace: Keyspace) -> io::Result<&'static str> {
+impl StoreCore {
+    pub(super) fn keyspace_name(&self, keyspace: Keyspace) -> io::Result<&'static str> {
         let name = self.keyspaces.get(usize::from(keyspace.0)).copied();
         name.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "unknown keyspace"))
     }
@@ -42,30 +42,30 @@ impl Core {
     }
 
     /// Stops the engine if `result` is an error, because the content of the disk is then unknown.
-    pub(super) fn fail_on_error<T>(&self, doing: &str, result: io::Result<T>) -> io::Result<T> {
-        result.inspect_err(|error| self.shared.fail(format!("{doing} {}: {error}", self.part)))
+    pub(super) fn fail_on_error<T>(&self, action: &str, result: io::Result<T>) -> io::Result<T> {
+        result.inspect_err(|error| self.shared.fail(format!("{action} {}: {error}", self.part)))
     }
 
     /// Returns an error if the store takes no writes.
-    pub(super) fn check(&self) -> io::Result<()> {
+    pub(super) fn check_writable(&self) -> io::Result<()> {
         if self.is_frozen {
-            return Err(read_only());
+            return Err(read_only_error());
         }
-        self.shared.check()
+        self.shared.check_healthy()
     }
 
     pub(super) fn flush(&self, generation: &Generation) -> io::Result<()> {
-        self.check()?;
+        self.check_writable()?;
         let families: Vec<_> = self.keyspaces.iter().map(|name| generation.family(name)).collect();
-        let all: Vec<_> = families.iter().collect();
+        let handles: Vec<_> = families.iter().collect();
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        self.fail_on_error("flushing", generation.db.flush_cfs_opt(&all, &options).map_err(io_error))
+        self.fail_on_error("flushing", generation.db.flush_cfs_opt(&handles, &options).map_err(io_error))
     }
 }
 
-/// The parameters of [`StateStore::scan_within`].
-pub(super) struct Scan<'a> {
+/// The parameters of [`StateStore::scan_bounded`].
+pub(super) struct RangeScan<'a> {
     pub(super) from: Bound<&'a [u8]>,
     pub(super) to: Bound<&'a [u8]>,
     pub(super) reverse: bool,
@@ -73,7 +73,7 @@ pub(super) struct Scan<'a> {
     pub(super) bytes_max: usize,
 }
 
-impl Scan<'_> {
+impl RangeScan<'_> {
     pub(super) fn run(
         self,
         generation: &Generation,
@@ -83,36 +83,36 @@ impl Scan<'_> {
         let Self { from, to, reverse, limit, bytes_max } = self;
         let lower = lower_bound(from);
         let upper = upper_bound(to);
-        let mut found = Vec::new();
+        let mut page = Vec::new();
         if upper.as_ref().is_some_and(|upper| lower >= *upper) {
-            return Ok(found);
+            return Ok(page);
         }
         options.set_iterate_lower_bound(lower);
         if let Some(upper) = upper {
             options.set_iterate_upper_bound(upper);
         }
-        let mut rows = generation.db.raw_iterator_cf_opt(&generation.family(keyspace), options);
+        let mut iterator = generation.db.raw_iterator_cf_opt(&generation.family(keyspace), options);
         if reverse {
-            rows.seek_to_last()
+            iterator.seek_to_last()
         } else {
-            rows.seek_to_first()
+            iterator.seek_to_first()
         }
         let mut size_bytes = 0;
-        while found.len() < limit
+        while page.len() < limit
             && size_bytes < bytes_max
-            && let Some((key, value)) = rows.item()
+            && let Some((key, value)) = iterator.item()
         {
             size_bytes += value.len();
-            found.push((key.to_vec(), value.to_vec()));
-            if reverse { rows.prev() } else { rows.next() }
+            page.push((key.to_vec(), value.to_vec()));
+            if reverse { iterator.prev() } else { iterator.next() }
         }
-        rows.status().map_err(io_error)?;
-        Ok(found)
+        iterator.status().map_err(io_error)?;
+        Ok(page)
     }
 }
 
 /// Returns the error for a write to a frozen view or a snapshot.
-pub(super) fn read_only() -> io::Error {
+pub(super) fn read_only_error() -> io::Error {
     io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "this view of the state store is read-only")
 }
 
@@ -145,7 +145,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tracks the open snapshots of a state store.
 #[derive(Default)]
-pub(super) struct Readers {
+pub(super) struct SnapshotTracker {
     pub(super) open: Mutex<OpenSnapshots>,
     pub(super) closed: Condvar,
 }
@@ -157,7 +157,7 @@ pub(super) struct OpenSnapshots {
     pub(super) numbers: BTreeSet<u64>,
 }
 
-impl Readers {
+impl SnapshotTracker {
     /// Waits until the snapshots that are open now are closed. Returns `Interrupted` once `should_continue` is false.
     pub(super) fn wait_until_closed(&self, should_continue: &dyn Fn() -> bool) -> io::Result<()> {
         let next = self.open.lock().next_number;

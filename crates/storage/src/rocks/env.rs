@@ -7,7 +7,7 @@
 
 #![expect(unsafe_code, reason = "RocksDB takes an environment only as a C++ object")]
 
-use super::stream_file::{PAGE_BYTES, begin, open};
+use super::stream_file::{KEY_PAGE_BYTES, fill_key_page, unwrap_stream_key};
 use encryption::StoreKey;
 use encryption::header::RotationGuard;
 use keyring::StreamKey;
@@ -19,7 +19,7 @@ use std::slice::{from_raw_parts, from_raw_parts_mut};
 
 /// Mirrors `holdfast_functions` in `env.cc`.
 #[repr(C)]
-struct Functions {
+struct EnvCallbacks {
     store_key: *mut StoreKey,
     page_bytes: usize,
     begin: unsafe extern "C" fn(*const StoreKey, *mut u8) -> *mut StreamKey,
@@ -33,15 +33,15 @@ struct Functions {
 
 #[expect(improper_ctypes, reason = "the C++ side hands keys back and never looks into them")]
 unsafe extern "C" {
-    fn holdfast_encrypted_env(functions: *const Functions) -> *mut c_void;
+    fn holdfast_encrypted_env(callbacks: *const EnvCallbacks) -> *mut c_void;
 }
 
 /// Returns an environment that encrypts each new file under a key of its own, and reads files without encryption too.
-pub(super) fn encrypted(store_key: &StoreKey) -> rocksdb::Env {
+pub(super) fn encrypted_env(store_key: &StoreKey) -> rocksdb::Env {
     let store_key = Box::into_raw(Box::new(store_key.clone()));
-    let functions = Functions {
+    let callbacks = EnvCallbacks {
         store_key,
-        page_bytes: PAGE_BYTES,
+        page_bytes: KEY_PAGE_BYTES,
         begin: new_file,
         open: old_file,
         apply,
@@ -51,13 +51,13 @@ pub(super) fn encrypted(store_key: &StoreKey) -> rocksdb::Env {
         resume,
     };
     // SAFETY: the C++ side copies the functions, and returns an owned `rocksdb_env_t`, which `Env` frees.
-    unsafe { rocksdb::Env::from_raw(holdfast_encrypted_env(&functions).cast()) }
+    unsafe { rocksdb::Env::from_raw(holdfast_encrypted_env(&callbacks).cast()) }
 }
 
 unsafe extern "C" fn new_file(store_key: *const StoreKey, page: *mut u8) -> *mut StreamKey {
     // SAFETY: the store key lives as long as the environment, and the page has the size that was given with it.
-    let (store_key, page) = unsafe { (&*store_key, from_raw_parts_mut(page, PAGE_BYTES)) };
-    Box::into_raw(Box::new(begin(store_key, page)))
+    let (store_key, page) = unsafe { (&*store_key, from_raw_parts_mut(page, KEY_PAGE_BYTES)) };
+    Box::into_raw(Box::new(fill_key_page(store_key, page)))
 }
 
 unsafe extern "C" fn old_file(
@@ -68,8 +68,8 @@ unsafe extern "C" fn old_file(
 ) -> bool {
     // SAFETY: as above; the bytes are a slice of RocksDB, and `key` is a local variable of the caller.
     let (store_key, prefix, key) = unsafe { (&*store_key, from_raw_parts(prefix, size), &mut *key) };
-    let Ok(found) = open(store_key, prefix) else { return false };
-    *key = found.map_or(null_mut(), |found| Box::into_raw(Box::new(found)));
+    let Ok(file_key) = unwrap_stream_key(store_key, prefix) else { return false };
+    *key = file_key.map_or(null_mut(), |file_key| Box::into_raw(Box::new(file_key)));
     true
 }
 

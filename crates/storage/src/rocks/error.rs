@@ -5,18 +5,18 @@ use std::io;
 
 /// A separately recoverable part of a node's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum DataPart {
     /// The log shared by all groups. Without it the node must not vote.
     Log,
     /// The state store of one group. It can be fetched from another node.
-    Space(String),
+    StateStore(String),
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for DataPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Log => f.write_str("the log"),
-            Self::Space(name) => write!(f, "the state store {name}"),
+            Self::StateStore(name) => write!(f, "the state store {name}"),
         }
     }
 }
@@ -26,21 +26,21 @@ impl fmt::Display for Part {
 pub enum OpenError {
     /// Acknowledged data is missing or changed. Rejoin as a new member; never continue with the remaining data.
     #[error("{part} is damaged: {detail}")]
-    Damaged { part: Part, detail: String },
+    Damaged { part: DataPart, detail: String },
     /// Another process uses this directory.
     #[error("another process uses this data directory")]
     InUse,
     /// Another version wrote the directory in a different format.
     #[error("the data directory has the format {found:?}, this program reads {expected:?}")]
-    Format { found: String, expected: &'static str },
+    UnsupportedFormat { found: String, expected: &'static str },
     /// The data is encrypted, and no root key was given.
     #[error("the data is encrypted, and no root key was given: put `root` back into the section [keys] of node.toml")]
-    Locked,
+    MissingKey,
     /// The data is encrypted under another store key.
     #[error(
         "the data is encrypted under the store key {wanted}, and the key beside it is {given}: put the right one back"
     )]
-    OtherKey {
+    WrongKey {
         /// The name of the data's key.
         wanted: String,
         /// The name of the given key.
@@ -53,7 +53,7 @@ pub enum OpenError {
 
 impl OpenError {
     /// Classifies an error of RocksDB by its kind and message: corruption and missing files are damage.
-    pub(super) fn of(part: Part, error: rocksdb::Error) -> Self {
+    pub(super) fn from_rocksdb(part: DataPart, error: rocksdb::Error) -> Self {
         let detail = error.to_string();
         let is_missing_file = detail.contains("No such file or directory") || detail.contains("does not exist");
         match error.kind() {
@@ -70,8 +70,8 @@ impl From<OpenError> for io::Error {
         let kind = match &error {
             OpenError::Damaged { .. } => io::ErrorKind::InvalidData,
             OpenError::InUse => io::ErrorKind::ResourceBusy,
-            OpenError::Format { .. } => io::ErrorKind::Unsupported,
-            OpenError::Locked | OpenError::OtherKey { .. } => io::ErrorKind::PermissionDenied,
+            OpenError::UnsupportedFormat { .. } => io::ErrorKind::Unsupported,
+            OpenError::MissingKey | OpenError::WrongKey { .. } => io::ErrorKind::PermissionDenied,
             OpenError::Io(inner) => inner.kind(),
         };
         Self::new(kind, error)

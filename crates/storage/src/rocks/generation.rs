@@ -4,10 +4,10 @@
 //! Invariant: the pointer file only ever names a complete database, and is replaced atomically. After a crash a store
 //! has either its old or its new content.
 
-use super::disk::{self, Removal};
-use super::error::{OpenError, Part, io_error};
-use super::options::{CACHED, Shared};
-use super::range_cache::{Owner, RangeCache};
+use super::disk::{self, DirectoryGuard};
+use super::error::{DataPart, OpenError, io_error};
+use super::options::{CACHED_KEYSPACES, SharedResources};
+use super::range_cache::{DatabaseId, RangeCache};
 use super::row_cache::RowCache;
 use super::stream_file::StreamFile;
 use crate::engine::FileMeta;
@@ -22,95 +22,97 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The file in a state store's directory that names the current generation. Each generation also has RocksDB's own
 /// `CURRENT`, which exists once its database is complete.
-const POINTER: &str = "CURRENT";
-pub(super) const PREFIX: &str = "generation-";
+const POINTER_FILE: &str = "CURRENT";
+pub(super) const GENERATION_PREFIX: &str = "generation-";
 /// Prefix of checkpoint directories. They are removed on drop, or at the next start after a crash.
 pub(super) const CHECKPOINT_PREFIX: &str = "checkpoint-";
 /// Buffer size for hashing a file.
-const READ_BYTES: usize = 256 << 10;
+const HASH_BUFFER_BYTES: usize = 256 << 10;
 /// The number of levels of a database.
 const LEVELS: u8 = 7;
 
-static NEXT_OWNER: AtomicU64 = AtomicU64::new(0);
+static NEXT_DATABASE_ID: AtomicU64 = AtomicU64::new(0);
 
 /// An open database. Its directory is removed on drop once a newer generation has replaced it.
 pub(super) struct Generation {
     // Field order matters: the database must close before its directory is removed.
     pub(super) db: DB,
-    pub(super) directory: Removal,
+    pub(super) directory: DirectoryGuard,
     pub(super) number: u64,
-    pub(super) rows: [RowCache; CACHED.len()],
+    pub(super) row_caches: [RowCache; CACHED_KEYSPACES.len()],
     /// The node's projection cache, which covers only the first of the cached keyspaces.
-    pub(super) ranges: Arc<RangeCache>,
-    pub(super) owner: Owner,
+    pub(super) range_cache: Arc<RangeCache>,
+    pub(super) database_id: DatabaseId,
     /// Held during a write, because the range cache relies on writes finishing in the order in which they start.
-    pub(super) writing: Mutex<()>,
+    pub(super) write_lock: Mutex<()>,
     /// The large ranges that were deleted and not compacted yet: the end of each, by keyspace and first key.
-    pub(super) deleted: Mutex<BTreeMap<(&'static str, Vec<u8>), Vec<u8>>>,
+    pub(super) deleted_ranges: Mutex<BTreeMap<(&'static str, Vec<u8>), Vec<u8>>>,
     /// Cached digests of immutable files, by name and size.
     digests: Mutex<BTreeMap<(String, u64), [u8; 32]>>,
 }
 
 impl Drop for Generation {
     fn drop(&mut self) {
-        self.ranges.clear(self.owner);
+        self.range_cache.clear(self.database_id);
     }
 }
 
 impl Generation {
     /// Opens a directory. It is removed on drop unless the caller keeps it.
     pub(super) fn open(
-        directory: Removal,
+        directory: DirectoryGuard,
         number: u64,
         keyspaces: &[&'static str],
-        part: &Part,
-        shared: &Shared,
+        part: &DataPart,
+        shared: &SharedResources,
     ) -> Result<Self, OpenError> {
-        Self::open_as(false, directory, number, keyspaces, part, shared)
+        Self::open_with_mode(false, directory, number, keyspaces, part, shared)
     }
 
     pub(super) fn open_frozen(
-        directory: Removal,
+        directory: DirectoryGuard,
         keyspaces: &[&'static str],
-        part: &Part,
-        shared: &Shared,
+        part: &DataPart,
+        shared: &SharedResources,
     ) -> Result<Self, OpenError> {
-        Self::open_as(true, directory, 0, keyspaces, part, shared)
+        Self::open_with_mode(true, directory, 0, keyspaces, part, shared)
     }
 
-    fn open_as(
+    fn open_with_mode(
         is_frozen: bool,
-        directory: Removal,
+        directory: DirectoryGuard,
         number: u64,
         keyspaces: &[&'static str],
-        part: &Part,
-        shared: &Shared,
+        part: &DataPart,
+        shared: &SharedResources,
     ) -> Result<Self, OpenError> {
-        let options = shared.space();
+        let options = shared.store_options();
         let mut names: Vec<String> = vec!["default".to_owned()];
         if directory.path().join("CURRENT").exists() {
-            names = DB::list_cf(&options, directory.path()).map_err(|error| OpenError::of(part.clone(), error))?;
+            names = DB::list_cf(&options, directory.path())
+                .map_err(|error| OpenError::from_rocksdb(part.clone(), error))?;
         }
         // RocksDB must open every column family on disk, also those that are not in `keyspaces`.
         let unknown = names.iter().filter(|name| !keyspaces.contains(&name.as_str()));
-        let all = keyspaces.iter().copied().chain(unknown.map(String::as_str));
-        let families = all.map(|name| ColumnFamilyDescriptor::new(name, shared.keyspace(&options, name)));
+        let family_names = keyspaces.iter().copied().chain(unknown.map(String::as_str));
+        let families =
+            family_names.map(|name| ColumnFamilyDescriptor::new(name, shared.keyspace_options(&options, name)));
         let opened = if is_frozen {
             DB::open_cf_descriptors_read_only(&options, directory.path(), families, false)
         } else {
             DB::open_cf_descriptors(&options, directory.path(), families)
         };
-        let db = opened.map_err(|error| OpenError::of(part.clone(), error))?;
+        let db = opened.map_err(|error| OpenError::from_rocksdb(part.clone(), error))?;
         Ok(Self {
             db,
             directory,
             number,
-            rows: CACHED.map(|(_, slots)| RowCache::new(slots)),
-            ranges: Arc::clone(&shared.ranges),
-            owner: NEXT_OWNER.fetch_add(1, Relaxed),
-            writing: Mutex::default(),
+            row_caches: CACHED_KEYSPACES.map(|(_, slots)| RowCache::new(slots)),
+            range_cache: Arc::clone(&shared.range_cache),
+            database_id: NEXT_DATABASE_ID.fetch_add(1, Relaxed),
+            write_lock: Mutex::default(),
             digests: Mutex::default(),
-            deleted: Mutex::default(),
+            deleted_ranges: Mutex::default(),
         })
     }
 
@@ -119,20 +121,20 @@ impl Generation {
     }
 
     pub(super) fn get(&self, keyspace: &str, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let found = self.db.get_pinned_cf(&self.family(keyspace), key).map_err(io_error)?;
-        Ok(found.map(|value| value.to_vec()))
+        let pinned = self.db.get_pinned_cf(&self.family(keyspace), key).map_err(io_error)?;
+        Ok(pinned.map(|value| value.to_vec()))
     }
 
     /// Returns the digest of a file of this generation, or of a hard link to one.
-    pub(super) fn digest(&self, path: &Path, name: &str, size_bytes: u64, files: &FileCipher) -> io::Result<[u8; 32]> {
+    pub(super) fn digest(&self, path: &Path, name: &str, size_bytes: u64, cipher: &FileCipher) -> io::Result<[u8; 32]> {
         if !is_immutable(name) {
-            return digest_file(path, files);
+            return digest_file(path, cipher);
         }
         let key = (name.to_owned(), size_bytes);
-        if let Some(known) = self.digests.lock().get(&key) {
-            return Ok(*known);
+        if let Some(cached) = self.digests.lock().get(&key) {
+            return Ok(*cached);
         }
-        let digest = digest_file(path, files)?;
+        let digest = digest_file(path, cipher)?;
         self.digests.lock().insert(key, digest);
         Ok(digest)
     }
@@ -155,11 +157,11 @@ pub(super) fn is_immutable(name: &str) -> bool {
 }
 
 /// Returns the digest of a file's content, which is the same on every node.
-pub(super) fn digest_file(path: &Path, files: &FileCipher) -> io::Result<[u8; 32]> {
-    let file = StreamFile::open(path, files)?;
+pub(super) fn digest_file(path: &Path, cipher: &FileCipher) -> io::Result<[u8; 32]> {
+    let file = StreamFile::open(path, cipher)?;
     let mut offset = 0;
     let mut hasher = blake3::Hasher::new();
-    let mut bytes = vec![0; READ_BYTES];
+    let mut bytes = vec![0; HASH_BUFFER_BYTES];
     loop {
         let length = file.read_at(&mut bytes, offset)?;
         if length == 0 {
@@ -170,49 +172,49 @@ pub(super) fn digest_file(path: &Path, files: &FileCipher) -> io::Result<[u8; 32
     }
 }
 
-pub(super) fn path_of(space: &Path, number: u64) -> PathBuf {
-    space.join(format!("{PREFIX}{number:08}"))
+pub(super) fn directory_path(store_directory: &Path, number: u64) -> PathBuf {
+    store_directory.join(format!("{GENERATION_PREFIX}{number:08}"))
 }
 
 /// Makes a generation the current one.
-pub(super) fn point_to(space: &Path, number: u64) -> io::Result<()> {
-    disk::replace_file(&space.join(POINTER), &format!("{number}\n"))
+pub(super) fn set_current(store_directory: &Path, number: u64) -> io::Result<()> {
+    disk::replace_file(&store_directory.join(POINTER_FILE), &format!("{number}\n"))
 }
 
 /// Returns the current generation, or `None` for a new state store. Removes other directories left by a crash.
-pub(super) fn current(space: &Path, part: &Part) -> Result<Option<u64>, OpenError> {
+pub(super) fn recover_current(store_directory: &Path, part: &DataPart) -> Result<Option<u64>, OpenError> {
     let damaged = |detail: String| OpenError::Damaged { part: part.clone(), detail };
-    let number = match disk::read_small(&space.join(POINTER))? {
+    let number = match disk::read_small_file(&store_directory.join(POINTER_FILE))? {
         None => None,
         Some(text) => {
             let number = text.strip_suffix('\n').and_then(|number| number.parse::<u64>().ok());
-            Some(number.ok_or_else(|| damaged(format!("{POINTER} contains {text:?}")))?)
+            Some(number.ok_or_else(|| damaged(format!("{POINTER_FILE} contains {text:?}")))?)
         }
     };
-    let kept = number.map(|number| path_of(space, number));
-    if let Some(kept) = &kept
-        && !kept.join("CURRENT").exists()
+    let current_path = number.map(|number| directory_path(store_directory, number));
+    if let Some(current_path) = &current_path
+        && !current_path.join("CURRENT").exists()
     {
-        return Err(damaged(format!("{} is missing or incomplete", kept.display())));
+        return Err(damaged(format!("{} is missing or incomplete", current_path.display())));
     }
-    for name in disk::names(space)? {
-        let path = space.join(&name);
-        let is_managed = name.starts_with(PREFIX) || name.starts_with(CHECKPOINT_PREFIX);
-        if !is_managed || Some(&path) == kept.as_ref() {
+    for name in disk::list_names(store_directory)? {
+        let path = store_directory.join(&name);
+        let is_managed = name.starts_with(GENERATION_PREFIX) || name.starts_with(CHECKPOINT_PREFIX);
+        if !is_managed || Some(&path) == current_path.as_ref() {
             continue;
         }
-        let has_rows = || disk::names(&path).map(|files| files.iter().any(|file| is_immutable(file)));
+        let has_rows = || disk::list_names(&path).map(|files| files.iter().any(|file| is_immutable(file)));
         // Without a pointer, only an empty generation can be left by a crash; one with tables has lost its pointer.
-        if kept.is_none() && name.starts_with(PREFIX) && has_rows()? {
-            return Err(damaged(format!("{name} has data, but {POINTER} is missing")));
+        if current_path.is_none() && name.starts_with(GENERATION_PREFIX) && has_rows()? {
+            return Err(damaged(format!("{name} has data, but {POINTER_FILE} is missing")));
         }
-        drop(Removal::of(path));
+        drop(DirectoryGuard::new(path));
     }
     Ok(number)
 }
 
 /// Estimates the uncompressed size of a range in the tables, from their indexes.
-pub(super) fn table_bytes(generation: &Generation, name: &str, from: &[u8], to: &[u8]) -> u64 {
+pub(super) fn estimate_range_bytes(generation: &Generation, name: &str, from: &[u8], to: &[u8]) -> u64 {
     let family = generation.family(name);
     let stored: u64 = generation.db.get_approximate_sizes_cf(&family, &[Range::new(from, to)]).into_iter().sum();
     let ratio = |level: u8| {

@@ -4,8 +4,8 @@
 //! table for every few flushes, until a state store has more files than a checkpoint may have.
 
 use super::RocksEngine;
-use super::compact::{compact_range, tables};
-use super::options::{FIRST_FILE_BYTES, LOGS};
+use super::compact::{compact_range, live_tables};
+use super::options::{AUDIT_KEYSPACES, FIRST_LEVEL_FILE_BYTES};
 use rocksdb::LiveFile;
 use std::io;
 
@@ -22,20 +22,20 @@ impl RocksEngine {
     /// # Errors
     /// The tables cannot be listed. Trying again later is safe.
     pub fn merge_tables(&self) -> io::Result<bool> {
-        self.merge_from(TABLES_MIN)
+        self.merge_with_threshold(TABLES_MIN)
     }
 
-    fn merge_from(&self, tables_min: usize) -> io::Result<bool> {
-        let spaces = self.spaces.lock().clone();
-        for space in spaces.values() {
-            for family in space.keyspaces().iter().filter(|family| LOGS.contains(family)) {
-                let mut tables = tables(&space.generation().db, family)?;
-                tables.sort_by(|one, other| one.start_key.cmp(&other.start_key));
+    fn merge_with_threshold(&self, tables_min: usize) -> io::Result<bool> {
+        let stores = self.stores.lock().clone();
+        for store in stores.values() {
+            for family in store.keyspaces().iter().filter(|family| AUDIT_KEYSPACES.contains(family)) {
+                let mut tables = live_tables(&store.generation().db, family)?;
+                tables.sort_by(|a, b| a.start_key.cmp(&b.start_key));
                 if let Some([first, last]) = first_run(&tables).filter(|_| tables.len() >= tables_min) {
                     // Not up to the last table's end: one with deletions may span the whole log.
                     let from = first.start_key.as_deref();
                     let to = last.start_key.as_deref();
-                    compact_range(&space.generation().db, family, from, to);
+                    compact_range(&store.generation().db, family, from, to);
                     return Ok(true);
                 }
             }
@@ -46,7 +46,7 @@ impl RocksEngine {
 
 /// Returns the ends of the first run of adjacent small tables that reaches [`RUN_TABLES`] or [`RUN_BYTES`].
 fn first_run(sorted: &[LiveFile]) -> Option<[&LiveFile; 2]> {
-    sorted.split(|table| table.size as u64 >= FIRST_FILE_BYTES).find_map(|small| {
+    sorted.split(|table| table.size as u64 >= FIRST_LEVEL_FILE_BYTES).find_map(|small| {
         let mut size_bytes = 0;
         let (last, _) = small.iter().zip(1..).find(|(table, count)| {
             size_bytes += table.size;
@@ -59,39 +59,39 @@ fn first_run(sorted: &[LiveFile]) -> Option<[&LiveFile; 2]> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rocks::Options;
+    use crate::rocks::RocksOptions;
     use crate::{Batch, Engine as _, Keyspace, suite};
 
     #[test]
-    fn small_tables_of_a_log_are_merged_and_keep_their_rows() {
+    fn small_log_tables_merge_without_losing_rows() {
         let folder = tempfile::tempdir().unwrap();
         let log = Keyspace(0);
-        let engine = RocksEngine::open(folder.path(), Options::default()).unwrap();
-        let space = engine.space("s", &["audit_leaf"]).unwrap();
-        let count = || tables(&engine.spaces.lock()["s"].generation().db, "audit_leaf").unwrap().len();
+        let engine = RocksEngine::open(folder.path(), RocksOptions::default()).unwrap();
+        let store = engine.state_store("s", &["audit_leaf"]).unwrap();
+        let count = || live_tables(&engine.stores.lock()["s"].generation().db, "audit_leaf").unwrap().len();
         let mut rows = Vec::new();
         while count() < 2 * RUN_TABLES {
             assert!(rows.len() < 64 * RUN_TABLES, "RocksDB merges these tables itself");
             let mut batch = Batch::default();
             let key = rows.len().to_be_bytes();
             batch.put(log, key, [7]);
-            space.write(batch).unwrap();
-            space.flush().unwrap();
+            store.write(batch).unwrap();
+            store.flush().unwrap();
             rows.push((key.to_vec(), vec![7]));
         }
         assert!(!engine.merge_tables().unwrap(), "the keyspace is small");
         // RocksDB may still merge the newest tables, so no count is exact.
-        let merges = (0..5).take_while(|_| engine.merge_from(0).unwrap()).count();
+        let merges = (0..5).take_while(|_| engine.merge_with_threshold(0).unwrap()).count();
         assert!((1..=2).contains(&merges) && count() < RUN_TABLES, "{} tables after {merges} merges", count());
-        assert_eq!(suite::all(&*space, log), rows);
+        assert_eq!(suite::all_rows(&*store, log), rows);
     }
 
     #[test]
-    fn a_run_has_small_neighbours_only_and_a_limited_size() {
+    fn first_run_picks_adjacent_small_tables() {
         let run = |megabytes: &[usize]| {
-            let table = |(place, megabytes): (usize, &usize)| LiveFile {
+            let table = |(index, megabytes): (usize, &usize)| LiveFile {
                 column_family_name: String::new(),
-                name: place.to_string(),
+                name: index.to_string(),
                 size: megabytes << 20,
                 level: 0,
                 start_key: None,

@@ -8,7 +8,7 @@
 //! range, and a later snapshot supplies the value.
 
 use crate::batch::Update;
-use crate::engine::{Cached, Computed};
+use crate::engine::{CacheLookup, ProjectionValue};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -17,31 +17,31 @@ use std::ops::Range;
 /// Maximum number of projections. It is small because a write looks up each of its keys in each projection.
 const PROJECTIONS_MAX: usize = 32;
 /// The size of an entry without its keys and its value.
-const ENTRY_BYTES: usize = 128;
+const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// Identifies a database for as long as it is open.
-pub(super) type Owner = u64;
+pub(super) type DatabaseId = u64;
 
 /// The state of a database that a reader sees.
 #[derive(Clone, Copy)]
-pub(super) struct Version {
-    pub(super) owner: Owner,
+pub(super) struct ReadVersion {
+    pub(super) database_id: DatabaseId,
     /// The number of writes that it certainly includes.
     pub(super) writes: u64,
 }
 
-struct Entry {
+struct RangeEntry {
     end: Vec<u8>,
-    since: u64,
-    value: Option<Computed>,
+    valid_since: u64,
+    value: Option<ProjectionValue>,
     size_bytes: usize,
 }
 
 /// The values of one computation, by the first keys of their ranges. These do not overlap.
 struct Projection {
-    owner: Owner,
+    database_id: DatabaseId,
     name: Vec<u8>,
-    entries: BTreeMap<Vec<u8>, Entry>,
+    entries: BTreeMap<Vec<u8>, RangeEntry>,
     size_bytes: usize,
 }
 
@@ -75,65 +75,81 @@ impl RangeCache {
     }
 
     /// Looks up the entry that starts at the start of a range.
-    pub(super) fn get(&self, version: Version, name: &[u8], range: Range<&[u8]>) -> Cached {
-        let mut all = self.projections.lock();
-        let Some(projection) = take(&mut all, version.owner, name) else { return Cached::default() };
+    pub(super) fn get(&self, version: ReadVersion, name: &[u8], range: Range<&[u8]>) -> CacheLookup {
+        let mut projections = self.projections.lock();
+        let Some(projection) = take_projection(&mut projections, version.database_id, name) else {
+            return CacheLookup::default();
+        };
         let cached = match projection.entries.get(range.start).filter(|entry| entry.end.as_slice() <= range.end) {
             Some(entry) => {
-                let value = entry.value.clone().filter(|_| entry.since <= version.writes);
-                Cached { end: Some(entry.end.clone()), value }
+                let value = entry.value.clone().filter(|_| entry.valid_since <= version.writes);
+                CacheLookup { end: Some(entry.end.clone()), value }
             }
             None => {
                 let next = projection.entries.range::<[u8], _>((Excluded(range.start), Unbounded)).next();
-                Cached { end: next.map(|(start, _)| start).filter(|start| ***start < *range.end).cloned(), value: None }
+                CacheLookup {
+                    end: next.map(|(start, _)| start).filter(|start| ***start < *range.end).cloned(),
+                    value: None,
+                }
             }
         };
-        all.push(projection);
+        projections.push(projection);
         cached
     }
 
     /// Offers a snapshot's value for a range. `writes_started` returns the number of writes that have started.
     pub(super) fn insert(
         &self,
-        version: Version,
-        begun: impl FnOnce() -> u64,
+        version: ReadVersion,
+        writes_started: impl FnOnce() -> u64,
         name: &[u8],
         range: Range<&[u8]>,
-        (value, value_bytes): (Computed, usize),
+        (value, value_bytes): (ProjectionValue, usize),
     ) {
         if range.is_empty() {
             return;
         }
-        let mut all = self.projections.lock();
-        let empty =
-            || Projection { owner: version.owner, name: name.to_vec(), entries: BTreeMap::new(), size_bytes: 0 };
-        let mut projection = take(&mut all, version.owner, name).unwrap_or_else(empty);
+        let mut projections = self.projections.lock();
+        let empty = || Projection {
+            database_id: version.database_id,
+            name: name.to_vec(),
+            entries: BTreeMap::new(),
+            size_bytes: 0,
+        };
+        let mut projection = take_projection(&mut projections, version.database_id, name).unwrap_or_else(empty);
         // Read under the lock: a write that begins later waits for it, and then removes the entry.
-        let known = projection.entries.get(range.start).filter(|entry| entry.end == range.end);
-        let since = known.map_or_else(begun, |entry| entry.since);
-        let is_current = since <= version.writes;
-        if is_current || known.is_none() {
+        let existing = projection.entries.get(range.start).filter(|entry| entry.end == range.end);
+        let valid_since = existing.map_or_else(writes_started, |entry| entry.valid_since);
+        let is_current = valid_since <= version.writes;
+        if is_current || existing.is_none() {
             projection.remove_overlapping(range.start, range.end);
             let size_bytes =
-                ENTRY_BYTES + range.start.len() + range.end.len() + if is_current { value_bytes } else { 0 };
+                ENTRY_OVERHEAD_BYTES + range.start.len() + range.end.len() + if is_current { value_bytes } else { 0 };
             // A scan that exceeds the cache keeps its first ranges. Otherwise each would be gone before its next use.
-            if let Some(left_bytes) = self.capacity_bytes.checked_sub(projection.size_bytes + size_bytes) {
-                while all.len() >= PROJECTIONS_MAX || all.iter().map(|one| one.size_bytes).sum::<usize>() > left_bytes {
-                    all.remove(0);
+            if let Some(remaining_bytes) = self.capacity_bytes.checked_sub(projection.size_bytes + size_bytes) {
+                while projections.len() >= PROJECTIONS_MAX
+                    || projections.iter().map(|other| other.size_bytes).sum::<usize>() > remaining_bytes
+                {
+                    projections.remove(0);
                 }
-                let entry = Entry { end: range.end.to_vec(), since, value: is_current.then_some(value), size_bytes };
+                let entry =
+                    RangeEntry { end: range.end.to_vec(), valid_since, value: is_current.then_some(value), size_bytes };
                 projection.entries.insert(range.start.to_vec(), entry);
                 projection.size_bytes += size_bytes;
             }
         }
-        all.extend(Some(projection).filter(|projection| !projection.entries.is_empty()));
+        projections.extend(Some(projection).filter(|projection| !projection.entries.is_empty()));
     }
 
     /// Removes the entries that a write touches. The write must count as started, but not have changed the database
     /// yet.
-    pub(super) fn evict<'a>(&self, owner: Owner, updates: &(impl Iterator<Item = (&'a [u8], Update<'a>)> + Clone)) {
+    pub(super) fn evict<'a>(
+        &self,
+        database_id: DatabaseId,
+        updates: &(impl Iterator<Item = (&'a [u8], Update<'a>)> + Clone),
+    ) {
         self.projections.lock().retain_mut(|projection| {
-            if projection.owner == owner {
+            if projection.database_id == database_id {
                 for (key, update) in updates.clone() {
                     match update {
                         Update::DeleteTo(to) => projection.remove_overlapping(key, to),
@@ -146,14 +162,15 @@ impl RangeCache {
     }
 
     /// Removes the entries of a database that is closed.
-    pub(super) fn clear(&self, owner: Owner) {
-        self.projections.lock().retain(|projection| projection.owner != owner);
+    pub(super) fn clear(&self, database_id: DatabaseId) {
+        self.projections.lock().retain(|projection| projection.database_id != database_id);
     }
 }
 
-fn take(all: &mut Vec<Projection>, owner: Owner, name: &[u8]) -> Option<Projection> {
-    let at = all.iter().position(|projection| projection.owner == owner && projection.name == name)?;
-    Some(all.remove(at))
+fn take_projection(projections: &mut Vec<Projection>, database_id: DatabaseId, name: &[u8]) -> Option<Projection> {
+    let index =
+        projections.iter().position(|projection| projection.database_id == database_id && projection.name == name)?;
+    Some(projections.remove(index))
 }
 
 #[cfg(test)]
@@ -161,30 +178,30 @@ mod tests {
     use super::*;
     use std::sync::Arc;
 
-    const OWNER: Owner = 1;
+    const DATABASE: DatabaseId = 1;
 
-    fn at(writes: u64) -> Version {
-        Version { owner: OWNER, writes }
+    fn version_at(writes: u64) -> ReadVersion {
+        ReadVersion { database_id: DATABASE, writes }
     }
 
-    fn insert(cache: &RangeCache, (writes, begun): (u64, u64), name: &str, range: Range<&str>, value: u32) {
+    fn insert(cache: &RangeCache, (writes, writes_started): (u64, u64), name: &str, range: Range<&str>, value: u32) {
         let range = range.start.as_bytes()..range.end.as_bytes();
-        cache.insert(at(writes), || begun, name.as_bytes(), range, (Arc::new(value), 1_000));
+        cache.insert(version_at(writes), || writes_started, name.as_bytes(), range, (Arc::new(value), 1_000));
     }
 
     /// Returns the end and the value.
     fn get(cache: &RangeCache, writes: u64, name: &str, range: Range<&str>) -> (Option<String>, Option<u32>) {
-        let cached = cache.get(at(writes), name.as_bytes(), range.start.as_bytes()..range.end.as_bytes());
+        let cached = cache.get(version_at(writes), name.as_bytes(), range.start.as_bytes()..range.end.as_bytes());
         let value = cached.value.map(|value| *value.downcast::<u32>().unwrap());
         (cached.end.map(|end| String::from_utf8(end).unwrap()), value)
     }
 
     fn evict(cache: &RangeCache, key: &str, update: Update<'_>) {
-        cache.evict(OWNER, &std::iter::once((key.as_bytes(), update)));
+        cache.evict(DATABASE, &std::iter::once((key.as_bytes(), update)));
     }
 
     #[test]
-    fn a_write_evicts_only_its_range() {
+    fn write_evicts_only_its_range() {
         let cache = RangeCache::new(1 << 20);
         for (range, value) in [("b".."d", 1), ("d".."f", 2), ("f".."h", 3)] {
             insert(&cache, (0, 0), "sum", range, value);
@@ -192,7 +209,7 @@ mod tests {
         for key in ["a", "d", "h"] {
             evict(&cache, key, Update::Delete);
         }
-        cache.evict(OWNER + 1, &std::iter::once((&b"b"[..], Update::Delete)));
+        cache.evict(DATABASE + 1, &std::iter::once((&b"b"[..], Update::Delete)));
         assert_eq!(get(&cache, 3, "sum", "b".."z"), (Some("d".into()), Some(1)));
         assert_eq!(get(&cache, 3, "sum", "d".."z"), (Some("f".into()), None), "a gap ends at the next entry");
         assert_eq!(get(&cache, 3, "sum", "f".."z"), (Some("h".into()), Some(3)));
@@ -203,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_snapshot_neither_supplies_nor_gets_a_value() {
+    fn stale_snapshot_neither_fills_nor_reads_cache() {
         let cache = RangeCache::new(1 << 20);
         insert(&cache, (4, 5), "sum", "a".."c", 1);
         assert_eq!(get(&cache, 9, "sum", "a".."z"), (Some("c".into()), None));
@@ -213,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_evicts_other_projections_and_keeps_the_start_of_a_scan() {
+    fn full_cache_evicts_other_projections_first() {
         let cache = RangeCache::new(2_500);
         insert(&cache, (0, 0), "old", "a".."b", 0);
         for (range, value) in [("a".."b", 1), ("b".."c", 2), ("c".."d", 3)] {
@@ -221,7 +238,7 @@ mod tests {
         }
         assert_eq!(get(&cache, 0, "old", "a".."z").1, None);
         assert_eq!(["a", "b", "c"].map(|from| get(&cache, 0, "new", from.."z").1), [Some(1), Some(2), None]);
-        cache.clear(OWNER);
+        cache.clear(DATABASE);
         assert_eq!(get(&cache, 0, "new", "a".."z").1, None);
     }
 }

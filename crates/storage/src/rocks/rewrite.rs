@@ -2,7 +2,7 @@
 
 use super::RocksEngine;
 use super::compact::compact_range;
-use super::error::{Part, io_error};
+use super::error::{DataPart, io_error};
 use encryption::header::{MARKER, is_encrypted};
 use rocksdb::DB;
 use std::fs::File;
@@ -10,8 +10,8 @@ use std::io::{self, Read as _};
 
 /// A table that is not encrypted.
 #[derive(Clone, Debug)]
-pub struct PlainTable {
-    part: Part,
+pub struct UnencryptedTable {
+    part: DataPart,
     family: String,
     /// The name in its directory, with a leading slash.
     name: String,
@@ -25,39 +25,39 @@ impl RocksEngine {
     ///
     /// # Errors
     /// A file cannot be read.
-    pub fn plain_tables(&self) -> io::Result<Vec<PlainTable>> {
-        if self.shared.options.files.key().is_none() {
+    pub fn unencrypted_tables(&self) -> io::Result<Vec<UnencryptedTable>> {
+        if self.shared.options.cipher.key().is_none() {
             return Ok(Vec::new());
         }
-        let mut found = plain_tables_in(&Part::Log, self.log.db())?;
-        for (name, space) in &*self.spaces.lock() {
-            found.extend(plain_tables_in(&Part::Space(name.clone()), &space.generation().db)?);
+        let mut tables = unencrypted_tables_in(&DataPart::Log, self.log.db())?;
+        for (name, store) in &*self.stores.lock() {
+            tables.extend(unencrypted_tables_in(&DataPart::StateStore(name.clone()), &store.generation().db)?);
         }
-        Ok(found)
+        Ok(tables)
     }
 
     /// Rewrites a table, if it still exists. Writes continue meanwhile.
     ///
     /// # Errors
     /// The table is still there. Trying again later is safe.
-    pub fn encrypt(&self, table: &PlainTable) -> io::Result<()> {
+    pub fn encrypt_table(&self, table: &UnencryptedTable) -> io::Result<()> {
         match &table.part {
-            Part::Log => rewrite(self.log.db(), table),
-            Part::Space(name) => {
-                let Some(space) = self.spaces.lock().get(name).cloned() else { return Ok(()) };
-                rewrite(&space.generation().db, table)
+            DataPart::Log => rewrite(self.log.db(), table),
+            DataPart::StateStore(name) => {
+                let Some(store) = self.stores.lock().get(name).cloned() else { return Ok(()) };
+                rewrite(&store.generation().db, table)
             }
         }
     }
 }
 
-fn plain_tables_in(part: &Part, db: &DB) -> io::Result<Vec<PlainTable>> {
-    let mut found = Vec::new();
+fn unencrypted_tables_in(part: &DataPart, db: &DB) -> io::Result<Vec<UnencryptedTable>> {
+    let mut tables = Vec::new();
     for table in db.live_files().map_err(io_error)? {
-        if !is_plain(db, &table.name)? {
+        if !is_unencrypted(db, &table.name)? {
             continue;
         }
-        found.push(PlainTable {
+        tables.push(UnencryptedTable {
             part: part.clone(),
             family: table.column_family_name,
             name: table.name,
@@ -66,11 +66,11 @@ fn plain_tables_in(part: &Part, db: &DB) -> io::Result<Vec<PlainTable>> {
             size_bytes: table.size as u64,
         });
     }
-    Ok(found)
+    Ok(tables)
 }
 
 /// Returns whether a table exists and is not encrypted.
-fn is_plain(db: &DB, name: &str) -> io::Result<bool> {
+fn is_unencrypted(db: &DB, name: &str) -> io::Result<bool> {
     let mut prefix = [0; MARKER.len()];
     match File::open(db.path().join(name.trim_start_matches('/'))) {
         Ok(mut file) => file.read_exact(&mut prefix).map(|()| !is_encrypted(&prefix)),
@@ -80,8 +80,8 @@ fn is_plain(db: &DB, name: &str) -> io::Result<bool> {
     }
 }
 
-fn rewrite(db: &DB, table: &PlainTable) -> io::Result<()> {
-    if !is_plain(db, &table.name)? {
+fn rewrite(db: &DB, table: &UnencryptedTable) -> io::Result<()> {
+    if !is_unencrypted(db, &table.name)? {
         return Ok(());
     }
     compact_range(db, &table.family, Some(&table.from), Some(&table.to));

@@ -17,18 +17,18 @@ const ROW_BYTES_MAX: usize = 2 << 10;
 /// Maximum number of ranges that are cached until the next write.
 const RANGES_MAX: usize = 256;
 
-pub(super) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+pub(super) type CachedRows = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// The cache of one keyspace.
 pub(super) struct RowCache {
-    slots: Box<[Mutex<Option<Box<Row>>>]>,
-    begun: AtomicU64,
-    ended: AtomicU64,
+    slots: Box<[Mutex<Option<Box<CachedRow>>>]>,
+    writes_started: AtomicU64,
+    writes_finished: AtomicU64,
     /// A version, and small ranges as of that version, by their first and last key.
-    ranges: Mutex<(u64, BTreeMap<[Vec<u8>; 2], Rows>)>,
+    ranges: Mutex<(u64, BTreeMap<[Vec<u8>; 2], CachedRows>)>,
 }
 
-struct Row {
+struct CachedRow {
     key: Vec<u8>,
     value: Option<Vec<u8>>,
 }
@@ -37,10 +37,10 @@ impl RowCache {
     /// Each key has one slot, and replaces the row that is there.
     pub(super) fn new(slots: usize) -> Self {
         let slots = std::iter::repeat_with(Mutex::default).take(slots).collect();
-        Self { slots, begun: AtomicU64::new(0), ended: AtomicU64::new(0), ranges: Mutex::default() }
+        Self { slots, writes_started: AtomicU64::new(0), writes_finished: AtomicU64::new(0), ranges: Mutex::default() }
     }
 
-    fn slot(&self, key: &[u8]) -> &Mutex<Option<Box<Row>>> {
+    fn slot(&self, key: &[u8]) -> &Mutex<Option<Box<CachedRow>>> {
         &self.slots[crc32c::crc32c(key) as usize % self.slots.len()]
     }
 
@@ -54,13 +54,13 @@ impl RowCache {
         if let Some(row) = slot.lock().as_ref().filter(|row| row.key == key) {
             return Ok(row.value.clone());
         }
-        let ended = self.ended.load(SeqCst);
+        let writes_finished = self.writes_finished.load(SeqCst);
         let value = read()?;
         if key.len() + value.as_ref().map_or(0, Vec::len) <= ROW_BYTES_MAX {
             let mut slot = slot.lock();
             // Equal counters mean that no write overlapped the read. A later write waits for the slot and evicts it.
-            if self.begun.load(SeqCst) == ended {
-                *slot = Some(Box::new(Row { key: key.to_vec(), value: value.clone() }));
+            if self.writes_started.load(SeqCst) == writes_finished {
+                *slot = Some(Box::new(CachedRow { key: key.to_vec(), value: value.clone() }));
             }
         }
         Ok(value)
@@ -68,40 +68,42 @@ impl RowCache {
 
     /// Returns the version of a snapshot that is taken next. It shares the cache until another write has started.
     pub(super) fn version(&self) -> u64 {
-        self.ended.load(SeqCst)
+        self.writes_finished.load(SeqCst)
     }
 
-    pub(super) fn begun(&self) -> u64 {
-        self.begun.load(SeqCst)
+    pub(super) fn writes_started(&self) -> u64 {
+        self.writes_started.load(SeqCst)
     }
 
     /// Runs `read` on the latest state, and returns its result only if that state was at `version` throughout.
-    pub(super) fn while_at<T>(&self, version: u64, read: impl FnOnce() -> T) -> Option<T> {
-        let is_latest = || self.begun.load(SeqCst) == version;
+    pub(super) fn read_if_current<T>(&self, version: u64, read: impl FnOnce() -> T) -> Option<T> {
+        let is_latest = || self.writes_started.load(SeqCst) == version;
         is_latest().then(read).filter(|_| is_latest())
     }
 
     /// Returns a range of the snapshot with this version from the cache, or else from `read`.
-    pub(super) fn range(
+    pub(super) fn get_range(
         &self,
         version: u64,
-        ends: [Vec<u8>; 2],
-        read: impl FnOnce() -> io::Result<Rows>,
-    ) -> io::Result<Rows> {
-        if self.begun.load(SeqCst) != version {
+        bounds: [Vec<u8>; 2],
+        read: impl FnOnce() -> io::Result<CachedRows>,
+    ) -> io::Result<CachedRows> {
+        if self.writes_started.load(SeqCst) != version {
             return read();
         }
-        let known = Some(self.ranges.lock()).filter(|all| all.0 == version).and_then(|all| all.1.get(&ends).cloned());
-        if let Some(rows) = known {
+        let cached = Some(self.ranges.lock())
+            .filter(|ranges| ranges.0 == version)
+            .and_then(|ranges| ranges.1.get(&bounds).cloned());
+        if let Some(rows) = cached {
             return Ok(rows);
         }
         let rows = read()?;
-        let mut all = self.ranges.lock();
-        if all.0 != version || all.1.len() >= RANGES_MAX {
-            *all = (version, BTreeMap::new());
+        let mut ranges = self.ranges.lock();
+        if ranges.0 != version || ranges.1.len() >= RANGES_MAX {
+            *ranges = (version, BTreeMap::new());
         }
         if rows.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() <= ROW_BYTES_MAX {
-            all.1.insert(ends, rows.clone());
+            ranges.1.insert(bounds, rows.clone());
         }
         Ok(rows)
     }
@@ -112,7 +114,7 @@ impl RowCache {
         updates: impl Iterator<Item = (&'a [u8], Update<'a>)>,
         write: impl FnOnce() -> T,
     ) -> T {
-        self.begun.fetch_add(1, SeqCst);
+        self.writes_started.fetch_add(1, SeqCst);
         let mut has_range = false;
         for (key, update) in updates {
             has_range |= matches!(update, Update::DeleteTo(_));
@@ -121,9 +123,9 @@ impl RowCache {
         if has_range {
             self.slots.iter().for_each(|slot| *slot.lock() = None);
         }
-        let written = write();
-        self.ended.fetch_add(1, SeqCst);
-        written
+        let result = write();
+        self.writes_finished.fetch_add(1, SeqCst);
+        result
     }
 }
 
@@ -138,12 +140,12 @@ mod tests {
         cache.get(key, || Ok(stored.map(<[u8]>::to_vec))).unwrap()
     }
 
-    fn put(cache: &RowCache, key: &[u8], meanwhile: impl FnOnce()) {
-        cache.write([(key, Update::Put(b"new"))].into_iter(), meanwhile);
+    fn put(cache: &RowCache, key: &[u8], during_write: impl FnOnce()) {
+        cache.write([(key, Update::Put(b"new"))].into_iter(), during_write);
     }
 
     #[test]
-    fn a_row_or_its_absence_is_read_once_until_it_is_written() {
+    fn hits_and_misses_are_cached_until_written() {
         let cache = RowCache::new(SLOTS);
         for (key, stored) in [(b"a", Some(&b"old"[..])), (b"b", None)] {
             get(&cache, key, stored);
@@ -155,23 +157,23 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_kept_that_was_read_beside_a_write() {
+    fn read_overlapping_write_is_not_cached() {
         let cache = RowCache::new(SLOTS);
         get(&cache, b"a", Some(b"old"));
         put(&cache, b"a", || {
             assert_eq!(get(&cache, b"a", Some(b"old")).unwrap(), b"old");
             assert_eq!(get(&cache, b"a", Some(b"new")).unwrap(), b"new", "the database has it before the write ends");
         });
-        let overtaken = || {
+        let racing_read = || {
             put(&cache, b"b", || {});
             Ok(None)
         };
-        assert_eq!(cache.get(b"b", overtaken).unwrap(), None);
+        assert_eq!(cache.get(b"b", racing_read).unwrap(), None);
         assert_eq!(get(&cache, b"b", Some(b"new")).unwrap(), b"new");
     }
 
     #[test]
-    fn a_deleted_range_takes_its_rows_with_it() {
+    fn range_deletion_evicts_rows() {
         let cache = RowCache::new(SLOTS);
         get(&cache, b"m", Some(b"old"));
         cache.write([(&b"a"[..], Update::DeleteTo(b"z"))].into_iter(), || {});
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_share_a_slot_are_told_apart_and_large_rows_are_left_out() {
+    fn cache_handles_collisions_and_skips_large_rows() {
         let cache = RowCache::new(SLOTS);
         let keys = || (0..3 * SLOTS).map(usize::to_be_bytes);
         for key in keys().chain(keys()) {

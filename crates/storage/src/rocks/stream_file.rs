@@ -11,26 +11,26 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 /// The size of the first page. A whole page keeps the content aligned with the pages of the disk.
-pub(super) const PAGE_BYTES: usize = 4 << 10;
+pub(super) const KEY_PAGE_BYTES: usize = 4 << 10;
 
 /// Fills the first page of a new file, and returns its key.
-pub(super) fn begin(store_key: &StoreKey, page: &mut [u8]) -> StreamKey {
-    let (secret, head) = store_key.generate_file_key(FileLayout::Stream);
-    page[..head.len()].copy_from_slice(&head);
+pub(super) fn fill_key_page(store_key: &StoreKey, page: &mut [u8]) -> StreamKey {
+    let (secret, header) = store_key.generate_file_key(FileLayout::Stream);
+    page[..header.len()].copy_from_slice(&header);
     StreamKey::new(&secret)
 }
 
 /// Returns the key of a file that begins with these bytes, or `None` if it is not encrypted.
-pub(super) fn open(store_key: &StoreKey, prefix: &[u8]) -> io::Result<Option<StreamKey>> {
+pub(super) fn unwrap_stream_key(store_key: &StoreKey, prefix: &[u8]) -> io::Result<Option<StreamKey>> {
     Ok(store_key.unwrap_file_key(FileLayout::Stream, prefix)?.as_ref().map(StreamKey::new))
 }
 
 /// Decrypts a whole file. Returns its content and the offset at which that starts, which is 0 for an unencrypted file.
-pub(super) fn content(stored: &[u8], files: &FileCipher) -> io::Result<(Vec<u8>, usize)> {
-    let Some(secret) = files.unwrap_file_key(FileLayout::Stream, stored)? else { return Ok((stored.to_vec(), 0)) };
-    let mut content = stored.get(PAGE_BYTES..).unwrap_or_default().to_vec();
-    StreamKey::new(&secret).apply(PAGE_BYTES as u64, &mut content);
-    Ok((content, PAGE_BYTES))
+pub(super) fn decrypt_file(stored: &[u8], cipher: &FileCipher) -> io::Result<(Vec<u8>, usize)> {
+    let Some(secret) = cipher.unwrap_file_key(FileLayout::Stream, stored)? else { return Ok((stored.to_vec(), 0)) };
+    let mut content = stored.get(KEY_PAGE_BYTES..).unwrap_or_default().to_vec();
+    StreamKey::new(&secret).apply(KEY_PAGE_BYTES as u64, &mut content);
+    Ok((content, KEY_PAGE_BYTES))
 }
 
 /// An open file, encrypted or not.
@@ -40,44 +40,44 @@ pub(super) struct StreamFile {
 }
 
 impl StreamFile {
-    pub(super) fn open(path: &Path, files: &FileCipher) -> io::Result<Self> {
-        let _hold = files.block_rotation();
-        Self::of(File::open(path)?, files)
+    pub(super) fn open(path: &Path, cipher: &FileCipher) -> io::Result<Self> {
+        let _guard = cipher.block_rotation();
+        Self::from_file(File::open(path)?, cipher)
     }
 
     /// Opens a file for appending, or creates it.
-    pub(super) fn append_to(path: &Path, files: &FileCipher) -> io::Result<Self> {
-        let _hold = files.block_rotation();
+    pub(super) fn open_for_append(path: &Path, cipher: &FileCipher) -> io::Result<Self> {
+        let _guard = cipher.block_rotation();
         let mut file = File::options().create(true).read(true).append(true).open(path)?;
         // Only an empty file on a node with a key gets a first page; any other continues as it is.
-        let Some(store_key) = files.key().filter(|_| fs::metadata(path).is_ok_and(|file| file.len() == 0)) else {
-            return Self::of(file, files);
+        let Some(store_key) = cipher.key().filter(|_| fs::metadata(path).is_ok_and(|file| file.len() == 0)) else {
+            return Self::from_file(file, cipher);
         };
-        let mut page = [0; PAGE_BYTES];
-        let key = begin(store_key, &mut page);
+        let mut page = [0; KEY_PAGE_BYTES];
+        let key = fill_key_page(store_key, &mut page);
         file.write_all(&page)?;
         Ok(Self { file, key: Some(key) })
     }
 
-    fn of(file: File, files: &FileCipher) -> io::Result<Self> {
+    fn from_file(file: File, cipher: &FileCipher) -> io::Result<Self> {
         let mut prefix = [0; header::HEADER_BYTES];
         let length = file.read_at(&mut prefix, 0)?;
-        let secret = files.unwrap_file_key(FileLayout::Stream, &prefix[..length])?;
+        let secret = cipher.unwrap_file_key(FileLayout::Stream, &prefix[..length])?;
         Ok(Self { file, key: secret.as_ref().map(StreamKey::new) })
     }
 
     /// Returns the size of the content.
     pub(super) fn size_bytes(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len().saturating_sub(self.start()))
+        Ok(self.file.metadata()?.len().saturating_sub(self.content_offset()))
     }
 
-    fn start(&self) -> u64 {
-        if self.key.is_some() { PAGE_BYTES as u64 } else { 0 }
+    fn content_offset(&self) -> u64 {
+        if self.key.is_some() { KEY_PAGE_BYTES as u64 } else { 0 }
     }
 
     /// Reads and decrypts bytes at an offset in the content. Returns their number.
     pub(super) fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        let file_offset = self.start() + offset;
+        let file_offset = self.content_offset() + offset;
         let length = self.file.read_at(bytes, file_offset)?;
         if let Some(key) = &self.key {
             key.apply(file_offset, &mut bytes[..length]);

@@ -14,15 +14,15 @@ pub(super) fn start() {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
         // Threads inherit the priority of the one that starts them, and RocksDB itself offers only the lowest.
-        let lowered = || {
+        let start_threads = || {
             setpriority_process(None, getpriority_process(None).ok()? + NICENESS).ok()?;
-            let mut shared = rocksdb::Env::new().ok()?;
-            shared.set_high_priority_background_threads(1);
-            shared.set_low_priority_background_threads(1);
+            let mut env = rocksdb::Env::new().ok()?;
+            env.set_high_priority_background_threads(1);
+            env.set_low_priority_background_threads(1);
             Some(())
         };
         // After a failure, the first database starts them with the usual priority.
-        let _ = std::thread::Builder::new().spawn(lowered).map(std::thread::JoinHandle::join);
+        let _ = std::thread::Builder::new().spawn(start_threads).map(std::thread::JoinHandle::join);
     });
 }
 
@@ -32,13 +32,13 @@ mod tests {
     use rustix::process::Pid;
 
     #[test]
-    fn flushes_and_compactions_have_a_lower_priority() {
+    fn background_threads_have_lower_priority() {
         let folder = tempfile::tempdir().unwrap();
-        let _engine = crate::rocks::RocksEngine::open(folder.path(), crate::rocks::Options::default()).unwrap();
+        let _engine = crate::rocks::RocksEngine::open(folder.path(), crate::rocks::RocksOptions::default()).unwrap();
         let threads = std::fs::read_dir("/proc/self/task").unwrap().map(|thread| thread.unwrap().path());
-        let is_of_rocksdb = |name: String| ["rocksdb:high", "rocksdb:low"].contains(&name.trim());
+        let is_rocksdb_thread = |name: String| ["rocksdb:high", "rocksdb:low"].contains(&name.trim());
         let niceness: Vec<i32> = threads
-            .filter(|thread| std::fs::read_to_string(thread.join("comm")).is_ok_and(is_of_rocksdb))
+            .filter(|thread| std::fs::read_to_string(thread.join("comm")).is_ok_and(is_rocksdb_thread))
             .map(|thread| Pid::from_raw(thread.file_name().unwrap().to_str().unwrap().parse().unwrap()))
             .map(|thread| getpriority_process(thread).unwrap())
             .collect();

@@ -63,7 +63,7 @@ impl<'a> TenantIn<'a> {
             let start = from.as_ref().map(Vec::as_slice);
             let end = Bound::Excluded(to.as_slice());
             let rows =
-                space.scan_within(keys::DATA, start, end, false, limit::TRANSACTION_OPERATIONS_MAX, ROWS_BYTES)?;
+                space.scan_bounded(keys::DATA, start, end, false, limit::TRANSACTION_OPERATIONS_MAX, ROWS_BYTES)?;
             self.confirm()?;
             let Some((last, _)) = rows.last() else { return Ok(has_any) };
             from = Bound::Excluded(last.clone());

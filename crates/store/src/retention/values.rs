@@ -80,7 +80,7 @@ impl Pass {
         let space = data.machine.read_space();
         let from = keys::number(self.next);
         let rows =
-            space.scan_within(keys::AUDIT_DETAIL, Bound::Included(&from), Bound::Unbounded, false, ROWS, BYTES)?;
+            space.scan_bounded(keys::AUDIT_DETAIL, Bound::Included(&from), Bound::Unbounded, false, ROWS, BYTES)?;
         let mut found = Vec::new();
         let mut next = self.next;
         for (number, values) in rows {

@@ -21,7 +21,7 @@ pub struct Journal {
 
 impl Journal {
     pub fn open(engine: &dyn Engine) -> Arc<Self> {
-        let space = engine.space("journal", &["meta", "data"]).expect("the store opens");
+        let space = engine.state_store("journal", &["meta", "data"]).expect("the store opens");
         let journal = Self { space, count: Mutex::new(0) };
         journal.reloaded().expect("the store is readable");
         Arc::new(journal)

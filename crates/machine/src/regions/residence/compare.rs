@@ -37,7 +37,7 @@ impl DataMachine {
         let (_, first, end) = Stage::Records.range(tenant);
         let from = Bound::Excluded(after.clamp(&first, &end));
         let to = Bound::Excluded(&end[..]);
-        let found = reader.space.scan_within(keys::DATA, from, to, false, RANGE_ROWS, RANGE_BYTES)?;
+        let found = reader.space.scan_bounded(keys::DATA, from, to, false, RANGE_ROWS, RANGE_BYTES)?;
         let last = found.last().map_or(&first, |(key, _)| key).clone();
         let has_more =
             !found.is_empty() && !reader.space.scan(keys::DATA, Bound::Excluded(&last), to, false, 1)?.is_empty();

@@ -46,7 +46,7 @@ impl Work<'_> {
         tokio::task::yield_now().await;
         let from = range.from.as_ref().map(Vec::as_slice);
         let to = Bound::Excluded(range.to.as_slice());
-        let rows = self.data.machine.read_space().scan_within(range.keyspace, from, to, false, ROWS, ROWS_BYTES)?;
+        let rows = self.data.machine.read_space().scan_bounded(range.keyspace, from, to, false, ROWS, ROWS_BYTES)?;
         if let Some((last, _)) = rows.last() {
             range.from = Bound::Excluded(last.clone());
         }

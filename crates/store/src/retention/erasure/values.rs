@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     fn large_values_are_found_a_few_at_a_time() {
-        let space = MemoryEngine::new().space("data", &keys::KEYSPACES).unwrap();
+        let space = MemoryEngine::new().state_store("data", &keys::KEYSPACES).unwrap();
         let mut batch = Batch::default();
         let event = AuditEvent {
             tenant: Some("acme".into()),

@@ -143,7 +143,7 @@ impl Page<'_> {
         let start = [&prefix[..], from].concat();
         let rows = self
             .space
-            .scan_within(keyspace, Bound::Included(&start), Bound::Excluded(&end), false, ROWS, BYTES)
+            .scan_bounded(keyspace, Bound::Included(&start), Bound::Excluded(&end), false, ROWS, BYTES)
             .ok()?;
         for (row, value) in &rows {
             let row = &row[prefix.len()..];
@@ -198,7 +198,7 @@ impl Page<'_> {
         let from = Bound::Included(&first[..]);
         let to = Bound::Included(&last[..]);
         let values =
-            BTreeMap::from_iter(self.space.scan_within(keys::AUDIT_DETAIL, from, to, false, ROWS, BYTES).ok()?);
+            BTreeMap::from_iter(self.space.scan_bounded(keys::AUDIT_DETAIL, from, to, false, ROWS, BYTES).ok()?);
         // The values may have filled the batch before its last entry.
         let last = values.keys().next_back().unwrap_or(last);
         let name = format!("\"{}\"", self.owner.name);

@@ -5,27 +5,27 @@
 use std::io;
 
 /// Length of the checksum, which precedes the bytes.
-const SUM_LENGTH: usize = 4;
+const CHECKSUM_BYTES: usize = 4;
 
 /// Returns the stored form: CRC-32C of key and bytes (little endian), then the bytes.
 pub(crate) fn wrap(key: &[u8], bytes: &[u8]) -> Vec<u8> {
-    let mut stored = Vec::with_capacity(SUM_LENGTH + bytes.len());
-    stored.extend_from_slice(&sum(key, bytes).to_le_bytes());
+    let mut stored = Vec::with_capacity(CHECKSUM_BYTES + bytes.len());
+    stored.extend_from_slice(&compute(key, bytes).to_le_bytes());
     stored.extend_from_slice(bytes);
     stored
 }
 
 /// Returns the bytes after the checksum, or `InvalidData` if the checksum does not match this key and these bytes.
 pub(crate) fn unwrap<'a>(key: &[u8], stored: &'a [u8]) -> io::Result<&'a [u8]> {
-    let (head, bytes) = stored.split_first_chunk::<SUM_LENGTH>().ok_or_else(|| damaged(key))?;
-    if u32::from_le_bytes(*head) == sum(key, bytes) { Ok(bytes) } else { Err(damaged(key)) }
+    let (checksum, bytes) = stored.split_first_chunk::<CHECKSUM_BYTES>().ok_or_else(|| damaged_error(key))?;
+    if u32::from_le_bytes(*checksum) == compute(key, bytes) { Ok(bytes) } else { Err(damaged_error(key)) }
 }
 
-fn sum(key: &[u8], bytes: &[u8]) -> u32 {
+fn compute(key: &[u8], bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(key), bytes)
 }
 
-fn damaged(key: &[u8]) -> io::Error {
+fn damaged_error(key: &[u8]) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the value stored under {key:02x?} is damaged"))
 }
 
@@ -36,16 +36,16 @@ mod tests {
 
     proptest! {
         #[test]
-        fn wrapped_bytes_come_back_and_any_flipped_bit_is_noticed(
+        fn unwrap_round_trips_and_detects_bit_flips(
             key in prop::collection::vec(any::<u8>(), 0..20),
             bytes in prop::collection::vec(any::<u8>(), 0..200),
-            place in any::<prop::sample::Index>(),
+            position in any::<prop::sample::Index>(),
             bit in 0_u8..8,
         ) {
             let mut stored = wrap(&key, &bytes);
             prop_assert_eq!(unwrap(&key, &stored).unwrap(), &bytes[..]);
-            let at = place.index(stored.len());
-            stored[at] ^= 1 << bit;
+            let offset = position.index(stored.len());
+            stored[offset] ^= 1 << bit;
             prop_assert_eq!(unwrap(&key, &stored).unwrap_err().kind(), io::ErrorKind::InvalidData);
         }
 
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_under_another_key_is_damage() {
+    fn unwrap_rejects_value_under_wrong_key() {
         assert!(unwrap(b"b", &wrap(b"a", b"value")).is_err());
     }
 }
