@@ -1,4 +1,4 @@
-//! A node's store of blobs: on its [`Disk`], or in [`Memory`] with a crash model. Both pass the same tests.
+//! A node's store of blobs: on its [`DiskFiles`], or in [`MemoryFiles`] with a crash model. Both pass the same tests.
 //!
 //! All methods may block. A file is either complete or absent, and never changes. A *stub* stands for a file whose
 //! bytes are in the region's [`tier`](crate::tier): it has the file's name and size, and uses no disk space.
@@ -9,9 +9,9 @@ mod memory;
 #[cfg(test)]
 mod tests;
 
-pub use counted::{Counted, Drift};
-pub use disk::Disk;
-pub use memory::Memory;
+pub use counted::{CountingFiles, Drift};
+pub use disk::DiskFiles;
+pub use memory::MemoryFiles;
 
 use crate::BlobName;
 use bytes::BytesMut;
@@ -28,22 +28,22 @@ pub trait Files: Send + Sync + 'static {
     /// Removes a file. It is no error if there is none.
     fn remove(&self, name: BlobName) -> io::Result<()>;
     /// Returns the files of a slot, by name.
-    fn list(&self, slot: u8) -> io::Result<Vec<Entry>>;
+    fn list(&self, slot: u8) -> io::Result<Vec<BlobInfo>>;
     /// Returns a value that changes when a file is added to or removed from the slot. It takes constant time.
-    fn stamp(&self, slot: u8) -> io::Result<u128>;
+    fn change_marker(&self, slot: u8) -> io::Result<u128>;
     /// Returns the space that is left for blobs.
-    fn room(&self) -> io::Result<u64>;
+    fn free_bytes(&self) -> io::Result<u64>;
     /// Returns the position that the scrub has last stored, unless it is missing or damaged.
-    fn scrubbed(&self) -> Option<u64>;
+    fn scrub_position(&self) -> Option<u64>;
     /// Stores the scrub's position, without a sync.
-    fn set_scrubbed(&self, position: u64) -> io::Result<()>;
+    fn set_scrub_position(&self, position: u64) -> io::Result<()>;
 }
 
 /// A file that is being written. Dropping it leaves nothing behind, and neither does a crash.
 pub trait NewFile: Send {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
     /// Makes the file visible, and with `sync` durable. Only a planted defect does not sync.
-    fn commit(self: Box<Self>, syncs: bool) -> io::Result<()>;
+    fn commit(self: Box<Self>, sync: bool) -> io::Result<()>;
 }
 
 pub trait File: Send + Sync {
@@ -56,7 +56,7 @@ pub trait File: Send + Sync {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct BlobInfo {
     pub name: BlobName,
     pub size: u64,
     /// The time of its commit, in Unix milliseconds.

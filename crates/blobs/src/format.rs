@@ -26,7 +26,7 @@ pub fn sealed_size(size: u64) -> u64 {
 }
 
 /// Returns the indexes of the chunks that cover a range of the plaintext.
-pub fn chunks_of(range: &Range<u64>) -> Range<u64> {
+pub fn chunk_range(range: &Range<u64>) -> Range<u64> {
     range.start / CHUNK_BYTES as u64..range.end.div_ceil(CHUNK_BYTES as u64)
 }
 
@@ -37,8 +37,8 @@ pub fn sealed_range(chunks: &Range<u64>, size: u64) -> Range<u64> {
 }
 
 /// Opens one chunk of a plaintext of `size` bytes in place.
-pub fn open(key: &ChunkKey, number: u64, size: u64, mut sealed: BytesMut) -> Result<Bytes, DecryptError> {
-    let length = key.open(number, number + 1 == chunk_count(size), &mut sealed)?.len();
+pub fn open_chunk(key: &ChunkKey, chunk_index: u64, size: u64, mut sealed: BytesMut) -> Result<Bytes, DecryptError> {
+    let length = key.open(chunk_index, chunk_index + 1 == chunk_count(size), &mut sealed)?.len();
     sealed.truncate(length);
     Ok(sealed.freeze())
 }
@@ -46,34 +46,34 @@ pub fn open(key: &ChunkKey, number: u64, size: u64, mut sealed: BytesMut) -> Res
 /// Turns a stream of plaintext into frames of a blob.
 pub struct Sealer {
     key: ChunkKey,
-    hash: blake3::Hasher,
+    hasher: blake3::Hasher,
     /// Sealed chunks, followed by the plaintext of the current one.
     frame: BytesMut,
     /// The size of that plaintext. A full chunk stays open until it is known whether it is the last.
-    open_bytes: usize,
-    number: u64,
+    pending_bytes: usize,
+    chunk_index: u64,
 }
 
 impl Sealer {
     pub fn new(key: &Secret) -> Self {
         let frame = BytesMut::with_capacity(FRAME_BYTES);
-        Self { key: ChunkKey::new(key), hash: blake3::Hasher::new(), frame, open_bytes: 0, number: 0 }
+        Self { key: ChunkKey::new(key), hasher: blake3::Hasher::new(), frame, pending_bytes: 0, chunk_index: 0 }
     }
 
     /// Takes bytes from the front of `plaintext` until a frame is full, and returns that. Returns `None` once it has
     /// taken all of them.
     pub fn push(&mut self, plaintext: &mut &[u8]) -> Option<Bytes> {
         while !plaintext.is_empty() {
-            if self.open_bytes == CHUNK_BYTES {
-                self.seal(false);
+            if self.pending_bytes == CHUNK_BYTES {
+                self.seal_chunk(false);
                 if self.frame.len() == FRAME_BYTES {
-                    self.hash.update(&self.frame);
+                    self.hasher.update(&self.frame);
                     return Some(std::mem::replace(&mut self.frame, BytesMut::with_capacity(FRAME_BYTES)).freeze());
                 }
             }
-            let (taken, rest) = plaintext.split_at(plaintext.len().min(CHUNK_BYTES - self.open_bytes));
+            let (taken, rest) = plaintext.split_at(plaintext.len().min(CHUNK_BYTES - self.pending_bytes));
             self.frame.extend_from_slice(taken);
-            self.open_bytes += taken.len();
+            self.pending_bytes += taken.len();
             *plaintext = rest;
         }
         None
@@ -81,17 +81,17 @@ impl Sealer {
 
     /// Returns the last frame, and the BLAKE3 hash of all frames.
     pub fn finish(mut self) -> (Bytes, [u8; 32]) {
-        self.seal(true);
-        let hash = self.hash.update(&self.frame).finalize();
+        self.seal_chunk(true);
+        let hash = self.hasher.update(&self.frame).finalize();
         (self.frame.freeze(), hash.into())
     }
 
-    fn seal(&mut self, is_last: bool) {
-        let start = self.frame.len() - self.open_bytes;
-        let tag = self.key.seal(self.number, is_last, &mut self.frame[start..]);
+    fn seal_chunk(&mut self, is_last: bool) {
+        let start = self.frame.len() - self.pending_bytes;
+        let tag = self.key.seal(self.chunk_index, is_last, &mut self.frame[start..]);
         self.frame.extend_from_slice(&tag);
-        self.open_bytes = 0;
-        self.number = self.number + 1;
+        self.pending_bytes = 0;
+        self.chunk_index = self.chunk_index + 1;
     }
 }
 
@@ -99,10 +99,10 @@ impl Sealer {
 mod tests {
     use super::*;
 
-    fn sealed(secret: &Secret, plaintext: &[u8], step: usize) -> Vec<u8> {
+    fn seal_in_pieces(secret: &Secret, plaintext: &[u8], piece_bytes: usize) -> Vec<u8> {
         let mut sealer = Sealer::new(secret);
         let mut file = Vec::new();
-        for mut piece in plaintext.chunks(step) {
+        for mut piece in plaintext.chunks(piece_bytes) {
             while let Some(frame) = sealer.push(&mut piece) {
                 file.extend(frame);
             }
@@ -114,20 +114,20 @@ mod tests {
     }
 
     #[test]
-    fn every_size_opens_whatever_the_pieces_were_and_a_cut_file_does_not() {
+    fn blobs_round_trip_and_truncation_fails() {
         let secret = Secret::from_bytes([7; 32]);
         let key = ChunkKey::new(&secret);
         for size in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, 4 * CHUNK_BYTES, 9 * CHUNK_BYTES + 5] {
-            let plaintext: Vec<u8> = (0..size).map(|at| (at % 251) as u8).collect();
-            let file = sealed(&secret, &plaintext, 1_000);
-            assert_eq!(file, sealed(&secret, &plaintext, 1 << 20));
+            let plaintext: Vec<u8> = (0..size).map(|index| (index % 251) as u8).collect();
+            let file = seal_in_pieces(&secret, &plaintext, 1_000);
+            assert_eq!(file, seal_in_pieces(&secret, &plaintext, 1 << 20));
             assert_eq!(file.len() as u64, sealed_size(size as u64));
             let chunks = (0..).zip(file.chunks(SEALED_CHUNK_BYTES));
             let opened: Vec<u8> =
-                chunks.flat_map(|(at, one)| open(&key, at, size as u64, one.into()).unwrap()).collect();
+                chunks.flat_map(|(index, chunk)| open_chunk(&key, index, size as u64, chunk.into()).unwrap()).collect();
             assert_eq!(opened, plaintext);
             if size > CHUNK_BYTES {
-                assert!(open(&key, 0, CHUNK_BYTES as u64, file[..SEALED_CHUNK_BYTES].into()).is_err());
+                assert!(open_chunk(&key, 0, CHUNK_BYTES as u64, file[..SEALED_CHUNK_BYTES].into()).is_err());
             }
         }
     }

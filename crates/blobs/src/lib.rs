@@ -7,7 +7,7 @@
 pub mod files;
 pub mod format;
 mod name;
-pub mod place;
+pub mod placement;
 pub mod tier;
 
 pub use name::{BlobName, Id};

@@ -1,7 +1,7 @@
 //! The object store to which a region moves old blobs. All its nodes share one object for each blob.
 
 use crate::BlobName;
-use crate::files::Entry;
+use crate::files::BlobInfo;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -11,7 +11,7 @@ use std::ops::Range;
 pub type Frames = BoxStream<'static, io::Result<Bytes>>;
 
 /// An object that is being read.
-pub struct Object {
+pub struct TierObject {
     /// The size of the whole object.
     pub size: u64,
     pub frames: Frames,
@@ -19,13 +19,13 @@ pub struct Object {
 
 /// An error says nothing about an object: only `None` or a listing means that there is none.
 #[async_trait]
-pub trait Tier: Send + Sync + 'static {
+pub trait ObjectTier: Send + Sync + 'static {
     /// Stores an object, replacing any of its name, but only if all `size` bytes arrive without an error.
     async fn put(&self, name: BlobName, size: u64, frames: Frames) -> io::Result<()>;
     /// Starts to read an object, or a range of it.
-    async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<Object>>;
+    async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<TierObject>>;
     /// Returns the first objects whose names, as text, come after `after`, in order; none if there are no more.
-    async fn list(&self, after: &str) -> io::Result<Vec<Entry>>;
+    async fn list(&self, after: &str) -> io::Result<Vec<BlobInfo>>;
     /// Removes objects. It is no error if one is not there.
     async fn remove(&self, names: &[BlobName]) -> io::Result<()>;
     /// Returns the URL, for messages.

@@ -33,7 +33,7 @@ pub mod types;
 pub use blobs::Id;
 pub use error::{Error, Result};
 
-use blobs::files::{Counted, Files};
+use blobs::files::{CountingFiles, Files};
 use replica::Node;
 use replica::call::Calls;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ pub struct Recordings {
 impl Recordings {
     /// A node without a root key takes no uploads, and keeps only files of the archive.
     pub fn new(node: Arc<Node>, files: Option<Arc<dyn Files>>, has_root_key: bool) -> Self {
-        let counted = files.map(Counted::new);
+        let counted = files.map(CountingFiles::new);
         let files = counted.clone().map(|files| Arc::new(files) as Arc<dyn Files>);
         let copies = Arc::new(copies::Copies::new(Arc::clone(&node), files, has_root_key));
         let repair = Arc::new(repair::Repair::new(Arc::clone(&node), Arc::clone(&copies), counted.clone()));

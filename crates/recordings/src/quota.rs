@@ -3,7 +3,7 @@
 //! A node knows only its own running uploads. Those on other nodes can exceed the quota by their sizes.
 
 use crate::error::{Error, Result};
-use blobs::files::Counted;
+use blobs::files::CountingFiles;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use model::TenantId;
@@ -60,18 +60,18 @@ impl Call for Count {
 pub(crate) fn register(calls: &mut Calls, topic: &Arc<Quotas>) {
     calls.on(topic, |topic, _: Peer, Count(tenant)| async move {
         let files = topic.counted.clone()?;
-        replica::wait::aside(move || files.bytes(tenant)).await.ok()?.ok()
+        replica::wait::aside(move || files.tenant_bytes(tenant)).await.ok()?.ok()
     });
 }
 
 pub(crate) struct Quotas {
     node: Arc<Node>,
-    counted: Option<Counted>,
+    counted: Option<CountingFiles>,
     reserved: Reserved,
 }
 
 impl Quotas {
-    pub(crate) fn new(node: Arc<Node>, counted: Option<Counted>) -> Self {
+    pub(crate) fn new(node: Arc<Node>, counted: Option<CountingFiles>) -> Self {
         Self { node, counted, reserved: Reserved::default() }
     }
 

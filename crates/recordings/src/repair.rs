@@ -33,7 +33,7 @@ use crate::copies::Copies;
 use crate::row::{Blob, Row};
 use crate::rows::Rows;
 use blobs::BlobName;
-use blobs::files::Counted;
+use blobs::files::CountingFiles;
 use chores::{Chores, Tidy};
 use holder::Holder;
 use leader::Leader;
@@ -76,7 +76,7 @@ pub struct Repair {
 }
 
 impl Repair {
-    pub fn new(node: Arc<Node>, copies: Arc<Copies>, files: Option<Counted>) -> Self {
+    pub fn new(node: Arc<Node>, copies: Arc<Copies>, files: Option<CountingFiles>) -> Self {
         let holder = Arc::new(Holder::new(Arc::clone(&node), copies));
         let mender = Arc::new(Mender::new(Arc::clone(&node)));
         let chores = Arc::new(Chores::new(Arc::clone(&node)));

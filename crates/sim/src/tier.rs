@@ -5,8 +5,8 @@ use crate::clock::EPOCH_MS;
 use crate::trace::Trace;
 use async_trait::async_trait;
 use blobs::BlobName;
-use blobs::files::Entry;
-use blobs::tier::{Frames, Object, Tier};
+use blobs::files::BlobInfo;
+use blobs::tier::{Frames, ObjectTier, TierObject};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
@@ -76,7 +76,7 @@ impl Objects {
 }
 
 #[async_trait]
-impl Tier for Objects {
+impl ObjectTier for Objects {
     async fn put(&self, name: BlobName, _size: u64, frames: Frames) -> io::Result<()> {
         let mut bytes = frames.try_collect::<Vec<_>>().await?.concat();
         let health = self.arrive().await?;
@@ -86,23 +86,23 @@ impl Tier for Objects {
         Self::respond(health).await
     }
 
-    async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<Object>> {
+    async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<TierObject>> {
         self.arrive().await?;
         let Some(bytes) = self.bytes(name) else { return Ok(None) };
         let size = bytes.len() as u64;
         let range = range.unwrap_or(0..size);
         let frame = bytes.get(range.start as usize..range.end as usize).map(Bytes::copy_from_slice);
-        Ok(frame.map(|frame| Object { size, frames: stream::iter([Ok(frame)]).boxed() }))
+        Ok(frame.map(|frame| TierObject { size, frames: stream::iter([Ok(frame)]).boxed() }))
     }
 
-    async fn list(&self, after: &str) -> io::Result<Vec<Entry>> {
+    async fn list(&self, after: &str) -> io::Result<Vec<BlobInfo>> {
         self.arrive().await?;
         let all = self.vault.0.lock();
         let written_ms = self.written_ms.lock();
         let entries = all.iter().filter(|(name, _)| name.as_str() > after).filter_map(|(name, bytes)| {
             let name = BlobName::parse(name)?;
             let written_ms = written_ms.get(&name).copied().unwrap_or(EPOCH_MS);
-            Some(Entry { name, size: bytes.len() as u64, written_ms, is_stub: false })
+            Some(BlobInfo { name, size: bytes.len() as u64, written_ms, is_stub: false })
         });
         Ok(entries.take(PAGE_OBJECTS).collect())
     }

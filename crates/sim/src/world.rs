@@ -27,7 +27,7 @@ use crate::tier::Objects;
 use crate::trace::Trace;
 use backup::schedule::destination::Destination;
 use blobs::BlobName;
-use blobs::files::Memory;
+use blobs::files::MemoryFiles;
 use consensus::{Group, Timing};
 use disk::Disk;
 use keyring::SigningKey;
@@ -93,7 +93,7 @@ struct Machine {
     slow_until: Arc<AtomicU64>,
     disk: Option<MemoryEngine>,
     /// The files of recordings, which are on the same disk.
-    blobs: Arc<Memory>,
+    blobs: Arc<MemoryFiles>,
     /// The files that cannot be read for now.
     hidden: Vec<(BlobName, Vec<u8>)>,
     /// The journals of served reads.
@@ -111,7 +111,7 @@ impl Machine {
     fn new(began: Instant) -> Self {
         let clock = Arc::new(SimulatedClock::new(began));
         Self {
-            blobs: Arc::new(Memory::new(Arc::clone(&clock) as _)),
+            blobs: Arc::new(MemoryFiles::new(Arc::clone(&clock) as _)),
             clock,
             slow_until: Arc::default(),
             disk: None,
@@ -126,7 +126,7 @@ impl Machine {
 
     fn lose_blobs(&mut self) {
         self.hidden.clear();
-        self.blobs = Arc::new(Memory::new(Arc::clone(&self.clock) as _));
+        self.blobs = Arc::new(MemoryFiles::new(Arc::clone(&self.clock) as _));
     }
 
     /// Returns the description and the topology for its next start: the last known ones, or else the initial ones.

@@ -5,7 +5,7 @@
 use crate::place::{active_nodes, rack_mates};
 use crate::plan::{Facts, size};
 use crate::room::Room;
-use blobs::place::holders;
+use blobs::placement::holders;
 use model::topology::REPLICATION_FACTOR;
 use model::{GroupId, NodeId, RegionId, Topology};
 

@@ -6,7 +6,7 @@ use crate::join::{Addresses, register};
 use crate::nodes::{step_admit, step_remove};
 use crate::plan::{Facts, Plan, Refusal, Step};
 use crate::survey::{Led, Replica, Report, Survey};
-use blobs::place::holders;
+use blobs::placement::holders;
 use machine::control::Control;
 use model::cluster::Cluster;
 use model::topology::{ChangeKind, JoinToken, Outage, RunningChange};

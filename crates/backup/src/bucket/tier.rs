@@ -11,8 +11,8 @@ use crate::store::Upload as _;
 use anyhow::ensure;
 use async_trait::async_trait;
 use blobs::BlobName;
-use blobs::files::Entry;
-use blobs::tier::{Frames, Object, Tier};
+use blobs::files::BlobInfo;
+use blobs::tier::{Frames, ObjectTier, TierObject};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::{GetOptions, ObjectStore as _};
@@ -134,7 +134,7 @@ impl BucketTier {
 }
 
 #[async_trait]
-impl Tier for BucketTier {
+impl ObjectTier for BucketTier {
     async fn put(&self, name: BlobName, size: u64, mut frames: Frames) -> io::Result<()> {
         let shared = Arc::clone(&self.clients().await?.uploads.0);
         let (sender, mut receiver) = tokio::sync::mpsc::channel::<io::Result<bytes::Bytes>>(FRAMES_AHEAD);
@@ -157,7 +157,7 @@ impl Tier for BucketTier {
         upload.await?
     }
 
-    async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<Object>> {
+    async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<TierObject>> {
         let shared = Arc::clone(&self.clients().await?.others.0);
         let name = name.to_string();
         let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
@@ -173,10 +173,10 @@ impl Tier for BucketTier {
         };
         let size = found.meta.size;
         let frames = found.into_stream().map_err(move |error| shared.convert_error(&name, &error));
-        Ok(Some(Object { size, frames: frames.boxed() }))
+        Ok(Some(TierObject { size, frames: frames.boxed() }))
     }
 
-    async fn list(&self, after: &str) -> io::Result<Vec<Entry>> {
+    async fn list(&self, after: &str) -> io::Result<Vec<BlobInfo>> {
         let shared = Arc::clone(&self.refresh().await?.others.0);
         let offset = Some(format!("{}{after}", shared.prefix));
         let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
@@ -186,7 +186,7 @@ impl Tier for BucketTier {
             let entries = page.result.objects.iter().filter_map(|object| {
                 let name = BlobName::parse(object.location.as_ref().strip_prefix(&shared.prefix)?)?;
                 let written_ms = u64::try_from(object.last_modified.timestamp_millis()).ok()?;
-                Some(Entry { name, size: object.size, written_ms, is_stub: false })
+                Some(BlobInfo { name, size: object.size, written_ms, is_stub: false })
             });
             let entries = Vec::from_iter(entries);
             // A page may have only delete markers, or files of others.

@@ -240,7 +240,9 @@ impl Bucket {
             key => key.and_then(|key| key.open(*name, blob)),
         };
         let chunk = &frame[..frame.len().min(SEALED_CHUNK_BYTES)];
-        match secret.is_some_and(|secret| format::open(&ChunkKey::new(&secret), 0, blob.size, chunk.into()).is_ok()) {
+        match secret
+            .is_some_and(|secret| format::open_chunk(&ChunkKey::new(&secret), 0, blob.size, chunk.into()).is_ok())
+        {
             true => Ok(()),
             false => Err(invalid("the tenant's restored keys cannot decrypt the blob")),
         }
@@ -273,7 +275,7 @@ impl Reader<'_> {
             folder.read(&Entry::new(needed.name, &needed.blob), from, &*source.cipher, |frame| {
                 frame.chunks(SEALED_CHUNK_BYTES).try_for_each(|chunk| {
                     let number = ((out.len() - start) / format::CHUNK_BYTES) as u64;
-                    let opened = format::open(&key, number, needed.blob.size, chunk.into());
+                    let opened = format::open_chunk(&key, number, needed.blob.size, chunk.into());
                     opened.map(|bytes| out.extend_from_slice(&bytes)).map_err(|_| invalid("blob is damaged"))
                 })
             })
@@ -374,7 +376,7 @@ mod tests {
     use crate::blob::tests::{blob, copy, tag};
     use crate::catalog::tests::written;
     use crate::cipher::tests::IDENTITY;
-    use blobs::files::Disk;
+    use blobs::files::DiskFiles;
     use recordings::row::Blob;
     use storage::MemoryEngine;
 
@@ -383,7 +385,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let data = tempfile::tempdir().unwrap();
         let catalog = written(folder.path(), 0, &[]);
-        let disk = Disk::open(data.path(), Some(0)).unwrap();
+        let disk = DiskFiles::open(data.path(), Some(0)).unwrap();
         for (number, tag) in [(1, tag(1)), (2, tag(1)), (2, tag(2)), (3, tag(1))] {
             copy(&catalog, blob(number), tag).unwrap();
         }

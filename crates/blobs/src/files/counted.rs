@@ -2,7 +2,7 @@
 //!
 //! So a listing that differs from the counts shows that something else has changed the files.
 
-use super::{Entry, File, Files, NewFile};
+use super::{BlobInfo, File, Files, NewFile};
 use crate::BlobName;
 use model::TenantId;
 use parking_lot::Mutex;
@@ -18,47 +18,52 @@ pub struct Drift {
 }
 
 #[derive(Default)]
-struct Slot {
+struct SlotUsage {
     /// The bytes of each tenant, once the slot was listed.
-    counts: Option<BTreeMap<TenantId, u64>>,
+    tenant_bytes: Option<BTreeMap<TenantId, u64>>,
     /// The change marker for which the counts are valid, unless something else has changed the slot.
-    stamp: Option<u128>,
-    /// The differences that listings have found, and [`Counted::drift`] has not returned.
+    change_marker: Option<u128>,
+    /// The differences that listings have found, and [`CountingFiles::take_drift`] has not returned.
     drift: Drift,
 }
 
 /// Wraps a store of files, and tracks each tenant's bytes in it.
 #[derive(Clone)]
-pub struct Counted {
-    files: Arc<dyn Files>,
+pub struct CountingFiles {
+    inner: Arc<dyn Files>,
     /// A slot's lock is held while its files change.
-    slots: Arc<[Mutex<Slot>; 256]>,
+    slots: Arc<[Mutex<SlotUsage>; 256]>,
 }
 
-impl Counted {
-    pub fn new(files: Arc<dyn Files>) -> Self {
-        Self { files, slots: Arc::new(std::array::from_fn(|_| Mutex::default())) }
+impl CountingFiles {
+    pub fn new(inner: Arc<dyn Files>) -> Self {
+        Self { inner, slots: Arc::new(std::array::from_fn(|_| Mutex::default())) }
     }
 
     /// Returns a tenant's bytes in each slot.
-    pub fn bytes(&self, tenant: TenantId) -> io::Result<Vec<u64>> {
-        let count = |(number, slot): (u8, &Mutex<Slot>)| {
-            if slot.lock().counts.is_none() {
-                self.list(number)?;
+    pub fn tenant_bytes(&self, tenant: TenantId) -> io::Result<Vec<u64>> {
+        let slot_bytes = |(slot_index, slot): (u8, &Mutex<SlotUsage>)| {
+            if slot.lock().tenant_bytes.is_none() {
+                self.list(slot_index)?;
             }
-            Ok(slot.lock().counts.as_ref().and_then(|all| all.get(&tenant).copied()).unwrap_or(0))
+            Ok(slot
+                .lock()
+                .tenant_bytes
+                .as_ref()
+                .and_then(|tenant_bytes| tenant_bytes.get(&tenant).copied())
+                .unwrap_or(0))
         };
-        (0..=u8::MAX).zip(&*self.slots).map(count).collect()
+        (0..=u8::MAX).zip(&*self.slots).map(slot_bytes).collect()
     }
 
     /// Returns the drift since the last call. It lists only the slots whose change markers differ unexpectedly, so a
     /// file that was truncated, or removed just as this store changed its slot, shows only after the next listing.
-    pub fn drift(&self) -> io::Result<Drift> {
-        for (number, slot) in (0..=u8::MAX).zip(&*self.slots) {
+    pub fn take_drift(&self) -> io::Result<Drift> {
+        for (slot_index, slot) in (0..=u8::MAX).zip(&*self.slots) {
             let slot = slot.lock();
-            if slot.stamp != Some(self.files.stamp(number)?) {
+            if slot.change_marker != Some(self.inner.change_marker(slot_index)?) {
                 drop(slot);
-                self.list(number)?;
+                self.list(slot_index)?;
             }
         }
         let mut sum = Drift::default();
@@ -70,89 +75,90 @@ impl Counted {
     }
 
     /// Runs `change`, after which the file has `size` bytes, and updates the slot's counts.
-    fn replace(&self, name: BlobName, size: u64, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    fn track_change(&self, name: BlobName, size: u64, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let mut slot = self.slots[usize::from(name.slot())].lock();
-        let stamp = || self.files.stamp(name.slot()).ok();
-        let was_known = slot.stamp.take().is_some_and(|known| Some(known) == stamp());
-        let before = self.files.open(name).ok().flatten().map_or(0, |file| file.size());
-        change().inspect_err(|_| slot.counts = None)?;
+        let read_marker = || self.inner.change_marker(name.slot()).ok();
+        let was_current = slot.change_marker.take().is_some_and(|marker| Some(marker) == read_marker());
+        let old_size = self.inner.open(name).ok().flatten().map_or(0, |file| file.size());
+        change().inspect_err(|_| slot.tenant_bytes = None)?;
         // A marker that was stale before stays unset, so that this change does not hide an external one.
-        slot.stamp = was_known.then(stamp).flatten();
-        if let Some(bytes) = slot.counts.as_mut().map(|all| all.entry(name.tenant).or_default()) {
-            *bytes = bytes.saturating_sub(before) + size;
+        slot.change_marker = was_current.then(read_marker).flatten();
+        if let Some(bytes) = slot.tenant_bytes.as_mut().map(|tenant_bytes| tenant_bytes.entry(name.tenant).or_default())
+        {
+            *bytes = bytes.saturating_sub(old_size) + size;
         }
         Ok(())
     }
 }
 
-impl Files for Counted {
+impl Files for CountingFiles {
     fn create(&self, name: BlobName, size: Option<u64>) -> io::Result<Box<dyn NewFile>> {
-        Ok(Box::new(Counting { file: self.files.create(name, size)?, all: self.clone(), name, size: 0 }))
+        Ok(Box::new(CountingWriter { file: self.inner.create(name, size)?, store: self.clone(), name, size: 0 }))
     }
 
     fn open(&self, name: BlobName) -> io::Result<Option<Box<dyn File>>> {
-        self.files.open(name)
+        self.inner.open(name)
     }
 
     fn put_stub(&self, name: BlobName, size: u64) -> io::Result<()> {
-        self.replace(name, size, || self.files.put_stub(name, size))
+        self.track_change(name, size, || self.inner.put_stub(name, size))
     }
 
     fn remove(&self, name: BlobName) -> io::Result<()> {
-        self.replace(name, 0, || self.files.remove(name))
+        self.track_change(name, 0, || self.inner.remove(name))
     }
 
-    fn list(&self, number: u8) -> io::Result<Vec<Entry>> {
-        let mut slot = self.slots[usize::from(number)].lock();
-        let stamp = self.files.stamp(number)?;
-        let entries = self.files.list(number)?;
-        let mut counts = BTreeMap::new();
-        entries.iter().for_each(|entry| *counts.entry(entry.name.tenant).or_default() += entry.size);
-        if let Some(expected) = slot.counts.take() {
-            slot.drift.lost_bytes += surplus(&expected, &counts);
-            slot.drift.gained_bytes += surplus(&counts, &expected);
+    fn list(&self, slot_index: u8) -> io::Result<Vec<BlobInfo>> {
+        let mut slot = self.slots[usize::from(slot_index)].lock();
+        let marker = self.inner.change_marker(slot_index)?;
+        let entries = self.inner.list(slot_index)?;
+        let mut tenant_bytes = BTreeMap::new();
+        entries.iter().for_each(|entry| *tenant_bytes.entry(entry.name.tenant).or_default() += entry.size);
+        if let Some(expected) = slot.tenant_bytes.take() {
+            slot.drift.lost_bytes += surplus_bytes(&expected, &tenant_bytes);
+            slot.drift.gained_bytes += surplus_bytes(&tenant_bytes, &expected);
         }
-        slot.counts = Some(counts);
-        slot.stamp = Some(stamp);
+        slot.tenant_bytes = Some(tenant_bytes);
+        slot.change_marker = Some(marker);
         Ok(entries)
     }
 
-    fn stamp(&self, slot: u8) -> io::Result<u128> {
-        self.files.stamp(slot)
+    fn change_marker(&self, slot: u8) -> io::Result<u128> {
+        self.inner.change_marker(slot)
     }
 
-    fn room(&self) -> io::Result<u64> {
-        self.files.room()
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.inner.free_bytes()
     }
 
-    fn scrubbed(&self) -> Option<u64> {
-        self.files.scrubbed()
+    fn scrub_position(&self) -> Option<u64> {
+        self.inner.scrub_position()
     }
 
-    fn set_scrubbed(&self, position: u64) -> io::Result<()> {
-        self.files.set_scrubbed(position)
+    fn set_scrub_position(&self, position: u64) -> io::Result<()> {
+        self.inner.set_scrub_position(position)
     }
 }
 
-fn surplus(counts: &BTreeMap<TenantId, u64>, other: &BTreeMap<TenantId, u64>) -> u64 {
-    counts.iter().map(|(tenant, bytes)| bytes.saturating_sub(other.get(tenant).copied().unwrap_or(0))).sum()
+fn surplus_bytes(tenant_bytes: &BTreeMap<TenantId, u64>, other: &BTreeMap<TenantId, u64>) -> u64 {
+    tenant_bytes.iter().map(|(tenant, bytes)| bytes.saturating_sub(other.get(tenant).copied().unwrap_or(0))).sum()
 }
 
-struct Counting {
+struct CountingWriter {
     file: Box<dyn NewFile>,
-    all: Counted,
+    store: CountingFiles,
     name: BlobName,
     size: u64,
 }
 
-impl NewFile for Counting {
+impl NewFile for CountingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.size += bytes.len() as u64;
         self.file.write(bytes)
     }
 
-    fn commit(self: Box<Self>, syncs: bool) -> io::Result<()> {
-        let Self { file, all, name, size } = *self;
-        all.replace(name, size, || file.commit(syncs))
+    fn commit(self: Box<Self>, sync: bool) -> io::Result<()> {
+        let Self { file, store, name, size } = *self;
+        store.track_change(name, size, || file.commit(sync))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! They must never take the space that Raft needs, nor leave so many dirty pages that their sync delays Raft's.
 
-use super::{Entry, File, Files, NewFile, Stub};
+use super::{BlobInfo, File, Files, NewFile, Stub};
 use crate::BlobName;
 use bytes::BytesMut;
 use parking_lot::Mutex;
@@ -16,11 +16,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
-const INCOMING: &str = "incoming";
+const INCOMING_FOLDER: &str = "incoming";
 /// A stub is a symbolic link to this text followed by the size. Such a short link fits in its inode, and uses no block.
-const STUB: &str = "in-object-storage:";
+const STUB_PREFIX: &str = "in-object-storage:";
 /// The extension of the file beside the folder that has the position of the scrub.
-const SCRUBBED: &str = "scrubbed";
+const SCRUB_POSITION_EXTENSION: &str = "scrubbed";
 /// The smallest default reserve, unless that is more than half of the disk.
 const RESERVE_BYTES_MIN: u64 = 2 << 30;
 /// The number of new bytes of a file at which the kernel is told to begin writing them.
@@ -28,53 +28,62 @@ const WRITEBACK_BYTES: u64 = 2 << 20;
 /// The number of unsynced bytes of a file at which its writer waits for the disk.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 
-pub struct Disk(Arc<Folder>);
+pub struct DiskFiles(Arc<DiskFolder>);
 
-struct Folder {
+struct DiskFolder {
     path: PathBuf,
     reserve_bytes: u64,
     /// The bytes that are allocated to open files, and not written yet.
-    promised: Mutex<u64>,
+    allocated_bytes: Mutex<u64>,
     /// The number of the next temporary file.
-    next: AtomicU64,
+    next_temp_id: AtomicU64,
     /// Whether the folder of each slot is known to be durable.
-    has_slot: [AtomicBool; 256],
+    is_slot_durable: [AtomicBool; 256],
 }
 
-impl Disk {
+impl DiskFiles {
     /// Opens or creates the folder, and removes unfinished files. `reserve_bytes` of its disk stay free: by default a
     /// tenth, at least 2 GiB, and at most half.
     pub fn open(folder: &Path, reserve_bytes: Option<u64>) -> io::Result<Self> {
         // `incoming` is emptied, not removed: to a node, an empty blob folder means that its disk is not mounted.
-        create_folder(&folder.join(INCOMING))?;
-        fs::read_dir(folder.join(INCOMING))?.try_for_each(|file| fs::remove_file(file?.path()))?;
-        let disk = statvfs(folder)?;
-        Ok(Self(Arc::new(Folder {
+        create_folder(&folder.join(INCOMING_FOLDER))?;
+        fs::read_dir(folder.join(INCOMING_FOLDER))?.try_for_each(|file| fs::remove_file(file?.path()))?;
+        let stats = statvfs(folder)?;
+        Ok(Self(Arc::new(DiskFolder {
             path: folder.to_owned(),
-            reserve_bytes: reserve_bytes.unwrap_or(default_reserve(disk.f_blocks.saturating_mul(disk.f_frsize))),
-            promised: Mutex::new(0),
-            next: AtomicU64::new(0),
-            has_slot: [const { AtomicBool::new(false) }; 256],
+            reserve_bytes: reserve_bytes.unwrap_or(default_reserve(stats.f_blocks.saturating_mul(stats.f_frsize))),
+            allocated_bytes: Mutex::new(0),
+            next_temp_id: AtomicU64::new(0),
+            is_slot_durable: [const { AtomicBool::new(false) }; 256],
         })))
     }
 }
 
-impl Files for Disk {
+impl Files for DiskFiles {
     fn create(&self, name: BlobName, size: Option<u64>) -> io::Result<Box<dyn NewFile>> {
-        let mut promise = Promise { folder: Arc::clone(&self.0), bytes: 0 };
+        let mut allocation = SpaceAllocation { folder: Arc::clone(&self.0), bytes: 0 };
         // A full disk refuses a file of unknown size before its first byte.
-        promise.extend_to(size.unwrap_or(1))?;
-        let path = self.0.temporary();
+        allocation.extend_to(size.unwrap_or(1))?;
+        let path = self.0.new_temp_path();
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        Ok(Box::new(Temporary { name, path, file, promise, size: 0, flushed: 0, synced: 0, is_renamed: false }))
+        Ok(Box::new(DiskWriter {
+            name,
+            path,
+            file,
+            allocation,
+            size: 0,
+            flushed_bytes: 0,
+            synced_bytes: 0,
+            is_renamed: false,
+        }))
     }
 
     fn open(&self, name: BlobName) -> io::Result<Option<Box<dyn File>>> {
-        let path = self.0.file(name);
+        let path = self.0.blob_path(name);
         // A file may replace the stub between the open and the read of the link, so try twice.
         for _ in 0..2 {
-            if let Some(file) = found(fs::File::open(&path))? {
-                return Ok(Some(Box::new(Opened { size: file.metadata()?.len(), file })));
+            if let Some(file) = ignore_not_found(fs::File::open(&path))? {
+                return Ok(Some(Box::new(DiskFile { size: file.metadata()?.len(), file })));
             }
             match stub_size(&path) {
                 Err(error) if error.kind() == ErrorKind::InvalidInput => {}
@@ -85,186 +94,191 @@ impl Files for Disk {
     }
 
     fn put_stub(&self, name: BlobName, size: u64) -> io::Result<()> {
-        let path = self.0.temporary();
-        std::os::unix::fs::symlink(format!("{STUB}{size}"), &path)?;
+        let path = self.0.new_temp_path();
+        std::os::unix::fs::symlink(format!("{STUB_PREFIX}{size}"), &path)?;
         self.0.publish(&path, name)
     }
 
     fn remove(&self, name: BlobName) -> io::Result<()> {
-        found(fs::remove_file(self.0.file(name))).map(drop)
+        ignore_not_found(fs::remove_file(self.0.blob_path(name))).map(drop)
     }
 
-    fn list(&self, slot: u8) -> io::Result<Vec<Entry>> {
+    fn list(&self, slot: u8) -> io::Result<Vec<BlobInfo>> {
         let mut entries = Vec::new();
-        for file in found(fs::read_dir(self.0.slot(slot)))?.into_iter().flatten() {
+        for file in ignore_not_found(fs::read_dir(self.0.slot_path(slot)))?.into_iter().flatten() {
             let file = file?;
             let name = file.file_name().to_str().and_then(BlobName::parse).filter(|name| name.slot() == slot);
-            let (Some(name), Some(metadata)) = (name, found(file.metadata())?) else { continue };
-            let written = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+            let (Some(name), Some(metadata)) = (name, ignore_not_found(file.metadata())?) else { continue };
+            let modified = metadata.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
             let stub = metadata.is_symlink().then(|| stub_size(&file.path()).ok().flatten()).flatten();
             let size = stub.unwrap_or(metadata.len());
             let is_stub = stub.is_some();
-            entries.push(Entry { name, size, written_ms: written.as_millis() as u64, is_stub });
+            entries.push(BlobInfo { name, size, written_ms: modified.as_millis() as u64, is_stub });
         }
         entries.sort_unstable_by_key(|entry| entry.name);
         Ok(entries)
     }
 
-    fn stamp(&self, slot: u8) -> io::Result<u128> {
+    fn change_marker(&self, slot: u8) -> io::Result<u128> {
         // The ctime cannot be set, unlike the mtime, which a copy that preserves times would restore.
-        let changed = |folder: fs::Metadata| (folder.ctime() as u128) << 64 | folder.ctime_nsec() as u128;
-        Ok(found(fs::metadata(self.0.slot(slot)))?.map_or(0, changed))
+        let change_time = |folder: fs::Metadata| (folder.ctime() as u128) << 64 | folder.ctime_nsec() as u128;
+        Ok(ignore_not_found(fs::metadata(self.0.slot_path(slot)))?.map_or(0, change_time))
     }
 
-    fn room(&self) -> io::Result<u64> {
-        Ok(self.0.free()?.saturating_sub(*self.0.promised.lock()))
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(self.0.available_bytes()?.saturating_sub(*self.0.allocated_bytes.lock()))
     }
 
-    fn scrubbed(&self) -> Option<u64> {
-        fs::read_to_string(self.0.path.with_extension(SCRUBBED)).ok()?.parse().ok()
+    fn scrub_position(&self) -> Option<u64> {
+        fs::read_to_string(self.0.path.with_extension(SCRUB_POSITION_EXTENSION)).ok()?.parse().ok()
     }
 
-    fn set_scrubbed(&self, position: u64) -> io::Result<()> {
-        fs::write(self.0.path.with_extension(SCRUBBED), position.to_string())
+    fn set_scrub_position(&self, position: u64) -> io::Result<()> {
+        fs::write(self.0.path.with_extension(SCRUB_POSITION_EXTENSION), position.to_string())
     }
 }
 
-impl Folder {
-    fn slot(&self, slot: u8) -> PathBuf {
+impl DiskFolder {
+    fn slot_path(&self, slot: u8) -> PathBuf {
         self.path.join(format!("{slot:02x}"))
     }
 
-    fn file(&self, name: BlobName) -> PathBuf {
-        self.slot(name.slot()).join(name.to_string())
+    fn blob_path(&self, name: BlobName) -> PathBuf {
+        self.slot_path(name.slot()).join(name.to_string())
     }
 
-    fn temporary(&self) -> PathBuf {
-        self.path.join(INCOMING).join(self.next.fetch_add(1, Ordering::Relaxed).to_string())
+    fn new_temp_path(&self) -> PathBuf {
+        self.path.join(INCOMING_FOLDER).join(self.next_temp_id.fetch_add(1, Ordering::Relaxed).to_string())
     }
 
     /// Gives a temporary file the name of its blob.
-    fn publish(&self, temporary: &Path, name: BlobName) -> io::Result<()> {
-        self.prepare(name.slot())?;
-        if found(fs::rename(temporary, self.file(name)))?.is_none() {
+    fn publish(&self, temp_path: &Path, name: BlobName) -> io::Result<()> {
+        self.ensure_slot_folder(name.slot())?;
+        if ignore_not_found(fs::rename(temp_path, self.blob_path(name)))?.is_none() {
             // The slot's folder was deleted while the node ran.
-            self.has_slot[usize::from(name.slot())].store(false, Ordering::Release);
-            self.prepare(name.slot())?;
-            fs::rename(temporary, self.file(name))?;
+            self.is_slot_durable[usize::from(name.slot())].store(false, Ordering::Release);
+            self.ensure_slot_folder(name.slot())?;
+            fs::rename(temp_path, self.blob_path(name))?;
         }
         Ok(())
     }
 
     /// Returns the free bytes beyond the reserve.
-    fn free(&self) -> io::Result<u64> {
-        let disk = statvfs(&self.path)?;
-        Ok(disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(self.reserve_bytes))
+    fn available_bytes(&self) -> io::Result<u64> {
+        let stats = statvfs(&self.path)?;
+        Ok(stats.f_bavail.saturating_mul(stats.f_frsize).saturating_sub(self.reserve_bytes))
     }
 
     /// Makes the folder of a slot durable, at its first use: a node without recordings has none.
-    fn prepare(&self, slot: u8) -> io::Result<()> {
-        let has_slot = &self.has_slot[usize::from(slot)];
-        if !has_slot.load(Ordering::Acquire) {
-            create_folder(&self.slot(slot))?;
+    fn ensure_slot_folder(&self, slot: u8) -> io::Result<()> {
+        let is_durable = &self.is_slot_durable[usize::from(slot)];
+        if !is_durable.load(Ordering::Acquire) {
+            create_folder(&self.slot_path(slot))?;
             sync_folder(&self.path)?;
             sync_folder(&self.path.join(".."))?;
-            has_slot.store(true, Ordering::Release);
+            is_durable.store(true, Ordering::Release);
         }
         Ok(())
     }
 }
 
 /// Disk space that is set aside for one file.
-struct Promise {
-    folder: Arc<Folder>,
+struct SpaceAllocation {
+    folder: Arc<DiskFolder>,
     bytes: u64,
 }
 
-impl Promise {
+impl SpaceAllocation {
     /// Grows the allocation to `bytes`. It checks the free space again, because Raft may have used allocated space.
     fn extend_to(&mut self, bytes: u64) -> io::Result<()> {
-        let mut promised = self.folder.promised.lock();
-        let more = bytes.saturating_sub(self.bytes);
-        let free = self.folder.free()?;
-        if bytes > free || more > free.saturating_sub(*promised) {
+        let mut allocated = self.folder.allocated_bytes.lock();
+        let extra = bytes.saturating_sub(self.bytes);
+        let free = self.folder.available_bytes()?;
+        if bytes > free || extra > free.saturating_sub(*allocated) {
             return Err(ErrorKind::StorageFull.into());
         }
-        *promised += more;
-        self.bytes += more;
+        *allocated += extra;
+        self.bytes += extra;
         Ok(())
     }
 
     fn release(&mut self, bytes: u64) {
-        *self.folder.promised.lock() -= bytes;
+        *self.folder.allocated_bytes.lock() -= bytes;
         self.bytes -= bytes;
     }
 }
 
-impl Drop for Promise {
+impl Drop for SpaceAllocation {
     fn drop(&mut self) {
         self.release(self.bytes);
     }
 }
 
-struct Temporary {
+struct DiskWriter {
     name: BlobName,
     path: PathBuf,
     file: fs::File,
-    promise: Promise,
+    allocation: SpaceAllocation,
     size: u64,
     /// The size at which writeback last began.
-    flushed: u64,
+    flushed_bytes: u64,
     /// The size at the last sync.
-    synced: u64,
+    synced_bytes: u64,
     is_renamed: bool,
 }
 
-impl NewFile for Temporary {
+impl NewFile for DiskWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let length = bytes.len() as u64;
-        self.promise.extend_to(length)?;
+        self.allocation.extend_to(length)?;
         self.file.write_all(bytes)?;
-        self.promise.release(length);
+        self.allocation.release(length);
         self.size += length;
-        if self.size - self.synced >= UNSYNCED_BYTES_MAX {
+        if self.size - self.synced_bytes >= UNSYNCED_BYTES_MAX {
             self.file.sync_data()?;
-            self.flushed = self.size;
-            self.synced = self.size;
-        } else if self.size - self.flushed >= WRITEBACK_BYTES && self.size > 2 * WRITEBACK_BYTES {
+            self.flushed_bytes = self.size;
+            self.synced_bytes = self.size;
+        } else if self.size - self.flushed_bytes >= WRITEBACK_BYTES && self.size > 2 * WRITEBACK_BYTES {
             // On this advice Linux begins to write dirty pages, and does not wait. Small files get by with one sync.
-            let _ = fadvise(&self.file, self.flushed, NonZeroU64::new(self.size - self.flushed), Advice::DontNeed);
-            self.flushed = self.size;
+            let _ = fadvise(
+                &self.file,
+                self.flushed_bytes,
+                NonZeroU64::new(self.size - self.flushed_bytes),
+                Advice::DontNeed,
+            );
+            self.flushed_bytes = self.size;
         }
         Ok(())
     }
 
-    fn commit(mut self: Box<Self>, syncs: bool) -> io::Result<()> {
-        let folder = Arc::clone(&self.promise.folder);
+    fn commit(mut self: Box<Self>, sync: bool) -> io::Result<()> {
+        let folder = Arc::clone(&self.allocation.folder);
         let slot = self.name.slot();
-        if syncs {
+        if sync {
             self.file.sync_data()?;
         }
         folder.publish(&self.path, self.name)?;
         self.is_renamed = true;
-        if syncs { sync_folder(&folder.slot(slot)) } else { Ok(()) }
+        if sync { sync_folder(&folder.slot_path(slot)) } else { Ok(()) }
     }
 }
 
-impl Drop for Temporary {
+impl Drop for DiskWriter {
     fn drop(&mut self) {
         if !self.is_renamed
-            && let Err(error) = found(fs::remove_file(&self.path))
+            && let Err(error) = ignore_not_found(fs::remove_file(&self.path))
         {
             tracing::warn!(%error, path = %self.path.display(), "temporary file stays until the next start");
         }
     }
 }
 
-struct Opened {
+struct DiskFile {
     file: fs::File,
     size: u64,
 }
 
-impl File for Opened {
+impl File for DiskFile {
     fn size(&self) -> u64 {
         self.size
     }
@@ -278,7 +292,8 @@ impl File for Opened {
 
 /// Fails with `InvalidInput` if the path is no link.
 fn stub_size(path: &Path) -> io::Result<Option<u64>> {
-    Ok(found(fs::read_link(path))?.and_then(|target| target.to_str()?.strip_prefix(STUB)?.parse().ok()))
+    Ok(ignore_not_found(fs::read_link(path))?
+        .and_then(|target| target.to_str()?.strip_prefix(STUB_PREFIX)?.parse().ok()))
 }
 
 fn default_reserve(disk_bytes: u64) -> u64 {
@@ -294,7 +309,7 @@ fn sync_folder(path: &Path) -> io::Result<()> {
 }
 
 /// Turns the absence of a file into `None`.
-fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         other => other.map(Some),
@@ -306,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_reserve_is_a_tenth_within_its_bounds() {
+    fn default_reserve_is_clamped_tenth_of_disk() {
         assert_eq!([2 << 30, 10 << 30, 100 << 30].map(default_reserve), [1 << 30, 2 << 30, 10 << 30]);
     }
 }

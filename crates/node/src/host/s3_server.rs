@@ -3,7 +3,7 @@
 use crate::config::{Config, S3};
 use crate::topics::Topics;
 use anyhow::Context as _;
-use blobs::files::{Disk, Files};
+use blobs::files::{DiskFiles, Files};
 use futures::future::BoxFuture;
 use model::address::Address;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 pub(super) fn open_blobs(config: &Config) -> anyhow::Result<Arc<dyn Files>> {
     let folder = config.data.join(super::folders::RECORDINGS);
     let reserve_bytes = config.recordings.reserve_mib.map(|mib| u64::from(mib) << 20);
-    let disk = Disk::open(&folder, reserve_bytes).with_context(|| folder.display().to_string())?;
+    let disk = DiskFiles::open(&folder, reserve_bytes).with_context(|| folder.display().to_string())?;
     Ok(Arc::new(disk))
 }
 

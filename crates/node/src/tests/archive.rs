@@ -7,7 +7,7 @@ use archive::merge::Merge;
 use archive::question::Progress;
 use archive::{Entry, LocalArchive, Snapshot, Span, Tenants};
 use blobs::BlobName;
-use blobs::files::{Files, Memory};
+use blobs::files::{Files, MemoryFiles};
 use detection::normalise::normalise;
 use detection::{Position, RawEvent, SourceKind};
 use identity::Role;
@@ -36,7 +36,7 @@ const PACE: Pace = Pace { interval_ms: 5_000, merges_at_once: false, grace_ms: 2
 /// A region whose nodes have not opened their archives yet.
 struct Region {
     nodes: Vec<Running>,
-    files: Vec<Arc<Memory>>,
+    files: Vec<Arc<MemoryFiles>>,
     folders: Vec<TempDir>,
     network: MemoryNetwork,
 }
@@ -51,7 +51,7 @@ impl Region {
     }
 
     /// Starts nodes whose file systems have a clock that lags, and the files that `fill` writes.
-    async fn start_on(count: u64, lag: Duration, fill: impl Fn(&Memory)) -> Self {
+    async fn start_on(count: u64, lag: Duration, fill: impl Fn(&MemoryFiles)) -> Self {
         let mut text = "name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\ndetection_shards = 1\n\
             [[regions]]\nid = 1\nname = 'eu'\n"
             .to_owned();
@@ -65,7 +65,7 @@ impl Region {
         let mut region = Self { nodes: vec![], files: vec![], folders: vec![], network: MemoryNetwork::new(3) };
         for id in 1..=count {
             let mut start = start_of(&cluster, id, &region.network, began, MemoryEngine::auto_sync());
-            let memory = Arc::new(Memory::new(Arc::new(Virtual(began + lag))));
+            let memory = Arc::new(MemoryFiles::new(Arc::new(Virtual(began + lag))));
             fill(&memory);
             start.settings.blobs = Some(Arc::clone(&memory) as Arc<dyn Files>);
             let bootstrap = Some(bootstrap(account("ada", TenantId::PLATFORM, &[Role::Soc])));
@@ -156,7 +156,7 @@ impl Region {
 #[tokio::test(start_paused = true)]
 async fn a_file_that_looks_old_stays_while_its_row_may_be_on_the_way() {
     let name = BlobName::in_archive(blobs::Id([7; 16]));
-    let fill = |files: &Memory| files.create(name, None).unwrap().commit(true).unwrap();
+    let fill = |files: &MemoryFiles| files.create(name, None).unwrap().commit(true).unwrap();
     let region = Region::start_on(1, Duration::from_millis(7 * DAY_MS), fill).await;
     region.open_all(&ArchiveConfig::default()).await;
     sleep(25 * MINUTE).await;

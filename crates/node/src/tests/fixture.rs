@@ -233,7 +233,7 @@ pub(crate) fn start_of(
             addresses: None,
             sinks: Vec::new(),
             backup: None,
-            blobs: Some(Arc::new(blobs::files::Memory::new(Arc::new(Virtual(began))))),
+            blobs: Some(Arc::new(blobs::files::MemoryFiles::new(Arc::new(Virtual(began))))),
             has_root_key: true,
             folder: None,
         },

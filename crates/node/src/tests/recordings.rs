@@ -9,7 +9,7 @@ use super::fixture::{Counted, PASSWORD, account, bootstrap, log_in, start_of, un
 use super::shop::draft;
 use crate::start::{Running, Start};
 use api::types::{Caller, Who};
-use blobs::files::{Files, Memory};
+use blobs::files::{Files, MemoryFiles};
 use controls::types::{NewSubjectRequest, SubjectAct, SubjectRight, SubjectStep};
 use futures::TryStreamExt as _;
 use iam::types::Login;
@@ -57,7 +57,7 @@ impl Entropy for Salted {
 /// Regions of one node each, numbered from 0. The first two have the tenant, and its bucket [`AUDIO`].
 struct Exchange {
     nodes: Vec<Running>,
-    files: Vec<Arc<Memory>>,
+    files: Vec<Arc<MemoryFiles>>,
     network: MemoryNetwork,
     tenant: TenantId,
     bucket: TableId,
@@ -104,7 +104,7 @@ impl Exchange {
         let mut files = Vec::new();
         for id in 1..=regions {
             let mut start = start_of(&cluster, id.into(), &network, began, MemoryEngine::auto_sync());
-            let memory = Arc::new(Memory::new(Arc::clone(&start.world.clock)));
+            let memory = Arc::new(MemoryFiles::new(Arc::clone(&start.world.clock)));
             start.world.entropy = Arc::new(Salted(Counted::default(), id));
             start.settings.blobs = Some(Arc::clone(&memory) as Arc<dyn Files>);
             let bootstrap = Some(bootstrap(account("ada", TenantId::PLATFORM, &[Role::Soc])));

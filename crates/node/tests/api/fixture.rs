@@ -182,7 +182,7 @@ impl Client {
             addresses: None,
             sinks: Vec::new(),
             backup: None,
-            blobs: Some(Arc::new(blobs::files::Memory::new(Arc::clone(&clock)))),
+            blobs: Some(Arc::new(blobs::files::MemoryFiles::new(Arc::clone(&clock)))),
             has_root_key: true,
             folder: None,
         };

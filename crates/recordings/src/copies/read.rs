@@ -39,7 +39,7 @@ impl Copies {
         if range.is_empty() {
             return stream::empty().boxed();
         }
-        let chunks = format::chunks_of(&range);
+        let chunks = format::chunk_range(&range);
         let sources = Sources::new(self, name, format::sealed_size(blob.size), Purpose::Listen);
         let reader = Arc::new(Reader { sources, key: ChunkKey::new(key), size: blob.size, range });
         let reads = stream::iter(segments(chunks, SEGMENT_CHUNKS)).map(move |chunks| Arc::clone(&reader).read(chunks));
@@ -61,7 +61,7 @@ impl Reader {
             let (source, mut sealed) = self.sources.read(format::sealed_range(&chunks, self.size), &damaged).await?;
             while !sealed.is_empty() {
                 let chunk = sealed.split_to(sealed.len().min(SEALED_CHUNK_BYTES));
-                let Ok(plaintext) = format::open(&self.key, chunks.start, self.size, chunk) else {
+                let Ok(plaintext) = format::open_chunk(&self.key, chunks.start, self.size, chunk) else {
                     self.sources.failed(source, Failure::Damaged);
                     damaged.push(source);
                     break;

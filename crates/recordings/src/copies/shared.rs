@@ -8,7 +8,7 @@ use super::tier::ObjectStorage;
 use super::wire::{Discard, Failure, SEGMENT_BYTES};
 use crate::defects;
 use blobs::files::Files;
-use blobs::{BlobName, place};
+use blobs::{BlobName, placement};
 use bytes::BytesMut;
 use futures::future::join_all;
 use model::topology::NodeState;
@@ -110,12 +110,12 @@ impl Shared {
     }
 
     pub(super) fn holders(&self, name: BlobName) -> Vec<NodeId> {
-        self.node.known.with(|topology| place::holders(topology, self.node.region.id, name.slot()))
+        self.node.known.with(|topology| placement::holders(topology, self.node.region.id, name.slot()))
     }
 
     /// Returns the nodes of a region in the order in which to try them for a blob.
     pub(super) fn candidates(&self, name: BlobName, region: RegionId) -> Vec<NodeId> {
-        let mut nodes = self.node.known.with(|topology| place::ranked(topology, region, name.slot()));
+        let mut nodes = self.node.known.with(|topology| placement::ranked_nodes(topology, region, name.slot()));
         nodes.sort_by_key(|node| self.avoids(*node));
         nodes
     }

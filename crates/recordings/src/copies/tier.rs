@@ -2,9 +2,9 @@
 
 use crate::row::Blob;
 use blobs::BlobName;
-use blobs::files::Entry;
+use blobs::files::BlobInfo;
 use blobs::format::sealed_size;
-use blobs::tier::{Frames, Tier};
+use blobs::tier::{Frames, ObjectTier};
 use bytes::BytesMut;
 use futures::TryStreamExt as _;
 use machine::control::Control;
@@ -63,14 +63,14 @@ impl Policy {
 }
 
 pub struct ObjectStorage {
-    tier: Arc<dyn Tier>,
+    tier: Arc<dyn ObjectTier>,
     pub policy: Policy,
     /// The end of the last request that was no upload, and its result.
     last: Mutex<Option<(Instant, Result<(), String>)>>,
 }
 
 impl ObjectStorage {
-    pub fn new(tier: Arc<dyn Tier>, policy: Policy) -> Self {
+    pub fn new(tier: Arc<dyn ObjectTier>, policy: Policy) -> Self {
         Self { tier, policy, last: Mutex::default() }
     }
 
@@ -121,12 +121,12 @@ impl ObjectStorage {
         Ok(hasher.finalize() == blob.hash)
     }
 
-    /// See [`Tier::put`]. A store that is full still serves reads, so the result is not remembered.
+    /// See [`ObjectTier::put`]. A store that is full still serves reads, so the result is not remembered.
     pub(crate) async fn put(&self, name: BlobName, blob: &Blob, frames: Frames) -> io::Result<()> {
         self.tier.put(name, sealed_size(blob.size), frames).await
     }
 
-    pub(crate) async fn list(&self, after: &str) -> io::Result<Vec<Entry>> {
+    pub(crate) async fn list(&self, after: &str) -> io::Result<Vec<BlobInfo>> {
         self.request(STEP_TIMEOUT, self.tier.list(after)).await
     }
 

@@ -10,7 +10,7 @@ use super::shared::Shared;
 use super::transfer::{Event, Transfer};
 use super::wire::Failure;
 use crate::error::{Error, Result};
-use blobs::{BlobName, place};
+use blobs::{BlobName, placement};
 use bytes::Bytes;
 use model::topology::REPLICATION_FACTOR;
 use parking_lot::Mutex;
@@ -52,11 +52,11 @@ impl Copies {
         if !shared.may_have(name, region) {
             return Err(Error::unavailable("this region may not store the tenant's recordings; nothing was done"));
         }
-        let mut eligible = shared.node.known.with(|topology| place::eligible(topology, region, name.slot()));
+        let mut eligible = shared.node.known.with(|topology| placement::eligible_nodes(topology, region, name.slot()));
         eligible.sort_by_key(|node| shared.avoids(*node));
         let mut stand_ins = VecDeque::from(eligible);
         let wanted = stand_ins.len().min(REPLICATION_FACTOR);
-        let majority = place::majority(wanted);
+        let majority = placement::majority(wanted);
         let mut queues = Queues::new(majority);
         let copies = stand_ins.drain(..wanted).map(|node| (node, queues.add(shared.avoids(node)))).collect();
         let (sender, events) = mpsc::unbounded_channel();
@@ -91,7 +91,7 @@ impl Writer {
     pub async fn finish(self) -> Result<()> {
         let Self { shared, name, mut queues, mut acknowledgements, kept } = self;
         // The region may have grown during a long upload, and the only node that has it may be about to leave.
-        if place::majority(shared.holders(name).len()) > acknowledgements.majority {
+        if placement::majority(shared.holders(name).len()) > acknowledgements.majority {
             return Err(Error::unavailable(
                 "the nodes of this region have changed during the upload; nothing was done",
             ));

@@ -9,8 +9,8 @@ use crate::copies::{Copies, Verdict};
 use crate::defects;
 use crate::row::Blob;
 use blobs::BlobName;
-use blobs::files::Entry;
-use blobs::place::holders;
+use blobs::files::BlobInfo;
+use blobs::placement::holders;
 use futures::future::join_all;
 use model::{RegionId, TenantId};
 use parking_lot::Mutex;
@@ -367,14 +367,14 @@ impl Holder {
         }
     }
 
-    pub(super) async fn list(&self, slot: u8) -> io::Result<Vec<Entry>> {
+    pub(super) async fn list(&self, slot: u8) -> io::Result<Vec<BlobInfo>> {
         let Some(files) = self.copies.files().cloned() else { return Ok(Vec::new()) };
         aside(move || files.list(slot)).await.map_err(|problem| io::Error::other(problem.to_string()))?
     }
 
     pub(super) async fn room(&self) -> Option<u64> {
         let files = self.copies.files().cloned()?;
-        aside(move || files.room()).await.ok()?.ok()
+        aside(move || files.free_bytes()).await.ok()?.ok()
     }
 
     /// Removes files that no row needs any more: now, or when their downloads have ended. A stub stays until its object

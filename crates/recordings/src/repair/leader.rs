@@ -11,7 +11,7 @@ use super::placement::{Bucket, Placement};
 use super::queue::{Basis, Entry, Queue};
 use crate::archive::{FileRow, Head, Journal};
 use crate::row::Row;
-use blobs::place::holders;
+use blobs::placement::holders;
 use blobs::{BlobName, Id};
 use futures::FutureExt as _;
 use machine::command::Select;

@@ -7,7 +7,7 @@ use super::holder::{Doubt, Fetch, Held, Look};
 use crate::defects;
 use crate::row::Blob;
 use blobs::BlobName;
-use blobs::place::{holders, majority};
+use blobs::placement::{holders, majority};
 use futures::future::join_all;
 use model::{NodeId, RegionId, Topology};
 use parking_lot::Mutex;

@@ -16,7 +16,7 @@ use super::sweep::Sweeper;
 use crate::copies::ObjectStorage;
 use async_trait::async_trait;
 use blobs::BlobName;
-use blobs::place::holders;
+use blobs::placement::holders;
 use model::NodeId;
 use parking_lot::Mutex;
 use replica::Node;

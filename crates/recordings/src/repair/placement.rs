@@ -1,6 +1,6 @@
 //! The part of the topology that decides a region's copies. Other changes of the topology cause no work.
 
-use blobs::place::holders;
+use blobs::placement::holders;
 use model::topology::ChangeKind;
 use model::{NodeId, RegionId, TableId, TenantId, Topology};
 

@@ -8,7 +8,7 @@ use super::holder::Look;
 use super::mend::{BATCH, Mender, Need};
 use crate::row::Row;
 use crate::rows::Rows;
-use blobs::place::holders;
+use blobs::placement::holders;
 use blobs::{BlobName, Id};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;

@@ -11,7 +11,7 @@ use super::mend::BATCH;
 use crate::copies::Verdict;
 use crate::rows::Rows;
 use blobs::BlobName;
-use blobs::place::holders;
+use blobs::placement::holders;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
 use replica::wait::aside;
@@ -43,11 +43,11 @@ async fn scrub(holder: &Holder) {
     let clock = &holder.node.world.clock;
     let Some(files) = holder.copies.files() else { return };
     let stored = Arc::clone(files);
-    let mut window = first_window(aside(move || stored.scrubbed()).await.ok().flatten(), clock.wall_ms());
+    let mut window = first_window(aside(move || stored.scrub_position()).await.ok().flatten(), clock.wall_ms());
     loop {
         if scrub_slot(holder, window).await {
             let files = Arc::clone(files);
-            if let Ok(Err(error)) = aside(move || files.set_scrubbed(window)).await {
+            if let Ok(Err(error)) = aside(move || files.set_scrub_position(window)).await {
                 tracing::warn!(%error, "cannot store scrub position");
             }
         }

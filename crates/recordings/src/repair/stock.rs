@@ -1,7 +1,7 @@
 //! Notices within seconds that files of this node have vanished, or were put back, at a cost that does not grow with
 //! their number.
 
-use blobs::files::{Counted, Drift};
+use blobs::files::{CountingFiles, Drift};
 use parking_lot::Mutex;
 use replica::wait::aside;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub struct OwnFiles {
 
 pub(super) struct Stock {
     /// `None` on a node that keeps no files.
-    files: Option<Counted>,
+    files: Option<CountingFiles>,
     state: Mutex<State>,
 }
 
@@ -44,14 +44,15 @@ impl State {
 }
 
 impl Stock {
-    pub(super) fn new(files: Option<Counted>) -> Self {
+    pub(super) fn new(files: Option<CountingFiles>) -> Self {
         Self { files, state: Mutex::default() }
     }
 
     /// Returns whether something else has changed the files since the last check.
     pub(super) async fn check(&self) -> bool {
         let files = self.files.clone();
-        let look = move || files.map_or(Ok(Drift::default()), |files| files.drift().map_err(|error| error.to_string()));
+        let look =
+            move || files.map_or(Ok(Drift::default()), |files| files.take_drift().map_err(|error| error.to_string()));
         let found = aside(look).await.unwrap_or_else(|problem| Err(problem.to_string()));
         let drift = found.clone().unwrap_or_default();
         let mut state = self.state.lock();

@@ -9,9 +9,9 @@ use super::mend::{BATCH, Mender, Need};
 use super::placement::{Bucket, Placement};
 use crate::row::Blob;
 use blobs::BlobName;
-use blobs::files::Entry;
+use blobs::files::BlobInfo;
 use blobs::format::sealed_size;
-use blobs::place::holders;
+use blobs::placement::holders;
 use model::NodeId;
 use parking_lot::Mutex;
 use replica::Node;
@@ -141,7 +141,7 @@ impl Sweeper {
         sum
     }
 
-    pub(super) async fn list(&self, slot: u8) -> Option<Vec<Entry>> {
+    pub(super) async fn list(&self, slot: u8) -> Option<Vec<BlobInfo>> {
         let listed = self.holder.list(slot).await;
         let all = listed.inspect_err(|error| tracing::warn!(%error, slot, "cannot list recording files")).ok()?;
         let [mut stock, mut stubs] = [Amount::default(); 2];

@@ -139,7 +139,7 @@ fn every_holder_has_its_copy(world: &World, files: &Files) -> Option<String> {
     for node in world.nodes() {
         let topology = node.topology();
         for (name, blob) in live(&node) {
-            for holder in blobs::place::holders(&topology, node.region.id, name.slot()) {
+            for holder in blobs::placement::holders(&topology, node.region.id, name.slot()) {
                 let why = match intact(&holder, &name, &blob) {
                     Some(false) if !world.damaged.contains(&name) => "has a corrupt copy of",
                     None if files.keys().any(|id| intact(id, &name, &blob) == Some(true)) => "is missing",

@@ -3,8 +3,8 @@
 use super::restricted::assert_restricted;
 use super::*;
 use blobs::BlobName;
-use blobs::files::Entry;
-use blobs::tier::{Frames, Object, Tier};
+use blobs::files::BlobInfo;
+use blobs::tier::{Frames, ObjectTier, TierObject};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use model::register::{EntryContent, RegisterChange, kind, safeguard};
@@ -19,24 +19,24 @@ use std::ops::Range;
 struct Store(Mutex<BTreeMap<BlobName, Bytes>>);
 
 #[async_trait::async_trait]
-impl Tier for Store {
+impl ObjectTier for Store {
     async fn put(&self, name: BlobName, _: u64, frames: Frames) -> io::Result<()> {
         let bytes = frames.try_collect::<Vec<_>>().await?.concat();
         self.0.lock().insert(name, bytes.into());
         Ok(())
     }
 
-    async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<Object>> {
+    async fn get(&self, name: BlobName, range: Option<Range<u64>>) -> io::Result<Option<TierObject>> {
         Ok(self.0.lock().get(&name).map(|bytes| {
             let frame = range.map_or(bytes.clone(), |range| bytes.slice(range.start as usize..range.end as usize));
-            Object { size: bytes.len() as u64, frames: futures::stream::iter([Ok(frame)]).boxed() }
+            TierObject { size: bytes.len() as u64, frames: futures::stream::iter([Ok(frame)]).boxed() }
         }))
     }
 
-    async fn list(&self, after: &str) -> io::Result<Vec<Entry>> {
+    async fn list(&self, after: &str) -> io::Result<Vec<BlobInfo>> {
         let all = self.0.lock();
         let later = all.iter().filter(|(name, _)| name.to_string().as_str() > after);
-        let entry = |(name, bytes): (&BlobName, &Bytes)| Entry {
+        let entry = |(name, bytes): (&BlobName, &Bytes)| BlobInfo {
             name: *name,
             size: bytes.len() as u64,
             written_ms: 0,
@@ -67,7 +67,7 @@ async fn objects_follow_recipients_restrictions_erasures_holds_and_retention() {
     let required =
         EntryContent { kind: kind::SAFEGUARD.into(), id: safeguard::RECIPIENTS.into(), ..EntryContent::default() };
     register(RegisterChange::Put(required.clone())).await;
-    let storage = ObjectStorage::new(Arc::clone(&store) as Arc<dyn Tier>, Policy::default());
+    let storage = ObjectStorage::new(Arc::clone(&store) as Arc<dyn ObjectTier>, Policy::default());
     pbx.topic(0).copies.set_object_storage(Some(storage));
     pbx.put(named("call"), b"one").await;
     pbx.put(of_subject("c-9", named("erased")), b"two").await;

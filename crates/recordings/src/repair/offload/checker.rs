@@ -12,7 +12,7 @@ use crate::repair::holder::Verify;
 use crate::repair::mend::{BATCH, Need};
 use crate::row::Blob;
 use blobs::BlobName;
-use blobs::files::Entry;
+use blobs::files::BlobInfo;
 use blobs::format::sealed_size;
 use replica::backlog::ORPHAN_MS;
 use std::collections::{BTreeMap, VecDeque};
@@ -30,12 +30,12 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// The objects in the order of their slots. A page may have those of many.
 struct Listing<'a> {
     storage: &'a ObjectStorage,
-    page: VecDeque<Entry>,
+    page: VecDeque<BlobInfo>,
     has_ended: bool,
 }
 
 impl Listing<'_> {
-    async fn of_slot(&mut self, slot: u8) -> io::Result<BTreeMap<BlobName, Entry>> {
+    async fn of_slot(&mut self, slot: u8) -> io::Result<BTreeMap<BlobName, BlobInfo>> {
         let mut objects = BTreeMap::new();
         let mut after = format!("{slot:02x}");
         loop {
@@ -96,8 +96,8 @@ impl Offload {
     async fn judge(
         &self,
         storage: &ObjectStorage,
-        objects: &[Entry],
-        own: &BTreeMap<BlobName, Entry>,
+        objects: &[BlobInfo],
+        own: &BTreeMap<BlobName, BlobInfo>,
     ) -> io::Result<bool> {
         let mut fates = fate::ask(&self.node, &Vec::from_iter(objects.iter().map(|object| object.name))).await;
         let control = self.node.control();
@@ -105,7 +105,7 @@ impl Offload {
         let is_judged = fates.len() == objects.len();
         let mut unneeded = Vec::new();
         let mut returned = Vec::new();
-        for Entry { name, size, written_ms, .. } in objects.iter().copied() {
+        for BlobInfo { name, size, written_ms, .. } in objects.iter().copied() {
             match fates.remove(&name) {
                 Some(Fate::Deleted) => unneeded.push(name),
                 Some(Fate::Missing) if written_ms + ORPHAN_MS < now_ms => unneeded.push(name),

@@ -8,7 +8,7 @@ use model::{NodeId, RegionId, Topology};
 
 /// The fitness of a node for a slot, the best first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Tier {
+enum NodeRank {
     Active,
     /// It has shed the slot for lack of space.
     Full,
@@ -20,52 +20,53 @@ enum Tier {
 }
 
 /// Returns all nodes of a region, the best for a slot first.
-pub fn ranked(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
+pub fn ranked_nodes(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
     let mut nodes = topology.nodes_in(region);
-    nodes.sort_by_cached_key(|node| (tier(topology, *node, slot), score(*node, slot)));
+    nodes.sort_by_cached_key(|node| (node_rank(topology, *node, slot), score(*node, slot)));
     let rack = |node: &NodeId| topology.members.get(node)?.rack.as_deref();
-    let active = nodes.partition_point(|node| tier(topology, *node, slot) == Tier::Active);
-    for place in 1..REPLICATION_FACTOR.min(active) {
-        let (chosen, rest) = nodes[..active].split_at_mut(place);
-        let is_apart = |node: &NodeId| rack(node).is_none() || chosen.iter().all(|other| rack(other) != rack(node));
-        if let Some(next) = rest.iter().position(is_apart) {
+    let active_count = nodes.partition_point(|node| node_rank(topology, *node, slot) == NodeRank::Active);
+    for position in 1..REPLICATION_FACTOR.min(active_count) {
+        let (chosen, rest) = nodes[..active_count].split_at_mut(position);
+        let is_in_new_rack =
+            |node: &NodeId| rack(node).is_none() || chosen.iter().all(|other| rack(other) != rack(node));
+        if let Some(next) = rest.iter().position(is_in_new_rack) {
             rest[..=next].rotate_right(1);
         }
     }
     nodes
 }
 
-/// Returns the [`ranked`] nodes that may take an upload. Joining and leaving ones may not, unless there is no other: a
+/// Returns the [`ranked_nodes`] nodes that may take an upload. Joining and leaving ones may not, unless there is no other: a
 /// small region would need them for its majority.
-pub fn eligible(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
-    let mut nodes = ranked(topology, region, slot);
-    let serving = nodes.partition_point(|node| tier(topology, *node, slot) <= Tier::Draining);
-    if serving > 0 {
-        nodes.truncate(serving);
+pub fn eligible_nodes(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
+    let mut nodes = ranked_nodes(topology, region, slot);
+    let serving_count = nodes.partition_point(|node| node_rank(topology, *node, slot) <= NodeRank::Draining);
+    if serving_count > 0 {
+        nodes.truncate(serving_count);
     }
     nodes
 }
 
 /// Returns the nodes of a region that should store a slot: three, or all [`eligible_nodes`] of a smaller region.
 pub fn holders(topology: &Topology, region: RegionId, slot: u8) -> Vec<NodeId> {
-    let mut nodes = eligible(topology, region, slot);
+    let mut nodes = eligible_nodes(topology, region, slot);
     nodes.truncate(REPLICATION_FACTOR);
     nodes
 }
 
 /// Returns the number of copies that make a blob durable.
-pub const fn majority(holders: usize) -> usize {
-    holders / 2 + 1
+pub const fn majority(holder_count: usize) -> usize {
+    holder_count / 2 + 1
 }
 
-fn tier(topology: &Topology, node: NodeId, slot: u8) -> Tier {
+fn node_rank(topology: &Topology, node: NodeId, slot: u8) -> NodeRank {
     let is_shed = topology.extension.shed_slots.get(&node).is_some_and(|slots| slots.contains(&slot));
     match topology.node_state(node) {
-        Some(NodeState::Active) if is_shed => Tier::Full,
-        Some(NodeState::Active) => Tier::Active,
-        Some(NodeState::Draining) => Tier::Draining,
-        Some(NodeState::Joining) => Tier::Joining,
-        Some(NodeState::Leaving) | None => Tier::Leaving,
+        Some(NodeState::Active) if is_shed => NodeRank::Full,
+        Some(NodeState::Active) => NodeRank::Active,
+        Some(NodeState::Draining) => NodeRank::Draining,
+        Some(NodeState::Joining) => NodeRank::Joining,
+        Some(NodeState::Leaving) | None => NodeRank::Leaving,
     }
 }
 
@@ -85,7 +86,7 @@ mod tests {
 
     const EU: RegionId = RegionId::new(1);
 
-    fn region_of(nodes: u64) -> Topology {
+    fn topology_with_nodes(nodes: u64) -> Topology {
         let mut text = String::from("name = 'test'\nenvironment = 'development'\npartitions = 4\ngroups = 1\n");
         text += "detection_shards = 1\n[[regions]]\nid = 1\nname = 'eu'\n";
         for id in 1..=nodes {
@@ -96,8 +97,8 @@ mod tests {
     }
 
     #[test]
-    fn nodes_share_the_slots_and_a_draining_one_gives_up_only_its_own() {
-        let before = region_of(5);
+    fn slots_are_balanced_and_drain_moves_minimum() {
+        let before = topology_with_nodes(5);
         let drained = NodeId::new(2);
         let mut after = before.clone();
         after.members.get_mut(&drained).unwrap().state = NodeState::Draining;
@@ -106,15 +107,15 @@ mod tests {
             assert!((128..=180).contains(&share), "{node} has {share} slots");
         }
         for slot in 0..=u8::MAX {
-            let mut expected = ranked(&before, EU, slot);
+            let mut expected = ranked_nodes(&before, EU, slot);
             expected.sort_by_key(|node| *node == drained);
-            assert_eq!(ranked(&after, EU, slot), expected);
+            assert_eq!(ranked_nodes(&after, EU, slot), expected);
         }
     }
 
     #[test]
-    fn copies_are_in_different_racks_and_on_inactive_nodes_only_if_they_must_be() {
-        let mut topology = region_of(5);
+    fn placement_prefers_distinct_racks_and_active_nodes() {
+        let mut topology = topology_with_nodes(5);
         for (member, rack) in topology.members.values_mut().zip(["a", "a", "a", "b", "c"]) {
             member.rack = Some(rack.into());
         }
@@ -126,13 +127,13 @@ mod tests {
         for (member, state) in topology.members.values_mut().zip(states) {
             member.state = state;
         }
-        assert_eq!(ranked(&topology, EU, 7)[2..], [3, 2, 1].map(NodeId::new));
+        assert_eq!(ranked_nodes(&topology, EU, 7)[2..], [3, 2, 1].map(NodeId::new));
     }
 
     #[test]
-    fn a_single_node_needs_no_joining_or_leaving_one_for_its_majority() {
+    fn holders_exclude_joining_and_leaving_nodes() {
         for (state, count) in [(NodeState::Joining, 1), (NodeState::Leaving, 1), (NodeState::Draining, 2)] {
-            let mut topology = region_of(3);
+            let mut topology = topology_with_nodes(3);
             topology.members.get_mut(&NodeId::new(2)).unwrap().state = state;
             topology.members.get_mut(&NodeId::new(3)).unwrap().state = NodeState::Joining;
             assert_eq!(holders(&topology, EU, 7), [1, 2].map(NodeId::new)[..count]);
@@ -140,9 +141,9 @@ mod tests {
     }
 
     #[test]
-    fn places_never_change() {
-        let topology = region_of(5);
-        let places = [0, 1, 255].map(|slot| holders(&topology, EU, slot));
-        assert_eq!(places, [[4, 5, 2], [3, 5, 4], [2, 1, 5]].map(|nodes| nodes.map(NodeId::new).to_vec()));
+    fn placement_is_stable_across_releases() {
+        let topology = topology_with_nodes(5);
+        let placements = [0, 1, 255].map(|slot| holders(&topology, EU, slot));
+        assert_eq!(placements, [[4, 5, 2], [3, 5, 4], [2, 1, 5]].map(|nodes| nodes.map(NodeId::new).to_vec()));
     }
 }
