@@ -8,7 +8,7 @@ use model::codec;
 use replication::wire::{Answer, Ask};
 use replication::{Change, Conflict};
 use serde_json::from_slice;
-use transport::Identity;
+use transport::NodeIdentity;
 
 /// Checks that a decoded value survives another round of encoding and decoding. It compares the encoded forms, because
 /// NaN does not equal itself.
@@ -26,12 +26,12 @@ fuzz_target!(|input: (u8, &[u8])| {
     let (piece, bytes) = input;
     transport::fuzz::frames(bytes, piece.into());
     if let Ok(text) = std::str::from_utf8(bytes)
-        && let Ok(identity) = text.parse::<Identity>()
+        && let Ok(identity) = text.parse::<NodeIdentity>()
     {
         assert_eq!(identity.to_string(), text);
     }
-    let _ = Identity::of_certificate(bytes);
-    let _ = transport::expires_ms(bytes);
+    let _ = NodeIdentity::from_certificate(bytes);
+    let _ = transport::earliest_expiry_ms(bytes);
     if let Ok(change) = Change::decode(bytes) {
         let _ = (change.weight(), change.clone().withheld());
     }

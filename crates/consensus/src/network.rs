@@ -364,7 +364,7 @@ impl Network {
     /// Offers a checkpoint, sends the files that the receiver lacks, and waits until it is installed.
     async fn ship(&self, offer: Offer, checkpoint: Arc<dyn Checkpoint>) -> Result<Vote, StreamingError<TypeConfig>> {
         let unreachable = |error: LinkError| StreamingError::from(Unreachable::new(&error));
-        let mut frames = self.link.open(self.to(), Service::Snapshot).await.map_err(unreachable)?;
+        let mut frames = self.link.open_stream(self.to(), Service::Snapshot).await.map_err(unreachable)?;
         self.send(&mut *frames, codec::encode(&offer)).await?;
         let wanted = match self.receipt(&mut *frames).await? {
             Receipt::Want(wanted) => wanted,
@@ -452,7 +452,7 @@ mod tests {
     use crate::serve::with_keep_alive;
     use async_trait::async_trait;
     use storage::{Engine, MemoryEngine};
-    use transport::{Handler, MemoryNetwork, Peer};
+    use transport::{LinkHandler, MemoryNetwork, Peer};
 
     /// Receives snapshots without files, and waits before each reply.
     struct Slow {
@@ -471,11 +471,11 @@ mod tests {
     }
 
     #[async_trait]
-    impl Handler for Slow {
-        async fn call(&self, _: &Peer, _: Service, _: Bytes) -> Option<Bytes> {
+    impl LinkHandler for Slow {
+        async fn handle_call(&self, _: &Peer, _: Service, _: Bytes) -> Option<Bytes> {
             None
         }
-        async fn stream(&self, _: &Peer, _: Service, mut stream: Box<dyn FrameStream>) {
+        async fn handle_stream(&self, _: &Peer, _: Service, mut stream: Box<dyn FrameStream>) {
             stream.receive().await.unwrap().expect("an offer comes first");
             self.work(&mut *stream, self.hashing).await;
             let _ = stream.send(codec::encode(&Receipt::Want(Vec::new())).into()).await;

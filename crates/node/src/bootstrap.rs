@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::Issued;
+use transport::IssuedCertificate;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -149,7 +149,9 @@ async fn add_safeguards(node: &Node, topology: &topology::Manager, first: &First
     }
     let draft = |action| AuditDraft { tenant: Some("platform".into()), node: node.local.id, ..AuditDraft::new(action) };
     if let Some(FirstAuthority { certificate, key, .. }) = &first.authority {
-        topology.first_authority.get_or_init(|| Issued { certificate_pem: certificate.clone(), key_pem: key.clone() });
+        topology
+            .first_authority
+            .get_or_init(|| IssuedCertificate { certificate_pem: certificate.clone(), key_pem: key.clone() });
     }
     topology.adopt_as(draft(audit::Action::TopologyAdopt)).await?;
     if let Some(FirstAuthority { certificate, cross_certificate, .. }) = &first.authority

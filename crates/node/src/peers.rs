@@ -19,7 +19,7 @@ use replica::raft::proposer::Forwarded;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use store::replication::{home, serve, snapshot};
-use transport::{FrameStream, Handler, Peer, Service};
+use transport::{FrameStream, LinkHandler, Peer, Service};
 
 /// The handler of the connections from other nodes.
 pub(crate) struct Router {
@@ -87,8 +87,8 @@ fn is_other_region(node: &Node, peer: &Peer) -> bool {
 }
 
 #[async_trait]
-impl Handler for Router {
-    async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
+impl LinkHandler for Router {
+    async fn handle_call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
         self.admits(peer, Some(service), None).await.then_some(())?;
         match service {
             Service::Raft => {
@@ -122,7 +122,7 @@ impl Handler for Router {
         }
     }
 
-    async fn stream(&self, peer: &Peer, service: Service, mut stream: Box<dyn FrameStream>) {
+    async fn handle_stream(&self, peer: &Peer, service: Service, mut stream: Box<dyn FrameStream>) {
         if !self.admits(peer, Some(service), None).await {
             return;
         }
@@ -152,7 +152,7 @@ impl Handler for Router {
         }
     }
 
-    async fn undescribed(&self, peer: &Peer, address: IpAddr) {
+    async fn on_unknown_peer(&self, peer: &Peer, address: IpAddr) {
         // The connection is refused already; this audits it if the zone is a reason.
         self.admits(peer, None, Some(address)).await;
     }

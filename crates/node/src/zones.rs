@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use transport::{Handler, Peer, Service};
+use transport::{LinkHandler, Peer, Service};
 
 /// The zone from which a node tests its own services. No certificate can have it, because it is not a valid name.
 pub(crate) const TRIAL_ZONE: &str = "(trial)";
@@ -54,13 +54,13 @@ impl Zones {
 
     /// Calls each service of a handler as a peer of another zone. A service also refuses an empty request, so only a
     /// refusal that was counted here shows that the zone was the reason.
-    pub(crate) async fn trial(&self, node: &Node, handler: &dyn Handler) -> Result<String, String> {
+    pub(crate) async fn trial(&self, node: &Node, handler: &dyn LinkHandler) -> Result<String, String> {
         let peer = Peer { node: node.local.id, region: node.region.id, zone: TRIAL_ZONE.to_owned() };
         let has_blobs = replica::backlog::has_blobs(&node.control());
         let services: Vec<Service> = SERVICES.into_iter().chain(has_blobs.then_some(Service::Blob)).collect();
         for &service in &services {
             let before = self.refusals.load(Ordering::Relaxed);
-            let response = handler.call(&peer, service, Bytes::new()).await;
+            let response = handler.handle_call(&peer, service, Bytes::new()).await;
             if response.is_some() || self.refusals.load(Ordering::Relaxed) == before {
                 return Err(format!("a peer of another zone reached the service {service:?}"));
             }
@@ -69,7 +69,7 @@ impl Zones {
     }
 
     /// Stores the result of the self-test as the observation `zones`, once an hour, until the node stops.
-    pub(crate) async fn observe(&self, node: &Node, handler: &dyn Handler) {
+    pub(crate) async fn observe(&self, node: &Node, handler: &dyn LinkHandler) {
         let mut pause = POLL_INTERVAL;
         loop {
             tokio::time::sleep(pause).await;

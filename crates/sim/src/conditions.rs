@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
-use transport::Leg;
+use transport::PathQuality;
 
 /// The network's conditions, which may change during a run.
 #[derive(Default)]
@@ -26,11 +26,11 @@ pub struct Conditions {
 }
 
 impl Conditions {
-    pub(crate) fn leg(&self, from: NodeId, to: NodeId) -> Leg {
+    pub(crate) fn leg(&self, from: NodeId, to: NodeId) -> PathQuality {
         let is_near = self.region_of(from) == self.region_of(to);
         let (least, spread) = if is_near { (200, 800) } else { (20_000, 40_000) };
         let least = if self.far.lock().is_some_and(|far| far == from || far == to) { 75_000 } else { least };
-        Leg {
+        PathQuality {
             delay: Duration::from_micros(least + self.delay_us.load(Ordering::Relaxed))
                 + self.stall_left(from).max(self.stall_left(to)),
             jitter: Duration::from_micros(spread + self.jitter_us.load(Ordering::Relaxed)),

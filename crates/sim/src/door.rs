@@ -27,7 +27,7 @@ use storage::{
     SubmitCallback,
 };
 use tokio::sync::Notify;
-use transport::{FrameSink, FrameSource, FrameStream, Handler, Link, LinkError, MemoryLink, Peer, Service};
+use transport::{FrameSink, FrameSource, FrameStream, Link, LinkError, LinkHandler, MemoryLink, Peer, Service};
 
 /// Text that occurs only in data of the pinned tenant, which must stay out of one region.
 pub const PINNED_MARK: &[u8] = b"globex~";
@@ -333,12 +333,12 @@ impl Link for WatchedLink {
         }
         answer
     }
-    async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {
-        let stream = self.inner.open(to, service).await?;
+    async fn open_stream(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {
+        let stream = self.inner.open_stream(to, service).await?;
         self.watch.trace.event("open", &[self.watch.node.get(), to.get(), service as u64], &[]);
         Ok(Box::new(WatchedStream { inner: stream, peer: to, watch: self.watch.clone() }))
     }
-    fn serve(&self, handler: Arc<dyn Handler>) {
+    fn serve(&self, handler: Arc<dyn LinkHandler>) {
         self.inner.serve(Arc::new(WatchedHandler {
             inner: handler,
             log: Arc::clone(&self.log),
@@ -352,19 +352,19 @@ impl Link for WatchedLink {
 
 /// Checks that a node's Raft responses promise only what is durable on its disk.
 struct WatchedHandler {
-    inner: Arc<dyn Handler>,
+    inner: Arc<dyn LinkHandler>,
     log: Arc<dyn Log>,
     watch: Watch,
 }
 
 #[async_trait]
-impl Handler for WatchedHandler {
-    async fn call(&self, from: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
+impl LinkHandler for WatchedHandler {
+    async fn handle_call(&self, from: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
         let Watch { node, monitor, .. } = &self.watch;
         if service == Service::Raft && monitor.as_ref().is_some_and(|monitor| monitor.withholds(*node, &request)) {
             return None;
         }
-        let answer = logging::on(*node, self.inner.call(from, service, request.clone())).await?;
+        let answer = logging::on(*node, self.inner.handle_call(from, service, request.clone())).await?;
         if service == Service::Raft
             && let Some(what) = consensus::broken_promise(&request, &answer, &*self.log)
         {
@@ -372,8 +372,8 @@ impl Handler for WatchedHandler {
         }
         Some(answer)
     }
-    async fn stream(&self, from: &Peer, service: Service, stream: Box<dyn FrameStream>) {
-        logging::on(self.watch.node, self.inner.stream(from, service, stream)).await;
+    async fn handle_stream(&self, from: &Peer, service: Service, stream: Box<dyn FrameStream>) {
+        logging::on(self.watch.node, self.inner.handle_stream(from, service, stream)).await;
     }
 }
 

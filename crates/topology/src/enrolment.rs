@@ -21,8 +21,8 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::Arc;
-use transport::join::Token;
-use transport::{Identity, Peer, PublicKey};
+use transport::join::JoinCredentials;
+use transport::{NodeIdentity, Peer, SubjectKey};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -78,8 +78,9 @@ fn unavailable(detail: &str) -> Problem {
 async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiResult<JoinResponse> {
     let node = &manager.node;
     // Validate everything before the token is used up.
-    let secret = parse::<Token>("token", &request.token)?.secret;
-    let key = |at: &str, pem: &str| PublicKey::of_request(pem).map_err(|error| Problem::invalid(at, error.to_string()));
+    let secret = parse::<JoinCredentials>("token", &request.token)?.secret;
+    let key =
+        |at: &str, pem: &str| SubjectKey::from_request(pem).map_err(|error| Problem::invalid(at, error.to_string()));
     let link_key = key("link_request", &request.link_request)?;
     let api_key = key("api_request", &request.api_request)?;
     let link = parse("link", &request.link)?;
@@ -105,7 +106,7 @@ async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiRes
     let now_ms = node.confirmed_now().await.ok_or_else(not_yet)?;
     let control = node.control();
     let topology: &Topology = &control.topology;
-    let identity = Identity::described(&topology.cluster, id).filter(|_| !topology.trust.revoked.contains(&id));
+    let identity = NodeIdentity::from_cluster(&topology.cluster, id).filter(|_| !topology.trust.revoked.contains(&id));
     let identity = identity.ok_or_else(|| Problem::forbidden("this node was removed or revoked"))?;
     let audit_key = match topology.regions.get(&identity.region) {
         Some(RegionState::Joining { founder }) if *founder == id => None,

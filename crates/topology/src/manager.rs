@@ -30,7 +30,7 @@ pub struct Manager {
     /// The text of this node's `[archive]`, for the nodes that it admits.
     pub archive_section: OnceLock<String>,
     /// The first online authority, if `holdfast init` has created it and this node sets the cluster up.
-    pub first_authority: OnceLock<transport::Issued>,
+    pub first_authority: OnceLock<transport::IssuedCertificate>,
     /// The title and progress of the running change, while this node leads the control group.
     pub(crate) progress: Mutex<(Option<String>, Progress)>,
     /// The id of the running change, and the data without another copy that last blocked it.

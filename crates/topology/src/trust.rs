@@ -25,7 +25,7 @@ use model::topology::ActiveCertificates;
 use replica::call::Calls;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::join::Token;
+use transport::join::JoinCredentials;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -91,12 +91,12 @@ pub(crate) async fn token_text(manager: &Manager, secret: &[u8; 32], region: &st
         }
     }
     let address = topology.cluster.node(server.0).map_or(&manager.node.local.api, |(_, one)| &one.api).clone();
-    Ok(Token { secret: *secret, server: server.1, address }.to_string())
+    Ok(JoinCredentials { secret: *secret, server_key: server.1, address }.to_string())
 }
 
 /// Returns the secret in the text of a token.
 pub fn secret_of(token_text: &str) -> Option<[u8; 32]> {
-    token_text.parse::<Token>().ok().map(|token| token.secret)
+    token_text.parse::<JoinCredentials>().ok().map(|token| token.secret)
 }
 
 /// Returns the certificates of all trusted authorities, as PEM.

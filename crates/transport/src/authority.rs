@@ -1,10 +1,10 @@
 //! The cluster's certificate authority: creates itself and issues certificates for nodes and API servers.
 //!
 //! All keys are ECDSA P-256, because browsers and old TLS stacks reject Ed25519. This module takes and returns PEM
-//! text; callers handle the files. It must never issue a name of another cluster, or one that `Identity` would reject.
+//! text; callers handle the files. It must never issue a name of another cluster, or one that `NodeIdentity` would reject.
 
-use crate::certificate::{cluster_of, fingerprint, may_cross_sign};
-use crate::identity::Identity;
+use crate::certificate::{authority_cluster, fingerprint, may_cross_sign};
+use crate::identity::NodeIdentity;
 use model::address::Host;
 use model::entropy::Entropy;
 use model::topology::Fingerprint;
@@ -31,11 +31,11 @@ pub const LONG_VALIDITY: Duration = Duration::from_secs(820 * DAY.as_secs());
 /// The size of an uncompressed point of P-256.
 const PUBLIC_KEY_BYTES: usize = 65;
 /// Certificates are backdated by this much, for clocks that are behind.
-const SKEW: Duration = Duration::from_secs(60 * 60);
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// A certificate and its private key, as PEM.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Issued {
+pub struct IssuedCertificate {
     pub certificate_pem: String,
     /// The private key (PKCS#8).
     pub key_pem: String,
@@ -65,11 +65,11 @@ pub enum AuthorityError {
 }
 
 /// A public key to be certified.
-pub struct PublicKey(SubjectPublicKeyInfo);
+pub struct SubjectKey(SubjectPublicKeyInfo);
 
-impl PublicKey {
+impl SubjectKey {
     /// Extracts the key of a signing request, whose signature proves possession. The rest of the request is ignored.
-    pub fn of_request(request_pem: &str) -> Result<Self, AuthorityError> {
+    pub fn from_request(request_pem: &str) -> Result<Self, AuthorityError> {
         let key =
             CertificateSigningRequestParams::from_pem(request_pem).map_err(|_| AuthorityError::Request)?.public_key;
         if *key.algorithm() != PKCS_ECDSA_P256_SHA256 || key.der_bytes().len() != PUBLIC_KEY_BYTES {
@@ -78,7 +78,7 @@ impl PublicKey {
         Ok(Self(SubjectPublicKeyInfo::from_der(&key.subject_public_key_info())?))
     }
 
-    fn of_certificate(pem: &str) -> Result<Self, AuthorityError> {
+    fn from_certificate(pem: &str) -> Result<Self, AuthorityError> {
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| AuthorityError::Certificate)?;
         let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::Certificate)?;
         Ok(Self(SubjectPublicKeyInfo::from_der(certificate.public_key().raw)?))
@@ -90,24 +90,24 @@ impl PublicKey {
 }
 
 /// The certificate authority of one cluster.
-pub struct Authority {
+pub struct CertificateAuthority {
     cluster: String,
     certificate_pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates an offline authority, which may sign online ones.
-    pub fn create(cluster: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
-        Self::named(cluster, "authority", 1, now_ms, entropy)
+    pub fn create_offline(cluster: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
+        Self::create_self_signed(cluster, "authority", 1, now_ms, entropy)
     }
 
     /// Creates an authority whose key the nodes keep. Its name is unique, because some clients choose a root by name.
     pub fn create_online(cluster: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Self, AuthorityError> {
-        Self::named(cluster, &format!("CA {:08x}", entropy.random_u64() >> 32), 0, now_ms, entropy)
+        Self::create_self_signed(cluster, &format!("CA {:08x}", entropy.random_u64() >> 32), 0, now_ms, entropy)
     }
 
-    fn named(
+    fn create_self_signed(
         cluster: &str,
         title: &str,
         path_length: u8,
@@ -125,7 +125,7 @@ impl Authority {
         let der =
             CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(|_| AuthorityError::Certificate)?;
         let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::Certificate)?;
-        let cluster = cluster_of(certificate_pem).ok_or(AuthorityError::Certificate)?;
+        let cluster = authority_cluster(certificate_pem).ok_or(AuthorityError::Certificate)?;
         let key = KeyPair::from_pem(key_pem).map_err(|_| AuthorityError::Key)?;
         if certificate.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
             return Err(AuthorityError::Key);
@@ -149,8 +149,13 @@ impl Authority {
     }
 
     /// Creates a key and a certificate for a node's links.
-    pub fn issue_node(&self, node: &Identity, now_ms: u64, entropy: &dyn Entropy) -> Result<Issued, AuthorityError> {
-        self.issue(self.for_node(params(now_ms, CERTIFICATE_VALIDITY, entropy), node)?)
+    pub fn issue_node(
+        &self,
+        node: &NodeIdentity,
+        now_ms: u64,
+        entropy: &dyn Entropy,
+    ) -> Result<IssuedCertificate, AuthorityError> {
+        self.issue(self.node_params(base_params(now_ms, CERTIFICATE_VALIDITY, entropy), node)?)
     }
 
     /// Creates a key and a certificate for an API server with these names and addresses. `localhost` is always
@@ -161,65 +166,70 @@ impl Authority {
         addresses: &[IpAddr],
         now_ms: u64,
         entropy: &dyn Entropy,
-    ) -> Result<Issued, AuthorityError> {
+    ) -> Result<IssuedCertificate, AuthorityError> {
         let names = names.iter().map(|name| Host::Name((*name).to_owned()));
         let hosts: Vec<Host> = names.chain(addresses.iter().copied().map(Host::Ip)).collect();
-        self.issue(self.for_api(params(now_ms, CERTIFICATE_VALIDITY, entropy), &hosts)?)
+        self.issue(self.api_params(base_params(now_ms, CERTIFICATE_VALIDITY, entropy), &hosts)?)
     }
 
     /// Creates a new key and certificate to replace one from this authority, with the same names.
-    pub fn renew(&self, certificate_pem: &str, now_ms: u64, entropy: &dyn Entropy) -> Result<Issued, AuthorityError> {
-        self.issue(self.like(params(now_ms, CERTIFICATE_VALIDITY, entropy), certificate_pem, None)?)
+    pub fn renew(
+        &self,
+        certificate_pem: &str,
+        now_ms: u64,
+        entropy: &dyn Entropy,
+    ) -> Result<IssuedCertificate, AuthorityError> {
+        self.issue(self.copy_names(base_params(now_ms, CERTIFICATE_VALIDITY, entropy), certificate_pem, None)?)
     }
 
     /// Returns a short-lived certificate for the key of a node's links.
     pub fn certify_node(
         &self,
-        node: &Identity,
-        key: &PublicKey,
+        node: &NodeIdentity,
+        key: &SubjectKey,
         now_ms: u64,
         entropy: &dyn Entropy,
     ) -> Result<String, AuthorityError> {
-        self.sign(self.for_node(params(now_ms, SHORT_VALIDITY, entropy), node)?, &key.0)
+        self.sign(self.node_params(base_params(now_ms, SHORT_VALIDITY, entropy), node)?, &key.0)
     }
 
     /// Returns a short-lived certificate for the key of an API server.
     pub fn certify_api_server(
         &self,
         hosts: &[Host],
-        key: &PublicKey,
+        key: &SubjectKey,
         now_ms: u64,
         entropy: &dyn Entropy,
     ) -> Result<String, AuthorityError> {
-        self.sign(self.for_api(params(now_ms, SHORT_VALIDITY, entropy), hosts)?, &key.0)
+        self.sign(self.api_params(base_params(now_ms, SHORT_VALIDITY, entropy), hosts)?, &key.0)
     }
 
     /// Returns a short-lived certificate with the key and names of another one, which is not verified. An API server's
     /// certificate also gets the name `api`.
-    pub fn extend(
+    pub fn reissue_short_lived(
         &self,
         certificate_pem: &str,
         api: &Host,
         now_ms: u64,
         entropy: &dyn Entropy,
     ) -> Result<String, AuthorityError> {
-        let params = self.like(params(now_ms, SHORT_VALIDITY, entropy), certificate_pem, Some(api))?;
-        self.sign(params, &PublicKey::of_certificate(certificate_pem)?.0)
+        let params = self.copy_names(base_params(now_ms, SHORT_VALIDITY, entropy), certificate_pem, Some(api))?;
+        self.sign(params, &SubjectKey::from_certificate(certificate_pem)?.0)
     }
 
-    /// Like [`Self::extend`], for [`LONG_VALIDITY`], and only for an API server.
-    pub fn prolong(
+    /// Like [`Self::reissue_short_lived`], for [`LONG_VALIDITY`], and only for an API server.
+    pub fn reissue_long_lived(
         &self,
         certificate_pem: &str,
         api: &Host,
         now_ms: u64,
         entropy: &dyn Entropy,
     ) -> Result<String, AuthorityError> {
-        let params = self.like(params(now_ms, LONG_VALIDITY, entropy), certificate_pem, Some(api))?;
+        let params = self.copy_names(base_params(now_ms, LONG_VALIDITY, entropy), certificate_pem, Some(api))?;
         if let Some(SanType::URI(name)) = params.subject_alt_names.first() {
             return Err(AuthorityError::Name { cluster: self.cluster.clone(), name: name.to_string() });
         }
-        self.sign(params, &PublicKey::of_certificate(certificate_pem)?.0)
+        self.sign(params, &SubjectKey::from_certificate(certificate_pem)?.0)
     }
 
     /// Returns a cross-certificate for an online authority of this cluster. An API server sends it after its own
@@ -231,15 +241,19 @@ impl Authority {
         let der = CertificateDer::from_pem_slice(online_pem.as_bytes()).map_err(|_| AuthorityError::Certificate)?;
         let (_, online) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::Certificate)?;
         let name = online.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
-        let name = name.filter(|_| cluster_of(online_pem).as_ref() == Some(&self.cluster));
+        let name = name.filter(|_| authority_cluster(online_pem).as_ref() == Some(&self.cluster));
         let mut params = authority_params(&self.cluster, name.ok_or(AuthorityError::Certificate)?, 0, now_ms, entropy)?;
         // A server that trusts this authority for client certificates must not accept those of the online one.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.use_authority_key_identifier_extension = true;
-        Ok(params.signed_by(&PublicKey::of_certificate(online_pem)?.0, &self.issuer)?.pem())
+        Ok(params.signed_by(&SubjectKey::from_certificate(online_pem)?.0, &self.issuer)?.pem())
     }
 
-    fn for_node(&self, mut params: CertificateParams, node: &Identity) -> Result<CertificateParams, AuthorityError> {
+    fn node_params(
+        &self,
+        mut params: CertificateParams,
+        node: &NodeIdentity,
+    ) -> Result<CertificateParams, AuthorityError> {
         let name = node.to_string();
         if node.cluster != self.cluster || name.parse().as_ref() != Ok(node) {
             return Err(AuthorityError::Name { cluster: self.cluster.clone(), name });
@@ -250,7 +264,7 @@ impl Authority {
         Ok(params)
     }
 
-    fn for_api(&self, mut params: CertificateParams, hosts: &[Host]) -> Result<CertificateParams, AuthorityError> {
+    fn api_params(&self, mut params: CertificateParams, hosts: &[Host]) -> Result<CertificateParams, AuthorityError> {
         params.distinguished_name.push(DnType::CommonName, format!("Holdfast API of {}", self.cluster));
         let hosts = [&[Host::Name("localhost".into())], hosts, &[Host::Name("s3.localhost".into())]].concat();
         // S3 clients prefix the host name with the bucket. They accept no wildcard before a single label.
@@ -272,7 +286,7 @@ impl Authority {
     }
 
     /// Adds the names of another certificate to `params`, plus `api` if that is an API server's certificate.
-    fn like(
+    fn copy_names(
         &self,
         params: CertificateParams,
         certificate_pem: &str,
@@ -280,24 +294,24 @@ impl Authority {
     ) -> Result<CertificateParams, AuthorityError> {
         let der =
             CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(|_| AuthorityError::Certificate)?;
-        if let Ok(node) = Identity::of_certificate(&der) {
-            return self.for_node(params, &node);
+        if let Ok(node) = NodeIdentity::from_certificate(&der) {
+            return self.node_params(params, &node);
         }
         let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| AuthorityError::Certificate)?;
         let names = certificate.subject_alternative_name().map_err(|_| AuthorityError::Certificate)?;
         let names = names.map(|names| names.value.general_names.as_slice()).unwrap_or_default();
         let hosts = names.iter().filter_map(|name| match name {
             GeneralName::DNSName(name) => Some(Host::Name((*name).to_owned())),
-            GeneralName::IPAddress(bytes) => address(bytes).map(Host::Ip),
+            GeneralName::IPAddress(bytes) => decode_ip(bytes).map(Host::Ip),
             _ => None,
         });
         let hosts: Vec<Host> = hosts.chain(api.cloned()).collect();
-        self.for_api(params, &hosts)
+        self.api_params(params, &hosts)
     }
 
-    fn issue(&self, params: CertificateParams) -> Result<Issued, AuthorityError> {
+    fn issue(&self, params: CertificateParams) -> Result<IssuedCertificate, AuthorityError> {
         let key = KeyPair::generate()?;
-        Ok(Issued { certificate_pem: self.sign(params, &key)?, key_pem: key.serialize_pem() })
+        Ok(IssuedCertificate { certificate_pem: self.sign(params, &key)?, key_pem: key.serialize_pem() })
     }
 
     fn sign(&self, mut params: CertificateParams, key: &impl PublicKeyData) -> Result<String, AuthorityError> {
@@ -308,9 +322,9 @@ impl Authority {
 }
 
 /// Decodes an address in the form used in certificates.
-fn address(bytes: &[u8]) -> Option<IpAddr> {
-    let four = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    four.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+fn decode_ip(bytes: &[u8]) -> Option<IpAddr> {
+    let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// Returns the parameters of an authority's certificate, below which there may be `path_length` further authorities.
@@ -325,7 +339,7 @@ fn authority_params(
     if model::schema::check_name(cluster).is_err() {
         return Err(AuthorityError::Name { cluster: cluster.to_owned(), name: uri });
     }
-    let mut params = params(now_ms, AUTHORITY_VALIDITY, entropy);
+    let mut params = base_params(now_ms, AUTHORITY_VALIDITY, entropy);
     params.distinguished_name.push(DnType::CommonName, name);
     params.subject_alt_names.push(SanType::URI(uri.try_into()?));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(path_length));
@@ -334,7 +348,7 @@ fn authority_params(
 }
 
 /// Returns the parameters that all certificates share: validity from `now_ms`, a random serial number, an empty name.
-fn params(now_ms: u64, validity: Duration, entropy: &dyn Entropy) -> CertificateParams {
+fn base_params(now_ms: u64, validity: Duration, entropy: &dyn Entropy) -> CertificateParams {
     // Certificates store seconds, and their years end at 9999, so later times are capped.
     let now = date_time_ymd(1970, 1, 1) + Duration::from_secs((now_ms / 1_000).min(1 << 37));
     let mut serial = [0; 16];
@@ -342,7 +356,7 @@ fn params(now_ms: u64, validity: Duration, entropy: &dyn Entropy) -> Certificate
     // The number must be positive and must not lose leading zeros (RFC 5280, 4.1.2.2).
     serial[0] = serial[0] & 0x7f | 0x40;
     let mut params = CertificateParams::default();
-    params.not_before = now - SKEW;
+    params.not_before = now - CLOCK_SKEW_MAX;
     params.not_after = now + validity;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -354,8 +368,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    struct Counting;
-    impl Entropy for Counting {
+    struct CountingEntropy;
+    impl Entropy for CountingEntropy {
         fn fill(&self, bytes: &mut [u8]) {
             bytes.iter_mut().zip(0..).for_each(|(byte, number)| *byte = number);
         }
@@ -363,23 +377,27 @@ mod tests {
 
     const NOW_MS: u64 = 1_800_000_000_000;
 
-    fn eu_1() -> Identity {
+    fn eu_1() -> NodeIdentity {
         "spiffe://mesh/env/qa/region/1-eu/node/1-eu-1/zone/protected".parse().expect("well formed")
     }
 
     #[test]
-    fn what_is_renewed_has_the_same_names_and_lasts_from_now_on() {
-        let authority = Authority::create("mesh", NOW_MS, &Counting).expect("creates");
+    fn renew_preserves_names_and_extends_validity() {
+        let authority = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
         let later_ms = NOW_MS + 300 * 24 * 60 * 60 * 1_000;
-        let old = authority.issue_node(&eu_1(), NOW_MS, &Counting).expect("issues");
-        let new = authority.renew(&old.certificate_pem, later_ms, &Counting).expect("renews");
+        let old = authority.issue_node(&eu_1(), NOW_MS, &CountingEntropy).expect("issues");
+        let new = authority.renew(&old.certificate_pem, later_ms, &CountingEntropy).expect("renews");
         let der = CertificateDer::from_pem_slice(new.certificate_pem.as_bytes()).expect("a certificate");
-        assert_eq!(Identity::of_certificate(&der), Ok(eu_1()));
-        assert!(crate::expires_ms(new.certificate_pem.as_bytes()) > crate::expires_ms(old.certificate_pem.as_bytes()));
+        assert_eq!(NodeIdentity::from_certificate(&der), Ok(eu_1()));
+        assert!(
+            crate::earliest_expiry_ms(new.certificate_pem.as_bytes())
+                > crate::earliest_expiry_ms(old.certificate_pem.as_bytes())
+        );
 
         let addresses = ["10.1.0.11".parse().expect("IPv4"), "2001:db8::1".parse().expect("IPv6")];
-        let old = authority.issue_api_server(&["eu-1.example.com"], &addresses, NOW_MS, &Counting).expect("issues");
-        let new = authority.renew(&old.certificate_pem, later_ms, &Counting).expect("renews");
+        let old =
+            authority.issue_api_server(&["eu-1.example.com"], &addresses, NOW_MS, &CountingEntropy).expect("issues");
+        let new = authority.renew(&old.certificate_pem, later_ms, &CountingEntropy).expect("renews");
         let names = |pem: &str| {
             let der = CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate");
             let (_, certificate) = X509Certificate::from_der(&der).expect("a certificate");
@@ -390,71 +408,88 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_named_by_its_certificate_also_after_loading() {
-        let created = Authority::create("mesh", NOW_MS, &Counting).expect("creates");
-        let loaded = Authority::load(created.certificate_pem(), &created.key_pem()).expect("loads");
+    fn created_and_loaded_authorities_issue_node_certificates() {
+        let created = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
+        let loaded = CertificateAuthority::load(created.certificate_pem(), &created.key_pem()).expect("loads");
         assert_eq!(loaded.cluster(), "mesh");
         for authority in [created, loaded] {
-            let issued = authority.issue_node(&eu_1(), NOW_MS, &Counting).expect("issues");
+            let issued = authority.issue_node(&eu_1(), NOW_MS, &CountingEntropy).expect("issues");
             let der = CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).expect("PEM");
-            assert_eq!(Identity::of_certificate(&der), Ok(eu_1()));
+            assert_eq!(NodeIdentity::from_certificate(&der), Ok(eu_1()));
             let (_, certificate) = X509Certificate::from_der(&der).expect("DER");
             let now = (NOW_MS / 1_000) as i64;
             assert_eq!(certificate.validity().not_before.timestamp(), now - 3_600);
             assert_eq!(certificate.validity().not_after.timestamp(), now + 365 * 86_400);
-            let both = format!("{}{}", authority.certificate_pem(), issued.certificate_pem);
-            assert_eq!(crate::expires_ms(both.as_bytes()), Some(NOW_MS + 365 * 86_400_000), "the first to expire");
+            let bundle = format!("{}{}", authority.certificate_pem(), issued.certificate_pem);
+            assert_eq!(
+                crate::earliest_expiry_ms(bundle.as_bytes()),
+                Some(NOW_MS + 365 * 86_400_000),
+                "the first to expire"
+            );
         }
     }
 
     #[test]
-    fn a_cross_certificate_leads_clients_to_the_offline_authority_and_counts_for_nothing_else() {
+    fn cross_certificate_is_trusted_only_by_clients() {
         use crate::certificate::{is_issued_by, is_trusted_by};
-        let offline = Authority::create("mesh", NOW_MS, &Counting).expect("creates");
-        let online = Authority::create_online("mesh", NOW_MS, &Counting).expect("creates");
-        let cross = offline.cross_sign(online.certificate_pem(), NOW_MS, &Counting).expect("signs");
-        let own = online.issue_api_server(&[], &[], NOW_MS, &Counting).expect("issues").certificate_pem;
+        let offline = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
+        let online = CertificateAuthority::create_online("mesh", NOW_MS, &CountingEntropy).expect("creates");
+        let cross = offline.cross_sign(online.certificate_pem(), NOW_MS, &CountingEntropy).expect("signs");
+        let leaf = online.issue_api_server(&[], &[], NOW_MS, &CountingEntropy).expect("issues").certificate_pem;
         let root = offline.certificate_pem();
-        let chain = format!("{own}{cross}");
+        let chain = format!("{leaf}{cross}");
         assert!(is_trusted_by(&chain, root) && is_trusted_by(&chain, online.certificate_pem()));
-        assert!(!is_trusted_by(&own, root) && !is_issued_by(&chain, root));
-        assert!(matches!(online.cross_sign(root, NOW_MS, &Counting), Err(AuthorityError::PathLength)));
-        assert!(matches!(offline.cross_sign(&own, NOW_MS, &Counting), Err(AuthorityError::Certificate)));
+        assert!(!is_trusted_by(&leaf, root) && !is_issued_by(&chain, root));
+        assert!(matches!(online.cross_sign(root, NOW_MS, &CountingEntropy), Err(AuthorityError::PathLength)));
+        assert!(matches!(offline.cross_sign(&leaf, NOW_MS, &CountingEntropy), Err(AuthorityError::Certificate)));
     }
 
     #[test]
-    fn a_long_certificate_is_never_one_for_links() {
-        let authority = Authority::create("mesh", NOW_MS, &Counting).expect("creates");
+    fn long_lived_reissue_rejects_node_certificate() {
+        let authority = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
         let api = Host::Name("a".into());
-        let link = authority.issue_node(&eu_1(), NOW_MS, &Counting).expect("issues").certificate_pem;
-        assert!(matches!(authority.prolong(&link, &api, NOW_MS, &Counting), Err(AuthorityError::Name { .. })));
+        let link = authority.issue_node(&eu_1(), NOW_MS, &CountingEntropy).expect("issues").certificate_pem;
+        assert!(matches!(
+            authority.reissue_long_lived(&link, &api, NOW_MS, &CountingEntropy),
+            Err(AuthorityError::Name { .. })
+        ));
     }
 
     #[test]
-    fn another_cluster_is_not_issued() {
-        let authority = Authority::create("other", NOW_MS, &Counting).expect("creates");
-        assert!(matches!(authority.issue_node(&eu_1(), NOW_MS, &Counting), Err(AuthorityError::Name { .. })));
-        assert!(matches!(Authority::create("Not a name", NOW_MS, &Counting), Err(AuthorityError::Name { .. })));
+    fn issue_rejects_foreign_or_invalid_cluster() {
+        let authority = CertificateAuthority::create_offline("other", NOW_MS, &CountingEntropy).expect("creates");
+        assert!(matches!(authority.issue_node(&eu_1(), NOW_MS, &CountingEntropy), Err(AuthorityError::Name { .. })));
+        assert!(matches!(
+            CertificateAuthority::create_offline("Not a name", NOW_MS, &CountingEntropy),
+            Err(AuthorityError::Name { .. })
+        ));
     }
 
     #[test]
-    fn a_strange_key_or_certificate_is_not_loaded() {
-        let one = Authority::create("mesh", NOW_MS, &Counting).expect("creates");
-        let other = Authority::create("mesh", NOW_MS, &Counting).expect("creates");
-        assert!(matches!(Authority::load(one.certificate_pem(), &other.key_pem()), Err(AuthorityError::Key)));
-        assert!(matches!(Authority::load(one.certificate_pem(), "nonsense"), Err(AuthorityError::Key)));
-        let node = one.issue_node(&eu_1(), NOW_MS, &Counting).expect("issues");
-        let loaded = Authority::load(&node.certificate_pem, &node.key_pem);
+    fn load_rejects_wrong_key_or_leaf_certificate() {
+        let authority = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
+        let other = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
+        assert!(matches!(
+            CertificateAuthority::load(authority.certificate_pem(), &other.key_pem()),
+            Err(AuthorityError::Key)
+        ));
+        assert!(matches!(
+            CertificateAuthority::load(authority.certificate_pem(), "nonsense"),
+            Err(AuthorityError::Key)
+        ));
+        let node = authority.issue_node(&eu_1(), NOW_MS, &CountingEntropy).expect("issues");
+        let loaded = CertificateAuthority::load(&node.certificate_pem, &node.key_pem);
         assert!(matches!(loaded, Err(AuthorityError::Certificate)));
     }
 
     #[test]
-    fn an_api_server_has_no_node_name() {
-        let authority = Authority::create("mesh", NOW_MS, &Counting).expect("creates");
+    fn api_certificate_has_no_node_identity() {
+        let authority = CertificateAuthority::create_offline("mesh", NOW_MS, &CountingEntropy).expect("creates");
         let addresses = ["127.0.0.1".parse().expect("an address"), "::1".parse().expect("an address")];
-        let issued = authority.issue_api_server(&["api.example"], &addresses, NOW_MS, &Counting).expect("issues");
+        let issued =
+            authority.issue_api_server(&["api.example"], &addresses, NOW_MS, &CountingEntropy).expect("issues");
         let der = CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).expect("PEM");
-        assert!(Identity::of_certificate(&der).is_err());
+        assert!(NodeIdentity::from_certificate(&der).is_err());
         let (_, certificate) = X509Certificate::from_der(&der).expect("DER");
         let names = certificate.subject_alternative_name().expect("parses").expect("is there");
         assert_eq!(names.value.general_names.len(), 7, "with localhost, s3.localhost and two wildcards");
@@ -463,9 +498,9 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_text_never_panics(certificate in "\\PC{0,200}", key in "\\PC{0,200}", now_ms: u64) {
-            let _ = Authority::load(&certificate, &key);
+            let _ = CertificateAuthority::load(&certificate, &key);
             let _ = may_cross_sign(&certificate);
-            let _ = Authority::create("mesh", now_ms, &Counting);
+            let _ = CertificateAuthority::create_offline("mesh", now_ms, &CountingEntropy);
         }
     }
 }

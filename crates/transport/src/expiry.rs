@@ -6,14 +6,14 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 /// Returns the earliest expiry of the certificates in a PEM text, in milliseconds since 1970. Returns `None` if there
 /// is no certificate or one cannot be read.
-pub fn expires_ms(pem: &[u8]) -> Option<u64> {
-    let each = CertificateDer::pem_slice_iter(pem).map(|der| {
+pub fn earliest_expiry_ms(pem: &[u8]) -> Option<u64> {
+    let expiries = CertificateDer::pem_slice_iter(pem).map(|der| {
         let der = der.ok()?;
         let (_, certificate) = X509Certificate::from_der(&der).ok()?;
         u64::try_from(certificate.validity().not_after.timestamp()).ok()?.checked_mul(1_000)
     });
     // An unreadable certificate gives `None`, because the others must not hide the problem.
-    each.collect::<Option<Vec<u64>>>()?.into_iter().min()
+    expiries.collect::<Option<Vec<u64>>>()?.into_iter().min()
 }
 
 #[cfg(test)]
@@ -23,8 +23,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_texts_have_no_expiry_and_never_panic(text in "(-----BEGIN CERTIFICATE-----\n)?[A-Za-z0-9+/=\n]{0,80}(\n-----END CERTIFICATE-----)?") {
-            prop_assert_eq!(expires_ms(text.as_bytes()), None);
+        fn malformed_pem_has_no_expiry(text in "(-----BEGIN CERTIFICATE-----\n)?[A-Za-z0-9+/=\n]{0,80}(\n-----END CERTIFICATE-----)?") {
+            prop_assert_eq!(earliest_expiry_ms(text.as_bytes()), None);
         }
     }
 }

@@ -16,7 +16,7 @@ use model::NodeId;
 const MAGIC: &[u8; 8] = b"holdfast";
 const VERSION: u8 = 1;
 /// Length of a stream's header: its kind and service.
-pub(crate) const OPENING_BYTES: usize = 2;
+pub(crate) const STREAM_HEADER_BYTES: usize = 2;
 /// Length of the header of a frame.
 pub(crate) const LENGTH_BYTES: usize = 4;
 /// Maximum size of a hello or a welcome, with all that follows its frame.
@@ -37,13 +37,13 @@ pub(crate) enum FrameError {
 
 /// The kind and service of a new stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Opening {
+pub(crate) enum StreamHeader {
     Call(Service),
     Stream(Service),
 }
 
-impl Opening {
-    pub(crate) fn encode(self) -> [u8; OPENING_BYTES] {
+impl StreamHeader {
+    pub(crate) fn encode(self) -> [u8; STREAM_HEADER_BYTES] {
         match self {
             Self::Call(service) => [1, service as u8],
             Self::Stream(service) => [2, service as u8],
@@ -58,20 +58,20 @@ impl Opening {
 
 pub(crate) fn service_from_number(number: u8) -> Option<Service> {
     use Service::{Archive, Blob, Call, Forward, Home, Propose, Pull, Raft, Snapshot};
-    let all = [Raft, Snapshot, Propose, Home, Pull, Archive, Call, Forward, Blob];
-    all.into_iter().find(|service| *service as u8 == number)
+    let services = [Raft, Snapshot, Propose, Home, Pull, Archive, Call, Forward, Blob];
+    services.into_iter().find(|service| *service as u8 == number)
 }
 
 /// The response to a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Response {
-    Done(Bytes),
+pub(crate) enum CallResponse {
+    Success(Bytes),
     Refused,
     TooLarge { size_bytes: usize },
 }
 
 /// Returns the encoded length that precedes a frame. Senders have checked that it is within the limit.
-pub(crate) fn length(frame: &Bytes) -> [u8; LENGTH_BYTES] {
+pub(crate) fn encode_length(frame: &Bytes) -> [u8; LENGTH_BYTES] {
     u32::try_from(frame.len()).expect("senders check the length").to_be_bytes()
 }
 
@@ -88,7 +88,7 @@ impl Decoder {
 
     /// Makes room for the announced frame at once, because a growing buffer is copied again and again.
     pub(crate) fn reserve(&mut self) {
-        if let Ok(Some(size_bytes @ ..=RESERVED_BYTES_MAX)) = self.announced()
+        if let Ok(Some(size_bytes @ ..=RESERVED_BYTES_MAX)) = self.peek_length()
             && self.buffer.capacity() < LENGTH_BYTES + size_bytes
         {
             self.buffer.reserve(LENGTH_BYTES + size_bytes + RESERVED_SLACK_BYTES - self.buffer.len());
@@ -105,22 +105,22 @@ impl Decoder {
     }
 
     /// Returns the kind and service, once received.
-    pub(crate) fn next_header(&mut self) -> Result<Option<Opening>, FrameError> {
+    pub(crate) fn next_header(&mut self) -> Result<Option<StreamHeader>, FrameError> {
         let Some(&[kind, service]) = self.buffer.first_chunk() else {
             return Ok(None);
         };
         let service = service_from_number(service).ok_or(FrameError::Malformed)?;
-        self.buffer.advance(OPENING_BYTES);
+        self.buffer.advance(STREAM_HEADER_BYTES);
         match kind {
-            1 => Ok(Some(Opening::Call(service))),
-            2 => Ok(Some(Opening::Stream(service))),
+            1 => Ok(Some(StreamHeader::Call(service))),
+            2 => Ok(Some(StreamHeader::Stream(service))),
             _ => Err(FrameError::Malformed),
         }
     }
 
     /// Returns the announced length of the next frame, once received. Fails at once if it exceeds the limit.
-    pub(crate) fn announced(&self) -> Result<Option<usize>, FrameError> {
-        announced(&self.buffer)
+    pub(crate) fn peek_length(&self) -> Result<Option<usize>, FrameError> {
+        decode_length(&self.buffer)
     }
 
     /// Returns the next frame, once received.
@@ -129,7 +129,7 @@ impl Decoder {
     }
 
     fn frame_after(&mut self, skipped: usize) -> Result<Option<Bytes>, FrameError> {
-        match announced(&self.buffer[skipped..])? {
+        match decode_length(&self.buffer[skipped..])? {
             Some(size_bytes) if self.buffer.len() - skipped - LENGTH_BYTES >= size_bytes => {
                 self.buffer.advance(skipped + LENGTH_BYTES);
                 Ok(Some(self.buffer.split_to(size_bytes).freeze()))
@@ -139,20 +139,20 @@ impl Decoder {
     }
 
     /// Returns the response to a call, once received.
-    pub(crate) fn next_response(&mut self) -> Result<Option<Response>, FrameError> {
+    pub(crate) fn next_response(&mut self) -> Result<Option<CallResponse>, FrameError> {
         match self.buffer.first() {
             None => Ok(None),
-            Some(0) => Ok(self.frame_after(1)?.map(Response::Done)),
-            Some(1) => Ok(Some(Response::Refused)),
+            Some(0) => Ok(self.frame_after(1)?.map(CallResponse::Success)),
+            Some(1) => Ok(Some(CallResponse::Refused)),
             Some(2) => Ok(self.buffer[1..]
                 .first_chunk()
-                .map(|length| Response::TooLarge { size_bytes: u32::from_be_bytes(*length) as usize })),
+                .map(|length| CallResponse::TooLarge { size_bytes: u32::from_be_bytes(*length) as usize })),
             Some(_) => Err(FrameError::Malformed),
         }
     }
 }
 
-fn announced(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
+fn decode_length(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     let Some(length) = bytes.first_chunk() else {
         return Ok(None);
     };
@@ -164,7 +164,7 @@ fn announced(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
 /// reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
-    pub boot: u64,
+    pub boot_id: u64,
     pub expected: NodeId,
     /// Whether the connection is for [`Service::Blob`].
     pub is_bulk: bool,
@@ -173,31 +173,31 @@ pub(crate) struct Hello {
 impl Hello {
     pub(crate) fn encode(self) -> Vec<u8> {
         let bulk: &[u8] = if self.is_bulk { &[1] } else { &[] };
-        [MAGIC.as_slice(), &[VERSION], &self.boot.to_be_bytes(), &self.expected.get().to_be_bytes(), bulk].concat()
+        [MAGIC.as_slice(), &[VERSION], &self.boot_id.to_be_bytes(), &self.expected.get().to_be_bytes(), bulk].concat()
     }
 
     pub(crate) fn decode(frame: &[u8]) -> Option<Self> {
-        let (boot, rest) = decode_boot_id(frame)?;
+        let (boot_id, rest) = decode_boot_id(frame)?;
         let (expected, rest) = rest.split_first_chunk()?;
         let expected = NodeId::new(u64::from_be_bytes(*expected));
         let is_bulk = matches!(rest, [1]);
-        (is_bulk || rest.is_empty()).then_some(Self { boot, expected, is_bulk })
+        (is_bulk || rest.is_empty()).then_some(Self { boot_id, expected, is_bulk })
     }
 }
 
 /// Encodes the welcome, which is the response to a hello.
-pub(crate) fn encode_welcome(boot: u64) -> Vec<u8> {
-    [MAGIC.as_slice(), &[VERSION], &boot.to_be_bytes()].concat()
+pub(crate) fn encode_welcome(boot_id: u64) -> Vec<u8> {
+    [MAGIC.as_slice(), &[VERSION], &boot_id.to_be_bytes()].concat()
 }
 
 pub(crate) fn decode_welcome(frame: &[u8]) -> Option<u64> {
-    decode_boot_id(frame).filter(|(_, rest)| rest.is_empty()).map(|(boot, _)| boot)
+    decode_boot_id(frame).filter(|(_, rest)| rest.is_empty()).map(|(boot_id, _)| boot_id)
 }
 
 fn decode_boot_id(frame: &[u8]) -> Option<(u64, &[u8])> {
     let rest = frame.strip_prefix(MAGIC)?.strip_prefix(&[VERSION])?;
-    let (boot, rest) = rest.split_first_chunk()?;
-    Some((u64::from_be_bytes(*boot), rest))
+    let (boot_id, rest) = rest.split_first_chunk()?;
+    Some((u64::from_be_bytes(*boot_id), rest))
 }
 
 /// Decodes received bytes in chunks of `chunk_bytes`.
@@ -243,7 +243,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_frame_too_large_is_refused_by_its_length_alone() {
+    fn oversized_frame_is_rejected_by_length_prefix() {
         let mut decoder = Decoder::default();
         decoder.push(&u32::MAX.to_be_bytes());
         assert_eq!(decoder.next_frame(), Err(FrameError::TooLarge { size_bytes: u32::MAX as usize }));
@@ -253,8 +253,8 @@ mod tests {
     }
 
     #[test]
-    fn hellos_are_read_and_written() {
-        let hello = Hello { boot: 7, expected: NodeId::new(9), is_bulk: true };
+    fn hello_and_welcome_round_trip() {
+        let hello = Hello { boot_id: 7, expected: NodeId::new(9), is_bulk: true };
         for hello in [hello, Hello { is_bulk: false, ..hello }] {
             assert_eq!(Hello::decode(&hello.encode()), Some(hello));
         }
@@ -265,36 +265,36 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_survive_any_chopping(
+        fn frames_decode_from_any_chunking(
             frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 0..8),
             chunk in 1_usize..100,
         ) {
-            let mut wire = Opening::Stream(Service::Pull).encode().to_vec();
+            let mut wire = StreamHeader::Stream(Service::Pull).encode().to_vec();
             for frame in &frames {
-                wire.extend(length(&Bytes::copy_from_slice(frame)));
+                wire.extend(encode_length(&Bytes::copy_from_slice(frame)));
                 wire.extend(frame);
             }
             let mut decoder = Decoder::default();
-            let mut opening = None;
-            let mut read = Vec::new();
+            let mut header = None;
+            let mut decoded = Vec::new();
             for bytes in wire.chunks(chunk) {
                 decoder.push(bytes);
-                if opening.is_none() {
-                    opening = decoder.next_header().expect("well formed");
+                if header.is_none() {
+                    header = decoder.next_header().expect("well formed");
                 }
-                while opening.is_some() && let Some(frame) = decoder.next_frame().expect("well formed") {
-                    read.push(frame.to_vec());
+                while header.is_some() && let Some(frame) = decoder.next_frame().expect("well formed") {
+                    decoded.push(frame.to_vec());
                 }
             }
-            prop_assert_eq!(opening, Some(Opening::Stream(Service::Pull)));
-            prop_assert_eq!(read, frames);
+            prop_assert_eq!(header, Some(StreamHeader::Stream(Service::Pull)));
+            prop_assert_eq!(decoded, frames);
             prop_assert!(decoder.is_empty());
         }
 
         #[test]
-        fn answers_survive_any_chopping(body in proptest::collection::vec(any::<u8>(), 0..300), chunk in 1_usize..100) {
+        fn responses_decode_from_any_chunking(body in proptest::collection::vec(any::<u8>(), 0..300), chunk in 1_usize..100) {
             let body = Bytes::from(body);
-            let wire = [&[0], length(&body).as_slice(), &body].concat();
+            let wire = [&[0], encode_length(&body).as_slice(), &body].concat();
             let mut decoder = Decoder::default();
             let mut response = None;
             for bytes in wire.chunks(chunk) {
@@ -302,21 +302,21 @@ mod tests {
                 decoder.push(bytes);
                 response = decoder.next_response().expect("well formed");
             }
-            prop_assert_eq!(response, Some(Response::Done(body)));
+            prop_assert_eq!(response, Some(CallResponse::Success(body)));
         }
 
         #[test]
         fn arbitrary_bytes_never_panic(chunks in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 0..8)) {
-            let mut framed = Decoder::default();
-            let mut answered = Decoder::default();
-            let mut opened = Decoder::default();
+            let mut frame_decoder = Decoder::default();
+            let mut response_decoder = Decoder::default();
+            let mut header_decoder = Decoder::default();
             for chunk in chunks {
-                for decoder in [&mut framed, &mut answered, &mut opened] {
+                for decoder in [&mut frame_decoder, &mut response_decoder, &mut header_decoder] {
                     decoder.push(&chunk);
                 }
-                let _ = framed.next_frame();
-                let _ = answered.next_response();
-                let _ = opened.next_header();
+                let _ = frame_decoder.next_frame();
+                let _ = response_decoder.next_response();
+                let _ = header_decoder.next_header();
                 let _ = Hello::decode(&chunk);
                 let _ = decode_welcome(&chunk);
             }

@@ -23,7 +23,7 @@ const URI_BYTES_MAX: usize = 1024;
 
 /// The name of a node in its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct NodeIdentity {
     pub cluster: String,
     pub environment: Environment,
     pub region: RegionId,
@@ -43,31 +43,31 @@ pub enum IdentityError {
     NotACertificate,
     /// The subject alternative names do not contain exactly one URI, so this is not a node's certificate.
     #[error("the certificate does not name a node")]
-    NoName,
+    MissingNodeName,
     /// The URI has another form.
     #[error("the certificate's name is malformed")]
     Malformed,
     /// The node belongs to another cluster.
     #[error("certificate of another cluster: '{theirs}'")]
-    OtherCluster {
+    WrongCluster {
         /// The cluster in the certificate.
         theirs: String,
     },
     /// The node belongs to a cluster of the same name in another environment.
     #[error("certificate of another environment: '{}'", environment_name(*theirs))]
-    OtherEnvironment {
+    WrongEnvironment {
         /// The environment in the certificate.
         theirs: Environment,
     },
     /// The cluster's description has no such node in this region and zone.
     #[error("no such node in this cluster: {node} in {region}, zone '{zone}'")]
-    NotDescribed { node: NodeId, region: RegionId, zone: String },
+    UnknownNode { node: NodeId, region: RegionId, zone: String },
     /// The node was removed from the cluster. It recognises this text in the refusal, so the text must never change.
     #[error("{0} was removed from this cluster")]
     Removed(NodeId),
     /// Another process with the node's certificate is connected. The second process recognises this text too.
     #[error("{0} runs already")]
-    Running(NodeId),
+    AlreadyRunning(NodeId),
     /// The node is refused with any certificate.
     #[error("the key of {0} is revoked")]
     Revoked(NodeId),
@@ -79,21 +79,21 @@ pub enum IdentityError {
     CrossSigned,
     /// Another node responds at this address.
     #[error("expected {expected}, found {found}")]
-    OtherNode {
+    WrongNode {
         expected: NodeId,
         /// The node that responds.
         found: NodeId,
     },
 }
 
-impl Identity {
+impl NodeIdentity {
     /// Parses the name in a DER certificate. Does not check the signature.
-    pub fn of_certificate(der: &[u8]) -> Result<Self, IdentityError> {
+    pub fn from_certificate(der: &[u8]) -> Result<Self, IdentityError> {
         let (rest, certificate) = X509Certificate::from_der(der).map_err(|_| IdentityError::NotACertificate)?;
         if !rest.is_empty() {
             return Err(IdentityError::NotACertificate);
         }
-        let names = certificate.subject_alternative_name().map_err(|_| IdentityError::NoName)?;
+        let names = certificate.subject_alternative_name().map_err(|_| IdentityError::MissingNodeName)?;
         let names = names.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
         let mut uris = names.iter().filter_map(|name| match name {
             GeneralName::URI(uri) => Some(*uri),
@@ -101,7 +101,7 @@ impl Identity {
         });
         match (uris.next(), uris.next()) {
             (Some(uri), None) => uri.parse(),
-            _ => Err(IdentityError::NoName),
+            _ => Err(IdentityError::MissingNodeName),
         }
     }
 
@@ -111,7 +111,7 @@ impl Identity {
     }
 
     /// Returns the identity of a node in a cluster's description, or `None` if it is not described.
-    pub fn described(cluster: &Cluster, node: NodeId) -> Option<Self> {
+    pub fn from_cluster(cluster: &Cluster, node: NodeId) -> Option<Self> {
         let (region, node) = cluster.node(node)?;
         Some(Self {
             cluster: cluster.name.clone(),
@@ -125,27 +125,27 @@ impl Identity {
     }
 
     /// Checks whether this node may communicate with `other`. `is_allowed` returns whether a peer is in the cluster.
-    pub fn accepts(&self, other: &Self, allowed: impl FnOnce(&Peer) -> bool) -> Result<(), IdentityError> {
+    pub fn check_peer(&self, other: &Self, is_allowed: impl FnOnce(&Peer) -> bool) -> Result<(), IdentityError> {
         if other.cluster != self.cluster {
-            return Err(IdentityError::OtherCluster { theirs: other.cluster.clone() });
+            return Err(IdentityError::WrongCluster { theirs: other.cluster.clone() });
         }
         if other.environment != self.environment {
-            return Err(IdentityError::OtherEnvironment { theirs: other.environment });
+            return Err(IdentityError::WrongEnvironment { theirs: other.environment });
         }
         let peer = other.peer();
-        if !allowed(&peer) {
-            return Err(IdentityError::NotDescribed { node: peer.node, region: peer.region, zone: peer.zone });
+        if !is_allowed(&peer) {
+            return Err(IdentityError::UnknownNode { node: peer.node, region: peer.region, zone: peer.zone });
         }
         Ok(())
     }
 }
 
 /// Returns whether a cluster's description has this node in this region and zone. Links take it as `is_allowed`.
-pub fn is_described(cluster: &Cluster, peer: &Peer) -> bool {
+pub fn is_cluster_member(cluster: &Cluster, peer: &Peer) -> bool {
     cluster.node(peer.node).is_some_and(|(region, node)| region.id == peer.region && node.zone == peer.zone)
 }
 
-impl fmt::Display for Identity {
+impl fmt::Display for NodeIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -161,17 +161,17 @@ impl fmt::Display for Identity {
     }
 }
 
-impl FromStr for Identity {
+impl FromStr for NodeIdentity {
     type Err = IdentityError;
 
     fn from_str(uri: &str) -> Result<Self, IdentityError> {
-        let identity = parse(uri).ok_or(IdentityError::Malformed)?;
+        let identity = parse_uri(uri).ok_or(IdentityError::Malformed)?;
         // Each name has exactly one spelling: no leading zeros, no trailing text.
         if identity.to_string() == uri { Ok(identity) } else { Err(IdentityError::Malformed) }
     }
 }
 
-fn parse(uri: &str) -> Option<Identity> {
+fn parse_uri(uri: &str) -> Option<NodeIdentity> {
     if uri.len() > URI_BYTES_MAX {
         return None;
     }
@@ -181,15 +181,15 @@ fn parse(uri: &str) -> Option<Identity> {
     };
     let (region_id, region_name) = region.split_once('-')?;
     let (node_id, node_name) = node.split_once('-')?;
-    let named = |name: &str| check_name(name).ok().map(|()| name.to_owned());
-    Some(Identity {
-        cluster: named(cluster)?,
-        environment: environment_named(environment)?,
+    let valid_name = |name: &str| check_name(name).ok().map(|()| name.to_owned());
+    Some(NodeIdentity {
+        cluster: valid_name(cluster)?,
+        environment: parse_environment(environment)?,
         region: RegionId::new(region_id.parse().ok()?),
-        region_name: named(region_name)?,
+        region_name: valid_name(region_name)?,
         node: NodeId::new(node_id.parse().ok()?),
-        node_name: named(node_name)?,
-        zone: named(zone)?,
+        node_name: valid_name(node_name)?,
+        zone: valid_name(zone)?,
     })
 }
 
@@ -202,7 +202,7 @@ fn environment_name(environment: Environment) -> &'static str {
     }
 }
 
-fn environment_named(name: &str) -> Option<Environment> {
+fn parse_environment(name: &str) -> Option<Environment> {
     use Environment::{Development, Production, Qa, Staging};
     [Development, Qa, Staging, Production].into_iter().find(|environment| environment_name(*environment) == name)
 }
@@ -215,15 +215,15 @@ mod tests {
     const NAME: &str = "spiffe://mesh/env/qa/region/3-eu-west/node/7-eu-1/zone/protected";
 
     #[test]
-    fn a_name_is_read_and_written() {
-        let identity: Identity = NAME.parse().expect("well formed");
+    fn identity_round_trips_through_uri() {
+        let identity: NodeIdentity = NAME.parse().expect("well formed");
         assert_eq!((identity.region, identity.node), (RegionId::new(3), NodeId::new(7)));
         assert_eq!((identity.region_name.as_str(), identity.node_name.as_str()), ("eu-west", "eu-1"));
         assert_eq!(identity.to_string(), NAME);
     }
 
     #[test]
-    fn a_name_of_another_shape_is_refused() {
+    fn malformed_uri_is_rejected() {
         for (from, to) in [
             ("spiffe", "https"),
             ("mesh", "Mesh"),
@@ -239,37 +239,37 @@ mod tests {
             ("protected", "pro%74ected"),
         ] {
             let name = NAME.replace(from, to);
-            assert_eq!(name.parse::<Identity>(), Err(IdentityError::Malformed), "{name}");
+            assert_eq!(name.parse::<NodeIdentity>(), Err(IdentityError::Malformed), "{name}");
         }
     }
 
     // Invariant (encryption): A certificate of another cluster, environment, region or zone is refused.
     #[test]
-    fn another_cluster_environment_region_or_zone_is_refused() {
-        let ours: Identity = NAME.parse().expect("well formed");
-        let here = ours.peer();
-        let accepts = |change: fn(&mut Identity)| {
+    fn wrong_cluster_environment_region_or_zone_fails() {
+        let ours: NodeIdentity = NAME.parse().expect("well formed");
+        let known_peer = ours.peer();
+        let check = |change: fn(&mut NodeIdentity)| {
             let mut other = ours.clone();
             change(&mut other);
-            ours.accepts(&other, |peer| *peer == here)
+            ours.check_peer(&other, |peer| *peer == known_peer)
         };
-        assert_eq!(accepts(|_| {}), Ok(()));
-        assert!(matches!(accepts(|o| o.cluster = "other".into()), Err(IdentityError::OtherCluster { .. })));
-        let production = accepts(|o| o.environment = Environment::Production);
-        assert!(matches!(production, Err(IdentityError::OtherEnvironment { .. })));
-        assert!(matches!(accepts(|o| o.region = RegionId::new(4)), Err(IdentityError::NotDescribed { .. })));
-        assert!(matches!(accepts(|o| o.zone = "edge".into()), Err(IdentityError::NotDescribed { .. })));
+        assert_eq!(check(|_| {}), Ok(()));
+        assert!(matches!(check(|identity| identity.cluster = "other".into()), Err(IdentityError::WrongCluster { .. })));
+        let production = check(|identity| identity.environment = Environment::Production);
+        assert!(matches!(production, Err(IdentityError::WrongEnvironment { .. })));
+        assert!(matches!(check(|identity| identity.region = RegionId::new(4)), Err(IdentityError::UnknownNode { .. })));
+        assert!(matches!(check(|identity| identity.zone = "edge".into()), Err(IdentityError::UnknownNode { .. })));
     }
 
     proptest! {
         #[test]
         fn arbitrary_certificates_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..600)) {
-            let _ = Identity::of_certificate(&bytes);
+            let _ = NodeIdentity::from_certificate(&bytes);
         }
 
         #[test]
         fn arbitrary_names_never_panic(name in "spiffe://[a-z/0-9-]{0,80}|\\PC{0,80}") {
-            if let Ok(identity) = name.parse::<Identity>() {
+            if let Ok(identity) = name.parse::<NodeIdentity>() {
                 prop_assert_eq!(identity.to_string(), name);
             }
         }

@@ -1,7 +1,7 @@
 //! The joining node's side of a join: its token, its keys, and the verification of the server that it contacts.
 
 use crate::authority::AuthorityError;
-use crate::certificate::Summary;
+use crate::certificate::CertificateInfo;
 use model::address::Address;
 use model::topology::Fingerprint;
 use rcgen::{CertificateParams, KeyPair};
@@ -13,45 +13,50 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-const PREFIX: &str = "hf1-";
+const TOKEN_PREFIX: &str = "hf1-";
 
 /// A join token as the operator passes it to a new node: the secret, and the server that accepts it. It has no `Debug`,
 /// so that the secret is never logged.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Token {
+pub struct JoinCredentials {
     pub secret: [u8; 32],
     /// The public key of the server's API.
-    pub server: Fingerprint,
+    pub server_key: Fingerprint,
     pub address: Address,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a whole token of `holdfast cluster add-node`: expected hf1-…@HOST:PORT")]
-pub struct TokenError;
+pub struct ParseTokenError;
 
-impl fmt::Display for Token {
+impl fmt::Display for JoinCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}{}-{}@{}", hex::encode(self.secret), hex::encode(self.server), self.address)
+        write!(f, "{TOKEN_PREFIX}{}-{}@{}", hex::encode(self.secret), hex::encode(self.server_key), self.address)
     }
 }
 
-impl FromStr for Token {
-    type Err = TokenError;
+impl FromStr for JoinCredentials {
+    type Err = ParseTokenError;
 
-    fn from_str(text: &str) -> Result<Self, TokenError> {
+    fn from_str(text: &str) -> Result<Self, ParseTokenError> {
         let (keys, address) =
-            text.trim().strip_prefix(PREFIX).and_then(|rest| rest.split_once('@')).ok_or(TokenError)?;
-        let (secret, server) = keys.split_once('-').ok_or(TokenError)?;
-        let bytes = |text: &str| <[u8; 32] as hex::FromHex>::from_hex(text).map_err(|_| TokenError);
-        Ok(Self { secret: bytes(secret)?, server: bytes(server)?, address: address.parse().map_err(|_| TokenError)? })
+            text.trim().strip_prefix(TOKEN_PREFIX).and_then(|rest| rest.split_once('@')).ok_or(ParseTokenError)?;
+        let (secret, server_key) = keys.split_once('-').ok_or(ParseTokenError)?;
+        let decode_hex = |text: &str| <[u8; 32] as hex::FromHex>::from_hex(text).map_err(|_| ParseTokenError);
+        Ok(Self {
+            secret: decode_hex(secret)?,
+            server_key: decode_hex(server_key)?,
+            address: address.parse().map_err(|_| ParseTokenError)?,
+        })
     }
 }
 
-impl Token {
+impl JoinCredentials {
     /// Returns a configuration that accepts only the server with the token's key, whatever its names and authority.
     pub fn client_config(&self) -> Result<ClientConfig, rustls::Error> {
         let provider = Arc::new(aws_lc_rs::default_provider());
-        let verifier = PinnedServer { key: self.server, algorithms: provider.signature_verification_algorithms };
+        let verifier =
+            PinnedKeyVerifier { key: self.server_key, algorithms: provider.signature_verification_algorithms };
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
     }
@@ -68,12 +73,12 @@ pub fn signing_request(key_pem: &str) -> Result<String, AuthorityError> {
 }
 
 #[derive(Debug)]
-struct PinnedServer {
+struct PinnedKeyVerifier {
     key: Fingerprint,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for PinnedServer {
+impl ServerCertVerifier for PinnedKeyVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -82,7 +87,7 @@ impl ServerCertVerifier for PinnedServer {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        if Summary::of_der(end_entity).is_some_and(|found| found.key == self.key) {
+        if CertificateInfo::from_der(end_entity).is_some_and(|info| info.key == self.key) {
             return Ok(ServerCertVerified::assertion());
         }
         Err(rustls::Error::General("the server does not have the key that the token names".into()))

@@ -1,7 +1,7 @@
 //! Authenticated links between nodes: QUIC, mutual TLS, identities, framing, flow control.
 //!
-//! Read the trait [`Link`] first: it makes calls and opens streams, which a [`Handler`] at the other end serves.
-//! [`QuicLink`] implements it for production, [`MemoryLink`] for the simulator. [`Authority`] is the CA of a cluster.
+//! Read the trait [`Link`] first: it makes calls and opens streams, which a [`LinkHandler`] at the other end serves.
+//! [`QuicLink`] implements it for production, [`MemoryLink`] for the simulator. [`CertificateAuthority`] is the CA of a cluster.
 //!
 //! A peer's node, region and zone are taken from its certificate, never from its messages.
 
@@ -21,9 +21,9 @@ pub mod fuzz {
     pub use crate::frame::fuzz as frames;
 }
 
-pub use authority::{Authority, AuthorityError, Issued, PublicKey};
-pub use expiry::expires_ms;
-pub use identity::{Identity, IdentityError, is_described};
-pub use link::{FRAME_BYTES_MAX, FrameSink, FrameSource, FrameStream, Handler, Link, LinkError, Peer, Service};
-pub use memory::{Conditions, Leg, MemoryLink, MemoryNetwork};
-pub use quic::{Admission, PeerStatus, QuicError, QuicLink, QuicOptions, QuicStatus};
+pub use authority::{AuthorityError, CertificateAuthority, IssuedCertificate, SubjectKey};
+pub use expiry::earliest_expiry_ms;
+pub use identity::{IdentityError, NodeIdentity, is_cluster_member};
+pub use link::{FRAME_BYTES_MAX, FrameSink, FrameSource, FrameStream, Link, LinkError, LinkHandler, Peer, Service};
+pub use memory::{MemoryLink, MemoryNetwork, NetworkConditions, PathQuality};
+pub use quic::{AdmissionPolicy, PeerStatus, QuicError, QuicLink, QuicOptions, QuicStatus};

@@ -73,18 +73,24 @@ pub enum LinkError {
 pub trait Link: Send + Sync + 'static {
     /// Sends a request and waits for the response. `idle_timeout` limits the time without progress, so the time in
     /// which the bytes of a large request or response keep arriving does not count.
-    async fn call(&self, to: NodeId, service: Service, request: Bytes, deadline: Duration) -> Result<Bytes, LinkError>;
+    async fn call(
+        &self,
+        to: NodeId,
+        service: Service,
+        request: Bytes,
+        idle_timeout: Duration,
+    ) -> Result<Bytes, LinkError>;
 
     /// Opens a stream of frames in both directions.
-    async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError>;
+    async fn open_stream(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError>;
 
     /// Connects to all peers, and returns a reason for each one whose feature version is incompatible.
-    async fn find_mismatches(&self) -> Vec<String> {
+    async fn find_version_mismatches(&self) -> Vec<String> {
         Vec::new()
     }
 
     /// Sets the handler for incoming calls and streams. Called once, before anything can arrive.
-    fn serve(&self, handler: Arc<dyn Handler>);
+    fn serve(&self, handler: Arc<dyn LinkHandler>);
 
     /// Closes every connection and notifies the other side.
     async fn close(&self);
@@ -117,12 +123,12 @@ pub trait FrameSource: Send {
 
 /// Handles incoming calls and streams.
 #[async_trait]
-pub trait Handler: Send + Sync + 'static {
+pub trait LinkHandler: Send + Sync + 'static {
     /// Returns the response to a call, or `None` to refuse it.
-    async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes>;
+    async fn handle_call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes>;
     /// Serves a stream until it ends.
-    async fn stream(&self, peer: &Peer, service: Service, stream: Box<dyn FrameStream>);
+    async fn handle_stream(&self, peer: &Peer, service: Service, stream: Box<dyn FrameStream>);
     /// Called when a connection is refused because the peer has a certificate from the cluster's authority, but the
     /// cluster's description does not have it in that region and zone.
-    async fn undescribed(&self, _peer: &Peer, _address: IpAddr) {}
+    async fn on_unknown_peer(&self, _peer: &Peer, _address: IpAddr) {}
 }

@@ -7,9 +7,9 @@
 mod stream;
 mod world;
 
-pub use world::{Conditions, IDLE_TIMEOUT, Leg, Traffic};
+pub use world::{IDLE_TIMEOUT, NetworkConditions, PathQuality, TrafficCounters};
 
-use crate::link::{FRAME_BYTES_MAX, FrameStream, Handler, Link, LinkError, Peer, Service};
+use crate::link::{FRAME_BYTES_MAX, FrameStream, Link, LinkError, LinkHandler, Peer, Service};
 use async_trait::async_trait;
 use bytes::Bytes;
 use model::NodeId;
@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
-use world::{Process, State, World};
+use world::{NetworkState, Process, World};
 
 /// Time until a failed connection attempt is detected.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,14 +33,14 @@ pub struct MemoryNetwork {
 impl MemoryNetwork {
     /// Creates a network without faults. `seed` determines all random effects under worse conditions.
     pub fn new(seed: u64) -> Self {
-        let state = State {
-            random: seed,
-            conditions: Arc::new(|_: NodeId, _: NodeId| Leg::default()),
+        let state = NetworkState {
+            random_state: seed,
+            conditions: Arc::new(|_: NodeId, _: NodeId| PathQuality::default()),
             cuts: BTreeMap::new(),
             processes: BTreeMap::new(),
-            names: BTreeMap::new(),
-            is_name_server_silent: false,
-            traffic: Traffic::default(),
+            dns_overrides: BTreeMap::new(),
+            is_dns_down: false,
+            traffic: TrafficCounters::default(),
         };
         Self { world: Arc::new(World { state: Mutex::new(state), changed: Notify::new() }) }
     }
@@ -49,17 +49,17 @@ impl MemoryNetwork {
     pub fn join(&self, peer: Peer) -> Arc<MemoryLink> {
         let process = Arc::new(Process {
             host: Mutex::new(peer.node),
-            answers: Mutex::default(),
+            dns_cache: Mutex::default(),
             connections: Mutex::default(),
-            is_twin: watch::Sender::new(false),
+            is_duplicate: watch::Sender::new(false),
             peer,
-            ended: Mutex::new(None),
+            exit: Mutex::new(None),
             handler: Mutex::new(None),
             tasks: Mutex::new(JoinSet::new()),
         });
         let previous = self.world.state().processes.insert(process.peer.node, process.clone());
         if let Some(previous) = previous {
-            previous.end(false);
+            previous.stop(false);
         }
         self.world.changed.notify_waiters();
         Arc::new(MemoryLink { world: self.world.clone(), process })
@@ -69,7 +69,7 @@ impl MemoryNetwork {
     pub fn kill(&self, node: NodeId) {
         let process = self.world.state().processes.get(&node).cloned();
         if let Some(process) = process {
-            process.end(false);
+            process.stop(false);
             self.world.changed.notify_waiters();
         }
     }
@@ -85,22 +85,22 @@ impl MemoryNetwork {
     }
 
     /// Makes a node's DNS name resolve to another machine. Existing connections stay.
-    pub fn point_name(&self, node: NodeId, host: NodeId) {
-        self.world.state().names.insert(node, host);
+    pub fn set_dns_record(&self, node: NodeId, host: NodeId) {
+        self.world.state().dns_overrides.insert(node, host);
     }
 
     /// Sets whether DNS lookups fail. A process then dials the address that it has cached, if any.
-    pub fn silence_name_server(&self, is_silent: bool) {
-        self.world.state().is_name_server_silent = is_silent;
+    pub fn set_dns_down(&self, is_down: bool) {
+        self.world.state().is_dns_down = is_down;
     }
 
     /// Returns a signal that is set once a peer refuses the process on this machine as a duplicate of a running node.
-    pub fn twin_signal(&self, host: NodeId) -> Option<watch::Receiver<bool>> {
-        self.world.state().processes.get(&host).map(|process| process.is_twin.subscribe())
+    pub fn duplicate_signal(&self, host: NodeId) -> Option<watch::Receiver<bool>> {
+        self.world.state().processes.get(&host).map(|process| process.is_duplicate.subscribe())
     }
 
     /// Sets the quality of the network for later messages.
-    pub fn set_conditions(&self, conditions: impl Conditions) {
+    pub fn set_conditions(&self, conditions: impl NetworkConditions) {
         self.world.state().conditions = Arc::new(conditions);
     }
 
@@ -111,8 +111,8 @@ impl MemoryNetwork {
     }
 
     /// Cuts every pair of nodes between two sets, in both directions.
-    pub fn partition(&self, one: &[NodeId], other: &[NodeId]) {
-        for (&a, &b) in one.iter().flat_map(|a| other.iter().map(move |b| (a, b))) {
+    pub fn partition(&self, left: &[NodeId], right: &[NodeId]) {
+        for (&a, &b) in left.iter().flat_map(|a| right.iter().map(move |b| (a, b))) {
             self.cut(a, b);
             self.cut(b, a);
         }
@@ -129,7 +129,7 @@ impl MemoryNetwork {
         self.world.changed.notify_waiters();
     }
 
-    pub fn traffic(&self) -> Traffic {
+    pub fn traffic(&self) -> TrafficCounters {
         self.world.state().traffic
     }
 }
@@ -141,28 +141,34 @@ pub struct MemoryLink {
 }
 
 impl MemoryLink {
-    async fn unreachable(to: NodeId, end: Instant) -> LinkError {
-        sleep_until(end.min(Instant::now() + CONNECT_TIMEOUT)).await;
+    async fn fail_unreachable(to: NodeId, deadline: Instant) -> LinkError {
+        sleep_until(deadline.min(Instant::now() + CONNECT_TIMEOUT)).await;
         LinkError::Unreachable(to)
     }
 }
 
 #[async_trait]
 impl Link for MemoryLink {
-    async fn call(&self, to: NodeId, service: Service, request: Bytes, deadline: Duration) -> Result<Bytes, LinkError> {
+    async fn call(
+        &self,
+        to: NodeId,
+        service: Service,
+        request: Bytes,
+        idle_timeout: Duration,
+    ) -> Result<Bytes, LinkError> {
         if request.len() > FRAME_BYTES_MAX {
             return Err(LinkError::TooLarge { size_bytes: request.len() });
         }
-        let end = Instant::now() + deadline;
+        let deadline = Instant::now() + deadline;
         let Some((callee, handler)) = self.world.route(&self.process, to) else {
-            return Err(Self::unreachable(to, end).await);
+            return Err(Self::fail_unreachable(to, deadline).await);
         };
         let (sender, receiver) = oneshot::channel();
         // The callee's task delivers the request and the response. If either is lost, `sender` is dropped.
         if let Some(delay) = self.world.delay_or_loss(self.process.peer.node, to, request.len()) {
             let delivery =
                 deliver(self.world.clone(), self.process.clone(), callee.clone(), delay, async move |peer: &Peer| {
-                    handler.call(peer, service, request).await
+                    handler.handle_call(peer, service, request).await
                 });
             callee.spawn(async move {
                 if let Some(result) = delivery.await {
@@ -172,47 +178,47 @@ impl Link for MemoryLink {
         } else {
             drop(sender);
         }
-        match timeout_at(end, receiver).await {
-            Ok(Ok(result)) => result.map_err(|refusal| match refusal {
-                Refusal::Refused => LinkError::Refused(to),
-                Refusal::TooLarge(size_bytes) => LinkError::TooLarge { size_bytes },
+        match timeout_at(deadline, receiver).await {
+            Ok(Ok(result)) => result.map_err(|rejection| match rejection {
+                CallRejection::Refused => LinkError::Refused(to),
+                CallRejection::TooLarge(size_bytes) => LinkError::TooLarge { size_bytes },
             }),
             Ok(Err(_)) => {
                 // A message was lost. By `closed_at`, QUIC would have resent it or dropped the connection.
-                let closed = Instant::now() + 2 * IDLE_TIMEOUT;
-                sleep_until(end.min(closed)).await;
-                Err(if closed < end { LinkError::Closed(to) } else { LinkError::Timeout(to) })
+                let closed_at = Instant::now() + 2 * IDLE_TIMEOUT;
+                sleep_until(deadline.min(closed_at)).await;
+                Err(if closed_at < deadline { LinkError::Closed(to) } else { LinkError::Timeout(to) })
             }
             Err(_) => Err(LinkError::Timeout(to)),
         }
     }
 
-    async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {
+    async fn open_stream(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {
         let route = self.world.route(&self.process, to).filter(|(callee, _)| self.world.is_up(&self.process, callee));
         let Some((callee, handler)) = route else {
-            return Err(Self::unreachable(to, Instant::now() + CONNECT_TIMEOUT).await);
+            return Err(Self::fail_unreachable(to, Instant::now() + CONNECT_TIMEOUT).await);
         };
         let (local, remote) = stream::pair(self.world.clone(), self.process.clone(), callee.clone());
         let peer = self.process.peer.clone();
         callee.spawn(async move {
-            if remote.arrived().await {
-                handler.stream(&peer, service, Box::new(remote)).await;
+            if remote.wait_opened().await {
+                handler.handle_stream(&peer, service, Box::new(remote)).await;
             }
         });
         Ok(Box::new(local))
     }
 
-    fn serve(&self, handler: Arc<dyn Handler>) {
+    fn serve(&self, handler: Arc<dyn LinkHandler>) {
         *self.process.handler.lock().expect("lock poisoned") = Some(handler);
     }
 
     async fn close(&self) {
-        self.process.end(true);
+        self.process.stop(true);
         self.world.changed.notify_waiters();
     }
 }
 
-enum Refusal {
+enum CallRejection {
     Refused,
     TooLarge(usize),
 }
@@ -224,7 +230,7 @@ async fn deliver(
     callee: Arc<Process>,
     delay: Duration,
     handle: impl AsyncFnOnce(&Peer) -> Option<Bytes>,
-) -> Option<Result<Bytes, Refusal>> {
+) -> Option<Result<Bytes, CallRejection>> {
     let from = caller.peer.node;
     let to = callee.peer.node;
     sleep(delay).await;
@@ -232,9 +238,9 @@ async fn deliver(
         return None;
     }
     let response = match handle(&caller.peer).await {
-        Some(response) if response.len() > FRAME_BYTES_MAX => Err(Refusal::TooLarge(response.len())),
+        Some(response) if response.len() > FRAME_BYTES_MAX => Err(CallRejection::TooLarge(response.len())),
         Some(response) => Ok(response),
-        None => Err(Refusal::Refused),
+        None => Err(CallRejection::Refused),
     };
     let delay = world.delay_or_loss(to, from, response.as_ref().map_or(0, Bytes::len))?;
     sleep(delay).await;

@@ -14,32 +14,32 @@
 
 mod admission;
 mod call;
+mod compat;
 mod dial;
+mod dns;
+mod duplicate;
 mod error;
 mod hello;
-mod names;
-mod previous;
-mod probe;
+mod liveness;
+mod self_test;
 mod serve;
 mod shared;
 mod slot;
 mod stream;
 mod tls;
-mod trial;
-mod twin;
 
-pub use admission::Admission;
+pub use admission::AdmissionPolicy;
 pub use error::QuicError;
 pub use slot::PeerStatus;
 
-use crate::frame::{Decoder, Opening};
-use crate::identity::Identity;
-use crate::link::{FRAME_BYTES_MAX, FrameStream, Handler, Link, LinkError, Peer, Service};
+use crate::frame::{Decoder, StreamHeader};
+use crate::identity::NodeIdentity;
+use crate::link::{FRAME_BYTES_MAX, FrameStream, Link, LinkError, LinkHandler, Peer, Service};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
-use call::Opened;
-use error::Code;
+use call::OpenStream;
+use error::CloseCode;
 use model::NodeId;
 use model::address::Address;
 use model::entropy::Entropy;
@@ -47,8 +47,8 @@ use model::time::Clock;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::udp::UdpSocketState;
 use quinn::{Endpoint, EndpointConfig, MtuDiscoveryConfig, TransportConfig, VarInt};
-use shared::{Limits, Shared};
-use slot::Slot;
+use shared::{LinkState, ServiceLimits};
+use slot::PeerSlot;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
@@ -64,7 +64,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// Time without received packets after which a connection is lost.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Interval of keep-alive packets, which the dialling side sends.
-pub const KEEP_ALIVE: Duration = Duration::from_secs(3);
+pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 /// Maximum number of open streams, including calls, that a node may start on one connection. Further ones wait.
 const STREAMS_MAX: u32 = 1024;
 /// Maximum number of concurrent calls and streams per service, from all nodes together. Further ones are refused.
@@ -101,8 +101,8 @@ pub struct QuicOptions {
     pub roots_pem: String,
     /// The addresses of the other nodes.
     pub peers: BTreeMap<NodeId, Address>,
-    /// Returns whether a peer is part of the cluster: see [`crate::identity::is_described`].
-    pub allowed: Arc<dyn Fn(&Peer) -> bool + Send + Sync>,
+    /// Returns whether a peer is part of the cluster: see [`crate::identity::is_cluster_member`].
+    pub is_allowed: Arc<dyn Fn(&Peer) -> bool + Send + Sync>,
     /// The clock for checking the validity of certificates.
     pub clock: Arc<dyn Clock>,
     /// The source of randomness for jitter and for the id of this process start.
@@ -125,8 +125,8 @@ pub struct QuicStatus {
 
 /// The network interface of a node over QUIC. Dropping it stops all of its tasks.
 pub struct QuicLink {
-    shared: Arc<Shared>,
-    credentials: Arc<tls::Credentials>,
+    shared: Arc<LinkState>,
+    credentials: Arc<tls::TlsCredentials>,
     clock: Arc<dyn Clock>,
 }
 
@@ -134,34 +134,34 @@ impl QuicLink {
     /// Starts to listen. Calls work at once; incoming ones are handled after [`Link::serve`]. Needs a Tokio runtime.
     pub fn bind(options: QuicOptions) -> Result<Self, QuicError> {
         let (key, identity, reset_key) = tls::read_credentials(&options.certificate_pem, &options.key_pem)?;
-        let credentials = tls::Credentials::new(key);
-        let (client, server) = tls::configurations(&credentials, &options.roots_pem, Arc::clone(&options.clock))?;
+        let credentials = tls::TlsCredentials::new(key);
+        let (client, server) = tls::build_configs(&credentials, &options.roots_pem, Arc::clone(&options.clock))?;
         let bind_error = |error| QuicError::Bind { address: options.address, error };
         let endpoint = listen(options.address, server, reset_key, options.entropy.clone()).map_err(bind_error)?;
         let local = identity.node;
         let slots = options.peers.into_iter().filter(|(node, _)| *node != local);
-        let shared = Shared {
+        let shared = LinkState {
             endpoint,
-            client: ArcSwap::from_pointee(client_configuration(client)),
+            client_config: ArcSwap::from_pointee(client_config(client)),
             admission: watch::Sender::new(None),
             removed_by: watch::Sender::new(None),
-            twin_known_to: watch::Sender::new(None),
+            duplicate_reported_by: watch::Sender::new(None),
             identity,
             feature_version: options.feature_version,
-            allowed: options.allowed,
-            boot: options.entropy.random_u64(),
+            is_allowed: options.is_allowed,
+            boot_id: options.entropy.random_u64(),
             entropy: options.entropy,
-            slots: Mutex::new(slots.map(|(node, address)| (node, Slot::new(node, Some(address)))).collect()),
-            names: names::Names::of_system(),
+            slots: Mutex::new(slots.map(|(node, address)| (node, PeerSlot::new(node, Some(address)))).collect()),
+            dns: dns::DnsCache::with_system_resolver(),
             handler: OnceLock::new(),
-            threads: Handle::current(),
-            bulk_threads: OnceLock::new(),
+            runtime: Handle::current(),
+            bulk_runtime: OnceLock::new(),
             tasks: Mutex::new(JoinSet::new()),
-            services: (0..=u8::MAX)
+            service_limits: (0..=u8::MAX)
                 .filter_map(crate::frame::service_from_number)
                 .map(|service| {
-                    let kib = Semaphore::new(CALLS_KIB_MAX as usize);
-                    (service, Limits { calls: Semaphore::new(CALLS_MAX), kib })
+                    let body_kib = Semaphore::new(CALLS_KIB_MAX as usize);
+                    (service, ServiceLimits { calls: Semaphore::new(CALLS_MAX), body_kib })
                 })
                 .collect(),
             accepted: AtomicU64::new(0),
@@ -174,18 +174,18 @@ impl QuicLink {
 
     /// Makes the checks of [`Self::bind`]: the certificate names a node, the key belongs to it, and the authorities can
     /// be read. Returns the node's identity.
-    pub fn check(certificate_pem: &str, key_pem: &str, roots_pem: &str) -> Result<Identity, QuicError> {
+    pub fn check_credentials(certificate_pem: &str, key_pem: &str, roots_pem: &str) -> Result<NodeIdentity, QuicError> {
         let (_, identity, _) = tls::read_credentials(certificate_pem, key_pem)?;
         tls::read_roots(roots_pem)?;
         Ok(identity)
     }
 
     /// Runs later bulk connections on another runtime: their encryption, their sending and their handlers.
-    pub fn run_bulk_on(&self, threads: Handle) {
-        self.shared.bulk_threads.get_or_init(|| threads);
+    pub fn run_bulk_on(&self, runtime: Handle) {
+        self.shared.bulk_runtime.get_or_init(|| runtime);
     }
 
-    pub fn identity(&self) -> &Identity {
+    pub fn identity(&self) -> &NodeIdentity {
         &self.shared.identity
     }
 
@@ -196,7 +196,7 @@ impl QuicLink {
     /// Sets the address of a node for later connections. An existing connection stays open.
     pub fn set_peer(&self, node: NodeId, address: impl Into<Address>) {
         if node != self.shared.identity.node {
-            self.shared.slot_or_new(node).set_address(Some(address.into()));
+            self.shared.get_or_create_slot(node).set_address(Some(address.into()));
         }
     }
 
@@ -204,60 +204,60 @@ impl QuicLink {
     pub fn remove_peer(&self, node: NodeId) {
         let slot = self.shared.slots.lock().expect("lock poisoned").remove(&node);
         if let Some(slot) = slot {
-            slot.close(Code::Rejected, "no longer in this cluster");
+            slot.close(CloseCode::Rejected, "no longer in this cluster");
         }
     }
 
     /// Uses another certificate of the same node for later connections. Existing connections stay open.
-    pub fn reload(&self, certificate_pem: &str, key_pem: &str) -> Result<(), QuicError> {
+    pub fn reload_certificate(&self, certificate_pem: &str, key_pem: &str) -> Result<(), QuicError> {
         let (key, identity, _) = tls::read_credentials(certificate_pem, key_pem)?;
         if identity != self.shared.identity {
-            return Err(QuicError::OtherIdentity(Box::new(identity)));
+            return Err(QuicError::WrongIdentity(Box::new(identity)));
         }
         self.credentials.replace(key);
         Ok(())
     }
 
     /// Replaces the authorities and the rules for peers. Closes each connection that they, or `is_allowed`, now refuse.
-    pub fn admit(&self, admission: Admission) -> Result<(), QuicError> {
-        let configurations = tls::configurations(&self.credentials, &admission.roots_pem(), Arc::clone(&self.clock));
+    pub fn set_admission(&self, admission: AdmissionPolicy) -> Result<(), QuicError> {
+        let configs = tls::build_configs(&self.credentials, &admission.roots_pem(), Arc::clone(&self.clock));
         // The rules come first, and even without usable roots: a new authority must never count without them.
         self.shared.admission.send_replace(Some(admission));
-        let (client, server) = configurations?;
-        self.shared.client.store(Arc::new(client_configuration(client)));
-        self.shared.endpoint.set_server_config(Some(server_configuration(server)));
+        let (client, server) = configs?;
+        self.shared.client_config.store(Arc::new(client_config(client)));
+        self.shared.endpoint.set_server_config(Some(server_config(server)));
         Ok(())
     }
 
     /// Dials all peers. Returns once a majority of the nodes is connected, this one included, or all dials have ended.
-    pub async fn greet(&self) {
+    pub async fn connect_to_majority(&self) {
         let mut dials = self.dial_all();
-        let mut lacking = dials.len().div_ceil(2);
-        while lacking > 0 {
+        let mut missing = dials.len().div_ceil(2);
+        while missing > 0 {
             let Some(dialled) = dials.join_next().await else { return };
-            lacking -= usize::from(dialled.unwrap_or(false));
+            missing -= usize::from(dialled.unwrap_or(false));
         }
     }
 
     fn dial_all(&self) -> JoinSet<bool> {
-        let slots: Vec<Arc<Slot>> = self.shared.slots.lock().expect("lock poisoned").values().cloned().collect();
-        let dial = |shared, slot| async move { dial::connection(&shared, &slot).await.is_ok() };
+        let slots: Vec<Arc<PeerSlot>> = self.shared.slots.lock().expect("lock poisoned").values().cloned().collect();
+        let dial = |shared, slot| async move { dial::get_or_dial(&shared, &slot).await.is_ok() };
         slots.into_iter().map(|slot| dial(Arc::clone(&self.shared), slot)).collect()
     }
 
     /// Returns a reason for each peer that was refused because of its feature version.
-    pub fn mismatches(&self) -> Vec<String> {
-        self.status().peers.into_values().filter_map(|peer| peer.mismatch).collect()
+    pub fn version_mismatches(&self) -> Vec<String> {
+        self.status().peers.into_values().filter_map(|peer| peer.version_mismatch).collect()
     }
 
     /// Waits until a dialled peer has refused this node as a removed one, and returns that peer.
-    pub async fn removed_by(&self) -> NodeId {
-        until_set(&self.shared.removed_by).await
+    pub async fn wait_removed(&self) -> NodeId {
+        wait_until_set(&self.shared.removed_by).await
     }
 
     /// Waits until a dialled peer has refused this process as the second one of its node, and returns that peer.
-    pub async fn twin_known_to(&self) -> NodeId {
-        until_set(&self.shared.twin_known_to).await
+    pub async fn wait_duplicate_detected(&self) -> NodeId {
+        wait_until_set(&self.shared.duplicate_reported_by).await
     }
 
     pub fn status(&self) -> QuicStatus {
@@ -273,11 +273,11 @@ impl QuicLink {
     }
 }
 
-async fn until_set(peer: &watch::Sender<Option<NodeId>>) -> NodeId {
+async fn wait_until_set(peer: &watch::Sender<Option<NodeId>>) -> NodeId {
     let mut changes = peer.subscribe();
     loop {
-        let told = *changes.borrow_and_update();
-        if let Some(peer) = told {
+        let current = *changes.borrow_and_update();
+        if let Some(peer) = current {
             return peer;
         }
         let _ = changes.changed().await;
@@ -286,54 +286,60 @@ async fn until_set(peer: &watch::Sender<Option<NodeId>>) -> NodeId {
 
 impl Drop for QuicLink {
     fn drop(&mut self) {
-        self.shared.endpoint.close(Code::Closing.into(), b"closing");
+        self.shared.endpoint.close(CloseCode::Closing.into(), b"closing");
         self.shared.tasks.lock().expect("lock poisoned").abort_all();
     }
 }
 
 #[async_trait]
 impl Link for QuicLink {
-    async fn call(&self, to: NodeId, service: Service, request: Bytes, deadline: Duration) -> Result<Bytes, LinkError> {
+    async fn call(
+        &self,
+        to: NodeId,
+        service: Service,
+        request: Bytes,
+        idle_timeout: Duration,
+    ) -> Result<Bytes, LinkError> {
         if request.len() > FRAME_BYTES_MAX {
             return Err(LinkError::TooLarge { size_bytes: request.len() });
         }
-        let end = Instant::now() + deadline;
-        let opened = timeout_at(end, self.shared.open(to, service)).await;
+        let deadline = Instant::now() + deadline;
+        let opened = timeout_at(deadline, self.shared.open_stream(to, service)).await;
         let Ok(Ok(opened)) = opened else { return Err(LinkError::Unreachable(to)) };
-        if service == Service::Call && opened.slot.is_previous() {
-            return previous::call(opened, request, (end, deadline)).await;
+        if service == Service::Call && opened.slot.is_previous_release() {
+            return compat::call(opened, request, (deadline, deadline)).await;
         }
-        call::exchange(opened, service, request, (end, deadline)).await
+        call::exchange(opened, service, request, (deadline, deadline)).await
     }
 
-    async fn find_mismatches(&self) -> Vec<String> {
+    async fn find_version_mismatches(&self) -> Vec<String> {
         let mut dials = self.dial_all();
         while dials.join_next().await.is_some() {}
-        self.mismatches()
+        self.version_mismatches()
     }
 
-    async fn open(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {
-        let opened = timeout(OPEN_TIMEOUT, self.shared.open(to, service)).await;
-        let Opened { slot, mut send, receive, .. } = opened.unwrap_or(Err(LinkError::Unreachable(to)))?;
-        let opening = Bytes::copy_from_slice(&Opening::Stream(service).encode());
-        send.write_chunk(opening).await.map_err(|_| LinkError::Closed(to))?;
+    async fn open_stream(&self, to: NodeId, service: Service) -> Result<Box<dyn FrameStream>, LinkError> {
+        let opened = timeout(OPEN_TIMEOUT, self.shared.open_stream(to, service)).await;
+        let OpenStream { slot, mut send, receive, .. } = opened.unwrap_or(Err(LinkError::Unreachable(to)))?;
+        let header = Bytes::copy_from_slice(&StreamHeader::Stream(service).encode());
+        send.write_chunk(header).await.map_err(|_| LinkError::Closed(to))?;
         Ok(Box::new(QuicStream::new(slot, send, receive, Decoder::default())))
     }
 
-    fn serve(&self, handler: Arc<dyn Handler>) {
+    fn serve(&self, handler: Arc<dyn LinkHandler>) {
         if self.shared.handler.set(handler).is_ok() {
-            self.shared.spawn(false, serve::accept(self.shared.clone()));
+            self.shared.spawn(false, serve::accept_connections(self.shared.clone()));
         }
     }
 
     async fn close(&self) {
-        self.shared.endpoint.close(Code::Closing.into(), b"closing");
+        self.shared.endpoint.close(CloseCode::Closing.into(), b"closing");
         let mut tasks = std::mem::take(&mut *self.shared.tasks.lock().expect("lock poisoned"));
         tasks.shutdown().await;
         for slot in self.shared.slots.lock().expect("lock poisoned").values() {
             // Wakes callers that wait for a stopped dial.
-            slot.failed("closing".to_owned(), 0);
-            Arc::clone(slot).select(true).failed("closing".to_owned(), 0);
+            slot.on_dial_failed("closing".to_owned(), 0);
+            Arc::clone(slot).select(true).on_dial_failed("closing".to_owned(), 0);
         }
         let _ = timeout(CLOSE_TIMEOUT, self.shared.endpoint.wait_idle()).await;
     }
@@ -347,27 +353,27 @@ fn listen(
 ) -> io::Result<Endpoint> {
     let mut endpoint = EndpointConfig::new(Arc::new(reset_key));
     endpoint.max_udp_payload_size(PACKET_BYTES_MAX).expect("QUIC allows packets of this size");
-    endpoint.cid_generator(move || Box::new(tls::ConnectionIds(entropy.clone())));
+    endpoint.cid_generator(move || Box::new(tls::RandomConnectionIds(entropy.clone())));
     let socket = std::net::UdpSocket::bind(address)?;
     // A system that refuses the size keeps its default.
     let _ = UdpSocketState::new((&socket).into())?.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES);
-    Endpoint::new(endpoint, Some(server_configuration(server)), socket, Arc::new(quinn::TokioRuntime))
+    Endpoint::new(endpoint, Some(server_config(server)), socket, Arc::new(quinn::TokioRuntime))
 }
 
-fn server_configuration(server: QuicServerConfig) -> quinn::ServerConfig {
+fn server_config(server: QuicServerConfig) -> quinn::ServerConfig {
     let mut server = quinn::ServerConfig::with_crypto(Arc::new(server));
-    server.transport_config(Arc::new(transport(None))).migration(false).max_incoming(serve::HANDSHAKES_MAX);
+    server.transport_config(Arc::new(transport_config(None))).migration(false).max_incoming(serve::HANDSHAKES_MAX);
     server
 }
 
-fn client_configuration(client: QuicClientConfig) -> quinn::ClientConfig {
+fn client_config(client: QuicClientConfig) -> quinn::ClientConfig {
     let mut client = quinn::ClientConfig::new(Arc::new(client));
-    client.transport_config(Arc::new(transport(Some(KEEP_ALIVE))));
+    client.transport_config(Arc::new(transport_config(Some(KEEP_ALIVE_INTERVAL))));
     client
 }
 
 /// Returns the transport settings. Only the dialling side sends keep-alives; their acknowledgements cover the way back.
-fn transport(keep_alive: Option<Duration>) -> TransportConfig {
+fn transport_config(keep_alive: Option<Duration>) -> TransportConfig {
     let mut transport = TransportConfig::default();
     let mut discovery = MtuDiscoveryConfig::default();
     discovery.upper_bound(PACKET_BYTES_MAX);
@@ -385,16 +391,16 @@ fn transport(keep_alive: Option<Duration>) -> TransportConfig {
     transport
 }
 
-impl Shared {
+impl LinkState {
     /// Opens a stream to a node, over its connection or a new one. If this fails, nothing was sent.
-    async fn open(self: &Arc<Self>, to: NodeId, service: Service) -> Result<Opened, LinkError> {
+    async fn open_stream(self: &Arc<Self>, to: NodeId, service: Service) -> Result<OpenStream, LinkError> {
         let slot = self.slots.lock().expect("lock poisoned").get(&to).cloned();
         let slot = slot.ok_or(LinkError::Unreachable(to))?.select(service == Service::Blob);
         // The loss of a connection may only be detected on use. In that case one new connection is tried.
         for _ in 0..2 {
-            let connection = dial::connection(self, &slot).await?;
+            let connection = dial::get_or_dial(self, &slot).await?;
             if let Ok((send, receive)) = connection.open_bi().await {
-                return Ok(Opened { slot, connection, send, receive });
+                return Ok(OpenStream { slot, connection, send, receive });
             }
         }
         Err(LinkError::Unreachable(to))

@@ -15,7 +15,7 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use transport::Authority;
+use transport::CertificateAuthority;
 
 #[derive(Subcommand)]
 pub enum Command {
@@ -35,7 +35,7 @@ pub enum Command {
 pub fn run(Command::Renew { folder, mut nodes, replace_foreign }: Command) -> anyhow::Result<()> {
     let certificate = folder.join("ca.pem");
     let key = folder.join("ca.key");
-    let authority = Authority::load(&read(&certificate)?, &read(&key)?)
+    let authority = CertificateAuthority::load(&read(&certificate)?, &read(&key)?)
         .with_context(|| format!("{} and {}", certificate.display(), key.display()))?;
     let all = folder.join("nodes");
     if nodes.is_empty() {
@@ -60,9 +60,9 @@ pub(super) fn keep_valid(folder: &Path, node: &str) -> anyhow::Result<()> {
     for name in ["node.pem", "api.pem"] {
         let certificate = folder.join("nodes").join(node).join(name);
         let Ok(old) = read(&certificate) else { continue };
-        if transport::expires_ms(old.as_bytes()).is_some_and(|expires_ms| expires_ms < soon_ms)
+        if transport::earliest_expiry_ms(old.as_bytes()).is_some_and(|expires_ms| expires_ms < soon_ms)
             && let Ok(key) = read(&folder.join("ca.key"))
-            && let authority = Authority::load(&read(&folder.join("ca.pem"))?, &key)?
+            && let authority = CertificateAuthority::load(&read(&folder.join("ca.pem"))?, &key)?
             && is_issued_by(&authority, &old)?
         {
             let issued = authority.renew(&old, now_ms, &SystemEntropy)?;
@@ -73,7 +73,7 @@ pub(super) fn keep_valid(folder: &Path, node: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn renew_node(authority: &Authority, folder: &Path, replace_foreign: bool) -> anyhow::Result<()> {
+fn renew_node(authority: &CertificateAuthority, folder: &Path, replace_foreign: bool) -> anyhow::Result<()> {
     let now_ms = SystemClock::new().wall_ms();
     let mut renewed = Vec::new();
     for name in ["node.pem", "api.pem"] {
@@ -106,8 +106,8 @@ fn renew_node(authority: &Authority, folder: &Path, replace_foreign: bool) -> an
 }
 
 /// Whether the CA has signed the first certificate in `pem`. The issuer's name is no proof: two CAs may share it.
-fn is_issued_by(authority: &Authority, pem: &str) -> anyhow::Result<bool> {
-    let expires_ms = transport::expires_ms(pem.as_bytes()).context("not a certificate")?;
+fn is_issued_by(authority: &CertificateAuthority, pem: &str) -> anyhow::Result<bool> {
+    let expires_ms = transport::earliest_expiry_ms(pem.as_bytes()).context("not a certificate")?;
     let der = CertificateDer::from_pem_slice(pem.as_bytes())?;
     // A certificate that rustls cannot parse is foreign: it parses all that the CA issues.
     let Ok(certificate) = ParsedCertificate::try_from(&der) else { return Ok(false) };
@@ -163,7 +163,8 @@ mod tests {
     #[test]
     fn a_certificate_is_recognised_long_after_it_has_expired() {
         const YEAR_2001_MS: u64 = 1_000_000_000_000;
-        let [own, other] = [(); 2].map(|()| Authority::create("mesh", YEAR_2001_MS, &SystemEntropy).unwrap());
+        let [own, other] =
+            [(); 2].map(|()| CertificateAuthority::create_offline("mesh", YEAR_2001_MS, &SystemEntropy).unwrap());
         let issued = own.issue_api_server(&[], &[], YEAR_2001_MS, &SystemEntropy).unwrap();
         assert!(is_issued_by(&own, &issued.certificate_pem).unwrap());
         assert!(!is_issued_by(&other, &issued.certificate_pem).unwrap());

@@ -24,7 +24,7 @@ use node::bootstrap::Bootstrap;
 use plan::Plan;
 use replica::world::{SystemClock, SystemEntropy};
 use std::path::Path;
-use transport::Authority;
+use transport::CertificateAuthority;
 
 const KEEP_ROOT_KEYS: &str =
     "Keep a copy of each node's root key in a safe place too: without it nobody can read the node's data.";
@@ -59,7 +59,7 @@ fn write(init: &Init) -> anyhow::Result<(Plan, Bootstrap)> {
     safe.iter().try_for_each(|safe| safe.check(&plan.cluster))?;
     bootstrap.settings = safe.as_ref().map(safe::Safe::settings).transpose()?.unwrap_or_default();
     let now_ms = SystemClock::new().wall_ms();
-    let authority = Authority::create(&plan.cluster.name, now_ms, &SystemEntropy)?;
+    let authority = CertificateAuthority::create_offline(&plan.cluster.name, now_ms, &SystemEntropy)?;
     bootstrap.authority =
         init.safe.then(|| bootstrap::online_authority(&authority, now_ms, &SystemEntropy)).transpose()?;
     files::write(init, &plan, &bootstrap, authority, safe.as_ref())?;

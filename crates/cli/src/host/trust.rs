@@ -12,7 +12,7 @@ use topology::types::{
     CertificateView, NewAuditKey, NewAuthority, NewRevocation, NewSessionKey, NewSignatures, NodeList, SigningRequests,
     TrustView,
 };
-use transport::Authority;
+use transport::CertificateAuthority;
 use transport::certificate::may_cross_sign;
 
 #[derive(Subcommand)]
@@ -107,7 +107,7 @@ pub(crate) async fn run(remote: &Remote, command: TrustCommand) -> Result<()> {
 async fn sign(remote: &Remote, client: &Client, key_path: &Path) -> Result<()> {
     let key = std::fs::read_to_string(key_path).with_context(|| key_path.display().to_string())?;
     let requests: SigningRequests = client.read("/v1/trust/signing-requests").await?;
-    let authority = requests.offline.iter().find_map(|pem| Authority::load(pem, &key).ok());
+    let authority = requests.offline.iter().find_map(|pem| CertificateAuthority::load(pem, &key).ok());
     let authority = authority
         .with_context(|| format!("{}: not the key of an offline authority of this cluster", key_path.display()))?;
     let now_ms = SystemClock::new().wall_ms();
@@ -116,11 +116,11 @@ async fn sign(remote: &Remote, client: &Client, key_path: &Path) -> Result<()> {
     let signs_nodes = !may_cross_sign(authority.certificate_pem());
     if signs_nodes {
         for one in &requests.nodes {
-            let signed = authority.prolong(&one.certificate, &one.host.parse()?, now_ms, &SystemEntropy)?;
+            let signed = authority.reissue_long_lived(&one.certificate, &one.host.parse()?, now_ms, &SystemEntropy)?;
             lines.push(format!(
                 "Signed the API of {} until {}.",
                 one.node,
-                time(transport::expires_ms(signed.as_bytes()))
+                time(transport::earliest_expiry_ms(signed.as_bytes()))
             ));
             certificates.push(signed);
         }

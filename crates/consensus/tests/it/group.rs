@@ -7,7 +7,7 @@ use futures::future::join_all;
 use std::time::Duration;
 use storage::{Batch, Engine, Keyspace, MemoryEngine};
 use tokio::time::Instant;
-use transport::{Conditions, Leg, Link, LinkError, MemoryNetwork, Service};
+use transport::{Link, LinkError, MemoryNetwork, NetworkConditions, PathQuality, Service};
 
 // Invariant (order): Every node applies the same commands in the same order.
 #[tokio::test(start_paused = true)]
@@ -348,9 +348,9 @@ async fn leadership_is_handed_over_at_once() {
 
 /// A network that reorders calls and loses some.
 struct Rough;
-impl Conditions for Rough {
-    fn leg(&self, _: model::NodeId, _: model::NodeId) -> Leg {
-        Leg { delay: Duration::from_millis(1), jitter: Duration::from_millis(6), loss_ppm: 5_000 }
+impl NetworkConditions for Rough {
+    fn quality(&self, _: model::NodeId, _: model::NodeId) -> PathQuality {
+        PathQuality { delay: Duration::from_millis(1), jitter: Duration::from_millis(6), loss_ppm: 5_000 }
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) async fn refuse_clone(
 ) -> anyhow::Result<()> {
     // A trial restore connects to no other node.
     let Some((_, member)) = known.cluster.node(own).filter(|_| !config.is_trial()) else { return Ok(()) };
-    if link.has_twin_at(&member.link).await {
+    if link.has_duplicate_at(&member.link).await {
         Err(runs_already(config, &format!("at {}", member.link)))
     } else {
         Ok(())

@@ -104,7 +104,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_server_with_current_tls_accepts_no_weak_offer() {
-        let authority = transport::Authority::create("mesh", 1_800_000_000_000, &SystemEntropy).unwrap();
+        let authority =
+            transport::CertificateAuthority::create_offline("mesh", 1_800_000_000_000, &SystemEntropy).unwrap();
         let issued = authority.issue_api_server(&[], &[], 1_800_000_000_000, &SystemEntropy).unwrap();
         let certificate = CertificateDer::from_pem_slice(issued.certificate_pem.as_bytes()).unwrap();
         let key = PrivateKeyDer::from_pem_slice(issued.key_pem.as_bytes()).unwrap();

@@ -119,7 +119,7 @@ impl MetricsServer {
             },
             b"/healthz" => ("200 OK", "text/plain", "ok\n".into()),
             READY | SERVING => {
-                let refused: String = self.link.mismatches().into_iter().map(|why| why + "\n").collect();
+                let refused: String = self.link.version_mismatches().into_iter().map(|why| why + "\n").collect();
                 match self.ready(path) {
                     Ok(warnings) => ("200 OK", "text/plain", format!("ready\n{warnings}{refused}")),
                     Err(why) => (UNAVAILABLE, "text/plain", format!("{why}\n{refused}")),

@@ -159,7 +159,7 @@ impl Observer {
             Check::LinkTls => {
                 let (_, _, roots) = certificates::link_files(&self.config, &self.node.topology())?;
                 let clock = Arc::clone(&self.node.world.clock);
-                let accepted = self.link.try_strangers(&roots, clock).await.map_err(anyhow::Error::msg)?;
+                let accepted = self.link.test_untrusted_peers(&roots, clock).await.map_err(anyhow::Error::msg)?;
                 let holds = "the link refused a client without a certificate, and both ends of another authority";
                 refused(&accepted, holds)
             }

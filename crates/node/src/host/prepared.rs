@@ -32,7 +32,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use storage::rocks::OpenError;
-use transport::{Identity, QuicLink};
+use transport::{NodeIdentity, QuicLink};
 
 /// The warning of a node without a root key.
 const NOT_ENCRYPTED: &str =
@@ -285,9 +285,9 @@ fn check_link(config: &Config, cluster: &Cluster, known: &model::Topology) -> an
     let tls = &config.tls;
     let (certificate, key, roots) = certificates::link_files(config, known)?;
     let files = || format!("{}, {} and {}", tls.certificate.display(), tls.key.display(), tls.authority.display());
-    let named = QuicLink::check(&certificate, &key, &roots).with_context(files)?;
+    let named = QuicLink::check_credentials(&certificate, &key, &roots).with_context(files)?;
     let (_, node) = cluster.node_by_name(&config.node).context("this node is not in the cluster")?;
-    let own = Identity::described(cluster, node.id).context("this node is not in the cluster")?;
+    let own = NodeIdentity::from_cluster(cluster, node.id).context("this node is not in the cluster")?;
     if own.node != named.node {
         bail!("{}: this certificate is of {named}, and this node is {own}", tls.certificate.display());
     }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
-use transport::Identity;
+use transport::NodeIdentity;
 
 /// The file in the data folder with the SHA-256 of the binary that ran last.
 const LAST: &str = "program";
@@ -161,12 +161,12 @@ async fn sha256() -> anyhow::Result<&'static str> {
 
 /// Checks that links refuse this node's own identity when its environment is replaced by each other one.
 fn environment(node: &Node) -> Result<String, String> {
-    let own = Identity::described(&node.cluster(), node.local.id).ok_or("the node is not in the description")?;
+    let own = NodeIdentity::from_cluster(&node.cluster(), node.local.id).ok_or("the node is not in the description")?;
     let all = [Environment::Development, Environment::Qa, Environment::Staging, Environment::Production];
     let others = all.into_iter().filter(|other| *other != own.environment);
     match others
-        .map(|environment| Identity { environment, ..own.clone() })
-        .find(|other| own.accepts(other, |_| true).is_ok())
+        .map(|environment| NodeIdentity { environment, ..own.clone() })
+        .find(|other| own.check_peer(other, |_| true).is_ok())
     {
         Some(other) => Err(format!("accepts a peer of {:?}", other.environment)),
         None => Ok(format!("is of {:?}, and refuses peers of other environments", own.environment)),

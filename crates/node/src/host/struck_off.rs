@@ -28,7 +28,7 @@ pub(super) fn refuse(config: &Config) -> anyhow::Result<()> {
 pub(super) async fn ask(node: &Node, link: &QuicLink) {
     let may_be_removed = node.is_adopted() || !node.control().keys.is_empty();
     if may_be_removed {
-        let _ = tokio::time::timeout(GREETING_TIMEOUT, link.greet()).await;
+        let _ = tokio::time::timeout(GREETING_TIMEOUT, link.connect_to_majority()).await;
     }
 }
 
@@ -36,8 +36,8 @@ pub(super) async fn ask(node: &Node, link: &QuicLink) {
 pub(super) async fn told(link: &QuicLink, config: &Config) -> anyhow::Error {
     let peer = tokio::select! {
         biased;
-        peer = link.removed_by() => peer,
-        peer = link.twin_known_to() => {
+        peer = link.wait_removed() => peer,
+        peer = link.wait_duplicate_detected() => {
             return super::diverged::runs_already(config, &format!("and is connected to the node with the id {}", peer.get()));
         }
     };

@@ -117,7 +117,7 @@ impl Opener {
         // The first entry of this version prevents a downgrade to any release before the previous one. So a node that
         // was upgraded by mistake starts no group while such nodes run, even if it is a majority by itself.
         let skips_releases = machine.control().edition < Edition::OLDEST_PEER && !machine.control().keys.is_empty();
-        let is_held_up = async || skips_releases && !self.world.link.find_mismatches().await.is_empty();
+        let is_held_up = async || skips_releases && !self.world.link.find_version_mismatches().await.is_empty();
         if is_held_up().await {
             tracing::warn!("waiting for the older nodes to stop; until then, this one can get its old release again");
             while is_held_up().await {

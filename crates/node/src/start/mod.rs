@@ -86,7 +86,7 @@ impl Running {
         // From here on the node's clock is the agreed time: the median of all nodes' clocks.
         let clocks = Arc::new(Clocks::new(Arc::clone(&start.world.clock)));
         start.world.clock = Arc::clone(&clocks) as Arc<dyn Clock>;
-        link.serve(Arc::clone(&router) as Arc<dyn transport::Handler>);
+        link.serve(Arc::clone(&router) as Arc<dyn transport::LinkHandler>);
         let metrics = Arc::new(Metrics::new());
         let clock = Arc::clone(&start.world.clock);
         let log_clock = Arc::new(LogClock::default());

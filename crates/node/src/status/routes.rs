@@ -90,7 +90,7 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
 async fn examine(topic: &Examiner, found: &mut Findings) {
     let node = &*topic.node;
     let machines = ask_all(node, &machine::Examine);
-    let mismatches = node.world.link.find_mismatches();
+    let mismatches = node.world.link.find_version_mismatches();
     let (machines, mismatches, ()) = join3(machines, mismatches, agreement::examine(node, found)).await;
     mismatches.iter().for_each(|why| found.add(Critical, UPGRADE, why, "see 'Upgrades' in the manual"));
     let cluster = node.cluster();

@@ -8,7 +8,7 @@ use model::{GroupId, NodeId, TenantId};
 use replica::Node;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use transport::{Conditions, Leg};
+use transport::{NetworkConditions, PathQuality};
 
 const GROUP: GroupId = GroupId::new(0);
 const LASTING: Duration = Duration::from_secs(1);
@@ -16,9 +16,9 @@ const LASTING: Duration = Duration::from_secs(1);
 /// A network on which a commit takes 20 ms.
 struct Slow;
 
-impl Conditions for Slow {
-    fn leg(&self, _: NodeId, _: NodeId) -> Leg {
-        Leg { delay: Duration::from_millis(10), ..Leg::default() }
+impl NetworkConditions for Slow {
+    fn quality(&self, _: NodeId, _: NodeId) -> PathQuality {
+        PathQuality { delay: Duration::from_millis(10), ..PathQuality::default() }
     }
 }
 

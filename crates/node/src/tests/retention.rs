@@ -8,7 +8,7 @@ use machine::control::ControlCommand;
 use machine::control::retention::RetentionChange;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use transport::Leg;
+use transport::PathQuality;
 
 #[tokio::test(start_paused = true)]
 async fn a_backlog_does_not_wait_for_the_regular_rounds() {
@@ -21,7 +21,7 @@ async fn a_backlog_does_not_wait_for_the_regular_rounds() {
     }
     sleep(period + Duration::from_secs(10)).await;
     // With such slow commits, a round has time for two thirds of the records.
-    machines.network.set_conditions(|_, _| Leg { delay: Duration::from_millis(40), ..Leg::default() });
+    machines.network.set_conditions(|_, _| PathQuality { delay: Duration::from_millis(40), ..PathQuality::default() });
     let changes = vec![RetentionChange::Table(machines.tenant("acme"), TABLE, Some(period.as_millis() as u64))];
     machines.node(1).propose_control(&ControlCommand::Retain { changes, draft: draft() }).await.unwrap();
     let deleted = async |key| until(key, async || (!machines.has(1, "acme", key)).then(Instant::now)).await;

@@ -6,16 +6,19 @@ use machine::draft::AuditDraft;
 use model::NodeId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use transport::{Conditions, Leg, MemoryNetwork};
+use transport::{MemoryNetwork, NetworkConditions, PathQuality};
 
 const DELAY: Duration = Duration::from_millis(200);
 
 /// A network in which the messages from one node to another are late.
 struct Late(NodeId, NodeId);
 
-impl Conditions for Late {
-    fn leg(&self, from: NodeId, to: NodeId) -> Leg {
-        Leg { delay: if (from, to) == (self.0, self.1) { DELAY } else { Duration::ZERO }, ..Leg::default() }
+impl NetworkConditions for Late {
+    fn quality(&self, from: NodeId, to: NodeId) -> PathQuality {
+        PathQuality {
+            delay: if (from, to) == (self.0, self.1) { DELAY } else { Duration::ZERO },
+            ..PathQuality::default()
+        }
     }
 }
 

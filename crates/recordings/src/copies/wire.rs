@@ -88,7 +88,7 @@ impl Call for HasStubs {
 
 /// Opens a stream, and returns it once the other node has accepted the request.
 pub(super) async fn open(link: &dyn Link, to: NodeId, request: &Request) -> Result<Box<dyn FrameStream>, Failure> {
-    let mut stream = link.open(to, Service::Blob).await?;
+    let mut stream = link.open_stream(to, Service::Blob).await?;
     stream.send(encode(request).into()).await?;
     receive_reply(&mut *stream).await?;
     Ok(stream)

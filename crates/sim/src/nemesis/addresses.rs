@@ -25,11 +25,11 @@ impl Nemesis {
         if is_cut_off {
             world.network.partition(&[SPARE], &world.all());
         } else {
-            world.network.point_name(node, SPARE);
+            world.network.set_dns_record(node, SPARE);
         }
         let mut twin = world.start_clone(node, image).await;
         let [mut original, mut clone] =
-            [SPARE, node].map(|host| world.network.twin_signal(host).expect("both processes are up"));
+            [SPARE, node].map(|host| world.network.duplicate_signal(host).expect("both processes are up"));
         let keeps_original = loop {
             world.divert_clients(&mut twin);
             if Instant::now() >= contact {
@@ -48,7 +48,7 @@ impl Nemesis {
             }
         };
         world.trace.log(format!("a process of {node} exits; the original stays: {keeps_original}"));
-        world.network.point_name(node, node);
+        world.network.set_dns_record(node, node);
         match keeps_original {
             true => world.keep_original(twin).await,
             false => world.keep_clone(twin).await,
@@ -60,20 +60,20 @@ impl Nemesis {
     pub(super) async fn exchange_addresses(&mut self, world: &mut World, node: NodeId) {
         let other = *self.random.pick(&others(world, &[node])).expect("the cluster has other nodes");
         world.trace.log(format!("{node} and {other} exchange their addresses"));
-        world.network.point_name(node, other);
-        world.network.point_name(other, node);
+        world.network.set_dns_record(node, other);
+        world.network.set_dns_record(other, node);
         self.restart_for_a_while(world, &[node, other]).await;
-        world.network.point_name(node, node);
-        world.network.point_name(other, other);
+        world.network.set_dns_record(node, node);
+        world.network.set_dns_record(other, other);
     }
 
     /// Nodes that restart have no addresses, so they reach only the peers that dial them.
     pub(super) async fn silence_name_server(&mut self, world: &mut World, node: NodeId) {
         let nodes = if self.random.percent(50) { world.of_region(world.region_of(node)) } else { vec![node] };
         world.trace.log(format!("{nodes:?} restart while the name server is silent"));
-        world.network.silence_name_server(true);
+        world.network.set_dns_down(true);
         self.restart_for_a_while(world, &nodes).await;
-        world.network.silence_name_server(false);
+        world.network.set_dns_down(false);
     }
 
     async fn restart_for_a_while(&mut self, world: &mut World, nodes: &[NodeId]) {

@@ -299,7 +299,7 @@ impl Puller {
                 let events = self.events.clone();
                 let stream = self.stream;
                 self.streams.spawn(async move {
-                    let opened = link.open(to, Service::Pull).await;
+                    let opened = link.open_stream(to, Service::Pull).await;
                     let _ = events.send(Event::Opened { stream, opened }).await;
                 });
             }

@@ -16,16 +16,16 @@ use model::duration::HOUR_MS;
 use model::topology::{ActiveCertificates, AuthorityRotation, CertificateUse, Fingerprint, RootCertificate, Trust};
 use replica::audit_log::record::described;
 use replica::problems::{internal, starting};
-use transport::Authority;
+use transport::CertificateAuthority;
 
 /// The number of online authorities, when rotations overtake each other.
 const ONLINE_MAX: usize = 8;
 const API_AFTER_HOURS_MAX: u32 = 365 * 24;
 
 /// Returns the authority that issues these certificates now, if this node has its key.
-pub fn issuer(trust: &Trust, control: &Control, of: CertificateUse) -> Option<Authority> {
+pub fn issuer(trust: &Trust, control: &Control, of: CertificateUse) -> Option<CertificateAuthority> {
     let root = trust.online.iter().find(|root| root.key == trust.issuer(of))?;
-    Authority::load(&root.certificate, &control.secrets.authorities.get(&root.key)?.0).ok()
+    CertificateAuthority::load(&root.certificate, &control.secrets.authorities.get(&root.key)?.0).ok()
 }
 
 /// Returns the cross-certificate that API servers send after a certificate of their current issuer, if there is one.
@@ -42,12 +42,12 @@ pub(super) fn id(key: &Fingerprint) -> String {
 fn add(manager: &Manager, next: &mut Topology, held: ActiveCertificates) -> ApiResult<(Fingerprint, Hidden)> {
     let world = &manager.node.world;
     let created = match manager.first_authority.get().filter(|_| next.trust.online.is_empty()) {
-        Some(first) => Authority::load(&first.certificate_pem, &first.key_pem),
-        None => Authority::create_online(&next.cluster.name, world.clock.wall_ms(), &*world.entropy),
+        Some(first) => CertificateAuthority::load(&first.certificate_pem, &first.key_pem),
+        None => CertificateAuthority::create_online(&next.cluster.name, world.clock.wall_ms(), &*world.entropy),
     };
     let created = created.map_err(|error| internal("an authority could not be created", &error))?;
     let root: RootCertificate =
-        transport::certificate::roots(created.certificate_pem()).pop().ok_or(Problem::Internal)?;
+        transport::certificate::parse_roots(created.certificate_pem()).pop().ok_or(Problem::Internal)?;
     let trust = &mut next.trust;
     let key = root.key;
     if trust.online.is_empty() {

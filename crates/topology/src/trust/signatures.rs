@@ -21,8 +21,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use transport::certificate::{Summary, cluster_of, is_cross, is_issued_by, is_trusted_by, may_cross_sign, roots};
-use transport::{Authority, Peer};
+use transport::certificate::{
+    CertificateInfo, authority_cluster, is_cross_certificate, is_issued_by, is_trusted_by, may_cross_sign, parse_roots,
+};
+use transport::{CertificateAuthority, Peer};
 
 /// Asks a node for the certificate of its API. The response is `None` if that is of the operator's own authority.
 #[derive(Serialize, Deserialize)]
@@ -57,7 +59,7 @@ async fn current(node: &Node) -> ApiResult<Arc<Control>> {
 
 /// Returns the offline authorities that `holdfast init` has created.
 fn signers(control: &Control) -> impl Iterator<Item = &RootCertificate> {
-    control.topology.trust.offline.iter().filter(|root| cluster_of(&root.certificate).is_some())
+    control.topology.trust.offline.iter().filter(|root| authority_cluster(&root.certificate).is_some())
 }
 
 pub(super) async fn requests(node: &Node) -> ApiResult<SigningRequests> {
@@ -90,12 +92,12 @@ pub(super) async fn requests(node: &Node) -> ApiResult<SigningRequests> {
 
 /// Returns whether clients of an offline authority would accept what a node sends with this certificate.
 fn is_sound(node: &Node, control: &Control, signed: &RootCertificate) -> bool {
-    if !is_cross(&signed.certificate) {
+    if !is_cross_certificate(&signed.certificate) {
         return signers(control).any(|root| is_issued_by(&signed.certificate, &root.certificate));
     }
     let online = control.topology.trust.online.iter().find(|root| root.key == signed.key);
     let sample = online.zip(control.secrets.authorities.get(&signed.key)).and_then(|(root, key)| {
-        let online = Authority::load(&root.certificate, &key.0).ok()?;
+        let online = CertificateAuthority::load(&root.certificate, &key.0).ok()?;
         online.issue_api_server(&[], &[], node.world.clock.wall_ms(), &*node.world.entropy).ok()
     });
     sample.map(|sample| sample.certificate_pem + &signed.certificate).is_some_and(|chain| {
@@ -117,12 +119,15 @@ pub async fn store(manager: &Manager, certificates: &[String], draft: AuditDraft
     }
     let mut all = BTreeMap::clone(&control.signatures);
     all.retain(|key, pem| {
-        Summary::of(pem).is_some_and(|one| one.until_ms > now_ms) && trust.retired.iter().all(|root| root.key != *key)
+        CertificateInfo::from_pem(pem).is_some_and(|one| one.not_after_ms > now_ms)
+            && trust.retired.iter().all(|root| root.key != *key)
     });
     let mut keys = Vec::new();
     for pem in certificates {
-        let is_valid = Summary::of(pem).is_some_and(|one| (one.from_ms..one.until_ms).contains(&now_ms));
-        let Some(signed) = roots(pem).into_iter().next().filter(|one| is_valid && is_sound(node, &control, one)) else {
+        let is_valid =
+            CertificateInfo::from_pem(pem).is_some_and(|one| (one.not_before_ms..one.not_after_ms).contains(&now_ms));
+        let Some(signed) = parse_roots(pem).into_iter().next().filter(|one| is_valid && is_sound(node, &control, one))
+        else {
             let why = "a certificate is not of the cluster's offline authority, or is not valid now: check ca.key \
                        and your clock";
             return Err(Problem::invalid("certificates", why));

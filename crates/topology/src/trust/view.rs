@@ -30,7 +30,7 @@ pub(super) async fn view(manager: &Manager) -> TrustView {
             id: authority::id(&root.key),
             online: trust.online.contains(root),
             issues: uses.filter(|(_, of)| trust.issuer(*of) == root.key).map(|(name, _)| name.into()).collect(),
-            expires_ms: transport::expires_ms(root.certificate.as_bytes()),
+            expires_ms: transport::earliest_expiry_ms(root.certificate.as_bytes()),
         }
     };
     let node = |id: &NodeId| NodeCertificates {

@@ -18,23 +18,23 @@ const WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 const FRAME_COST_MIN: u32 = 1024;
 
 /// Creates the two ends of a new stream from `from` to `to`.
-pub(super) fn pair(world: Arc<World>, from: Arc<Process>, to: Arc<Process>) -> (Stream, Stream) {
+pub(super) fn pair(world: Arc<World>, from: Arc<Process>, to: Arc<Process>) -> (MemoryStream, MemoryStream) {
     let broken = Arc::new(AtomicBool::new(false));
     let out = Arc::new(Wire { world: world.clone(), from: from.clone(), to: to.clone(), broken: broken.clone() });
     let back = Arc::new(Wire { world, from: to, to: from, broken });
     let (out_sink, out_source) = pipe(&out);
     let (back_sink, back_source) = pipe(&back);
-    (Stream { sink: out_sink, source: back_source }, Stream { sink: back_sink, source: out_source })
+    (MemoryStream { sink: out_sink, source: back_source }, MemoryStream { sink: back_sink, source: out_source })
 }
 
-fn pipe(wire: &Arc<Wire>) -> (Sink, Source) {
+fn pipe(wire: &Arc<Wire>) -> (MemorySink, MemorySource) {
     // The channel is unbounded because the window limits its content.
     let (items, received) = mpsc::unbounded_channel();
     let window = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
-    let opened_at = wire.arrival(Instant::now(), 0);
+    let opened_at = wire.arrival_time(Instant::now(), 0);
     (
-        Sink { wire: wire.clone(), items, window: window.clone(), latest: opened_at },
-        Source { wire: wire.clone(), items: received, window, next: None, finished: false, opened_at },
+        MemorySink { wire: wire.clone(), items, window: window.clone(), last_arrival: opened_at },
+        MemorySource { wire: wire.clone(), items: received, window, next: None, finished: false, opened_at },
     )
 }
 
@@ -49,8 +49,8 @@ struct Wire {
 
 impl Wire {
     /// Returns the arrival time of a frame that leaves now, not before `earliest`. A lost one is resent, and so late.
-    fn arrival(&self, earliest: Instant, size_bytes: usize) -> Instant {
-        let (delay, lost) = self.world.sample_leg(self.from.peer.node, self.to.peer.node, size_bytes);
+    fn arrival_time(&self, earliest: Instant, size_bytes: usize) -> Instant {
+        let (delay, lost) = self.world.sample_path(self.from.peer.node, self.to.peer.node, size_bytes);
         let latency = if lost { delay * 3 } else { delay };
         earliest.max(Instant::now() + latency)
     }
@@ -65,9 +65,9 @@ impl Wire {
             }
             match self.world.breaks_at(&self.from, &self.to) {
                 None => changed.await,
-                Some(at) => tokio::select! {
+                Some(breaks_at) => tokio::select! {
                     biased;
-                    () = sleep_until(at) => {
+                    () = sleep_until(breaks_at) => {
                         self.broken.store(true, Ordering::Relaxed);
                         return;
                     }
@@ -78,8 +78,8 @@ impl Wire {
     }
 
     /// Waits until `arrives_at`, and then until the path is open.
-    async fn wait_delivered(&self, at: Instant) {
-        sleep_until(at).await;
+    async fn wait_delivered(&self, arrives_at: Instant) {
+        sleep_until(arrives_at).await;
         loop {
             let mut changed = pin!(self.world.changed.notified());
             changed.as_mut().enable();
@@ -91,19 +91,19 @@ impl Wire {
     }
 }
 
-enum Item {
-    Frame { at: Instant, frame: Bytes, cost: OwnedSemaphorePermit },
-    Finish { at: Instant },
+enum PipeItem {
+    Frame { arrives_at: Instant, frame: Bytes, permit: OwnedSemaphorePermit },
+    Finish { arrives_at: Instant },
 }
 
-pub(super) struct Stream {
-    sink: Sink,
-    source: Source,
+pub(super) struct MemoryStream {
+    sink: MemorySink,
+    source: MemorySource,
 }
 
-impl Stream {
+impl MemoryStream {
     /// Waits until the start of the stream has arrived. Returns `false` if the connection is lost first.
-    pub(super) async fn arrived(&self) -> bool {
+    pub(super) async fn wait_opened(&self) -> bool {
         tokio::select! {
             biased;
             () = self.source.wire.wait_broken() => false,
@@ -113,7 +113,7 @@ impl Stream {
 }
 
 #[async_trait]
-impl FrameStream for Stream {
+impl FrameStream for MemoryStream {
     async fn send(&mut self, frame: Bytes) -> Result<(), LinkError> {
         self.sink.send(frame).await
     }
@@ -125,16 +125,16 @@ impl FrameStream for Stream {
     }
 }
 
-struct Sink {
+struct MemorySink {
     wire: Arc<Wire>,
-    items: mpsc::UnboundedSender<Item>,
+    items: mpsc::UnboundedSender<PipeItem>,
     window: Arc<Semaphore>,
     /// The arrival time of the latest frame.
-    latest: Instant,
+    last_arrival: Instant,
 }
 
 #[async_trait]
-impl FrameSink for Sink {
+impl FrameSink for MemorySink {
     async fn send(&mut self, frame: Bytes) -> Result<(), LinkError> {
         if frame.len() > FRAME_BYTES_MAX {
             return Err(LinkError::TooLarge { size_bytes: frame.len() });
@@ -146,31 +146,31 @@ impl FrameSink for Sink {
             () = self.wire.wait_broken() => return Err(closed),
             cost = self.window.clone().acquire_many_owned(cost) => cost.map_err(|_| closed.clone())?,
         };
-        self.latest = self.wire.arrival(self.latest, frame.len());
-        self.items.send(Item::Frame { at: self.latest, frame, cost }).map_err(|_| closed)
+        self.last_arrival = self.wire.arrival_time(self.last_arrival, frame.len());
+        self.items.send(PipeItem::Frame { arrives_at: self.last_arrival, frame, permit: cost }).map_err(|_| closed)
     }
 }
 
-impl Drop for Sink {
+impl Drop for MemorySink {
     fn drop(&mut self) {
-        if self.wire.from.ended().is_none() {
-            let _ = self.items.send(Item::Finish { at: self.latest });
+        if self.wire.from.exit().is_none() {
+            let _ = self.items.send(PipeItem::Finish { arrives_at: self.last_arrival });
         }
     }
 }
 
-struct Source {
+struct MemorySource {
     wire: Arc<Wire>,
-    items: mpsc::UnboundedReceiver<Item>,
+    items: mpsc::UnboundedReceiver<PipeItem>,
     window: Arc<Semaphore>,
     /// The next item, kept here until it arrives, so that a cancelled receive loses nothing.
-    next: Option<Item>,
+    next: Option<PipeItem>,
     finished: bool,
     opened_at: Instant,
 }
 
 #[async_trait]
-impl FrameSource for Source {
+impl FrameSource for MemorySource {
     async fn receive(&mut self) -> Result<Option<Bytes>, LinkError> {
         if self.finished {
             return Ok(None);
@@ -183,8 +183,8 @@ impl FrameSource for Source {
                 item = self.items.recv() => item,
             };
         }
-        let at = match &self.next {
-            Some(Item::Frame { at, .. } | Item::Finish { at }) => *at,
+        let arrives_at = match &self.next {
+            Some(PipeItem::Frame { arrives_at, .. } | PipeItem::Finish { arrives_at }) => *arrives_at,
             None => {
                 // The sender's process has died without finishing the stream.
                 self.wire.wait_broken().await;
@@ -194,11 +194,11 @@ impl FrameSource for Source {
         tokio::select! {
             biased;
             () = self.wire.wait_broken() => return Err(closed),
-            () = self.wire.wait_delivered(at) => {}
+            () = self.wire.wait_delivered(arrives_at) => {}
         }
         match self.next.take() {
-            Some(Item::Frame { frame, cost, .. }) => {
-                drop(cost);
+            Some(PipeItem::Frame { frame, permit, .. }) => {
+                drop(permit);
                 Ok(Some(frame))
             }
             _ => {
@@ -209,7 +209,7 @@ impl FrameSource for Source {
     }
 }
 
-impl Drop for Source {
+impl Drop for MemorySource {
     fn drop(&mut self) {
         self.window.close();
     }

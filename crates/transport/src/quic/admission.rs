@@ -1,6 +1,6 @@
 //! The authorities and keys that a link accepts, which can change while it runs.
 
-use crate::certificate::{self, Summary};
+use crate::certificate::{self, CertificateInfo};
 use crate::identity::IdentityError;
 use model::NodeId;
 use model::topology::Fingerprint;
@@ -9,18 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The rules for the certificates of peers.
 #[derive(Clone, Debug, Default)]
-pub struct Admission {
+pub struct AdmissionPolicy {
     /// The authorities whose signature admits any key, as PEM.
     pub offline_roots_pem: String,
     /// The authorities whose signature admits only a node's pinned key, as PEM.
     pub online_roots_pem: String,
-    pub keys: BTreeMap<NodeId, Fingerprint>,
+    pub pinned_keys: BTreeMap<NodeId, Fingerprint>,
     pub revoked: BTreeSet<NodeId>,
     /// The former nodes of the cluster. The refusal informs them that they were removed.
     pub removed: BTreeSet<NodeId>,
 }
 
-impl Admission {
+impl AdmissionPolicy {
     /// Returns all authorities, as PEM.
     pub fn roots_pem(&self) -> String {
         [self.offline_roots_pem.as_str(), self.online_roots_pem.as_str()].concat()
@@ -32,9 +32,10 @@ impl Admission {
         if self.revoked.contains(&node) {
             return Err(IdentityError::Revoked(node));
         }
-        let own = chain.first().and_then(|own| Summary::of_der(own)).ok_or(IdentityError::NotACertificate)?;
-        let is_admitted = self.keys.get(&node) == Some(&own.key)
-            || certificate::chains_to(chain, &certificate::store(&self.offline_roots_pem));
+        let leaf =
+            chain.first().and_then(|leaf| CertificateInfo::from_der(leaf)).ok_or(IdentityError::NotACertificate)?;
+        let is_admitted = self.pinned_keys.get(&node) == Some(&leaf.key)
+            || certificate::chains_to(chain, &certificate::root_store(&self.offline_roots_pem));
         if is_admitted { Ok(()) } else { Err(IdentityError::NotPinned(node)) }
     }
 }

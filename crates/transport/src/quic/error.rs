@@ -1,6 +1,6 @@
 //! Errors of a QUIC link, and the codes with which it closes connections and streams.
 
-use crate::identity::{Identity, IdentityError};
+use crate::identity::{IdentityError, NodeIdentity};
 use quinn::VarInt;
 use std::io;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 /// The reason for closing a connection or stream, as sent to the other side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
-pub(super) enum Code {
+pub(super) enum CloseCode {
     Closing = 0,
     Malformed = 1,
     Abandoned = 2,
@@ -16,8 +16,8 @@ pub(super) enum Code {
     Replaced = 4,
 }
 
-impl From<Code> for VarInt {
-    fn from(code: Code) -> Self {
+impl From<CloseCode> for VarInt {
+    fn from(code: CloseCode) -> Self {
         Self::from_u32(code as u32)
     }
 }
@@ -39,7 +39,7 @@ pub enum QuicError {
     Identity(#[from] IdentityError),
     /// The new certificate belongs to another node.
     #[error("the new certificate is of '{0}'")]
-    OtherIdentity(Box<Identity>),
+    WrongIdentity(Box<NodeIdentity>),
     /// The TLS library returned an error.
     #[error(transparent)]
     Tls(#[from] rustls::Error),

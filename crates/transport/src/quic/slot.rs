@@ -1,6 +1,6 @@
 //! The state of one other node: its address, its connection, and the time of the next attempt.
 
-use super::error::Code;
+use super::error::CloseCode;
 use model::NodeId;
 use model::address::Address;
 use quinn::Connection;
@@ -23,10 +23,10 @@ const BULK_SEND_WINDOW_BYTES: u64 = 2 * 1024 * 1024;
 
 /// A connection after the hello exchange.
 #[derive(Clone)]
-pub(super) struct Established {
+pub(super) struct PeerConnection {
     pub connection: Connection,
     /// The random id of the peer's process. It changes with each restart.
-    pub boot: u64,
+    pub boot_id: u64,
     pub dialler: NodeId,
     /// The feature version that the peer sent in the hello.
     pub feature_version: Option<u8>,
@@ -34,31 +34,31 @@ pub(super) struct Established {
 
 /// `Down` becomes `Dialling` when a caller needs a connection, and `Down` again, with a backoff, if the dial fails. A
 /// completed hello in either direction leads to `Up`, and the loss of that connection back to `Down`.
-enum Phase {
+enum ConnectionPhase {
     /// Not connected. No attempt is made before `retry_at`.
     Down {
         retry_at: Option<Instant>,
     },
     Dialling,
-    Up(Established),
+    Up(PeerConnection),
 }
 
-/// The result of [`Slot::route`]: the connection to use, or what the caller must do instead.
-pub(super) enum Route {
-    Up(Connection),
+/// The result of [`PeerSlot::next_action`]: the connection to use, or what the caller must do instead.
+pub(super) enum SlotAction {
+    Use(Connection),
     /// Another caller is dialling; wait for a change.
-    Dialling,
+    Wait,
     /// The caller must dial. The slot is now in state `Dialling`.
     Dial(Address),
     /// The node cannot be reached now: it is too early for another attempt, or its address is unknown.
-    Closed,
+    Fail,
 }
 
-pub(super) struct Slot {
+pub(super) struct PeerSlot {
     node: NodeId,
     /// The slot of the node's bulk connection; `None` in that slot itself.
-    bulk: Option<Arc<Slot>>,
-    state: Mutex<State>,
+    bulk: Option<Arc<PeerSlot>>,
+    state: Mutex<SlotState>,
     /// Notified when a connection is registered or a dial fails.
     pub changed: Notify,
     connects: AtomicU64,
@@ -68,16 +68,16 @@ pub(super) struct Slot {
     malformed: AtomicU64,
 }
 
-struct State {
+struct SlotState {
     address: Option<Address>,
-    phase: Phase,
+    phase: ConnectionPhase,
     /// Number of consecutive failures.
-    failed: u32,
+    consecutive_failures: u32,
     error: Option<String>,
-    mismatch: Option<String>,
+    version_mismatch: Option<String>,
 }
 
-impl Slot {
+impl PeerSlot {
     pub(super) fn new(node: NodeId, address: Option<Address>) -> Arc<Self> {
         Self::with_bulk(node, address.clone(), Some(Self::with_bulk(node, address, None)))
     }
@@ -86,12 +86,12 @@ impl Slot {
         Arc::new(Self {
             node,
             bulk,
-            state: Mutex::new(State {
+            state: Mutex::new(SlotState {
                 address,
-                phase: Phase::Down { retry_at: None },
-                failed: 0,
+                phase: ConnectionPhase::Down { retry_at: None },
+                consecutive_failures: 0,
                 error: None,
-                mismatch: None,
+                version_mismatch: None,
             }),
             changed: Notify::new(),
             connects: AtomicU64::new(0),
@@ -122,67 +122,67 @@ impl Slot {
         let mut state = self.state.lock().expect("lock poisoned");
         if state.address != address {
             state.address = address;
-            state.failed = 0;
-            if let Phase::Down { retry_at } = &mut state.phase {
+            state.consecutive_failures = 0;
+            if let ConnectionPhase::Down { retry_at } = &mut state.phase {
                 *retry_at = None;
             }
         }
     }
 
-    pub(super) fn set_mismatch(&self, why: Option<String>) {
-        self.state.lock().expect("lock poisoned").mismatch = why;
+    pub(super) fn set_version_mismatch(&self, reason: Option<String>) {
+        self.state.lock().expect("lock poisoned").version_mismatch = reason;
     }
 
     /// Returns whether the node is connected, and runs the previous release.
-    pub(super) fn is_previous(&self) -> bool {
-        matches!(&self.state.lock().expect("lock poisoned").phase, Phase::Up(up) if up.feature_version.is_none())
+    pub(super) fn is_previous_release(&self) -> bool {
+        matches!(&self.state.lock().expect("lock poisoned").phase, ConnectionPhase::Up(established) if established.feature_version.is_none())
     }
 
     /// Returns the connection, if it is to another process than the one with this id.
-    pub(super) fn connection_unless(&self, boot: u64) -> Option<Connection> {
+    pub(super) fn connection_to_other_process(&self, boot_id: u64) -> Option<Connection> {
         match &self.state.lock().expect("lock poisoned").phase {
-            Phase::Up(up) if up.boot != boot => Some(up.connection.clone()),
+            ConnectionPhase::Up(established) if established.boot_id != boot_id => Some(established.connection.clone()),
             _ => None,
         }
     }
 
-    pub(super) fn route(&self, may_dial: bool) -> Route {
+    pub(super) fn next_action(&self, may_dial: bool) -> SlotAction {
         let mut state = self.state.lock().expect("lock poisoned");
-        if let Phase::Up(established) = &state.phase {
+        if let ConnectionPhase::Up(established) = &state.phase {
             if established.connection.close_reason().is_none() {
-                return Route::Up(established.connection.clone());
+                return SlotAction::Use(established.connection.clone());
             }
-            state.phase = Phase::Down { retry_at: None };
+            state.phase = ConnectionPhase::Down { retry_at: None };
         }
         match (&state.phase, state.address.clone()) {
-            (Phase::Dialling, _) => Route::Dialling,
-            (Phase::Down { retry_at }, Some(address))
+            (ConnectionPhase::Dialling, _) => SlotAction::Wait,
+            (ConnectionPhase::Down { retry_at }, Some(address))
                 if may_dial && retry_at.is_none_or(|retry_at| retry_at <= Instant::now()) =>
             {
-                state.phase = Phase::Dialling;
-                Route::Dial(address)
+                state.phase = ConnectionPhase::Dialling;
+                SlotAction::Dial(address)
             }
-            _ => Route::Closed,
+            _ => SlotAction::Fail,
         }
     }
 
     /// Registers a new connection. If both nodes dialled at once, both keep using the one dialled by the lower node id.
-    pub(super) fn register(&self, new: Established) {
+    pub(super) fn register(&self, new: PeerConnection) {
         if self.is_bulk() {
             new.connection.set_receive_window(BULK_RECEIVE_WINDOW_BYTES.into());
             new.connection.set_send_window(BULK_SEND_WINDOW_BYTES);
         }
         let mut state = self.state.lock().expect("lock poisoned");
         self.connects.fetch_add(1, Ordering::Relaxed);
-        state.failed = 0;
+        state.consecutive_failures = 0;
         state.error = None;
-        state.mismatch = None;
+        state.version_mismatch = None;
         let keeps_old = match &state.phase {
-            Phase::Up(old) if old.connection.close_reason().is_none() => {
-                let same_process = old.boot == new.boot;
+            ConnectionPhase::Up(old) if old.connection.close_reason().is_none() => {
+                let same_process = old.boot_id == new.boot_id;
                 if !same_process || old.dialler == new.dialler {
                     // The peer has restarted or dropped the old connection, so calls on it would get no response.
-                    old.connection.close(Code::Replaced.into(), b"replaced");
+                    old.connection.close(CloseCode::Replaced.into(), b"replaced");
                 }
                 // Both nodes dialled at once: both connections stay open, and the lower node id's is used.
                 same_process && old.dialler < new.dialler
@@ -190,43 +190,44 @@ impl Slot {
             _ => false,
         };
         if !keeps_old {
-            state.phase = Phase::Up(new);
+            state.phase = ConnectionPhase::Up(new);
         }
         drop(state);
         self.changed.notify_waiters();
     }
 
     /// Records a failed attempt to dial. `random` determines the jitter.
-    pub(super) fn failed(&self, error: String, random: u64) {
+    pub(super) fn on_dial_failed(&self, error: String, random: u64) {
         let mut state = self.state.lock().expect("lock poisoned");
         self.failures.fetch_add(1, Ordering::Relaxed);
-        if matches!(state.phase, Phase::Dialling) {
+        if matches!(state.phase, ConnectionPhase::Dialling) {
             tracing::debug!(node = %self.node, %error, "a node cannot be reached");
-            let wait = backoff(state.failed, random);
-            state.phase = Phase::Down { retry_at: Some(Instant::now() + wait) };
-            state.failed = state.failed.saturating_add(1);
+            let wait = backoff(state.consecutive_failures, random);
+            state.phase = ConnectionPhase::Down { retry_at: Some(Instant::now() + wait) };
+            state.consecutive_failures = state.consecutive_failures.saturating_add(1);
             state.error = Some(error);
         }
         drop(state);
         self.changed.notify_waiters();
     }
 
-    pub(super) fn lost(&self, connection: &Connection, error: String) {
+    pub(super) fn on_connection_lost(&self, connection: &Connection, error: String) {
         let mut state = self.state.lock().expect("lock poisoned");
-        if matches!(&state.phase, Phase::Up(current) if current.connection.stable_id() == connection.stable_id()) {
+        if matches!(&state.phase, ConnectionPhase::Up(current) if current.connection.stable_id() == connection.stable_id())
+        {
             tracing::debug!(node = %self.node, %error, "a connection was lost");
-            state.phase = Phase::Down { retry_at: None };
+            state.phase = ConnectionPhase::Down { retry_at: None };
             state.error = Some(error);
         }
     }
 
-    pub(super) fn close(&self, code: Code, reason: &str) {
+    pub(super) fn close(&self, code: CloseCode, reason: &str) {
         if let Some(bulk) = &self.bulk {
             bulk.close(code, reason);
         }
         let mut state = self.state.lock().expect("lock poisoned");
         state.address = None;
-        if let Phase::Up(established) = &state.phase {
+        if let ConnectionPhase::Up(established) = &state.phase {
             established.connection.close(code.into(), reason.as_bytes());
         }
     }
@@ -246,7 +247,7 @@ impl Slot {
     pub(super) fn status(&self) -> PeerStatus {
         let state = self.state.lock().expect("lock poisoned");
         let stats = match &state.phase {
-            Phase::Up(established) if established.connection.close_reason().is_none() => {
+            ConnectionPhase::Up(established) if established.connection.close_reason().is_none() => {
                 Some(established.connection.stats())
             }
             _ => None,
@@ -260,7 +261,7 @@ impl Slot {
             connects: self.connects.load(Ordering::Relaxed),
             failures: self.failures.load(Ordering::Relaxed),
             error: state.error.clone(),
-            mismatch: state.mismatch.clone(),
+            version_mismatch: state.version_mismatch.clone(),
             sent_bytes: self.sent_bytes.load(Ordering::Relaxed) + bulk.sent_bytes,
             received_bytes: self.received_bytes.load(Ordering::Relaxed) + bulk.received_bytes,
             malformed: self.malformed.load(Ordering::Relaxed) + bulk.malformed,
@@ -268,8 +269,8 @@ impl Slot {
     }
 }
 
-fn backoff(failed: u32, random: u64) -> Duration {
-    let longest = BACKOFF_MIN.saturating_mul(1 << failed.min(16)).min(BACKOFF_MAX);
+fn backoff(failures: u32, random: u64) -> Duration {
+    let longest = BACKOFF_MIN.saturating_mul(1 << failures.min(16)).min(BACKOFF_MAX);
     let half_ms = (longest.as_millis() / 2) as u64;
     longest - Duration::from_millis(random % (half_ms + 1))
 }
@@ -292,7 +293,7 @@ pub struct PeerStatus {
     /// The reason of the latest failure or loss of a connection. Cleared when a new connection is made.
     pub error: Option<String>,
     /// The reason why its feature version is incompatible. Cleared once it connects or stops responding.
-    pub mismatch: Option<String>,
+    pub version_mismatch: Option<String>,
     /// Number of bytes sent in bodies and frames.
     pub sent_bytes: u64,
     /// Number of bytes received in bodies and frames.
@@ -306,7 +307,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backoff_grows_to_its_bound_and_varies() {
+    fn backoff_is_bounded_and_jittered() {
         assert_eq!(backoff(0, 0), BACKOFF_MIN);
         assert_eq!(backoff(0, 25), BACKOFF_MIN / 2);
         assert_eq!(backoff(3, 0), BACKOFF_MIN * 8);

@@ -3,9 +3,9 @@
 //! A stream dropped in the middle of a frame is reset, so that the other side never mistakes a partial frame for a
 //! whole one. A stream dropped between frames is finished normally.
 
-use super::error::Code;
-use super::slot::Slot;
-use crate::frame::{Decoder, FrameError, LENGTH_BYTES, length};
+use super::error::CloseCode;
+use super::slot::PeerSlot;
+use crate::frame::{Decoder, FrameError, LENGTH_BYTES, encode_length};
 use crate::link::{FRAME_BYTES_MAX, FrameSink, FrameSource, FrameStream, LinkError};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
@@ -37,11 +37,11 @@ pub(super) enum ReadError {
 pub(super) async fn read<T>(
     decoder: &mut Decoder,
     receive: &mut RecvStream,
-    mut take: impl FnMut(&mut Decoder) -> Result<Option<T>, FrameError>,
+    mut decode: impl FnMut(&mut Decoder) -> Result<Option<T>, FrameError>,
 ) -> Result<Option<T>, ReadError> {
     loop {
-        if let Some(taken) = take(decoder)? {
-            return Ok(Some(taken));
+        if let Some(item) = decode(decoder)? {
+            return Ok(Some(item));
         }
         match receive.read_chunk(READ_BYTES, true).await {
             Ok(Some(chunk)) => decoder.push(&chunk.bytes),
@@ -53,25 +53,25 @@ pub(super) async fn read<T>(
 }
 
 /// Like [`read`], but times out if nothing has arrived by `deadline`, or nothing more within a later `idle_timeout`.
-pub(super) async fn read_unless_silent<T>(
+pub(super) async fn read_with_idle_timeout<T>(
     decoder: &mut Decoder,
     receive: &mut RecvStream,
-    mut take: impl FnMut(&mut Decoder) -> Result<Option<T>, FrameError>,
-    (mut end, silence): (Instant, Duration),
+    mut decode: impl FnMut(&mut Decoder) -> Result<Option<T>, FrameError>,
+    (mut deadline, idle_timeout): (Instant, Duration),
 ) -> Result<Option<T>, ReadError> {
     loop {
         let before = decoder.buffered_bytes();
-        match timeout_at(end, read(decoder, receive, &mut take)).await {
+        match timeout_at(deadline, read(decoder, receive, &mut decode)).await {
             Ok(read) => return read,
             Err(_) if decoder.buffered_bytes() == before => return Err(ReadError::Stream(None)),
-            Err(_) => end = Instant::now() + silence,
+            Err(_) => deadline = Instant::now() + idle_timeout,
         }
     }
 }
 
 /// Consumes the end of a call's stream if it has arrived, without waiting. Dropping a stream before its end sends
 /// STOP_SENDING in a packet of its own, which has to be acknowledged: twice the packets for each call.
-pub(super) fn read_end(receive: &mut RecvStream) {
+pub(super) fn consume_end(receive: &mut RecvStream) {
     let _ = pin!(receive.read_chunk(1, true)).poll(&mut Context::from_waker(Waker::noop()));
 }
 
@@ -89,13 +89,13 @@ impl SendHalf {
     }
 
     /// Writes `header` and `body`, after any data left by a cancelled write.
-    pub(super) async fn write(&mut self, mut head: BytesMut, body: Bytes) -> Result<(), WriteError> {
+    pub(super) async fn write(&mut self, mut header: BytesMut, body: Bytes) -> Result<(), WriteError> {
         self.flush().await?;
         if body.len() <= COPY_BYTES_MAX {
-            head.extend_from_slice(&body);
-            self.pending = [head.freeze(), Bytes::new()];
+            header.extend_from_slice(&body);
+            self.pending = [header.freeze(), Bytes::new()];
         } else {
-            self.pending = [head.freeze(), body];
+            self.pending = [header.freeze(), body];
         }
         self.flush().await
     }
@@ -109,12 +109,17 @@ impl SendHalf {
 
     /// Like [`Self::write`], but gives up if the peer reads nothing for `idle_timeout`. Returns whether all was
     /// written.
-    pub(super) async fn write_unless_silent(&mut self, head: BytesMut, body: Bytes, silence: Duration) -> bool {
-        let mut left = usize::MAX;
-        let mut written = timeout(silence, self.write(head, body)).await;
-        while written.is_err() && self.pending[1].len() < left {
-            left = self.pending[1].len();
-            written = timeout(silence, self.flush()).await;
+    pub(super) async fn write_with_idle_timeout(
+        &mut self,
+        header: BytesMut,
+        body: Bytes,
+        idle_timeout: Duration,
+    ) -> bool {
+        let mut remaining = usize::MAX;
+        let mut written = timeout(idle_timeout, self.write(header, body)).await;
+        while written.is_err() && self.pending[1].len() < remaining {
+            remaining = self.pending[1].len();
+            written = timeout(idle_timeout, self.flush()).await;
         }
         matches!(written, Ok(Ok(())))
     }
@@ -137,7 +142,7 @@ impl SendHalf {
         }
     }
 
-    pub(super) fn abandon(mut self, code: Code) {
+    pub(super) fn reset(mut self, code: CloseCode) {
         self.finished = true;
         if let Some(send) = &mut self.send {
             let _ = send.reset(code.into());
@@ -155,23 +160,23 @@ impl Drop for SendHalf {
         // Resets the stream if it was not ended explicitly and either has unsent data or is dropped by a panic.
         let complete = self.finished || self.pending.iter().all(Bytes::is_empty) && !std::thread::panicking();
         if !complete && let Some(send) = &mut self.send {
-            let _ = send.reset(Code::Abandoned.into());
+            let _ = send.reset(CloseCode::Abandoned.into());
         }
     }
 }
 
 /// A stream of frames.
 pub(super) struct QuicStream {
-    sink: Sink,
-    source: Source,
+    sink: QuicSink,
+    source: QuicSource,
 }
 
 impl QuicStream {
     /// Creates a frame stream from a QUIC stream whose header has been written or read.
-    pub(super) fn new(slot: Arc<Slot>, send: SendStream, receive: RecvStream, decoder: Decoder) -> Self {
+    pub(super) fn new(slot: Arc<PeerSlot>, send: SendStream, receive: RecvStream, decoder: Decoder) -> Self {
         Self {
-            sink: Sink { slot: slot.clone(), send: SendHalf::new(send) },
-            source: Source { slot, receive, decoder, malformed: false },
+            sink: QuicSink { slot: slot.clone(), send: SendHalf::new(send) },
+            source: QuicSource { slot, receive, decoder, malformed: false },
         }
     }
 }
@@ -189,28 +194,28 @@ impl FrameStream for QuicStream {
     }
 }
 
-struct Sink {
-    slot: Arc<Slot>,
+struct QuicSink {
+    slot: Arc<PeerSlot>,
     send: SendHalf,
 }
 
 #[async_trait]
-impl FrameSink for Sink {
+impl FrameSink for QuicSink {
     async fn send(&mut self, frame: Bytes) -> Result<(), LinkError> {
         let size_bytes = frame.len();
         if size_bytes > FRAME_BYTES_MAX {
             return Err(LinkError::TooLarge { size_bytes });
         }
-        let mut head = BytesMut::with_capacity(LENGTH_BYTES + size_bytes.min(COPY_BYTES_MAX));
-        head.extend_from_slice(&length(&frame));
-        self.send.write(head, frame).await.map_err(|_| LinkError::Closed(self.slot.node()))?;
+        let mut header = BytesMut::with_capacity(LENGTH_BYTES + size_bytes.min(COPY_BYTES_MAX));
+        header.extend_from_slice(&encode_length(&frame));
+        self.send.write(header, frame).await.map_err(|_| LinkError::Closed(self.slot.node()))?;
         self.slot.count_sent(size_bytes);
         Ok(())
     }
 }
 
-struct Source {
-    slot: Arc<Slot>,
+struct QuicSource {
+    slot: Arc<PeerSlot>,
     receive: RecvStream,
     decoder: Decoder,
     /// Set once the violation has been counted.
@@ -218,16 +223,16 @@ struct Source {
 }
 
 #[async_trait]
-impl FrameSource for Source {
+impl FrameSource for QuicSource {
     async fn receive(&mut self) -> Result<Option<Bytes>, LinkError> {
         let is_bulk = self.slot.is_bulk();
-        let take = move |decoder: &mut Decoder| {
+        let decode = move |decoder: &mut Decoder| {
             if is_bulk {
                 decoder.reserve();
             }
             decoder.next_frame()
         };
-        match read(&mut self.decoder, &mut self.receive, take).await {
+        match read(&mut self.decoder, &mut self.receive, decode).await {
             Ok(frame) => {
                 self.slot.count_received(frame.as_ref().map_or(0, Bytes::len));
                 Ok(frame)
@@ -236,7 +241,7 @@ impl FrameSource for Source {
             Err(ReadError::Frame(error)) => {
                 if !std::mem::replace(&mut self.malformed, true) {
                     self.slot.count_malformed();
-                    let _ = self.receive.stop(Code::Malformed.into());
+                    let _ = self.receive.stop(CloseCode::Malformed.into());
                 }
                 match error {
                     FrameError::TooLarge { size_bytes } => Err(LinkError::TooLarge { size_bytes }),

@@ -4,7 +4,7 @@
 //! names: a node's identity is the node name in its certificate, which the hello exchange checks.
 
 use super::error::QuicError;
-use crate::identity::Identity;
+use crate::identity::NodeIdentity;
 use arc_swap::ArcSwap;
 use keyring::{MacKey, Secret};
 use model::entropy::Entropy;
@@ -29,11 +29,11 @@ const ALPN: &[u8] = b"holdfast/1";
 
 /// This node's certificate and key, which can be replaced.
 #[derive(Debug)]
-pub(super) struct Credentials {
+pub(super) struct TlsCredentials {
     key: ArcSwap<CertifiedKey>,
 }
 
-impl Credentials {
+impl TlsCredentials {
     pub(super) fn new(key: CertifiedKey) -> Arc<Self> {
         Arc::new(Self { key: ArcSwap::from_pointee(key) })
     }
@@ -42,13 +42,13 @@ impl Credentials {
     }
 }
 
-impl ResolvesServerCert for Credentials {
+impl ResolvesServerCert for TlsCredentials {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.key.load_full())
     }
 }
 
-impl ResolvesClientCert for Credentials {
+impl ResolvesClientCert for TlsCredentials {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.key.load_full())
     }
@@ -61,11 +61,11 @@ impl ResolvesClientCert for Credentials {
 pub(super) fn read_credentials(
     certificate_pem: &str,
     key_pem: &str,
-) -> Result<(CertifiedKey, Identity, ResetKey), QuicError> {
+) -> Result<(CertifiedKey, NodeIdentity, ResetKey), QuicError> {
     let chain: Vec<_> = CertificateDer::pem_slice_iter(certificate_pem.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|_| QuicError::Certificate)?;
-    let identity = Identity::of_certificate(chain.first().ok_or(QuicError::Certificate)?)?;
+    let identity = NodeIdentity::from_certificate(chain.first().ok_or(QuicError::Certificate)?)?;
     let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(|_| QuicError::Key)?;
     let reset = ResetKey::derive(key.secret_der());
     let certified = CertifiedKey::from_der(chain, key, &aws_lc_rs::default_provider()).map_err(|_| QuicError::Key)?;
@@ -82,8 +82,8 @@ pub(super) fn read_roots(roots_pem: &str) -> Result<RootCertStore, QuicError> {
 }
 
 /// Creates the TLS configurations of the dialling and the accepting side.
-pub(super) fn configurations(
-    credentials: &Arc<Credentials>,
+pub(super) fn build_configs(
+    credentials: &Arc<TlsCredentials>,
     roots_pem: &str,
     clock: Arc<dyn Clock>,
 ) -> Result<(QuicClientConfig, QuicServerConfig), QuicError> {
@@ -91,25 +91,28 @@ pub(super) fn configurations(
     let roots = Arc::new(read_roots(roots_pem)?);
     let verifier =
         WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build().map_err(|_| QuicError::Roots)?;
-    let mut server = rustls::ServerConfig::builder_with_details(provider, Arc::new(Time(clock.clone())))
+    let mut server = rustls::ServerConfig::builder_with_details(provider, Arc::new(TlsClock(clock.clone())))
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(credentials.clone());
     server.alpn_protocols = vec![ALPN.to_vec()];
     server.send_tls13_tickets = 0;
     server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
-    Ok((dialling(Some(credentials), roots_pem, clock)?, server.try_into().map_err(|_| unfit())?))
+    Ok((
+        build_client_config(Some(credentials), roots_pem, clock)?,
+        server.try_into().map_err(|_| no_cipher_suite_error())?,
+    ))
 }
 
 /// Creates the TLS configuration of the dialling side. Only the self-test passes no credentials.
-pub(super) fn dialling(
-    credentials: Option<&Arc<Credentials>>,
+pub(super) fn build_client_config(
+    credentials: Option<&Arc<TlsCredentials>>,
     roots_pem: &str,
     clock: Arc<dyn Clock>,
 ) -> Result<QuicClientConfig, QuicError> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let roots = Arc::new(read_roots(roots_pem)?);
-    let builder = rustls::ClientConfig::builder_with_details(provider.clone(), Arc::new(Time(clock)))
+    let builder = rustls::ClientConfig::builder_with_details(provider.clone(), Arc::new(TlsClock(clock)))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(ChainVerifier { roots, provider }));
@@ -119,23 +122,23 @@ pub(super) fn dialling(
     };
     client.alpn_protocols = vec![ALPN.to_vec()];
     client.resumption = Resumption::disabled();
-    client.try_into().map_err(|_| unfit())
+    client.try_into().map_err(|_| no_cipher_suite_error())
 }
 
-fn unfit() -> QuicError {
+fn no_cipher_suite_error() -> QuicError {
     QuicError::Tls(rustls::Error::General("no cipher suite for QUIC".into()))
 }
 
 /// Gives rustls the node's clock, against which it checks the validity of certificates.
-struct Time(Arc<dyn Clock>);
+struct TlsClock(Arc<dyn Clock>);
 
-impl fmt::Debug for Time {
+impl fmt::Debug for TlsClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Time")
     }
 }
 
-impl TimeProvider for Time {
+impl TimeProvider for TlsClock {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(Duration::from_millis(self.0.wall_ms())))
     }
@@ -200,9 +203,9 @@ impl ResetKey {
 }
 
 /// Generates random connection ids. Packets with an id from before a restart are answered with a stateless reset.
-pub(super) struct ConnectionIds(pub(super) Arc<dyn Entropy>);
+pub(super) struct RandomConnectionIds(pub(super) Arc<dyn Entropy>);
 
-impl quinn::ConnectionIdGenerator for ConnectionIds {
+impl quinn::ConnectionIdGenerator for RandomConnectionIds {
     fn generate_cid(&mut self) -> quinn::ConnectionId {
         quinn::ConnectionId::new(&self.0.random_u64().to_be_bytes())
     }

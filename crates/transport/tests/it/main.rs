@@ -6,5 +6,5 @@ mod memory;
 mod mesh;
 mod quic;
 mod refusals;
-mod trial;
+mod self_test;
 mod wire;

@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use transport::{Authority, Identity, Issued, Link, Peer, QuicLink, QuicOptions};
+use transport::{CertificateAuthority, IssuedCertificate, Link, NodeIdentity, Peer, QuicLink, QuicOptions};
 
 pub const NOW_MS: u64 = 1_800_000_000_000;
 pub const YEAR_MS: u64 = 365 * 86_400_000;
 
-pub struct Random;
-impl Entropy for Random {
+pub struct RandomEntropy;
+impl Entropy for RandomEntropy {
     fn fill(&self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             let number = RandomState::new().hash_one(chunk.len()).to_be_bytes();
@@ -26,8 +26,8 @@ impl Entropy for Random {
 }
 
 /// A wall clock set by tests.
-pub struct Wall(pub AtomicU64);
-impl Clock for Wall {
+pub struct ManualClock(pub AtomicU64);
+impl Clock for ManualClock {
     fn wall_ms(&self) -> u64 {
         self.0.load(Ordering::SeqCst)
     }
@@ -36,8 +36,8 @@ impl Clock for Wall {
     }
 }
 
-pub fn identity(node: u64) -> Identity {
-    Identity {
+pub fn identity(node: u64) -> NodeIdentity {
+    NodeIdentity {
         cluster: "mesh".into(),
         environment: Environment::Development,
         region: RegionId::new(node as u16),
@@ -49,22 +49,22 @@ pub fn identity(node: u64) -> Identity {
 }
 
 pub struct Mesh {
-    pub authority: Authority,
-    pub wall: Arc<Wall>,
+    pub authority: CertificateAuthority,
+    pub clock: Arc<ManualClock>,
 }
 
 impl Mesh {
     pub fn new() -> Self {
-        let authority = Authority::create("mesh", NOW_MS, &Random).expect("creates");
-        Self { authority, wall: Arc::new(Wall(AtomicU64::new(NOW_MS))) }
+        let authority = CertificateAuthority::create_offline("mesh", NOW_MS, &RandomEntropy).expect("creates");
+        Self { authority, clock: Arc::new(ManualClock(AtomicU64::new(NOW_MS))) }
     }
 
-    pub fn issue(&self, node: u64) -> Issued {
-        self.authority.issue_node(&identity(node), self.wall.wall_ms(), &Random).expect("issues")
+    pub fn issue(&self, node: u64) -> IssuedCertificate {
+        self.authority.issue_node(&identity(node), self.clock.wall_ms(), &RandomEntropy).expect("issues")
     }
 
     /// Returns the options of a node. Node `n` is in region `n` and zone "protected".
-    pub fn options(&self, issued: Issued, peers: &[(u64, SocketAddr)]) -> QuicOptions {
+    pub fn options(&self, issued: IssuedCertificate, peers: &[(u64, SocketAddr)]) -> QuicOptions {
         QuicOptions {
             address: "127.0.0.1:0".parse().expect("an address"),
             feature_version: 5,
@@ -75,9 +75,9 @@ impl Mesh {
                 .iter()
                 .map(|(node, address)| (NodeId::new(*node), (*address).into()))
                 .collect::<BTreeMap<_, _>>(),
-            allowed: Arc::new(|peer: &Peer| *peer == identity(peer.node.get()).peer()),
-            clock: self.wall.clone(),
-            entropy: Arc::new(Random),
+            is_allowed: Arc::new(|peer: &Peer| *peer == identity(peer.node.get()).peer()),
+            clock: self.clock.clone(),
+            entropy: Arc::new(RandomEntropy),
         }
     }
 
@@ -88,7 +88,7 @@ impl Mesh {
     /// Creates a node that serves calls.
     pub fn server(&self, node: u64, peers: &[(u64, SocketAddr)]) -> Arc<QuicLink> {
         let link = self.node(node, peers);
-        link.serve(Arc::new(crate::conformance::Echo::default()));
+        link.serve(Arc::new(crate::conformance::EchoHandler::default()));
         link
     }
 }
@@ -98,11 +98,11 @@ pub fn address(link: &QuicLink) -> SocketAddr {
 }
 
 /// Waits until `poll` returns a value, because the peer's tasks run independently of the test.
-pub async fn eventually<T>(mut what: impl FnMut() -> Option<T>) -> T {
+pub async fn eventually<T>(mut poll: impl FnMut() -> Option<T>) -> T {
     let polling = async {
         loop {
-            if let Some(found) = what() {
-                return found;
+            if let Some(value) = poll() {
+                return value;
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }

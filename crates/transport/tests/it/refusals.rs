@@ -1,50 +1,50 @@
 //! Tests of refused nodes, whichever side dials, and of the reasons reported on both sides.
 
-use crate::conformance::{DEADLINE, Echo, body};
-use crate::mesh::{Mesh, NOW_MS, Random, YEAR_MS, address, eventually, identity};
+use crate::conformance::{EchoHandler, TIMEOUT, body};
+use crate::mesh::{Mesh, NOW_MS, RandomEntropy, YEAR_MS, address, eventually, identity};
 use model::cluster::Environment;
 use model::{NodeId, RegionId};
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 use std::sync::Arc;
-use transport::{Authority, Identity, Issued, Link, LinkError, QuicError, QuicLink, Service};
+use transport::{CertificateAuthority, IssuedCertificate, Link, LinkError, NodeIdentity, QuicError, QuicLink, Service};
 
-const ONE: NodeId = NodeId::new(1);
-const TWO: NodeId = NodeId::new(2);
+const NODE_1: NodeId = NodeId::new(1);
+const NODE_2: NodeId = NodeId::new(2);
 
 /// Checks that a node is refused, whichever side dials. `good_reason` is what the refusing node reports, `bad_reason`
 /// what the refused one does.
-async fn check(mesh: &Mesh, stranger: Issued, inner: &str, outer: &str) {
+async fn assert_refused_both_ways(mesh: &Mesh, stranger: IssuedCertificate, good_reason: &str, bad_reason: &str) {
     let good = mesh.server(1, &[]);
     let options = mesh.options(stranger.clone(), &[(1, address(&good))]);
     let bad = QuicLink::bind(options).expect("binds");
-    bad.serve(Arc::new(Echo::default()));
-    assert_eq!(bad.call(ONE, Service::Raft, body(1), DEADLINE).await, Err(LinkError::Unreachable(ONE)));
-    let heard = bad.status().peers[&ONE].error.clone().expect("has a reason");
-    assert!(heard.contains(outer), "refused dialler: {heard}");
-    let (_, said) = eventually(|| good.status().refusals.first().cloned()).await;
-    assert!(said.contains(inner), "refusing listener: {said}");
+    bad.serve(Arc::new(EchoHandler::default()));
+    assert_eq!(bad.call(NODE_1, Service::Raft, body(1), TIMEOUT).await, Err(LinkError::Unreachable(NODE_1)));
+    let received = bad.status().peers[&NODE_1].error.clone().expect("has a reason");
+    assert!(received.contains(bad_reason), "refused dialler: {received}");
+    let (_, reported) = eventually(|| good.status().refusals.first().cloned()).await;
+    assert!(reported.contains(good_reason), "refusing listener: {reported}");
     assert_eq!(good.status().refused, 1);
     assert_eq!(good.status().accepted, 0);
 
     let bad = QuicLink::bind(mesh.options(stranger, &[])).expect("binds");
-    bad.serve(Arc::new(Echo::default()));
+    bad.serve(Arc::new(EchoHandler::default()));
     let node = bad.identity().node;
     good.set_peer(node, address(&bad));
-    assert_eq!(good.call(node, Service::Raft, body(1), DEADLINE).await, Err(LinkError::Unreachable(node)));
-    let said = good.status().peers[&node].error.clone().expect("has a reason");
-    assert!(said.contains(inner), "refusing dialler: {said}");
-    let (_, heard) = eventually(|| bad.status().refusals.first().cloned()).await;
-    assert!(heard.contains(outer), "refused listener: {heard}");
+    assert_eq!(good.call(node, Service::Raft, body(1), TIMEOUT).await, Err(LinkError::Unreachable(node)));
+    let reported = good.status().peers[&node].error.clone().expect("has a reason");
+    assert!(reported.contains(good_reason), "refusing dialler: {reported}");
+    let (_, received) = eventually(|| bad.status().refusals.first().cloned()).await;
+    assert!(received.contains(bad_reason), "refused listener: {received}");
 }
 
-fn changed(mesh: &Mesh, change: impl FnOnce(&mut Identity)) -> Issued {
+fn issue_modified(mesh: &Mesh, change: impl FnOnce(&mut NodeIdentity)) -> IssuedCertificate {
     let mut identity = identity(2);
     change(&mut identity);
-    mesh.authority.issue_node(&identity, NOW_MS, &Random).expect("issues")
+    mesh.authority.issue_node(&identity, NOW_MS, &RandomEntropy).expect("issues")
 }
 
 /// Creates a certificate that the authority would not issue. With `None` it is signed with its own key.
-fn forged(authority: Option<&Authority>, name: &str) -> Issued {
+fn forge_certificate(authority: Option<&CertificateAuthority>, name: &str) -> IssuedCertificate {
     let key = KeyPair::generate().expect("generates");
     let mut params = CertificateParams::default();
     params.subject_alt_names = vec![SanType::URI(name.try_into().expect("ASCII"))];
@@ -57,91 +57,103 @@ fn forged(authority: Option<&Authority>, name: &str) -> Issued {
         }
         None => params.self_signed(&key),
     };
-    Issued { certificate_pem: certificate.expect("signs").pem(), key_pem: key.serialize_pem() }
+    IssuedCertificate { certificate_pem: certificate.expect("signs").pem(), key_pem: key.serialize_pem() }
 }
 
 #[tokio::test]
-async fn another_region_is_refused() {
+async fn wrong_region_is_refused() {
     let mesh = Mesh::new();
-    let stranger = changed(&mesh, |identity| identity.region = RegionId::new(1));
-    let why = "no such node in this cluster: n2 in r1, zone 'protected'";
-    check(&mesh, stranger, why, &format!("refused by the other side: {why}")).await;
+    let stranger = issue_modified(&mesh, |identity| identity.region = RegionId::new(1));
+    let reason = "no such node in this cluster: n2 in r1, zone 'protected'";
+    assert_refused_both_ways(&mesh, stranger, reason, &format!("refused by the other side: {reason}")).await;
 }
 
 #[tokio::test]
-async fn the_handler_learns_the_zone_and_the_address_of_a_refused_peer() {
+async fn handler_is_notified_of_unknown_peer() {
     let mesh = Mesh::new();
     let good = mesh.node(1, &[]);
-    let echo = Arc::new(Echo::default());
+    let echo = Arc::new(EchoHandler::default());
     good.serve(echo.clone());
-    let stranger = changed(&mesh, |identity| identity.zone = "edge".into());
+    let stranger = issue_modified(&mesh, |identity| identity.zone = "edge".into());
     let bad = QuicLink::bind(mesh.options(stranger, &[(1, address(&good))])).expect("binds");
-    bad.serve(Arc::new(Echo::default()));
-    assert_eq!(bad.call(ONE, Service::Raft, body(1), DEADLINE).await, Err(LinkError::Unreachable(ONE)));
-    let (peer, from) = eventually(|| echo.undescribed.get().cloned()).await;
-    assert_eq!((peer.node, peer.zone.as_str(), from), (TWO, "edge", address(&bad).ip()));
+    bad.serve(Arc::new(EchoHandler::default()));
+    assert_eq!(bad.call(NODE_1, Service::Raft, body(1), TIMEOUT).await, Err(LinkError::Unreachable(NODE_1)));
+    let (peer, from) = eventually(|| echo.unknown_peer.get().cloned()).await;
+    assert_eq!((peer.node, peer.zone.as_str(), from), (NODE_2, "edge", address(&bad).ip()));
 }
 
 #[tokio::test]
-async fn another_zone_is_refused() {
+async fn wrong_zone_is_refused() {
     let mesh = Mesh::new();
-    let stranger = changed(&mesh, |identity| identity.zone = "edge".into());
-    check(&mesh, stranger, "zone 'edge'", "refused by the other side: no such node").await;
+    let stranger = issue_modified(&mesh, |identity| identity.zone = "edge".into());
+    assert_refused_both_ways(&mesh, stranger, "zone 'edge'", "refused by the other side: no such node").await;
 }
 
 #[tokio::test]
-async fn another_environment_is_refused() {
+async fn wrong_environment_is_refused() {
     let mesh = Mesh::new();
-    let stranger = changed(&mesh, |identity| identity.environment = Environment::Production);
-    let why = "certificate of another environment: 'production'";
+    let stranger = issue_modified(&mesh, |identity| identity.environment = Environment::Production);
+    let reason = "certificate of another environment: 'production'";
     // The stranger refuses the other node for the same reason.
-    check(&mesh, stranger, why, "certificate of another environment: 'development'").await;
+    assert_refused_both_ways(&mesh, stranger, reason, "certificate of another environment: 'development'").await;
 }
 
 #[tokio::test]
-async fn another_cluster_under_the_same_authority_is_refused() {
+async fn wrong_cluster_under_same_authority_is_refused() {
     let mesh = Mesh::new();
     let name = identity(2).to_string().replace("mesh", "other");
-    let why = "certificate of another cluster: 'other'";
-    check(&mesh, forged(Some(&mesh.authority), &name), why, "certificate of another cluster: 'mesh'").await;
+    let reason = "certificate of another cluster: 'other'";
+    assert_refused_both_ways(
+        &mesh,
+        forge_certificate(Some(&mesh.authority), &name),
+        reason,
+        "certificate of another cluster: 'mesh'",
+    )
+    .await;
 }
 
 // Invariant (encryption): A certificate of another CA is refused.
 #[tokio::test]
-async fn another_authority_is_refused() {
+async fn unknown_authority_is_refused() {
     let mesh = Mesh::new();
-    check(&mesh, Mesh::new().issue(2), "invalid peer certificate", "aborted by peer").await;
+    assert_refused_both_ways(&mesh, Mesh::new().issue(2), "invalid peer certificate", "aborted by peer").await;
 }
 
 #[tokio::test]
-async fn a_self_signed_certificate_is_refused() {
+async fn self_signed_certificate_is_refused() {
     let mesh = Mesh::new();
-    check(&mesh, forged(None, &identity(2).to_string()), "UnknownIssuer", "aborted by peer").await;
+    assert_refused_both_ways(
+        &mesh,
+        forge_certificate(None, &identity(2).to_string()),
+        "UnknownIssuer",
+        "aborted by peer",
+    )
+    .await;
 }
 
 #[tokio::test]
-async fn an_expired_certificate_and_one_not_yet_valid_are_refused() {
+async fn certificate_outside_validity_period_is_refused() {
     let mesh = Mesh::new();
-    let issue = |now_ms| mesh.authority.issue_node(&identity(2), now_ms, &Random).expect("issues");
-    check(&mesh, issue(NOW_MS - YEAR_MS - 1_000), "expired", "aborted by peer").await;
-    check(&mesh, issue(NOW_MS + YEAR_MS), "not valid yet", "aborted by peer").await;
+    let issue = |now_ms| mesh.authority.issue_node(&identity(2), now_ms, &RandomEntropy).expect("issues");
+    assert_refused_both_ways(&mesh, issue(NOW_MS - YEAR_MS - 1_000), "expired", "aborted by peer").await;
+    assert_refused_both_ways(&mesh, issue(NOW_MS + YEAR_MS), "not valid yet", "aborted by peer").await;
 }
 
 #[tokio::test]
-async fn another_node_at_the_address_is_not_taken_for_the_expected() {
+async fn wrong_node_at_address_is_refused() {
     let mesh = Mesh::new();
-    let three = mesh.server(3, &[]);
-    let one = mesh.node(1, &[(2, address(&three))]);
-    assert_eq!(one.call(TWO, Service::Raft, body(1), DEADLINE).await, Err(LinkError::Unreachable(TWO)));
-    assert_eq!(one.status().peers[&TWO].error.as_deref(), Some("expected n2, found n3"));
-    let (_, heard) = eventually(|| three.status().refusals.first().cloned()).await;
-    assert_eq!(heard, "refused by the other side: expected n2, found n3");
+    let node_3 = mesh.server(3, &[]);
+    let node_1 = mesh.node(1, &[(2, address(&node_3))]);
+    assert_eq!(node_1.call(NODE_2, Service::Raft, body(1), TIMEOUT).await, Err(LinkError::Unreachable(NODE_2)));
+    assert_eq!(node_1.status().peers[&NODE_2].error.as_deref(), Some("expected n2, found n3"));
+    let (_, received) = eventually(|| node_3.status().refusals.first().cloned()).await;
+    assert_eq!(received, "refused by the other side: expected n2, found n3");
 }
 
 #[test]
-fn a_certificate_without_a_node_name_does_not_link() {
+fn bind_rejects_api_certificate_and_invalid_roots() {
     let mesh = Mesh::new();
-    let issued = mesh.authority.issue_api_server(&[], &[], NOW_MS, &Random).expect("issues");
+    let issued = mesh.authority.issue_api_server(&[], &[], NOW_MS, &RandomEntropy).expect("issues");
     assert!(matches!(QuicLink::bind(mesh.options(issued, &[])), Err(QuicError::Identity(_))));
     let mut options = mesh.options(mesh.issue(1), &[]);
     options.roots_pem = "nonsense".into();

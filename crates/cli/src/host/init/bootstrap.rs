@@ -6,7 +6,7 @@ use identity::totp::TotpSecret;
 use keyring::Secret;
 use model::entropy::Entropy;
 use node::bootstrap::{Bootstrap, FirstAuthority};
-use transport::Authority;
+use transport::CertificateAuthority;
 
 /// Generates the secrets of a new cluster.
 pub(super) fn generate(login: &str, strict: bool, entropy: &dyn Entropy) -> anyhow::Result<Bootstrap> {
@@ -27,11 +27,11 @@ pub(super) fn generate(login: &str, strict: bool, entropy: &dyn Entropy) -> anyh
 
 /// Creates the first online authority, and signs it while the key of the offline one is at hand.
 pub(super) fn online_authority(
-    offline: &Authority,
+    offline: &CertificateAuthority,
     now_ms: u64,
     entropy: &dyn Entropy,
 ) -> anyhow::Result<FirstAuthority> {
-    let online = Authority::create_online(offline.cluster(), now_ms, entropy)?;
+    let online = CertificateAuthority::create_online(offline.cluster(), now_ms, entropy)?;
     let cross_certificate = offline.cross_sign(online.certificate_pem(), now_ms, entropy)?;
     Ok(FirstAuthority { certificate: online.certificate_pem().to_owned(), key: online.key_pem(), cross_certificate })
 }

@@ -16,7 +16,7 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use transport::{Authority, Identity};
+use transport::{CertificateAuthority, NodeIdentity};
 
 const ALERTS: &str = include_str!("../../../../../deploy/alerts.yml");
 /// The file with the token that Prometheus sends to the nodes.
@@ -28,7 +28,7 @@ struct Writer<'a> {
     init: &'a Init,
     safe: Option<&'a Safe>,
     cluster: &'a Cluster,
-    authority: Authority,
+    authority: CertificateAuthority,
     /// The token for `/metrics`. A strict cluster needs one, unless all its nodes listen on this machine only.
     metrics_token: Option<Secret>,
     now_ms: u64,
@@ -39,7 +39,7 @@ pub(super) fn write(
     init: &Init,
     plan: &Plan,
     bootstrap: &Bootstrap,
-    authority: Authority,
+    authority: CertificateAuthority,
     safe: Option<&Safe>,
 ) -> anyhow::Result<()> {
     let folder = &init.folder;
@@ -130,7 +130,7 @@ impl Writer<'_> {
     fn node(&self, node: &Node, member: &Member, audit_key: &SigningKey, rules: &str) -> anyhow::Result<()> {
         let folder = self.init.folder.join("nodes").join(&node.name);
         std::fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
-        let identity = Identity::described(self.cluster, node.id).context("the node is not in the cluster")?;
+        let identity = NodeIdentity::from_cluster(self.cluster, node.id).context("the node is not in the cluster")?;
         let link = self.authority.issue_node(&identity, self.now_ms, &SystemEntropy)?;
         let mut names: Vec<&str> = Vec::new();
         let mut addresses: Vec<IpAddr> = Vec::new();

@@ -25,7 +25,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use topology::types::{JoinRequest, JoinResponse};
-use transport::join::{Token, generate_key, signing_request};
+use transport::join::{JoinCredentials, generate_key, signing_request};
 
 /// The file with the hash of the token. It shows that this command has written the folder's keys.
 const TOKEN_HASH: &str = "token.sha256";
@@ -129,7 +129,7 @@ impl Join {
         self.report()
     }
 
-    fn read_token(&self) -> Result<Token> {
+    fn read_token(&self) -> Result<JoinCredentials> {
         let mut text = String::new();
         match (&self.token_file, self.token.as_deref()) {
             (Some(path), _) => text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?,
@@ -142,7 +142,7 @@ impl Join {
     }
 
     /// Returns the node's addresses, and the port of its S3 endpoint.
-    fn endpoints(&self, token: &Token) -> Result<(Endpoints, u16)> {
+    fn endpoints(&self, token: &JoinCredentials) -> Result<(Endpoints, u16)> {
         let loopback = is_loopback(&token.address.host).then_some(Host::Ip(Ipv4Addr::LOCALHOST.into()));
         let host = self.host.clone().or(loopback);
         let base = self.base_port.unwrap_or(if host.as_ref().is_some_and(is_loopback) { 0 } else { BASE_PORT });
@@ -257,7 +257,7 @@ fn is_loopback(host: &Host) -> bool {
 }
 
 /// Sends the request to the node whose key is in the token.
-async fn redeem(token: &Token, address: &Address, request: &JoinRequest) -> Result<JoinResponse> {
+async fn redeem(token: &JoinCredentials, address: &Address, request: &JoinRequest) -> Result<JoinResponse> {
     let http = reqwest::Client::builder().tls_backend_preconfigured(token.client_config()?);
     let http = http.redirect(reqwest::redirect::Policy::none()).build()?;
     let cluster = holdfast_client::Cluster::over(http, &format!("https://{address}"))?.within(TIMEOUT);

@@ -13,7 +13,8 @@ use std::time::Duration;
 use storage::{Engine, MemoryEngine};
 use tokio::time::Instant;
 use transport::{
-    Conditions, FrameSink, FrameSource, FrameStream, Handler, Leg, Link, LinkError, MemoryNetwork, Peer, Service,
+    FrameSink, FrameSource, FrameStream, Link, LinkError, LinkHandler, MemoryNetwork, NetworkConditions, PathQuality,
+    Peer, Service,
 };
 
 pub const GROUP: GroupId = GroupId::new(3);
@@ -41,9 +42,9 @@ pub async fn until(condition: impl Fn() -> bool) {
 /// A network with a latency high enough that a test can act between two messages.
 pub struct Slow;
 
-impl Conditions for Slow {
-    fn leg(&self, _: NodeId, _: NodeId) -> Leg {
-        Leg { delay: Duration::from_millis(20), ..Leg::default() }
+impl NetworkConditions for Slow {
+    fn quality(&self, _: NodeId, _: NodeId) -> PathQuality {
+        PathQuality { delay: Duration::from_millis(20), ..PathQuality::default() }
     }
 }
 
@@ -59,15 +60,15 @@ struct Router {
 }
 
 #[async_trait]
-impl Handler for Router {
-    async fn call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
+impl LinkHandler for Router {
+    async fn handle_call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
         assert_eq!(service, Service::Raft);
         assert_eq!(group_of(&request), Some(GROUP));
         let answer = self.group.handle_call(peer, request.clone()).await?;
         self.broken.lock().extend(consensus::broken_promise(&request, &answer, &*self.engine.log()));
         Some(answer)
     }
-    async fn stream(&self, peer: &Peer, service: Service, mut stream: Box<dyn FrameStream>) {
+    async fn handle_stream(&self, peer: &Peer, service: Service, mut stream: Box<dyn FrameStream>) {
         assert_eq!(service, Service::Snapshot);
         let Ok(Some(first)) = stream.receive().await else { return };
         self.group.handle_stream(peer, first, Box::new(Paced(stream, self.frame_pause))).await;

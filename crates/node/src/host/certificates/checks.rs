@@ -86,14 +86,14 @@ mod tests {
     use super::*;
     use model::duration::DAY_MS;
     use replica::world::SystemEntropy;
-    use transport::Authority;
+    use transport::CertificateAuthority;
 
     #[test]
     fn a_certificate_is_signed_by_its_own_authority_only() {
         let entropy = SystemEntropy;
         let now_ms = 400 * DAY_MS;
-        let [own, same_name, other] =
-            ["mesh", "mesh", "other"].map(|cluster| Authority::create(cluster, now_ms, &entropy).unwrap());
+        let [own, same_name, other] = ["mesh", "mesh", "other"]
+            .map(|cluster| CertificateAuthority::create_offline(cluster, now_ms, &entropy).unwrap());
         let name = "spiffe://mesh/env/qa/region/1-eu/node/1-eu-1/zone/protected".parse().unwrap();
         let node = own.issue_node(&name, now_ms, &entropy).unwrap().certificate_pem;
         let is_signed = |by: &str, days: u64| is_signed(&node, by, now_ms + days * DAY_MS);
@@ -106,7 +106,8 @@ mod tests {
     fn a_node_can_be_verified_only_under_its_name_and_until_a_certificate_expires() {
         let folder = tempfile::tempdir().unwrap();
         let now_ms = 400 * DAY_MS;
-        let [own, other] = [(); 2].map(|()| Authority::create("mesh", now_ms, &SystemEntropy).unwrap());
+        let [own, other] =
+            [(); 2].map(|()| CertificateAuthority::create_offline("mesh", now_ms, &SystemEntropy).unwrap());
         let files = Files::written(folder.path(), &own, now_ms);
         let api = ApiCertificate::of(&files).unwrap();
         let trust = Trust::default();

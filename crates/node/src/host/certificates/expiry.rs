@@ -10,7 +10,7 @@ use model::topology::{CertificateIssuer, CertificateUse, Fingerprint, RootCertif
 use rustls::pki_types::CertificateDer;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use transport::certificate::{Summary, cluster_of, is_trusted_by, roots};
+use transport::certificate::{CertificateInfo, authority_cluster, is_trusted_by, parse_roots};
 
 /// The remaining validity below which the node warns of a certificate that an operator renews.
 const BY_HAND_MS: u64 = 60 * DAY_MS;
@@ -73,9 +73,10 @@ pub(super) fn expiries(files: &Files, trust: &Trust, is_cross_signed: bool) -> [
     };
     let trusted = files.trusted(trust).unwrap_or_default();
     let path = &files.tls.authority;
-    let first = roots(&trusted).into_iter().min_by_key(|root| transport::expires_ms(root.certificate.as_bytes()));
+    let first =
+        parse_roots(&trusted).into_iter().min_by_key(|root| transport::earliest_expiry_ms(root.certificate.as_bytes()));
     let mut authority = Expiry::of_other("authority", path, &trusted).needing_restart();
-    if first.is_some_and(|root| cluster_of(&root.certificate).is_some()) {
+    if first.is_some_and(|root| authority_cluster(&root.certificate).is_some()) {
         authority = Expiry { renewer: Renewer::Everybody, next: REPLACE_AUTHORITY.into(), ..authority };
     }
     [own(CertificateUse::Link), own(CertificateUse::Api), authority]
@@ -104,7 +105,7 @@ pub(super) fn of_pipeline(
     let expiry = |(purpose, role, path): (String, Role, &Path)| {
         let pem = std::fs::read_to_string(path).unwrap_or_default();
         // A bundle may contain authorities that expired long ago.
-        let last = || roots(&pem).into_iter().map(|root| root.certificate).max_by_key(|one| ends_ms(one));
+        let last = || parse_roots(&pem).into_iter().map(|root| root.certificate).max_by_key(|one| ends_ms(one));
         match role {
             Role::Listener if CertificateDer::from_pem_slice(pem.as_bytes()).is_ok_and(|own| is_renewed(&own)) => None,
             Role::Listener => Some(Expiry::of_other(&purpose, path, &pem)),
@@ -116,13 +117,14 @@ pub(super) fn of_pipeline(
 }
 
 fn ends_ms(pem: &str) -> Option<u64> {
-    transport::expires_ms(pem.as_bytes())
+    transport::earliest_expiry_ms(pem.as_bytes())
 }
 
 impl Expiry {
     /// Returns the expiry of a file that the node does not renew.
     fn of_other(purpose: &str, path: &Path, pem: &str) -> Self {
-        let is_short = Summary::of(pem).is_some_and(|one| one.until_ms.saturating_sub(one.from_ms) <= SHORT_LIFE_MS);
+        let is_short = CertificateInfo::from_pem(pem)
+            .is_some_and(|one| one.not_after_ms.saturating_sub(one.not_before_ms) <= SHORT_LIFE_MS);
         Self {
             purpose: purpose.into(),
             path: path.into(),
@@ -185,11 +187,11 @@ impl Unsigned {
     ) -> Option<Self> {
         let of = CertificateUse::Api;
         let configured = files.configured_roots();
-        let is_ours = |root: &&RootCertificate| cluster_of(&root.certificate).is_some();
+        let is_ours = |root: &&RootCertificate| authority_cluster(&root.certificate).is_some();
         let offline: String = trust.offline.iter().filter(is_ours).map(|root| root.certificate.as_str()).collect();
         let newest = trust.online.last()?;
         let pem = files.certificate(of).ok()?;
-        let own = Summary::of(&pem)?;
+        let own = CertificateInfo::from_pem(&pem)?;
         let signer = signed_by(&pem, of, &configured, trust);
         let is_wanted = !offline.is_empty() && trust.rotation.is_none_or(|rotation| !rotation.drops_offline);
         if !is_wanted || signer == CertificateIssuer::Foreign || signatures.contains_key(&newest.key) {
@@ -198,7 +200,7 @@ impl Unsigned {
         let signed = signatures.get(&own.key);
         if signer == CertificateIssuer::Offline {
             return match signed {
-                None => Some(Self::Until(own.until_ms)),
+                None => Some(Self::Until(own.not_after_ms)),
                 Some(_) => (!is_named).then_some(Self::Refused),
             };
         }
@@ -237,7 +239,7 @@ mod tests {
     use super::*;
     use model::topology::AuthorityRotation;
     use replica::world::SystemEntropy;
-    use transport::Authority;
+    use transport::CertificateAuthority;
 
     const NOW_MS: u64 = 400 * DAY_MS;
 
@@ -245,16 +247,17 @@ mod tests {
         NOW_MS + number * DAY_MS
     }
 
-    fn adopted(offline: &Authority, online: &Authority) -> Trust {
-        let offline = roots(offline.certificate_pem());
-        let online = roots(online.certificate_pem());
+    fn adopted(offline: &CertificateAuthority, online: &CertificateAuthority) -> Trust {
+        let offline = parse_roots(offline.certificate_pem());
+        let online = parse_roots(online.certificate_pem());
         Trust { api_issuer: online[0].key, offline, online, ..Trust::default() }
     }
 
     #[test]
     fn people_are_asked_two_months_ahead_and_only_for_what_does_not_renew_itself() {
         let folder = tempfile::tempdir().unwrap();
-        let [offline, online] = [(); 2].map(|()| Authority::create("mesh", NOW_MS, &SystemEntropy).unwrap());
+        let [offline, online] =
+            [(); 2].map(|()| CertificateAuthority::create_offline("mesh", NOW_MS, &SystemEntropy).unwrap());
         let files = Files::written(folder.path(), &offline, NOW_MS);
         let asked = |trust: &Trust, is_cross_signed, number| {
             expiries(&files, trust, is_cross_signed).map(|one| one.concern(day(number)).map(|(.., next)| next))
@@ -267,7 +270,7 @@ mod tests {
         assert_eq!(asked(&adopted, true, 330), [None, None, None]);
         assert_eq!(asked(&adopted, true, 3_471)[2].as_deref(), Some(REPLACE_AUTHORITY));
 
-        let short = online.extend(
+        let short = online.reissue_short_lived(
             &files.certificate(CertificateUse::Api).unwrap(),
             &Host::Name("a".into()),
             NOW_MS,
@@ -283,8 +286,9 @@ mod tests {
     fn the_request_for_a_signature_outlasts_the_switch_to_the_online_authority() {
         let folder = tempfile::tempdir().unwrap();
         let of = CertificateUse::Api;
-        let offline = Authority::create("mesh", NOW_MS, &SystemEntropy).unwrap();
-        let [online, next] = [(); 2].map(|()| Authority::create_online("mesh", NOW_MS, &SystemEntropy).unwrap());
+        let offline = CertificateAuthority::create_offline("mesh", NOW_MS, &SystemEntropy).unwrap();
+        let [online, next] =
+            [(); 2].map(|()| CertificateAuthority::create_online("mesh", NOW_MS, &SystemEntropy).unwrap());
         let files = Files::written(folder.path(), &offline, NOW_MS);
         let mut trust = adopted(&offline, &online);
         let first = files.certificate(of).unwrap();
@@ -293,7 +297,7 @@ mod tests {
         assert_eq!(Unsigned::find(&files, &Trust::default(), &signatures, true), None);
         assert_eq!(Unsigned::find(&files, &trust, &signatures, true), Some(Unsigned::Until(day(365))));
 
-        let renewed = online.extend(&first, &host, day(364), &SystemEntropy).unwrap();
+        let renewed = online.reissue_short_lived(&first, &host, day(364), &SystemEntropy).unwrap();
         files.keep(of, &renewed).unwrap();
         let found = Unsigned::find(&files, &trust, &signatures, true).unwrap();
         assert_eq!((found, found.concern(day(400)).0), (Unsigned::Since(day(365)), Critical));
@@ -304,7 +308,7 @@ mod tests {
         signatures.insert(trust.api_issuer, cross);
         assert_eq!(Unsigned::find(&files, &trust, &signatures, true), None);
 
-        trust.online.extend(roots(next.certificate_pem()));
+        trust.online.extend(parse_roots(next.certificate_pem()));
         for (drops_offline, expected) in [(false, Some(Unsigned::Until(day(371)))), (true, None)] {
             trust.rotation = Some(AuthorityRotation { api_from_ms: day(371), drops_offline });
             assert_eq!(Unsigned::find(&files, &trust, &signatures, true), expected);

@@ -4,8 +4,8 @@ use crate::config::{self, Config, Tls};
 use model::topology::{CertificateIssuer, CertificateUse, RootCertificate, Trust};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use transport::certificate::{Summary, cluster_of, is_issued_by, roots};
-use transport::{Admission, Issued};
+use transport::certificate::{CertificateInfo, authority_cluster, is_issued_by, parse_roots};
+use transport::{AdmissionPolicy, IssuedCertificate};
 
 pub(super) const fn name(of: CertificateUse) -> &'static str {
     match of {
@@ -41,15 +41,15 @@ impl Files {
     pub fn certificate(&self, of: CertificateUse) -> anyhow::Result<String> {
         let configured = config::read(self.configured(of).0)?;
         let is_preferred = |renewed: &String| {
-            let both = Summary::of(renewed).zip(Summary::of(&configured));
-            both.is_some_and(|(renewed, own)| renewed.key == own.key && renewed.from_ms >= own.from_ms)
+            let both = CertificateInfo::from_pem(renewed).zip(CertificateInfo::from_pem(&configured));
+            both.is_some_and(|(renewed, own)| renewed.key == own.key && renewed.not_before_ms >= own.not_before_ms)
         };
         let renewed = std::fs::read_to_string(self.renewed(of)).ok().filter(is_preferred);
         Ok(renewed.unwrap_or(configured))
     }
 
-    pub fn read(&self, of: CertificateUse) -> anyhow::Result<Issued> {
-        Ok(Issued { certificate_pem: self.certificate(of)?, key_pem: config::read(self.configured(of).1)? })
+    pub fn read(&self, of: CertificateUse) -> anyhow::Result<IssuedCertificate> {
+        Ok(IssuedCertificate { certificate_pem: self.certificate(of)?, key_pem: config::read(self.configured(of).1)? })
     }
 
     /// Stores a renewed certificate atomically. If a crash loses it, it is issued again.
@@ -64,23 +64,23 @@ impl Files {
 
     /// Returns the authorities in the configuration; none if they cannot be read.
     pub fn configured_roots(&self) -> Vec<RootCertificate> {
-        roots(&std::fs::read_to_string(&self.tls.authority).unwrap_or_default())
+        parse_roots(&std::fs::read_to_string(&self.tls.authority).unwrap_or_default())
     }
 
     /// Returns all trusted authorities, as PEM.
     pub fn trusted(&self, trust: &Trust) -> anyhow::Result<String> {
         let configured = config::read(&self.tls.authority)?;
-        Ok(if trust.online.is_empty() { configured } else { admission(&roots(&configured), trust).roots_pem() })
+        Ok(if trust.online.is_empty() { configured } else { admission(&parse_roots(&configured), trust).roots_pem() })
     }
 }
 
-pub(super) fn admission(configured: &[RootCertificate], trust: &Trust) -> Admission {
-    Admission {
+pub(super) fn admission(configured: &[RootCertificate], trust: &Trust) -> AdmissionPolicy {
+    AdmissionPolicy {
         offline_roots_pem: trust.offline_roots(configured).iter().map(|root| root.certificate.as_str()).collect(),
         online_roots_pem: trust.online.iter().map(|root| root.certificate.as_str()).collect(),
-        keys: trust.pinned_keys.clone(),
+        pinned_keys: trust.pinned_keys.clone(),
         revoked: trust.revoked.clone(),
-        ..Admission::default()
+        ..AdmissionPolicy::default()
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) fn signed_by(
     trust: &Trust,
 ) -> CertificateIssuer {
     let has_signed = |root: &RootCertificate| is_issued_by(pem, &root.certificate);
-    let is_ours = |root: &RootCertificate| cluster_of(&root.certificate).is_some();
+    let is_ours = |root: &RootCertificate| authority_cluster(&root.certificate).is_some();
     if let Some(root) = trust.online.iter().find(|root| has_signed(root)) {
         CertificateIssuer::Online(root.key)
     } else if trust.offline_roots(configured).into_iter().any(|root| is_ours(root) && has_signed(root)) {
@@ -106,7 +106,7 @@ pub(super) fn signed_by(
 #[cfg(test)]
 impl Files {
     /// Writes a configuration with the certificates of one authority.
-    pub fn written(folder: &Path, authority: &transport::Authority, now_ms: u64) -> Self {
+    pub fn written(folder: &Path, authority: &transport::CertificateAuthority, now_ms: u64) -> Self {
         let entropy = replica::world::SystemEntropy;
         let name = "spiffe://mesh/env/qa/region/1-eu/node/1-eu-1/zone/protected".parse().expect("a name");
         let link = authority.issue_node(&name, now_ms, &entropy).expect("issues");
@@ -132,18 +132,19 @@ mod tests {
     use model::address::Host;
     use model::duration::DAY_MS;
     use replica::world::SystemEntropy;
-    use transport::Authority;
+    use transport::CertificateAuthority;
 
     #[test]
     fn a_renewed_certificate_is_used_until_the_operator_brings_another() {
         let folder = tempfile::tempdir().unwrap();
         let now_ms = 400 * DAY_MS;
         let of = CertificateUse::Api;
-        let [offline, online] = [(); 2].map(|()| Authority::create("mesh", now_ms, &SystemEntropy).unwrap());
+        let [offline, online] =
+            [(); 2].map(|()| CertificateAuthority::create_offline("mesh", now_ms, &SystemEntropy).unwrap());
         let files = Files::written(folder.path(), &offline, now_ms);
         let first = files.certificate(of).unwrap();
         let host = Host::Name("moved.example".into());
-        let extended = |at_ms| online.extend(&first, &host, at_ms, &SystemEntropy).unwrap();
+        let extended = |at_ms| online.reissue_short_lived(&first, &host, at_ms, &SystemEntropy).unwrap();
         files.keep(of, &extended(now_ms - DAY_MS)).unwrap();
         assert_eq!(files.certificate(of).unwrap(), first, "the configured one is later");
         let renewed = extended(now_ms + DAY_MS);
@@ -151,7 +152,7 @@ mod tests {
         assert_eq!(files.certificate(of).unwrap(), renewed);
 
         let configured = files.configured_roots();
-        let trust = Trust { online: roots(online.certificate_pem()), ..Trust::default() };
+        let trust = Trust { online: parse_roots(online.certificate_pem()), ..Trust::default() };
         assert_eq!(signed_by(&renewed, of, &configured, &trust), CertificateIssuer::Online(trust.online[0].key));
         assert_eq!(signed_by(&first, of, &configured, &trust), CertificateIssuer::Offline);
         let dropped = Trust { retired: configured.clone(), ..trust };

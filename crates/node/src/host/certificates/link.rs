@@ -11,12 +11,12 @@ use replica::world::SystemEntropy;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use transport::{Issued, QuicLink, QuicOptions};
+use transport::{IssuedCertificate, QuicLink, QuicOptions};
 
 /// Returns the certificate, the key and the authorities that the link uses, as PEM.
 pub(crate) fn link_files(config: &Config, topology: &Topology) -> anyhow::Result<(String, String, String)> {
     let files = Files::of(config);
-    let Issued { certificate_pem, key_pem } = files.read(CertificateUse::Link)?;
+    let IssuedCertificate { certificate_pem, key_pem } = files.read(CertificateUse::Link)?;
     Ok((certificate_pem, key_pem, files.trusted(&topology.trust)?))
 }
 
@@ -38,8 +38,8 @@ pub(crate) fn bind_link(
         key_pem,
         roots_pem,
         peers: BTreeMap::new(),
-        allowed: Arc::new(move |peer| {
-            !is_trial && current.with(|topology| transport::is_described(&topology.cluster, peer))
+        is_allowed: Arc::new(move |peer| {
+            !is_trial && current.with(|topology| transport::is_cluster_member(&topology.cluster, peer))
         }),
         clock: Arc::clone(clock),
         entropy: Arc::new(SystemEntropy),
@@ -70,7 +70,7 @@ fn apply(link: &QuicLink, topology: &Topology, configured: &[RootCertificate]) {
     if topology.is_adopted() {
         let mut rules = admission(configured, &topology.trust);
         rules.removed.extend(topology.former_nodes.keys().copied());
-        if let Err(error) = link.admit(rules) {
+        if let Err(error) = link.set_admission(rules) {
             tracing::error!(%error, "cannot update the link's authorities; keeping the old ones");
         }
     }

@@ -20,8 +20,8 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use std::sync::Arc;
 use topology::Manager;
-use transport::certificate::{Summary, is_issued_by};
-use transport::{Issued, QuicLink};
+use transport::certificate::{CertificateInfo, is_issued_by};
+use transport::{IssuedCertificate, QuicLink};
 
 /// The remaining validity at which a certificate of the online authority is renewed: half.
 const RENEW_BEFORE_MS: u64 = 15 * DAY_MS;
@@ -40,8 +40,8 @@ pub(super) struct Renewal {
     pairs: Vec<(CertificateUse, Pair)>,
     /// The authorities in the configuration at the start.
     roots: Vec<RootCertificate>,
-    link_in_use: Issued,
-    api_in_use: Issued,
+    link_in_use: IssuedCertificate,
+    api_in_use: IssuedCertificate,
 }
 
 /// Returns whether the online authority shall replace a certificate now.
@@ -50,13 +50,13 @@ fn is_due(
     of: CertificateUse,
     signed_by: CertificateIssuer,
     is_cross_signed: bool,
-    validity: Summary,
+    validity: CertificateInfo,
     now_ms: u64,
 ) -> bool {
-    let left_ms = validity.until_ms.saturating_sub(now_ms);
+    let left_ms = validity.not_after_ms.saturating_sub(now_ms);
     let is_ending = match (signed_by, of) {
         // A certificate that is valid only in the future was issued while the clock was wrong.
-        (CertificateIssuer::Online(_), _) => left_ms < RENEW_BEFORE_MS || validity.from_ms > now_ms,
+        (CertificateIssuer::Online(_), _) => left_ms < RENEW_BEFORE_MS || validity.not_before_ms > now_ms,
         (CertificateIssuer::Offline, CertificateUse::Api) if !is_cross_signed => left_ms < LAST_RESORT_MS,
         (CertificateIssuer::Offline, _) => left_ms < OFFLINE_MS,
         (CertificateIssuer::Retired | CertificateIssuer::Foreign, _) => false,
@@ -108,15 +108,21 @@ impl Renewal {
         is_replaced
     }
 
-    const fn in_use(&self, of: CertificateUse) -> &Issued {
+    const fn in_use(&self, of: CertificateUse) -> &IssuedCertificate {
         match of {
             CertificateUse::Link => &self.link_in_use,
             CertificateUse::Api => &self.api_in_use,
         }
     }
 
-    fn inspect(&self, of: CertificateUse, pem: &str, trust: &Trust) -> anyhow::Result<(Summary, CertificateIssuer)> {
-        let summary = Summary::of(pem).with_context(|| format!("the {} certificate cannot be read", name(of)))?;
+    fn inspect(
+        &self,
+        of: CertificateUse,
+        pem: &str,
+        trust: &Trust,
+    ) -> anyhow::Result<(CertificateInfo, CertificateIssuer)> {
+        let summary =
+            CertificateInfo::from_pem(pem).with_context(|| format!("the {} certificate cannot be read", name(of)))?;
         Ok((summary, signed_by(pem, of, &self.roots, trust)))
     }
 
@@ -125,7 +131,7 @@ impl Renewal {
         let known = self.manager.node.topology();
         let held = |of| {
             let (summary, signed_by) = self.inspect(of, &self.in_use(of).certificate_pem, &known.trust)?;
-            anyhow::Ok(ActiveCertificate { key: summary.key, signed_by, expires_ms: summary.until_ms })
+            anyhow::Ok(ActiveCertificate { key: summary.key, signed_by, expires_ms: summary.not_after_ms })
         };
         let link = held(CertificateUse::Link)?;
         let api = held(CertificateUse::Api)?;
@@ -134,10 +140,10 @@ impl Renewal {
         Ok(())
     }
 
-    fn install(&mut self, of: CertificateUse, issued: Issued) -> anyhow::Result<()> {
+    fn install(&mut self, of: CertificateUse, issued: IssuedCertificate) -> anyhow::Result<()> {
         match of {
             CertificateUse::Link => {
-                self.link.reload(&issued.certificate_pem, &issued.key_pem)?;
+                self.link.reload_certificate(&issued.certificate_pem, &issued.key_pem)?;
                 self.link_in_use = issued;
             }
             CertificateUse::Api => {
@@ -204,7 +210,8 @@ impl Renewal {
         // The key of a new authority may arrive later than the topology.
         let issuer = is_wanted.then(|| topology::trust::issuer(trust, &control, of)).flatten();
         let Some(issuer) = issuer else { return Ok(false) };
-        let certificate_pem = issuer.extend(&old.certificate_pem, &own.api.host, now_ms, &*node.world.entropy)?;
+        let certificate_pem =
+            issuer.reissue_short_lived(&old.certificate_pem, &own.api.host, now_ms, &*node.world.entropy)?;
         self.take(of, certificate_pem + cross.unwrap_or_default())
     }
 
@@ -213,16 +220,16 @@ impl Renewal {
         &self,
         trust: &Trust,
         control: &'a Control,
-        (in_use, signer): (Summary, CertificateIssuer),
+        (in_use, signer): (CertificateInfo, CertificateIssuer),
         host: &Host,
         now_ms: u64,
     ) -> Option<&'a str> {
         let of = CertificateUse::Api;
         let pem = control.signatures.get(&in_use.key)?;
-        let validity = Summary::of(pem).filter(|one| one.from_ms <= now_ms)?;
+        let validity = CertificateInfo::from_pem(pem).filter(|one| one.not_before_ms <= now_ms)?;
         let is_cross_signed = topology::trust::cross_certificate(trust, control).is_some();
         let is_better = match signer {
-            CertificateIssuer::Offline => validity.until_ms > in_use.until_ms,
+            CertificateIssuer::Offline => validity.not_after_ms > in_use.not_after_ms,
             CertificateIssuer::Online(_) | CertificateIssuer::Retired => true,
             CertificateIssuer::Foreign => false,
         };
@@ -239,7 +246,7 @@ impl Renewal {
         if let Err(error) = self.files.keep(of, &certificate_pem) {
             tracing::warn!(%error, "a renewed certificate cannot be stored: the next start issues it again");
         }
-        let issued = Issued { certificate_pem, key_pem: self.in_use(of).key_pem.clone() };
+        let issued = IssuedCertificate { certificate_pem, key_pem: self.in_use(of).key_pem.clone() };
         self.install(of, issued)?;
         Ok(true)
     }
@@ -253,7 +260,7 @@ mod tests {
     fn a_certificate_is_renewed_at_half_and_after_its_expiry_but_never_that_of_another_authority() {
         let trust = Trust::default();
         let online = CertificateIssuer::Online([0; 32]);
-        let validity = Summary { key: [0; 32], from_ms: 10 * DAY_MS, until_ms: 100 * DAY_MS };
+        let validity = CertificateInfo { key: [0; 32], not_before_ms: 10 * DAY_MS, not_after_ms: 100 * DAY_MS };
         let due = |of, signed_by, days: [u64; 2]| {
             days.map(|day| is_due(&trust, of, signed_by, false, validity, day * DAY_MS))
         };

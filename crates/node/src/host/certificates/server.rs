@@ -15,7 +15,7 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use transport::Issued;
+use transport::IssuedCertificate;
 
 /// The API's certificate and key. A replacement is used from the next connection on.
 pub(crate) struct ApiCertificate {
@@ -47,7 +47,7 @@ impl ApiCertificate {
         Ok(Arc::new(Self { in_use, configured: ArcSwap::new(configured(files)), catch_up: OnceLock::new() }))
     }
 
-    pub(super) fn replace(&self, files: &Files, issued: &Issued) -> anyhow::Result<()> {
+    pub(super) fn replace(&self, files: &Files, issued: &IssuedCertificate) -> anyhow::Result<()> {
         self.in_use.store(Arc::new(parse(files, issued)?));
         self.configured.store(configured(files));
         Ok(())
@@ -101,7 +101,7 @@ fn configured(files: &Files) -> Arc<Option<CertificateDer<'static>>> {
     Arc::new(CertificateDer::from_pem_file(files.configured(CertificateUse::Api).0).ok())
 }
 
-fn parse(files: &Files, issued: &Issued) -> anyhow::Result<CertifiedKey> {
+fn parse(files: &Files, issued: &IssuedCertificate) -> anyhow::Result<CertifiedKey> {
     let (path, key_path) = files.configured(CertificateUse::Api);
     let chain = CertificateDer::pem_slice_iter(issued.certificate_pem.as_bytes());
     let chain: Vec<_> = chain.collect::<Result<_, _>>().with_context(|| path.display().to_string())?;

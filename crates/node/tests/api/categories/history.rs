@@ -10,7 +10,7 @@ use serde_json::Value::Null;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use transport::{Leg, MemoryNetwork};
+use transport::{MemoryNetwork, PathQuality};
 
 pub const ACME: &str = "/v1/tenants/acme";
 /// The prefix of every value of a hidden field.
@@ -59,7 +59,7 @@ impl History {
                      limits=support:traffic;security:traffic";
         put(alice, "acme", ("agreement", "dpa"), terms).await;
         let [delay, jitter] = [20, 40].map(|ms| Duration::from_millis(random.below(ms)));
-        network.set_conditions(move |_, _| Leg { delay, jitter, loss_ppm: 0 });
+        network.set_conditions(move |_, _| PathQuality { delay, jitter, loss_ppm: 0 });
         let (steps, positions, backups) = Default::default();
         let mut history = Self { regions, random, steps, positions, network, backups };
         history.alter("calls", json!({"history_days": 1, "add_indexes": [["b"]]})).await;
