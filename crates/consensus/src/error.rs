@@ -7,7 +7,7 @@ use model::{GroupId, NodeId};
 pub enum StartError {
     /// The timing options or thresholds contradict each other.
     #[error("{group}: invalid timing options: {reason}")]
-    Options { group: GroupId, reason: String },
+    InvalidOptions { group: GroupId, reason: String },
     /// The log or the stored position has a gap or does not decode. This node must be rebuilt as a new learner.
     #[error("{group}: the log is damaged at index {index}: {reason}")]
     Damaged { group: GroupId, index: u64, reason: &'static str },
@@ -38,7 +38,7 @@ pub enum ProposeError {
     },
     /// The command may have been applied, or may still be.
     #[error("the outcome is not known")]
-    Unknown,
+    OutcomeUnknown,
     /// The command was not applied, because it is longer than [`crate::COMMAND_BYTES_MAX`].
     #[error("a command of {size_bytes} bytes is too large")]
     TooLarge { size_bytes: usize },
@@ -49,7 +49,7 @@ pub enum ProposeError {
 
 /// An error in a membership or leadership change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeError {
+pub enum MembershipError {
     /// This node is not the leader.
     #[error("not the leader")]
     NotLeader {
@@ -67,7 +67,7 @@ pub enum ChangeError {
     },
     /// The change may have been applied, or may still be. Read the members again.
     #[error("the outcome is not known")]
-    Unknown,
+    OutcomeUnknown,
     /// The group has stopped on this node.
     #[error("the group has stopped on this node")]
     Stopped,

@@ -11,26 +11,26 @@ use std::time::Duration;
 
 /// Blocks a leader's appends while it is closed.
 #[derive(Debug, Default)]
-pub(crate) struct Gate {
-    shut: AtomicBool,
+pub(crate) struct SendGate {
+    is_closed: AtomicBool,
 }
 
-impl Gate {
-    pub fn set(&self, shut: bool) {
-        self.shut.store(shut, Ordering::Release);
+impl SendGate {
+    pub fn set_closed(&self, is_closed: bool) {
+        self.is_closed.store(is_closed, Ordering::Release);
     }
-    pub fn is_shut(&self) -> bool {
-        self.shut.load(Ordering::Acquire)
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
     }
 }
 
 /// Returns whether a leader must be silent. Never within its lease; after that, silent and active phases alternate.
 ///
 /// A phase lasts two and a half leases: the followers' lease and the longest election timeout must expire.
-pub(crate) fn is_silent(since_quorum: Duration, lease: Duration) -> bool {
-    let Some(lost) = since_quorum.checked_sub(lease) else { return false };
+pub(crate) fn should_be_silent(since_quorum: Duration, lease: Duration) -> bool {
+    let Some(since_expiry) = since_quorum.checked_sub(lease) else { return false };
     let phase = lease.saturating_mul(2) + lease / 2;
-    (lost.as_millis() / phase.as_millis().max(1)).is_multiple_of(2)
+    (since_expiry.as_millis() / phase.as_millis().max(1)).is_multiple_of(2)
 }
 
 #[cfg(test)]
@@ -38,9 +38,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_is_silent_in_every_other_phase_after_its_lease() {
+    fn silent_phases_alternate_after_lease_expires() {
         let lease = Duration::from_millis(500);
-        let check = |ms, expect| assert_eq!(is_silent(Duration::from_millis(ms), lease), expect, "after {ms} ms");
+        let check =
+            |ms, expected| assert_eq!(should_be_silent(Duration::from_millis(ms), lease), expected, "after {ms} ms");
         check(0, false);
         check(499, false);
         check(500, true);

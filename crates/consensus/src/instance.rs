@@ -3,23 +3,23 @@
 //! Invariant: openraft starts only after an interrupted deletion is completed, and after checks show that the log has
 //! no gaps and that no committed entry is missing from both the log and the state.
 
+use crate::coalesce::CommitNotifier;
 use crate::defects;
 use crate::error::StartError;
-use crate::gate::Gate;
-use crate::joining::Joining;
-use crate::load::Commits;
+use crate::gate::SendGate;
+use crate::lifecycle::ReplicaLifecycle;
 use crate::log::LogStore;
-use crate::machine::Machine;
-use crate::network::{Factory, Shipping};
+use crate::machine::StateMachine;
+use crate::maintenance::{Maintenance, run_maintenance};
+use crate::network::{NetworkFactory, SnapshotSends};
 use crate::options::GroupOptions;
-use crate::read_index::{Lease, ReadIndexClient};
-use crate::resume::hand_back;
-use crate::serve::Inbound;
-use crate::state::{Raft, StateMachine};
-use crate::status::{Pulse, pulse};
-use crate::upkeep::{Upkeep, maintain};
-use crate::voting::Voting;
-use crate::witness::Witness;
+use crate::read_index::{LeaderLease, ReadIndexClient};
+use crate::resume::return_leadership_to_sender;
+use crate::rollback_guard::RollbackGuard;
+use crate::serve::InboundState;
+use crate::state_machine::{MachineAdapter, Raft};
+use crate::status::{LeadershipState, current_leadership};
+use crate::vote_delay::VoteDelay;
 use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -29,116 +29,122 @@ use tokio::task::JoinSet;
 use transport::Link;
 
 /// The parts of a group that are replaced when its replica on this node is deleted.
-pub(crate) struct Instance {
-    pub joining: Arc<Joining>,
+pub(crate) struct RaftInstance {
+    pub lifecycle: Arc<ReplicaLifecycle>,
     pub options: GroupOptions,
     pub raft: Raft,
-    pub machine: Arc<dyn Machine>,
+    pub machine: Arc<dyn StateMachine>,
     /// Closed while this leader gets no response from a quorum, so that the others can elect a new one.
-    pub gate: Arc<Gate>,
-    pub inbound: Arc<Inbound>,
+    pub gate: Arc<SendGate>,
+    pub inbound: Arc<InboundState>,
     /// The time for which a quorum has promised this leader to vote for no other node.
-    pub lease: Arc<Lease>,
+    pub lease: Arc<LeaderLease>,
     /// Delays votes and campaigns after a start, until a lease granted before it has expired.
-    pub voting: Arc<Voting>,
-    pub witness: Witness,
+    pub vote_delay: Arc<VoteDelay>,
+    pub rollback_guard: RollbackGuard,
     pub read_index_client: ReadIndexClient,
-    pub commits: Arc<Commits>,
-    pub shipping: Arc<Shipping>,
+    pub commits: Arc<CommitNotifier>,
+    pub snapshot_sends: Arc<SnapshotSends>,
     pub applied: watch::Receiver<Option<u64>>,
     /// The last log index at the start of this node.
-    pub last_at_start: Option<u64>,
+    pub last_index_at_start: Option<u64>,
     pub tasks: Mutex<JoinSet<()>>,
 }
 
-impl Instance {
+impl RaftInstance {
     /// Starts a replica. `sender` publishes its role, term and leader.
     pub async fn start(
         options: GroupOptions,
         log: Arc<dyn Log>,
         link: Arc<dyn Link>,
-        machine: Arc<dyn Machine>,
-        sender: watch::Sender<Pulse>,
+        machine: Arc<dyn StateMachine>,
+        sender: watch::Sender<LeadershipState>,
     ) -> Result<Self, StartError> {
         let group = options.group;
-        let config = options.config().validate();
-        let config = config.map_err(|error| StartError::Options { group, reason: error.to_string() })?;
-        let joining = Arc::new(Joining::open(&options, &log, &*machine).await?);
+        let config = options.raft_config().validate();
+        let config = config.map_err(|error| StartError::InvalidOptions { group, reason: error.to_string() })?;
+        let lifecycle = Arc::new(ReplicaLifecycle::open(&options, &log, &*machine).await?);
         let mut store = LogStore::open(group, log)?;
         store.syncs_commits = options.syncs_commits && !options.defect.has(defects::COMMIT_FORGOTTEN);
-        let (state, applied) =
-            StateMachine::open(Arc::clone(&machine)).map_err(|source| StartError::Disk { group, source })?;
-        store.check_reaches(state.applied())?;
-        let last_at_start = store.last();
-        let gate = Arc::new(Gate::default());
-        let shipping = Arc::new(Shipping::default());
-        let factory =
-            Factory::new(&options, Arc::clone(&machine), Arc::clone(&link), Arc::clone(&gate), Arc::clone(&shipping));
+        let (adapter, applied) =
+            MachineAdapter::open(Arc::clone(&machine)).map_err(|source| StartError::Disk { group, source })?;
+        store.check_no_lost_entries(adapter.applied())?;
+        let last_index_at_start = store.last_index();
+        let gate = Arc::new(SendGate::default());
+        let snapshot_sends = Arc::new(SnapshotSends::default());
+        let factory = NetworkFactory::new(
+            &options,
+            Arc::clone(&machine),
+            Arc::clone(&link),
+            Arc::clone(&gate),
+            Arc::clone(&snapshot_sends),
+        );
         let commits = Arc::clone(&factory.commits);
         let lease = Arc::clone(&factory.lease);
-        let is_whole = joining.has_joined() && !options.has_lost_log;
-        let witness = Witness::new(store.clone(), state.applied(), is_whole, Arc::clone(&factory.forgotten));
-        let voting = Arc::new(Voting::new(&options, last_at_start.is_some(), store.lease_ms()?));
-        let raft = Raft::new(options.node.get(), Arc::new(config), factory, store.clone(), state).await;
+        let has_full_log = lifecycle.has_joined() && !options.has_lost_log;
+        let rollback_guard =
+            RollbackGuard::new(store.clone(), adapter.applied(), has_full_log, Arc::clone(&factory.lost_entries));
+        let vote_delay = Arc::new(VoteDelay::new(&options, last_index_at_start.is_some(), store.lease_ms()?));
+        let raft = Raft::new(options.node.get(), Arc::new(config), factory, store.clone(), adapter).await;
         let raft = raft.map_err(|error| StartError::Refused { group, reason: error.to_string() })?;
-        sender.send_replace(pulse(&raft));
-        let pulse = sender.subscribe();
+        sender.send_replace(current_leadership(&raft));
+        let leadership = sender.subscribe();
         let mut tasks = JoinSet::new();
-        let inbound = Arc::new(Inbound::default());
+        let inbound = Arc::new(InboundState::default());
         // A replica that joins counts as held only once it has caught up.
-        inbound.has_caught_up.store(!joining.has_joined(), std::sync::atomic::Ordering::Relaxed);
+        inbound.has_caught_up.store(!lifecycle.has_joined(), std::sync::atomic::Ordering::Relaxed);
         tasks.spawn({
-            let voting = Arc::clone(&voting);
+            let vote_delay = Arc::clone(&vote_delay);
             let raft = raft.clone();
             let store = store.clone();
-            let campaigns = !options.has_lost_log;
-            let joining = Arc::clone(&joining);
+            let may_campaign = !options.has_lost_log;
+            let lifecycle = Arc::clone(&lifecycle);
             let inbound = Arc::clone(&inbound);
             async move {
                 let campaigning = async {
-                    joining.end_when_caught_up(&raft, &inbound).await;
-                    OptionFuture::from(campaigns.then(|| voting.begin_campaigns(&raft))).await
+                    lifecycle.join_when_caught_up(&raft, &inbound).await;
+                    OptionFuture::from(may_campaign.then(|| vote_delay.enable_elections(&raft))).await
                 };
-                futures::join!(voting.store_lease(&store), campaigning);
+                futures::join!(vote_delay.store_lease(&store), campaigning);
             }
         });
-        if is_whole && last_at_start.is_some() && !options.defect.has(defects::VOTERS_UNASKED) {
-            tasks.spawn(Arc::clone(&witness.forgotten).ask_voters(raft.clone(), Arc::clone(&link), group));
+        if has_full_log && last_index_at_start.is_some() && !options.defect.has(defects::VOTERS_UNASKED) {
+            tasks.spawn(Arc::clone(&rollback_guard.lost_entries).poll_voters(raft.clone(), Arc::clone(&link), group));
         }
-        let upkeep = Upkeep {
+        let maintenance = Maintenance {
             inbound: Arc::clone(&inbound),
             options: options.clone(),
             raft: raft.clone(),
             machine: Arc::clone(&machine),
             store,
             gate: Arc::clone(&gate),
-            shipping: Arc::clone(&shipping),
+            snapshot_sends: Arc::clone(&snapshot_sends),
         };
-        tasks.spawn(maintain(upkeep, applied.clone(), sender));
-        tasks.spawn(hand_back(
+        tasks.spawn(run_maintenance(maintenance, applied.clone(), sender));
+        tasks.spawn(return_leadership_to_sender(
             raft.clone(),
             Arc::clone(&lease),
-            shipping.awaited.subscribe(),
+            snapshot_sends.awaited_sender.subscribe(),
             Arc::clone(&inbound.transferred_term),
         ));
-        let leader = pulse.clone();
+        let leader = leadership.clone();
         let (read_index_client, read_index_task) = ReadIndexClient::new(group, link, move || leader.borrow().leader);
         tasks.spawn(read_index_task);
         Ok(Self {
-            joining,
+            lifecycle,
             options,
             raft,
             machine,
             gate,
             inbound,
             lease,
-            voting,
-            witness,
+            vote_delay,
+            rollback_guard,
             read_index_client,
             commits,
-            shipping,
+            snapshot_sends,
             applied,
-            last_at_start,
+            last_index_at_start,
             tasks: Mutex::new(tasks),
         })
     }

@@ -6,19 +6,20 @@
 //! Invariant: a commit index is recorded as announced before it is sent, and a follower's lease counts from when the
 //! append was sent, not from its response. Read indices rely on both.
 
-use crate::gate::Gate;
-use crate::load::{Commits, MergedAppend, merge, results};
+use crate::coalesce::{CommitNotifier, MergedAppend, expand_results, merge_appends};
+use crate::gate::SendGate;
 use crate::log::size_of_entry;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::options::{
-    APPENDS_IN_FLIGHT_MAX, GroupOptions, LARGE_APPEND_BYTES, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE, SNAPSHOT_STEP_BYTES,
+    APPENDS_IN_FLIGHT_MAX, GroupOptions, LARGE_APPEND_BYTES, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_IDLE_TIMEOUT,
+    SNAPSHOT_STEP_BYTES,
 };
-use crate::read_index::Lease;
-use crate::shipment::{Shipment, blocking, files_of};
-use crate::throttle::throttled;
+use crate::read_index::LeaderLease;
+use crate::rollback_guard::LostEntries;
+use crate::snapshot_content::{SnapshotContent, block_in_place, list_files};
+use crate::throttle::run_throttled;
 use crate::types::{Snapshot, TypeConfig, Vote};
-use crate::wire::{Body, FileChunk, Offer, Order, Receipt, Request, Response};
-use crate::witness::Forgotten;
+use crate::wire::{AppendOrder, FileChunk, RaftRequest, RaftResponse, RequestBody, SnapshotOffer, SnapshotReply};
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
 use model::{GroupId, NodeId, codec};
@@ -41,37 +42,37 @@ use transport::{FrameStream, Link, LinkError, Service};
 
 /// The snapshots that a leader is sending.
 #[derive(Default)]
-pub(crate) struct Shipping {
-    pub count: AtomicUsize,
+pub(crate) struct SnapshotSends {
+    pub active_count: AtomicUsize,
     /// The number of bytes of its snapshot that the most advanced receiver has.
     pub delivered_bytes: AtomicU64,
     /// The term of the last offer, and the former leader that its receiver waits for.
-    pub awaited: watch::Sender<Option<(u64, u64)>>,
+    pub awaited_sender: watch::Sender<Option<(u64, u64)>>,
 }
 
 /// Creates a [`Network`] for each other member.
-pub(crate) struct Factory {
-    machine: Arc<dyn Machine>,
+pub(crate) struct NetworkFactory {
+    machine: Arc<dyn StateMachine>,
     link: Arc<dyn Link>,
-    gate: Arc<Gate>,
+    gate: Arc<SendGate>,
     group: GroupId,
     node: NodeId,
-    append_deadline: Duration,
+    append_timeout: Duration,
     defect: model::PlantedDefect,
-    sessions: Arc<AtomicU64>,
-    shipping: Arc<Shipping>,
-    pub commits: Arc<Commits>,
-    pub lease: Arc<Lease>,
-    pub forgotten: Arc<Forgotten>,
+    next_session: Arc<AtomicU64>,
+    snapshot_sends: Arc<SnapshotSends>,
+    pub commits: Arc<CommitNotifier>,
+    pub lease: Arc<LeaderLease>,
+    pub lost_entries: Arc<LostEntries>,
 }
 
-impl Factory {
+impl NetworkFactory {
     pub fn new(
         options: &GroupOptions,
-        machine: Arc<dyn Machine>,
+        machine: Arc<dyn StateMachine>,
         link: Arc<dyn Link>,
-        gate: Arc<Gate>,
-        shipping: Arc<Shipping>,
+        gate: Arc<SendGate>,
+        snapshot_sends: Arc<SnapshotSends>,
     ) -> Self {
         Self {
             link,
@@ -81,112 +82,113 @@ impl Factory {
             node: options.node,
             defect: options.defect,
             // Longer than openraft's own limit of one heartbeat, which a slow sync would exceed.
-            append_deadline: Duration::from_millis(options.timing.election_max_ms),
-            sessions: Arc::new(AtomicU64::new(0)),
-            shipping,
+            append_timeout: Duration::from_millis(options.timing.election_max_ms),
+            next_session: Arc::new(AtomicU64::new(0)),
+            snapshot_sends,
             commits: Arc::default(),
-            lease: Arc::new(Lease::new(options)),
-            forgotten: Arc::default(),
+            lease: Arc::new(LeaderLease::new(options)),
+            lost_entries: Arc::default(),
         }
     }
 
-    fn client(&self, target: u64, pipelined: bool) -> Network {
-        Network {
+    fn client(&self, target: u64, pipelined: bool) -> PeerClient {
+        PeerClient {
             link: Arc::clone(&self.link),
             machine: Arc::clone(&self.machine),
             gate: Arc::clone(&self.gate),
             group: self.group,
             node: self.node.get(),
             target,
-            append_deadline: self.append_deadline,
-            sessions: pipelined.then(|| Arc::clone(&self.sessions)),
-            shipping: Arc::clone(&self.shipping),
+            append_timeout: self.append_timeout,
+            next_session: pipelined.then(|| Arc::clone(&self.next_session)),
+            snapshot_sends: Arc::clone(&self.snapshot_sends),
             commits: Arc::clone(&self.commits),
             lease: Arc::clone(&self.lease),
-            forgotten: Arc::clone(&self.forgotten),
-            turn: Semaphore::new(1),
+            lost_entries: Arc::clone(&self.lost_entries),
+            large_append_lock: Semaphore::new(1),
             defect: self.defect,
         }
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Factory {
-    type Network = Network;
+impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: u64, _node: &openraft::EmptyNode) -> Network {
+    async fn new_client(&mut self, target: u64, _node: &openraft::EmptyNode) -> PeerClient {
         self.client(target, true)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, _node: &openraft::EmptyNode) -> Network {
+    async fn new_heartbeat_client(&mut self, target: u64, _node: &openraft::EmptyNode) -> PeerClient {
         self.client(target, false)
     }
 }
 
 /// The client for requests to one other member.
-pub(crate) struct Network {
-    machine: Arc<dyn Machine>,
+pub(crate) struct PeerClient {
+    machine: Arc<dyn StateMachine>,
     link: Arc<dyn Link>,
-    gate: Arc<Gate>,
+    gate: Arc<SendGate>,
     group: GroupId,
     node: u64,
     target: u64,
-    append_deadline: Duration,
+    append_timeout: Duration,
     /// Numbers the series of pipelined appends. With `None`, appends are sent one at a time.
-    sessions: Option<Arc<AtomicU64>>,
-    shipping: Arc<Shipping>,
-    commits: Arc<Commits>,
-    lease: Arc<Lease>,
-    forgotten: Arc<Forgotten>,
+    next_session: Option<Arc<AtomicU64>>,
+    snapshot_sends: Arc<SnapshotSends>,
+    commits: Arc<CommitNotifier>,
+    lease: Arc<LeaderLease>,
+    lost_entries: Arc<LostEntries>,
     /// Held by a large append until its response arrives. Later appends wait for it, in order.
-    turn: Semaphore,
+    large_append_lock: Semaphore,
     defect: model::PlantedDefect,
 }
 
 /// Increments a counter until it is dropped.
-struct Counted<'a>(&'a AtomicUsize);
+struct CountGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Counted<'a> {
+impl<'a> CountGuard<'a> {
     fn new(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(count)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for CountGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-type Failure = RPCError<TypeConfig>;
+type RpcError = RPCError<TypeConfig>;
 
-impl Network {
-    fn to(&self) -> NodeId {
+impl PeerClient {
+    fn target_node(&self) -> NodeId {
         NodeId::new(self.target)
     }
 
-    async fn call(&self, request: &Request, deadline: Duration) -> Result<Bytes, LinkError> {
-        const HEAD_BYTES: usize = 128;
+    async fn call(&self, request: &RaftRequest, timeout: Duration) -> Result<Bytes, LinkError> {
+        const OVERHEAD_BYTES: usize = 128;
         let size_bytes = match &request.body {
-            Body::Append { request, .. } | Body::AppendForLease { request, .. } => {
+            RequestBody::Append { request, .. } | RequestBody::AppendForLease { request, .. } => {
                 request.entries.iter().map(size_of_entry).sum()
             }
             _ => 0,
         };
-        let request = Bytes::from(codec::encode_with_capacity(request, HEAD_BYTES + size_bytes));
-        self.link.call(self.to(), Service::Raft, request, deadline).await
+        let request = Bytes::from(codec::encode_with_capacity(request, OVERHEAD_BYTES + size_bytes));
+        self.link.call(self.target_node(), Service::Raft, request, timeout).await
     }
 
-    async fn request(&self, body: Body, action: RPCTypes, deadline: Duration) -> Result<Response, Failure> {
-        if matches!(&body, Body::Vote(own) | Body::PreVote(own) if self.forgotten.is_missing_in(own.last_log_id)) {
+    async fn request(&self, body: RequestBody, action: RPCTypes, timeout: Duration) -> Result<RaftResponse, RpcError> {
+        if matches!(&body, RequestBody::Vote(vote) | RequestBody::PreVote(vote) if self.lost_entries.is_missing_in(vote.last_log_id))
+        {
             return Err(Unreachable::from_string("this candidate lacks entries that it has acknowledged").into());
         }
-        let reply = self.call(&Request { group: self.group, body }, deadline).await;
-        let bytes = reply.map_err(|error| self.failure(&error, action, deadline))?;
+        let reply = self.call(&RaftRequest { group: self.group, body }, timeout).await;
+        let bytes = reply.map_err(|error| self.to_rpc_error(&error, action, timeout))?;
         codec::decode(&bytes).map_err(|error| NetworkError::new(&error).into())
     }
 
-    fn failure(&self, error: &LinkError, action: RPCTypes, timeout: Duration) -> Failure {
+    fn to_rpc_error(&self, error: &LinkError, action: RPCTypes, timeout: Duration) -> RpcError {
         match error {
             LinkError::Timeout(_) => Timeout { action, id: self.node, target: self.target, timeout }.into(),
             _ => Unreachable::new(error).into(),
@@ -196,24 +198,24 @@ impl Network {
     async fn append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-        order: Option<Order>,
-        deadline: Duration,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
-        if self.gate.is_shut() {
+        order: Option<AppendOrder>,
+        timeout: Duration,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+        if self.gate.is_closed() {
             return Err(Unreachable::from_string("leader has no quorum and has paused sending").into());
         }
         // The follower may apply this commit before the leader does, so read indices must cover it from now on.
         self.commits.announced.fetch_max(request.leader_commit.map_or(0, |commit| commit.index()), Ordering::SeqCst);
         let term = request.vote.leader_id().term;
-        let sent = Instant::now();
-        match self.request(Body::AppendForLease { order, request }, RPCTypes::AppendEntries, deadline).await? {
-            Response::AppendWithLease { response, lease_ms } => {
+        let sent_at = Instant::now();
+        match self.request(RequestBody::AppendForLease { order, request }, RPCTypes::AppendEntries, timeout).await? {
+            RaftResponse::AppendWithLease { response, lease_ms } => {
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-                    self.lease.grant(self.target, term, sent, lease_ms);
+                    self.lease.record_grant(self.target, term, sent_at, lease_ms);
                 }
                 Ok(response)
             }
-            other => Err(mismatch(&other)),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -221,22 +223,22 @@ impl Network {
     async fn append_in_order(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
-        order: Option<Order>,
-        deadline: Duration,
-    ) -> Result<StreamAppendResult<TypeConfig>, Failure> {
+        order: Option<AppendOrder>,
+        timeout: Duration,
+    ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let is_large = request.entries.iter().map(size_of_entry).sum::<usize>() >= LARGE_APPEND_BYTES;
         let response = if self.defect.has(crate::defects::DEADLINE_ON_SIZE) {
-            let response = tokio::time::timeout(deadline, self.append(request, order, deadline)).await;
+            let response = tokio::time::timeout(timeout, self.append(request, order, timeout)).await;
             response.map_err(|_| NetworkError::from_string("timed out"))??
         } else {
-            let _turn = is_large.then_some(self.turn.acquire().await);
-            self.append(request, order, deadline).await?
+            let _permit = is_large.then_some(self.large_append_lock.acquire().await);
+            self.append(request, order, timeout).await?
         };
         // Only the first append of a series can conflict. A later one arrived before its predecessor, and openraft would
         // treat it as a follower that lost its log.
-        let may_conflict = order.is_none_or(|order| order.place == 0) && previous.is_some();
+        let may_conflict = order.is_none_or(|order| order.sequence == 0) && previous.is_some();
         if matches!(response, AppendEntriesResponse::Conflict) && !may_conflict {
             return Err(NetworkError::from_string("an append overtook its predecessor").into());
         }
@@ -244,23 +246,23 @@ impl Network {
     }
 }
 
-fn mismatch(answer: &Response) -> Failure {
-    NetworkError::from_string(format!("unexpected response: {answer:?}")).into()
+fn unexpected_response(response: &RaftResponse) -> RpcError {
+    NetworkError::from_string(format!("unexpected response: {response:?}")).into()
 }
 
 /// Returns whether a series continues after this outcome, which requires that the append fully succeeded.
-fn has_succeeded(outcome: &Result<StreamAppendResult<TypeConfig>, Failure>) -> bool {
+fn has_succeeded(outcome: &Result<StreamAppendResult<TypeConfig>, RpcError>) -> bool {
     matches!(outcome, Ok(Ok(_)))
 }
 
-impl RaftNetworkV2<TypeConfig> for Network {
-    type SnapshotData = Shipment;
+impl RaftNetworkV2<TypeConfig> for PeerClient {
+    type SnapshotData = SnapshotContent;
 
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, Failure> {
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         self.append(rpc, None, option.soft_ttl()).await
     }
 
@@ -268,28 +270,29 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, Failure>>, Failure>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         let this = &*self;
         // Replication is a series with several appends in flight; heartbeats have no session and go one at a time.
-        let session = this.sessions.as_ref().map(|sessions| sessions.fetch_add(1, Ordering::Relaxed));
-        let (in_flight, deadline) = match session {
-            Some(_) => (APPENDS_IN_FLIGHT_MAX, this.append_deadline),
+        let session = this.next_session.as_ref().map(|counter| counter.fetch_add(1, Ordering::Relaxed));
+        let (in_flight, timeout) = match session {
+            Some(_) => (APPENDS_IN_FLIGHT_MAX, this.append_timeout),
             None => (1, option.soft_ttl()),
         };
         let appends = match session {
             // Merges appends that only announce a commit into the next one; each of them still gets a result.
-            Some(_) => merge(input, this.commits.awaited_by(this.to())).left_stream(),
+            Some(_) => merge_appends(input, this.commits.subscribe(this.target_node())).left_stream(),
             // No entries follow a heartbeat.
-            None => input.map(|request| MergedAppend { request, merged: 0 }).right_stream(),
+            None => input.map(|request| MergedAppend { request, merged_count: 0 }).right_stream(),
         };
-        let appends = appends.enumerate().map(move |(place, append)| {
-            let order = session.map(|session| Order { session, place: place as u64 });
-            let MergedAppend { request, merged } = append;
+        let appends = appends.enumerate().map(move |(sequence, append)| {
+            let order = session.map(|session| AppendOrder { session, sequence: sequence as u64 });
+            let MergedAppend { request, merged_count } = append;
             let previous = request.prev_log_id;
-            this.append_in_order(request, order, deadline).map(move |outcome| results(merged, previous, outcome))
+            this.append_in_order(request, order, timeout)
+                .map(move |outcome| expand_results(merged_count, previous, outcome))
         });
         // Yields the outcomes in order, up to and including the first failure.
         let outcomes = appends.buffered(in_flight).flat_map(futures::stream::iter).scan(false, |ended, outcome| {
@@ -305,10 +308,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        match self.request(Body::Vote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
-            Response::Vote(response) => Ok(response),
-            other => Err(mismatch(&other)),
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        match self.request(RequestBody::Vote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
+            RaftResponse::Vote(response) => Ok(response),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -316,21 +319,21 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
-        match self.request(Body::PreVote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
-            Response::PreVote(response) => Ok(response),
-            other => Err(mismatch(&other)),
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        match self.request(RequestBody::PreVote(rpc), RPCTypes::Vote, option.soft_ttl()).await? {
+            RaftResponse::PreVote(response) => Ok(response),
+            other => Err(unexpected_response(&other)),
         }
     }
 
     async fn transfer_leader(
         &mut self,
-        req: TransferLeaderRequest<TypeConfig>,
+        request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, Failure> {
-        match self.request(Body::Transfer(req), RPCTypes::TransferLeader, option.soft_ttl()).await? {
-            Response::Transfer(response) => Ok(response),
-            other => Err(mismatch(&other)),
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
+        match self.request(RequestBody::TransferLeader(request), RPCTypes::TransferLeader, option.soft_ttl()).await? {
+            RaftResponse::TransferLeader(response) => Ok(response),
+            other => Err(unexpected_response(&other)),
         }
     }
 
@@ -341,58 +344,66 @@ impl RaftNetworkV2<TypeConfig> for Network {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let Shipment::Local(checkpoint) = snapshot.snapshot else {
+        let SnapshotContent::Local(checkpoint) = snapshot.snapshot else {
             return Err(NetworkError::from_string("a snapshot that is still arriving cannot be sent").into());
         };
-        let _shipping = Counted::new(&self.shipping.count);
-        let shipping = async {
-            let files = files_of(&checkpoint).await.map_err(|error| NetworkError::new(&error))?;
-            self.ship(Offer { group: self.group, vote, meta: snapshot.meta, files }, Arc::clone(&checkpoint)).await
+        let _count_guard = CountGuard::new(&self.snapshot_sends.active_count);
+        let sending = async {
+            let files = list_files(&checkpoint).await.map_err(|error| NetworkError::new(&error))?;
+            self.send_snapshot(
+                SnapshotOffer { group: self.group, vote, meta: snapshot.meta, files },
+                Arc::clone(&checkpoint),
+            )
+            .await
         };
-        let shipped = tokio::select! {
+        let result = tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
-            vote = shipping => vote.map(SnapshotResponse::new),
+            vote = sending => vote.map(SnapshotResponse::new),
         };
         // After a long transfer this is the last reference to many files.
-        blocking(|| drop(checkpoint));
-        shipped
+        block_in_place(|| drop(checkpoint));
+        result
     }
 }
 
-impl Network {
+impl PeerClient {
     /// Offers a checkpoint, sends the files that the receiver lacks, and waits until it is installed.
-    async fn ship(&self, offer: Offer, checkpoint: Arc<dyn Checkpoint>) -> Result<Vote, StreamingError<TypeConfig>> {
+    async fn send_snapshot(
+        &self,
+        offer: SnapshotOffer,
+        checkpoint: Arc<dyn Checkpoint>,
+    ) -> Result<Vote, StreamingError<TypeConfig>> {
         let unreachable = |error: LinkError| StreamingError::from(Unreachable::new(&error));
-        let mut frames = self.link.open_stream(self.to(), Service::Snapshot).await.map_err(unreachable)?;
-        self.send(&mut *frames, codec::encode(&offer)).await?;
-        let wanted = match self.receipt(&mut *frames).await? {
-            Receipt::Want(wanted) => wanted,
-            Receipt::Done(vote) => return Ok(vote),
-            Receipt::Working => return Err(self.idle_timeout()),
-            Receipt::Awaits(sender) => {
-                self.shipping.awaited.send_replace(Some((offer.vote.leader_id().term, sender.get())));
+        let mut stream = self.link.open_stream(self.target_node(), Service::Snapshot).await.map_err(unreachable)?;
+        self.send_frame(&mut *stream, codec::encode(&offer)).await?;
+        let wanted = match self.receive_reply(&mut *stream).await? {
+            SnapshotReply::Want(wanted) => wanted,
+            SnapshotReply::Done(vote) => return Ok(vote),
+            SnapshotReply::Working => return Err(self.idle_timeout_error()),
+            SnapshotReply::AwaitingSender(sender) => {
+                self.snapshot_sends.awaited_sender.send_replace(Some((offer.vote.leader_id().term, sender.get())));
                 return Err(Unreachable::from_string("the receiver waits for the former leader").into());
             }
         };
-        self.shipping.awaited.send_if_modified(|awaited| awaited.take().is_some());
-        let kept = (0..).zip(&offer.files).filter(|(file, _)| !wanted.contains(file));
-        let mut whole_bytes: u64 = kept.map(|(_, meta)| meta.size_bytes).sum();
-        self.shipping.delivered_bytes.store(whole_bytes, Ordering::Relaxed);
+        self.snapshot_sends.awaited_sender.send_if_modified(|awaited| awaited.take().is_some());
+        let reused = (0..).zip(&offer.files).filter(|(file, _)| !wanted.contains(file));
+        let mut completed_bytes: u64 = reused.map(|(_, meta)| meta.size_bytes).sum();
+        self.snapshot_sends.delivered_bytes.store(completed_bytes, Ordering::Relaxed);
         for file in wanted {
             let Some(meta) = offer.files.get(file as usize) else {
                 return Err(NetworkError::from_string("the receiver wants a file that was not offered").into());
             };
             let mut offset = 0;
             while offset < meta.size_bytes {
-                let step = self.send_chunks(&mut *frames, &*checkpoint, (file, meta), offset);
-                offset = throttled(|| self.machine.served(), step).await?;
-                self.shipping.delivered_bytes.fetch_max(whole_bytes + offset, Ordering::Relaxed);
+                let step = self.send_chunks(&mut *stream, &*checkpoint, (file, meta), offset);
+                offset = run_throttled(|| self.machine.request_count(), step).await?;
+                self.snapshot_sends.delivered_bytes.fetch_max(completed_bytes + offset, Ordering::Relaxed);
             }
-            whole_bytes += offset;
+            completed_bytes += offset;
         }
-        match self.receipt(&mut *frames).await? {
-            Receipt::Done(vote) => Ok(vote),
+        match self.receive_reply(&mut *stream).await? {
+            SnapshotReply::Done(vote) => Ok(vote),
             _ => Err(NetworkError::from_string("unexpected reply after the snapshot's files").into()),
         }
     }
@@ -400,49 +411,49 @@ impl Network {
     /// Sends the next chunks of a file, and returns the offset after them.
     async fn send_chunks(
         &self,
-        frames: &mut dyn FrameStream,
+        stream: &mut dyn FrameStream,
         checkpoint: &dyn Checkpoint,
         (file, meta): (u32, &storage::FileMeta),
         mut offset: u64,
     ) -> Result<u64, StreamingError<TypeConfig>> {
         let end = meta.size_bytes.min(offset + SNAPSHOT_STEP_BYTES);
         while offset < end {
-            let bytes = blocking(|| checkpoint.read(&meta.name, offset, SNAPSHOT_CHUNK_BYTES));
+            let bytes = block_in_place(|| checkpoint.read(&meta.name, offset, SNAPSHOT_CHUNK_BYTES));
             let bytes = bytes.map_err(|error| NetworkError::new(&error))?;
             if bytes.is_empty() {
                 return Err(NetworkError::from_string("a file of the checkpoint is too short").into());
             }
             offset += bytes.len() as u64;
-            self.send(frames, codec::encode(&FileChunk { file, bytes: bytes.into() })).await?;
+            self.send_frame(stream, codec::encode(&FileChunk { file, bytes: bytes.into() })).await?;
         }
         Ok(offset)
     }
 
-    async fn send(&self, frames: &mut dyn FrameStream, frame: Vec<u8>) -> Result<(), StreamingError<TypeConfig>> {
-        match tokio::time::timeout(SNAPSHOT_IDLE, frames.send(frame.into())).await {
-            Ok(sent) => sent.map_err(|error| Unreachable::new(&error).into()),
-            Err(_) => Err(self.idle_timeout()),
+    async fn send_frame(&self, stream: &mut dyn FrameStream, frame: Vec<u8>) -> Result<(), StreamingError<TypeConfig>> {
+        match tokio::time::timeout(SNAPSHOT_IDLE_TIMEOUT, stream.send(frame.into())).await {
+            Ok(result) => result.map_err(|error| Unreachable::new(&error).into()),
+            Err(_) => Err(self.idle_timeout_error()),
         }
     }
 
     /// Returns the receiver's next reply, skipping keep-alives.
-    async fn receipt(&self, frames: &mut dyn FrameStream) -> Result<Receipt, StreamingError<TypeConfig>> {
+    async fn receive_reply(&self, stream: &mut dyn FrameStream) -> Result<SnapshotReply, StreamingError<TypeConfig>> {
         loop {
-            let frame = match tokio::time::timeout(SNAPSHOT_IDLE, frames.receive()).await {
+            let frame = match tokio::time::timeout(SNAPSHOT_IDLE_TIMEOUT, stream.receive()).await {
                 Ok(frame) => frame.map_err(|error| StreamingError::from(Unreachable::new(&error)))?,
-                Err(_) => return Err(self.idle_timeout()),
+                Err(_) => return Err(self.idle_timeout_error()),
             };
             let refused = || StreamingError::from(Unreachable::from_string("the receiver refused the snapshot"));
             match codec::decode(&frame.ok_or_else(refused)?).map_err(|error| NetworkError::new(&error))? {
-                Receipt::Working => {}
-                receipt => return Ok(receipt),
+                SnapshotReply::Working => {}
+                reply => return Ok(reply),
             }
         }
     }
 
-    fn idle_timeout(&self) -> StreamingError<TypeConfig> {
+    fn idle_timeout_error(&self) -> StreamingError<TypeConfig> {
         let action = RPCTypes::InstallSnapshot;
-        Timeout { action, id: self.node, target: self.target, timeout: SNAPSHOT_IDLE }.into()
+        Timeout { action, id: self.node, target: self.target, timeout: SNAPSHOT_IDLE_TIMEOUT }.into()
     }
 }
 
@@ -455,15 +466,15 @@ mod tests {
     use transport::{LinkHandler, MemoryNetwork, Peer};
 
     /// Receives snapshots without files, and waits before each reply.
-    struct Slow {
+    struct SlowReceiver {
         hashing: Duration,
         installing: Duration,
-        is_mute: bool,
+        skips_keep_alives: bool,
     }
 
-    impl Slow {
+    impl SlowReceiver {
         async fn work(&self, stream: &mut dyn FrameStream, time: Duration) {
-            match self.is_mute {
+            match self.skips_keep_alives {
                 true => tokio::time::sleep(time).await,
                 false => with_keep_alive(stream, tokio::time::sleep(time)).await,
             }
@@ -471,22 +482,22 @@ mod tests {
     }
 
     #[async_trait]
-    impl LinkHandler for Slow {
+    impl LinkHandler for SlowReceiver {
         async fn handle_call(&self, _: &Peer, _: Service, _: Bytes) -> Option<Bytes> {
             None
         }
         async fn handle_stream(&self, _: &Peer, _: Service, mut stream: Box<dyn FrameStream>) {
             stream.receive().await.unwrap().expect("an offer comes first");
             self.work(&mut *stream, self.hashing).await;
-            let _ = stream.send(codec::encode(&Receipt::Want(Vec::new())).into()).await;
+            let _ = stream.send(codec::encode(&SnapshotReply::Want(Vec::new())).into()).await;
             self.work(&mut *stream, self.installing).await;
-            let _ = stream.send(codec::encode(&Receipt::Done(Vote::new(1, 1))).into()).await;
+            let _ = stream.send(codec::encode(&SnapshotReply::Done(Vote::new(1, 1))).into()).await;
             // Waits until the sender has received the reply.
             let _ = stream.receive().await;
         }
     }
 
-    async fn ship(receiver: Slow) -> Result<Vote, StreamingError<TypeConfig>> {
+    async fn send_snapshot_to(receiver: SlowReceiver) -> Result<Vote, StreamingError<TypeConfig>> {
         let network = MemoryNetwork::new(1);
         let peer = |node| Peer { node: NodeId::new(node), region: model::RegionId::new(1), zone: "z".into() };
         let link = network.join(peer(1));
@@ -494,18 +505,24 @@ mod tests {
         other.serve(Arc::new(receiver));
         let options = GroupOptions::new(GroupId::new(1), NodeId::new(1));
         let machine = crate::test_machine::Journal::open(&MemoryEngine::auto_sync());
-        let factory = Factory::new(&options, machine, link, Arc::default(), Arc::default());
+        let factory = NetworkFactory::new(&options, machine, link, Arc::default(), Arc::default());
         let checkpoint = MemoryEngine::auto_sync().state_store("s", &[]).unwrap().checkpoint().unwrap();
         let meta = crate::types::SnapshotMeta::default();
-        let offer = Offer { group: options.group, vote: Vote::new(1, 1), meta, files: Vec::new() };
-        factory.client(2, true).ship(offer, checkpoint).await
+        let offer = SnapshotOffer { group: options.group, vote: Vote::new(1, 1), meta, files: Vec::new() };
+        factory.client(2, true).send_snapshot(offer, checkpoint).await
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_receiver_that_is_at_work_is_waited_for_however_long_it_takes() {
-        let hashing = 10 * SNAPSHOT_IDLE;
-        let installing = 30 * SNAPSHOT_IDLE;
-        assert_eq!(ship(Slow { hashing, installing, is_mute: false }).await.unwrap(), Vote::new(1, 1));
-        assert!(ship(Slow { hashing, installing, is_mute: true }).await.is_err(), "a silent receiver times out");
+    async fn sender_waits_while_receiver_sends_keep_alives() {
+        let hashing = 10 * SNAPSHOT_IDLE_TIMEOUT;
+        let installing = 30 * SNAPSHOT_IDLE_TIMEOUT;
+        assert_eq!(
+            send_snapshot_to(SlowReceiver { hashing, installing, skips_keep_alives: false }).await.unwrap(),
+            Vote::new(1, 1)
+        );
+        assert!(
+            send_snapshot_to(SlowReceiver { hashing, installing, skips_keep_alives: true }).await.is_err(),
+            "a silent receiver times out"
+        );
     }
 }

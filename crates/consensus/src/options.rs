@@ -32,17 +32,17 @@ pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 /// Size in bytes sent between two pauses. It exceeds the buffers, so its time includes the receiver's work.
 pub(crate) const SNAPSHOT_STEP_BYTES: u64 = 8 * 1024 * 1024;
 /// Time for which the files of an interrupted snapshot are kept for the next one.
-pub(crate) const SNAPSHOT_RESUME: Duration = Duration::from_secs(300);
+pub(crate) const SNAPSHOT_RESUME_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum length in bytes of a file name in a snapshot.
 pub(crate) const SNAPSHOT_NAME_BYTES_MAX: usize = 255;
 /// Maximum size in bytes of a snapshot.
 pub(crate) const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 /// Timeout of sender and receiver for the next frame of a snapshot.
-pub(crate) const SNAPSHOT_IDLE: Duration = Duration::from_secs(60);
+pub(crate) const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which the receiver of a snapshot reports that it is still working.
-pub(crate) const SNAPSHOT_KEEP_ALIVE: Duration = Duration::from_secs(15);
+pub(crate) const SNAPSHOT_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Size in bytes of the log kept while a snapshot is being sent, because the receiver needs the entries after it.
-pub(crate) const SNAPSHOT_KEEP_BYTES: u64 = 4 << 30;
+pub(crate) const SNAPSHOT_RETAINED_LOG_BYTES: u64 = 4 << 30;
 
 /// Heartbeats and timeouts, which determine how fast a group replaces a lost leader.
 ///
@@ -74,19 +74,19 @@ pub struct GroupOptions {
     pub node: NodeId,
     pub timing: Timing,
     /// The time from which heartbeats are counted. Groups with the same value wake their node once for all of them.
-    pub first_beat: Instant,
+    pub first_heartbeat: Instant,
     /// Number of entries applied since the last checkpoint that triggers the next one.
     pub checkpoint_entries: u64,
     /// Number of bytes appended since the last checkpoint that triggers the next one.
     pub checkpoint_bytes: u64,
     /// Size in bytes of entries kept in the log after a checkpoint, so that a follower needs no snapshot after a short
     /// outage. All of them are read at each start.
-    pub keep_bytes: u64,
+    pub retained_log_bytes: u64,
     /// Whether the committed position is synced before entries are applied, so that a restarted node has all that it had
     /// applied without asking a leader. Costs a sync for each commit. Otherwise the position is written with the next
     /// entries, or within two heartbeats.
     pub syncs_commits: bool,
-    /// Whether this node was a member and has lost its log. It then starts no election before [`crate::Group::caught_up`]:
+    /// Whether this node was a member and has lost its log. It then starts no election before [`crate::RaftGroup::enable_elections_when_caught_up`]:
     /// a part of the log may name it as the only voter. A restart before that must set this again.
     pub has_lost_log: bool,
     /// Whether the group exists without this node. An empty replica then votes only after it has caught up.
@@ -102,10 +102,10 @@ impl GroupOptions {
             group,
             node,
             timing: Timing::default(),
-            first_beat: Instant::now(),
+            first_heartbeat: Instant::now(),
             checkpoint_entries: 20_000,
             checkpoint_bytes: 128 * 1024 * 1024,
-            keep_bytes: 64 * 1024 * 1024,
+            retained_log_bytes: 64 * 1024 * 1024,
             syncs_commits: false,
             has_lost_log: false,
             waits_to_be_added: false,
@@ -114,7 +114,7 @@ impl GroupOptions {
     }
 
     /// Returns openraft's configuration. Correctness depends on every value that is not a default.
-    pub(crate) fn config(&self) -> Config {
+    pub(crate) fn raft_config(&self) -> Config {
         Config {
             cluster_name: self.group.to_string(),
             heartbeat_interval: self.timing.heartbeat_ms,
@@ -128,7 +128,7 @@ impl GroupOptions {
             replication_lag_threshold: self.checkpoint_entries.saturating_mul(2),
             // A restarted leader may have lost unsynced entries, so it must win a new election.
             enable_leader_restore: Some(self.defect.has(defects::LEADER_RESTORED)),
-            // Switched on by `Voting::begin_campaigns`.
+            // Switched on by `Voting::enable_elections`.
             enable_elect: false,
             enable_pre_vote: Some(true),
             // A member whose disk was rolled back gets the lost entries again. Until then it is a danger to the group.

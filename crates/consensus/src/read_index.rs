@@ -1,16 +1,16 @@
 //! Read indices, with which a node serves linearizable reads without a log entry.
 //!
 //! The leader knows the index while its lease lasts. In its response to an append, a follower grants a lease: a time in
-//! which it votes for no other node, even after a restart ([`crate::voting`]). The leader's lease lasts while those of
+//! which it votes for no other node, even after a restart ([`crate::vote_delay`]). The leader's lease lasts while those of
 //! a quorum do, so the settings of the nodes need not be equal. A leader that transfers its leadership gives its lease
-//! up first ([`Lease::end`]). If the leases are too short or missing, a round of heartbeats confirms the leader.
+//! up first ([`LeaderLease::release`]). If the leases are too short or missing, a round of heartbeats confirms the leader.
 //!
 //! Invariant: a node that has applied the log up to a read index sees every command that was acknowledged before the
 //! index was requested.
 
 use crate::options::GroupOptions;
 use crate::types::{LogId, TypeConfig};
-use crate::wire::{Body, Request, Response};
+use crate::wire::{RaftRequest, RaftResponse, RequestBody};
 use model::{GroupId, NodeId, codec};
 use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
@@ -29,38 +29,38 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const COUNTED_PERCENT: u64 = 80;
 
 /// The lease of this node as the leader.
-pub(crate) struct Lease {
+pub(crate) struct LeaderLease {
     /// Upper limit of a counted lease. It is shorter than the time for which the leader itself grants no vote.
-    longest: Duration,
+    duration_max: Duration,
     /// The last term in which this node has given its lease up.
-    ended_in: AtomicU64,
+    released_term: AtomicU64,
     /// The term and the end of the last lease that each follower has granted.
-    granted: Mutex<BTreeMap<u64, (u64, Instant)>>,
+    grants: Mutex<BTreeMap<u64, (u64, Instant)>>,
 }
 
-impl Lease {
+impl LeaderLease {
     /// Creates the lease of a node that does not lead yet.
     pub fn new(options: &GroupOptions) -> Self {
         Self {
-            longest: Duration::from_millis(options.timing.election_min_ms),
-            ended_in: AtomicU64::new(0),
-            granted: Mutex::default(),
+            duration_max: Duration::from_millis(options.timing.election_min_ms),
+            released_term: AtomicU64::new(0),
+            grants: Mutex::default(),
         }
     }
 
     /// Records the lease that a follower granted in its response to an append. It counts from when the append was sent.
-    pub fn grant(&self, follower: u64, term: u64, sent: Instant, lease_ms: u64) {
+    pub fn record_grant(&self, follower: u64, term: u64, sent_at: Instant, lease_ms: u64) {
         let counted = Duration::from_millis(lease_ms.saturating_mul(COUNTED_PERCENT) / 100);
-        let grant = (term, sent + counted.min(self.longest));
-        self.granted.lock().entry(follower).and_modify(|known| *known = grant.max(*known)).or_insert(grant);
+        let grant = (term, sent_at + counted.min(self.duration_max));
+        self.grants.lock().entry(follower).and_modify(|current| *current = grant.max(*current)).or_insert(grant);
     }
 
     /// Returns whether a majority of the voters (in joint consensus, of both sets) has granted a current lease.
     pub fn is_granted(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
-        let granted = self.granted.lock();
+        let grants = self.grants.lock();
         let now = Instant::now();
-        let is_current = |(term, until): &(u64, Instant)| *term == metrics.current_term && now < *until;
-        let has_granted = |id: &&u64| **id == metrics.id || granted.get(*id).is_some_and(is_current);
+        let is_current = |(term, expires_at): &(u64, Instant)| *term == metrics.current_term && now < *expires_at;
+        let has_granted = |id: &&u64| **id == metrics.id || grants.get(*id).is_some_and(is_current);
         // A leader that is being removed has no lease, because it hands over without calling `release`.
         let is_held = |voters: &BTreeSet<u64>| {
             voters.contains(&metrics.id) && voters.iter().filter(has_granted).count() > voters.len() / 2
@@ -69,27 +69,28 @@ impl Lease {
     }
 
     /// Gives the lease up for the rest of a term.
-    pub fn end(&self, term: u64) {
-        self.ended_in.fetch_max(term, Ordering::SeqCst);
+    pub fn release(&self, term: u64) {
+        self.released_term.fetch_max(term, Ordering::SeqCst);
     }
 
     /// Returns the last applied index if this node leads, has recent responses from a quorum, has not given its lease
-    /// up, and has applied an entry of its own term. Another node may lead too, unless [`Lease::is_granted`].
-    pub fn applied(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
+    /// up, and has applied an entry of its own term. Another node may lead too, unless [`LeaderLease::is_granted`].
+    pub fn leader_applied_index(&self, metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
         let term = metrics.current_term;
-        let last = metrics.last_applied.as_ref().filter(|last| term_of(last) == term)?;
-        let leads = metrics.running_state.is_ok() && metrics.state == ServerState::Leader;
-        let is_acked = || crate::status::quorum_age(metrics).is_some_and(|age| age < self.longest);
-        let is_held = leads && self.ended_in.load(Ordering::SeqCst) < term && (is_alone(metrics) || is_acked());
+        let last = metrics.last_applied.as_ref().filter(|last| entry_term(last) == term)?;
+        let is_leader = metrics.running_state.is_ok() && metrics.state == ServerState::Leader;
+        let is_acked = || crate::status::time_since_quorum_ack(metrics).is_some_and(|age| age < self.duration_max);
+        let is_held =
+            is_leader && self.released_term.load(Ordering::SeqCst) < term && (is_only_voter(metrics) || is_acked());
         is_held.then(|| last.index())
     }
 }
 
-fn term_of(id: &LogId) -> u64 {
+fn entry_term(id: &LogId) -> u64 {
     id.committed_leader_id().term
 }
 
-fn is_alone(metrics: &RaftMetrics<TypeConfig>) -> bool {
+fn is_only_voter(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.membership_config.membership().voter_ids().all(|id| id == metrics.id)
 }
 
@@ -119,7 +120,7 @@ impl ReadIndexClient {
                     waiters.push(next);
                 }
                 let index = match leader() {
-                    Some(leader) => request_index(&*link, group, leader, Body::ReadIndex).await.ok().flatten(),
+                    Some(leader) => request_index(&*link, group, leader, RequestBody::ReadIndex).await.ok().flatten(),
                     None => None,
                 };
                 for waiter in waiters {
@@ -132,26 +133,31 @@ impl ReadIndexClient {
     }
 
     /// Returns a read index, or `None` if the leader gives none now.
-    pub async fn get(&self) -> Option<u64> {
+    pub async fn read_index(&self) -> Option<u64> {
         let (reply, response) = oneshot::channel();
         self.waiting.send(reply).await.ok()?;
         response.await.ok()?
     }
 
     /// Returns an index that covers all committed entries. A leader of the previous release gives only a read index.
-    pub async fn get_whole(&self, leader: NodeId) -> Option<u64> {
-        match request_index(&*self.link, self.group, leader, Body::CommitIndex).await {
-            Err(LinkError::Refused(_)) => self.get().await,
+    pub async fn commit_index(&self, leader: NodeId) -> Option<u64> {
+        match request_index(&*self.link, self.group, leader, RequestBody::CommitIndex).await {
+            Err(LinkError::Refused(_)) => self.read_index().await,
             index => index.ok()?,
         }
     }
 }
 
-async fn request_index(link: &dyn Link, group: GroupId, leader: NodeId, body: Body) -> Result<Option<u64>, LinkError> {
-    let request = codec::encode(&Request { group, body });
+async fn request_index(
+    link: &dyn Link,
+    group: GroupId,
+    leader: NodeId,
+    body: RequestBody,
+) -> Result<Option<u64>, LinkError> {
+    let request = codec::encode(&RaftRequest { group, body });
     let response = link.call(leader, Service::Raft, request.into(), REQUEST_TIMEOUT).await?;
     match codec::decode(&response) {
-        Ok(Response::ReadIndex(index)) => Ok(index),
+        Ok(RaftResponse::ReadIndex(index)) => Ok(index),
         _ => Ok(None),
     }
 }

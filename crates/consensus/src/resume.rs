@@ -6,8 +6,8 @@
 //! Invariant: leadership is handed back only to a voter that responds and has caught up, and never in a term that
 //! started with a transfer.
 
-use crate::read_index::Lease;
-use crate::state::Raft;
+use crate::read_index::LeaderLease;
+use crate::state_machine::Raft;
 use crate::types::LogId;
 use model::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -19,46 +19,48 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// A transfer that has run for less than this restarts with the new sender, which spares clients a change of leader.
-const COPIED_MIN: Duration = Duration::from_secs(5);
+const RESUMABLE_DURATION_MIN: Duration = Duration::from_secs(5);
 /// Time for which other senders are refused. The first one may be gone.
-const SENDER_WAIT: Duration = Duration::from_secs(30);
+const SENDER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The files of an unfinished snapshot.
-pub(crate) struct Partial {
-    pub install: Box<dyn CheckpointInstaller>,
+pub(crate) struct PartialSnapshot {
+    pub installer: Box<dyn CheckpointInstaller>,
     pub sender: NodeId,
-    pub began: Instant,
+    pub started_at: Instant,
     /// The time at which the last bytes arrived.
-    pub arrived: Instant,
+    pub last_received_at: Instant,
     /// The time of another node's first offer since then.
-    pub contested: Option<Instant>,
+    pub contested_at: Option<Instant>,
 }
 
-impl Partial {
-    pub fn new(install: Box<dyn CheckpointInstaller>, sender: NodeId) -> Self {
-        Self { install, sender, began: Instant::now(), arrived: Instant::now(), contested: None }
+impl PartialSnapshot {
+    pub fn new(installer: Box<dyn CheckpointInstaller>, sender: NodeId) -> Self {
+        Self { installer, sender, started_at: Instant::now(), last_received_at: Instant::now(), contested_at: None }
     }
 
     /// Accepts an offer from a node, or returns the earlier sender to wait for.
-    pub fn admit(&mut self, from: NodeId) -> Result<(), NodeId> {
+    pub fn accept_offer(&mut self, from: NodeId) -> Result<(), NodeId> {
         let now = Instant::now();
         if from != self.sender {
-            if self.arrived - self.began >= COPIED_MIN && now - *self.contested.get_or_insert(now) < SENDER_WAIT {
+            if self.last_received_at - self.started_at >= RESUMABLE_DURATION_MIN
+                && now - *self.contested_at.get_or_insert(now) < SENDER_TIMEOUT
+            {
                 return Err(self.sender);
             }
             self.sender = from;
-            self.began = now;
-            self.contested = None;
+            self.started_at = now;
+            self.contested_at = None;
         }
-        self.arrived = now;
+        self.last_received_at = now;
         Ok(())
     }
 }
 
 /// Transfers the leadership to the senders that receivers wait for. Runs until the group stops.
-pub(crate) async fn hand_back(
+pub(crate) async fn return_leadership_to_sender(
     raft: Raft,
-    lease: Arc<Lease>,
+    lease: Arc<LeaderLease>,
     mut awaited: watch::Receiver<Option<(u64, u64)>>,
     transferred_term: Arc<AtomicU64>,
 ) {
@@ -69,16 +71,16 @@ pub(crate) async fn hand_back(
         let last = metrics.borrow_watched().last_log_index;
         tokio::time::sleep(lag_max).await;
         let Some((term, to)) = *awaited.borrow_and_update() else { continue };
-        let now = metrics.borrow_watched().clone();
-        let matched = now.replication.as_ref().and_then(|all| *all.get(&to)?);
-        let heard = now.heartbeat.as_ref().and_then(|all| *all.get(&to)?);
-        let can_lead = now.membership_config.membership().voter_ids().any(|voter| voter == to)
+        let current = metrics.borrow_watched().clone();
+        let matched = current.replication.as_ref().and_then(|by_node| *by_node.get(&to)?);
+        let last_ack = current.heartbeat.as_ref().and_then(|by_node| *by_node.get(&to)?);
+        let can_lead = current.membership_config.membership().voter_ids().any(|voter| voter == to)
             && matched.as_ref().map(LogId::index) >= last
-            && heard.is_some_and(|at| openraft::Instant::elapsed(&*at) < lag_max);
+            && last_ack.is_some_and(|time| openraft::Instant::elapsed(&*time) < lag_max);
         // A transfer is never undone: its node may be stopping, or two copies may wait for different senders.
-        if can_lead && now.current_term == term && transferred_term.load(Ordering::Relaxed) != term {
+        if can_lead && current.current_term == term && transferred_term.load(Ordering::Relaxed) != term {
             tracing::info!(to, "handing the leadership back to the sender of a snapshot");
-            lease.end(term);
+            lease.release(term);
             // Fails only if the group has stopped.
             let _ = raft.trigger().transfer_leader(to).await;
         }

@@ -18,12 +18,12 @@ thread_local! {
 }
 
 /// Makes every group on this thread draw its election timeouts from `seed`. For simulations.
-pub fn seed(seed: u64) {
+pub fn set_seed(seed: u64) {
     SEED.set(Some(seed));
 }
 
 /// Returns the next number of the thread's seeded generator: SplitMix64 (Steele et al., 2014).
-fn seeded() -> Option<u64> {
+fn next_seeded() -> Option<u64> {
     let state = SEED.get()?.wrapping_add(0x9e37_79b9_7f4a_7c15);
     SEED.set(Some(state));
     let mut mixed = state;
@@ -34,16 +34,16 @@ fn seeded() -> Option<u64> {
 
 /// The random generator of the thread: the seeded one, or that of the operating system.
 #[derive(Debug)]
-pub struct Random;
+pub struct SeedableRandom;
 
-impl rand::TryRng for Random {
+impl rand::TryRng for SeedableRandom {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
         self.try_next_u64().map(|number| (number >> 32) as u32)
     }
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-        Ok(seeded().unwrap_or_else(|| rand::Rng::next_u64(&mut rand::rng())))
+        Ok(next_seeded().unwrap_or_else(|| rand::Rng::next_u64(&mut rand::rng())))
     }
     fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
         for chunk in bytes.chunks_mut(8) {
@@ -54,18 +54,18 @@ impl rand::TryRng for Random {
     }
 }
 
-/// Tokio with the generator [`Random`].
+/// Tokio with the generator [`SeedableRandom`].
 #[derive(Debug)]
-pub struct Runtime(TokioRuntime);
+pub struct RaftRuntime(TokioRuntime);
 
-impl AsyncRuntime for Runtime {
+impl AsyncRuntime for RaftRuntime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Random;
+    type ThreadLocalRng = SeedableRandom;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -93,8 +93,8 @@ impl AsyncRuntime for Runtime {
     fn is_panic(error: &Self::JoinError) -> bool {
         TokioRuntime::is_panic(error)
     }
-    fn thread_rng() -> Random {
-        Random
+    fn thread_rng() -> SeedableRandom {
+        SeedableRandom
     }
     fn new(threads: usize) -> Self {
         Self(TokioRuntime::new(threads))

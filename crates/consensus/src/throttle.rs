@@ -15,20 +15,21 @@ const PAUSE_PER_REQUEST: Duration = Duration::from_millis(5);
 
 /// Runs a step, and then pauses for each request since its start, at most three times as long as this process has
 /// worked during it. As `request_count`, callers pass the size of the group's audit log, to which copies add nothing.
-pub async fn throttled<T>(served: impl Fn() -> u64, step: impl Future<Output = T>) -> T {
-    let began = Instant::now();
-    let before = served();
-    let used = processor_time();
-    let done = step.await;
+pub async fn run_throttled<T>(request_count: impl Fn() -> u64, step: impl Future<Output = T>) -> T {
+    let started = Instant::now();
+    let count_before = request_count();
+    let cpu_before = processor_time();
+    let output = step.await;
     let ended = Instant::now();
-    let longest = longest_pause(ended - began, processor_time().zip(used).map(|(now, used)| now - used));
+    let pause_max =
+        longest_pause(ended - started, processor_time().zip(cpu_before).map(|(now, cpu_before)| now - cpu_before));
     loop {
-        let requests = u32::try_from(served().saturating_sub(before)).unwrap_or(u32::MAX);
-        let until = ended + longest.min(PAUSE_PER_REQUEST * requests);
-        if until <= Instant::now() {
-            return done;
+        let requests = u32::try_from(request_count().saturating_sub(count_before)).unwrap_or(u32::MAX);
+        let resume_at = ended + pause_max.min(PAUSE_PER_REQUEST * requests);
+        if resume_at <= Instant::now() {
+            return output;
         }
-        tokio::time::sleep_until(until).await;
+        tokio::time::sleep_until(resume_at).await;
     }
 }
 
@@ -47,19 +48,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiting_earns_no_pause() {
+    fn pause_counts_only_processor_time() {
         let pause_ms = |used_ms| longest_pause(Duration::from_millis(100), Some(Duration::from_millis(used_ms)));
         assert_eq!([0, 10, 800].map(|used_ms| pause_ms(used_ms).as_millis()), [0, 30, 300]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_pause_grows_with_the_load() {
+    async fn pause_grows_with_load() {
         for (per_second, step_ms, expected_ms) in [(0, 100, 100), (20, 100, 110), (500, 100, 400), (500, 5_000, 6_000)]
         {
-            let began = Instant::now();
-            let served = || began.elapsed().as_millis() as u64 * per_second / 1_000;
-            throttled(served, tokio::time::sleep(Duration::from_millis(step_ms))).await;
-            assert_eq!(began.elapsed(), Duration::from_millis(expected_ms));
+            let started = Instant::now();
+            let request_count = || started.elapsed().as_millis() as u64 * per_second / 1_000;
+            run_throttled(request_count, tokio::time::sleep(Duration::from_millis(step_ms))).await;
+            assert_eq!(started.elapsed(), Duration::from_millis(expected_ms));
         }
     }
 }

@@ -14,27 +14,27 @@ use storage::FileMeta;
 
 /// A request to another member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Request {
+pub(crate) struct RaftRequest {
     pub group: GroupId,
-    pub body: Body,
+    pub body: RequestBody,
 }
 
 /// The content of a request. The order of the variants is part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Body {
+pub(crate) enum RequestBody {
     /// Only the previous release sends it, after a refusal of `AppendForLease`.
     Append {
-        order: Option<Order>,
+        order: Option<AppendOrder>,
         request: AppendEntriesRequest<TypeConfig>,
     },
     Vote(VoteRequest<TypeConfig>),
     PreVote(VoteRequest<TypeConfig>),
-    Transfer(TransferLeaderRequest<TypeConfig>),
+    TransferLeader(TransferLeaderRequest<TypeConfig>),
     /// Asks the leader up to which entry a linearizable read must see the log.
     ReadIndex,
     /// An append that also requests a lease, the follower's promise to vote for no other node for a time.
     AppendForLease {
-        order: Option<Order>,
+        order: Option<AppendOrder>,
         request: AppendEntriesRequest<TypeConfig>,
     },
     /// Asks for the last entry of the log. The previous release refuses it.
@@ -45,21 +45,21 @@ pub(crate) enum Body {
 
 /// The position of an append among the pipelined ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct AppendOrder {
     /// The number of the leader's series of appends.
     pub session: u64,
     /// The position in the series, from 0.
-    pub place: u64,
+    pub sequence: u64,
 }
 
 /// The response to a request, with the variant that matches the request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Response {
+pub(crate) enum RaftResponse {
     Append(AppendEntriesResponse<TypeConfig>),
     Vote(VoteResponse<TypeConfig>),
     PreVote(VoteResponse<TypeConfig>),
     /// Whether the target accepted the leadership.
-    Transfer(TransferLeaderResponse<TypeConfig>),
+    TransferLeader(TransferLeaderResponse<TypeConfig>),
     /// The index, or `None` if the node does not lead or its lease is over.
     ReadIndex(Option<u64>),
     /// The follower votes for no other node for `lease_ms`, unless `response` reports a higher vote.
@@ -72,7 +72,7 @@ pub(crate) enum Response {
 
 /// The first frame of a snapshot. The receiver replies `Want`, gets those files as [`FileChunk`]s, and replies `Done`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Offer {
+pub(crate) struct SnapshotOffer {
     pub group: GroupId,
     pub vote: Vote,
     pub meta: SnapshotMeta,
@@ -81,7 +81,7 @@ pub(crate) struct Offer {
 
 /// The frames that the receiver of a snapshot sends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Receipt {
+pub(crate) enum SnapshotReply {
     /// Requests these files, by their position in the offer, in this order.
     Want(Vec<u32>),
     /// The snapshot was installed, or this newer vote supersedes it.
@@ -90,7 +90,7 @@ pub(crate) enum Receipt {
     Working,
     /// Refuses the offer for now, because the named node has already sent part of its snapshot. Earlier versions just
     /// retry.
-    Awaits(NodeId),
+    AwaitingSender(NodeId),
 }
 
 /// A part of the file at position `file` in the offer. Chunks arrive in order, one file after another.
@@ -101,7 +101,7 @@ pub(crate) struct FileChunk {
 }
 
 /// Returns the group that a request or the first frame of a snapshot is for, or `None` if it is neither.
-pub fn group_of(request: &[u8]) -> Option<GroupId> {
+pub fn peek_group(request: &[u8]) -> Option<GroupId> {
     let (version, body) = request.split_first()?;
     if *version != codec::VERSION {
         return None;
@@ -110,8 +110,11 @@ pub fn group_of(request: &[u8]) -> Option<GroupId> {
 }
 
 /// Returns whether a request asks for a vote. A node that lost its disk must not vote.
-pub fn asks_for_vote(request: &[u8]) -> bool {
-    matches!(codec::decode::<Request>(request), Ok(Request { body: Body::Vote(_) | Body::PreVote(_), .. }))
+pub fn is_vote_request(request: &[u8]) -> bool {
+    matches!(
+        codec::decode::<RaftRequest>(request),
+        Ok(RaftRequest { body: RequestBody::Vote(_) | RequestBody::PreVote(_), .. })
+    )
 }
 
 #[cfg(test)]
@@ -120,34 +123,35 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_group_of_a_request_is_read_without_its_body() {
-        let request = Request { group: GroupId::new(513), body: Body::Vote(VoteRequest::new(Vote::new(3, 7), None)) };
+    fn peek_group_reads_only_prefix() {
+        let request =
+            RaftRequest { group: GroupId::new(513), body: RequestBody::Vote(VoteRequest::new(Vote::new(3, 7), None)) };
         let bytes = codec::encode(&request);
-        assert_eq!(group_of(&bytes), Some(GroupId::new(513)));
-        assert_eq!(group_of(&bytes[..2]), None);
-        assert_eq!(group_of(&[]), None);
-        assert_eq!(group_of(&[9, 1]), None);
+        assert_eq!(peek_group(&bytes), Some(GroupId::new(513)));
+        assert_eq!(peek_group(&bytes[..2]), None);
+        assert_eq!(peek_group(&[]), None);
+        assert_eq!(peek_group(&[9, 1]), None);
     }
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..512)) {
-            let _ = group_of(&bytes);
-            let _ = codec::decode::<Request>(&bytes);
-            let _ = codec::decode::<Response>(&bytes);
-            let _ = codec::decode::<Offer>(&bytes);
-            let _ = codec::decode::<Receipt>(&bytes);
+            let _ = peek_group(&bytes);
+            let _ = codec::decode::<RaftRequest>(&bytes);
+            let _ = codec::decode::<RaftResponse>(&bytes);
+            let _ = codec::decode::<SnapshotOffer>(&bytes);
+            let _ = codec::decode::<SnapshotReply>(&bytes);
             let _ = codec::decode::<FileChunk>(&bytes);
             let _ = codec::decode::<crate::types::Entry>(&bytes);
         }
 
         #[test]
-        fn bytes_after_a_valid_version_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 1..512)) {
+        fn arbitrary_versioned_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 1..512)) {
             bytes[0] = codec::VERSION;
-            let _ = codec::decode::<Request>(&bytes);
-            let _ = codec::decode::<Response>(&bytes);
-            let _ = codec::decode::<Offer>(&bytes);
-            let _ = codec::decode::<Receipt>(&bytes);
+            let _ = codec::decode::<RaftRequest>(&bytes);
+            let _ = codec::decode::<RaftResponse>(&bytes);
+            let _ = codec::decode::<SnapshotOffer>(&bytes);
+            let _ = codec::decode::<SnapshotReply>(&bytes);
             let _ = codec::decode::<FileChunk>(&bytes);
             let _ = codec::decode::<crate::types::Entry>(&bytes);
         }

@@ -69,7 +69,7 @@ use crate::view::{View, invalid};
 use admission::Admitted;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use consensus::Committed;
+use consensus::CommittedCommand;
 use consequence::Consequences;
 use model::cluster::Cluster;
 use model::codec::{decode, encode};
@@ -417,7 +417,12 @@ impl ControlMachine {
     }
 
     /// Applies one entry. Returns [`WRITTEN`] or [`OUTDATED`] for effects, and the encoded outcomes for commands.
-    fn apply_one(&self, committed: &Committed<'_>, control: &mut Control, position: Vec<u8>) -> io::Result<Bytes> {
+    fn apply_one(
+        &self,
+        committed: &CommittedCommand<'_>,
+        control: &mut Control,
+        position: Vec<u8>,
+    ) -> io::Result<Bytes> {
         let mut log_writer = self.log_writer.lock();
         let mut has_deleted = false;
         let (mut batch, result) = match Effects::decode(committed.command)? {
@@ -482,8 +487,8 @@ impl Prepare for ControlMachine {
     }
 }
 
-impl consensus::Machine for ControlMachine {
-    fn apply(&self, commands: &[Committed<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
+impl consensus::StateMachine for ControlMachine {
+    fn apply(&self, commands: &[CommittedCommand<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
         let mut control = Control::clone(&self.control.load());
         let apply = |(committed, done)| self.apply_one(committed, &mut control, position(done));
         let results = commands.iter().zip(1..).map(apply).collect::<io::Result<_>>()?;
@@ -503,11 +508,11 @@ impl consensus::Machine for ControlMachine {
         self.space.get(keys::META, keys::META_POSITION)
     }
 
-    fn space(&self) -> Arc<dyn StateStore> {
+    fn state_store(&self) -> Arc<dyn StateStore> {
         Arc::clone(&self.space)
     }
 
-    fn reloaded(&self) -> io::Result<()> {
+    fn reload(&self) -> io::Result<()> {
         self.load()
     }
 }

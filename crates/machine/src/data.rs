@@ -115,7 +115,7 @@ pub struct DataMachine {
     platform_changed: watch::Sender<()>,
     /// The index of the last entry that is being applied, or was.
     pub(super) applying: AtomicU64,
-    /// See [`consensus::Machine::last_change`]; 0 until the first entry after a start or a snapshot is applied.
+    /// See [`consensus::StateMachine::last_change_index`]; 0 until the first entry after a start or a snapshot is applied.
     pub(super) last_change: AtomicU64,
     /// See [`DataMachine::erased_bytes`].
     pub(super) erased_bytes: AtomicU64,

@@ -35,7 +35,7 @@ use crate::log::evaluate::{Prepare as _, Prepared};
 use crate::state::log_writer::AuditLogWriter;
 use audit::AuditEvent;
 use bytes::Bytes;
-use consensus::{Committed, Machine as _};
+use consensus::{CommittedCommand, StateMachine as _};
 use identity::{Account, Grant, Login, Role};
 use model::cluster::Cluster;
 use model::codec::{decode, encode};
@@ -159,7 +159,7 @@ impl Fixture {
     /// Applies the next log entry, and returns the state machine's result.
     pub(super) fn write(&mut self, entry: &[u8], is_awaited: bool) -> std::io::Result<Bytes> {
         self.index += 1;
-        let committed = Committed { index: self.index, command: entry, is_awaited };
+        let committed = CommittedCommand { index: self.index, command: entry, is_awaited };
         Ok(self.machine.apply(&[committed], &|count| vec![count as u8])?.remove(0))
     }
 
@@ -169,7 +169,7 @@ impl Fixture {
 
     /// Reloads the state from the store, like a restart.
     pub(super) fn reopen(&mut self) {
-        self.machine.reloaded().unwrap();
+        self.machine.reload().unwrap();
     }
 
     /// The number of refused transactions of checkpoints.
@@ -254,13 +254,13 @@ fn reads_wait_for_entries_that_change_records_and_for_all_before_a_snapshot() {
     let note = || Command::Audit(AuditDraft::new(audit::Action::RecordView));
     let after = |fixture: &mut Fixture, command| {
         fixture.one(command);
-        consensus::Machine::last_change(&fixture.machine).unwrap()
+        consensus::StateMachine::last_change_index(&fixture.machine).unwrap()
     };
     let first = after(&mut fixture, put("a", "one"));
     assert_eq!(after(&mut fixture, note()), first);
     assert_eq!(after(&mut fixture, put("a", "two")), first + 2);
     fixture.reopen();
-    assert_eq!(consensus::Machine::last_change(&fixture.machine), None);
+    assert_eq!(consensus::StateMachine::last_change_index(&fixture.machine), None);
     assert_eq!(after(&mut fixture, note()), first + 3);
 }
 
@@ -451,7 +451,7 @@ fn everything_is_read_back_from_the_space() {
     fixture.one(put("a", "one"));
     let vectors = fixture.machine.vectors();
     let head = fixture.machine.audit_head();
-    fixture.machine.reloaded().unwrap();
+    fixture.machine.reload().unwrap();
     assert_eq!((fixture.machine.vectors(), fixture.machine.audit_head()), (vectors, head));
     fixture.one(put("a", "two"));
     assert_eq!(fixture.changes().len(), 2);
@@ -464,7 +464,7 @@ proptest! {
         let fixture = Fixture::new(1);
         let commands = vec![Bytes::from(bytes)];
         let entry = Entry { wall_ms: 1, nonce: [0; 16], commands, edition: Edition::NEWEST }.encode();
-        let committed = Committed { index: 1, command: &entry, is_awaited: true };
+        let committed = CommittedCommand { index: 1, command: &entry, is_awaited: true };
         let results = fixture.machine.apply(&[committed], &|_| b"p".to_vec()).unwrap();
         let outcomes: Vec<Bytes> = decode(&results[0]).expect("results are encoded here");
         prop_assert_eq!(decode::<Outcome>(&outcomes[0]), Ok(Outcome::Malformed));

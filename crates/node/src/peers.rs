@@ -92,7 +92,7 @@ impl LinkHandler for Router {
         self.admits(peer, Some(service), None).await.then_some(())?;
         match service {
             Service::Raft => {
-                let id = consensus::group_of(&request)
+                let id = consensus::peek_group(&request)
                     .filter(|id| self.gates.may_access(peer, *id) && self.gates.accepts(*id, &request))?;
                 self.gates.group(id)?.handle_call(peer, request).await
             }
@@ -129,7 +129,7 @@ impl LinkHandler for Router {
         match service {
             Service::Snapshot => {
                 let Ok(Some(first)) = stream.receive().await else { return };
-                let id = consensus::group_of(&first)
+                let id = consensus::peek_group(&first)
                     .filter(|id| self.gates.may_access(peer, *id) && self.gates.accepts(*id, &first));
                 if let Some(group) = id.and_then(|id| self.gates.group(id)) {
                     group.handle_stream(peer, first, stream).await;

@@ -3,7 +3,7 @@
 mod remainder;
 
 use api::relay::{RelayFailed, RelayedRequest, RelayedResponse};
-use consensus::Group;
+use consensus::RaftGroup;
 use model::TenantId;
 use remainder::Remainders;
 use replica::Node;
@@ -60,8 +60,8 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>, relays: &Arc<Relays>
 
 /// Waits for an entry that the sender has applied, such as a table's new version or a revocation. The request is served
 /// in any case, as if the client had come here directly: records must stay available while a group has no leader.
-async fn catch_up(group: &Group, index: Option<u64>) {
-    let Some(index) = index.filter(|_| group.applied() < index && group.is_led()) else { return };
+async fn catch_up(group: &RaftGroup, index: Option<u64>) {
+    let Some(index) = index.filter(|_| group.applied_index() < index && group.has_live_leader()) else { return };
     let applied = async {
         tokio::select! {
             biased;
@@ -99,7 +99,7 @@ pub(crate) async fn send_to(
 }
 
 fn relay(node: &Node, request: &RelayedRequest) -> Relay {
-    Relay { request: request.clone(), applied: (node.control.group.applied(), node.home().group.applied()) }
+    Relay { request: request.clone(), applied: (node.control.group.applied_index(), node.home().group.applied_index()) }
 }
 
 const fn failure(error: &transport::LinkError) -> RelayFailed {

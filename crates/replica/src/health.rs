@@ -46,13 +46,13 @@ impl Node {
         // The first election of an added group concerns no client.
         let is_used =
             |data: &&crate::DataGroup| data.group.id().get() < self.shape.groups || data.machine.audit_head().0 > 0;
-        if let Some(data) = self.held().filter(is_used).find(|data| !data.group.is_led()) {
+        if let Some(data) = self.held().filter(is_used).find(|data| !data.group.has_live_leader()) {
             let group = data.group.id().get();
             return not_ready(Unavailable::NoQuorum, format!("group {group} has no leader with a majority"));
         }
         if let Some(data) = self.held().filter(is_used).find(|data| !data.group.has_caught_up()) {
             let group = data.group.id().get();
-            let applied = data.group.applied().unwrap_or(0);
+            let applied = data.group.applied_index().unwrap_or(0);
             return not_ready(
                 Unavailable::Starting,
                 format!("group {group} is catching up, and is at entry {applied}"),

@@ -18,7 +18,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::world::World;
 use api::ApiResult;
 use bytes::Bytes;
-use consensus::Group;
+use consensus::RaftGroup;
 use keyring::SigningKey;
 use machine::command::{Command, Outcome};
 use machine::control::{Control, ControlCommand, ControlMachine, ControlOutcome};
@@ -40,7 +40,7 @@ const COMMAND_BYTES: usize = 512;
 const APPLY_WAIT: Duration = Duration::from_secs(2);
 
 /// Waits at most [`APPLY_WAIT`] until the entry is applied here. It is durable, so a timeout is no error.
-async fn await_applied(group: &Group, index: u64) {
+async fn await_applied(group: &RaftGroup, index: u64) {
     let _ = tokio::time::timeout(APPLY_WAIT, group.wait_applied(index)).await;
 }
 
@@ -66,7 +66,7 @@ fn outcome(result: &[u8]) -> Result<Outcome, ProposeFailed> {
 
 /// A data group on this node.
 pub struct DataGroup {
-    pub group: Group,
+    pub group: RaftGroup,
     pub machine: Arc<DataMachine>,
     /// The sender of commands to the group's leader.
     pub proposer: Proposer,
@@ -76,7 +76,7 @@ pub struct DataGroup {
 
 /// The control group on this node.
 pub struct ControlGroup {
-    pub group: Group,
+    pub group: RaftGroup,
     pub machine: Arc<ControlMachine>,
     /// The sender of commands to the group's leader.
     pub proposer: Proposer,
@@ -128,7 +128,7 @@ impl Node {
     /// Returns the reason why this node must not serve its data any more, if there is one.
     pub fn divergence(&self) -> Option<Divergence> {
         let mut groups = self.data.values().map(|data| &data.group).chain([&self.control.group]);
-        let contradicted = groups.find_map(|group| Some(Divergence::Log(group.id().name(), group.contradiction()?)));
+        let contradicted = groups.find_map(|group| Some(Divergence::Log(group.id().name(), group.divergence()?)));
         self.past.divergence().or(contradicted)
     }
 

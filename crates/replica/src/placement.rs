@@ -79,7 +79,9 @@ impl Node {
         }
         // A node that was removed from a group may never be told.
         let is_wanted = || self.known.with(|topology| topology.voters(self.region.id, group).contains(&self.local.id));
-        self.data.get(&group).is_some_and(|data| data.group.is_member() && (is_wanted() || data.group.is_led()))
+        self.data
+            .get(&group)
+            .is_some_and(|data| data.group.is_member() && (is_wanted() || data.group.has_live_leader()))
     }
 
     /// Returns the nodes that store archives of events in the previous release: the voters of the home group, or all
@@ -109,7 +111,7 @@ impl Node {
     pub fn place(&self, tenant: TenantId) -> Place {
         let partition = self.partition_of(tenant);
         let data = self.data_of(tenant);
-        let version = (data.group.id().get(), data.machine.generation(partition), data.group.deletions());
+        let version = (data.group.id().get(), data.machine.generation(partition), data.group.deletion_count());
         if !self.holds(data.group.id()) || !data.machine.owns(partition) {
             return Place::Elsewhere;
         }

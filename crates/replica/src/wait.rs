@@ -1,13 +1,13 @@
 //! Bounded waiting for the state of a group.
 
-pub use consensus::throttled;
+pub use consensus::run_throttled;
 
 use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, failed, internal};
 use crate::raft::batch::ProposeFailed;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
-use consensus::Group;
+use consensus::RaftGroup;
 use machine::data::DataMachine;
 use model::{RegionId, Tenant, TenantId, VersionVector};
 use std::time::Duration;
@@ -56,12 +56,12 @@ pub async fn reach(data: &DataGroup, index: u64) -> ApiResult<()> {
 }
 
 /// Waits until this node has applied all that a group has acknowledged. Returns whether it has in time.
-pub async fn is_current(group: &Group) -> bool {
+pub async fn is_current(group: &RaftGroup) -> bool {
     wait_caught_up_within(group, CATCH_UP_TIMEOUT).await
 }
 
 /// Like [`wait_caught_up`], with another time limit.
-pub(crate) async fn wait_caught_up_within(group: &Group, timeout: Duration) -> bool {
+pub(crate) async fn wait_caught_up_within(group: &RaftGroup, timeout: Duration) -> bool {
     let applied = async { group.wait_applied(group.commit_index().await?).await.ok() };
     tokio::time::timeout(timeout, applied).await.is_ok_and(|applied| applied.is_some())
 }

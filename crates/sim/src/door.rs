@@ -366,7 +366,7 @@ impl LinkHandler for WatchedHandler {
         }
         let answer = logging::on(*node, self.inner.handle_call(from, service, request.clone())).await?;
         if service == Service::Raft
-            && let Some(what) = consensus::broken_promise(&request, &answer, &*self.log)
+            && let Some(what) = consensus::find_premature_ack(&request, &answer, &*self.log)
         {
             self.watch.trace.finding(format!("durability: {} {what}", self.watch.node));
         }

@@ -88,7 +88,7 @@ impl Monitor {
     /// Returns whether a node must not get a Raft message.
     pub fn withholds(&self, node: NodeId, request: &[u8]) -> bool {
         let withheld = self.withheld.lock();
-        !withheld.is_empty() && consensus::group_of(request).is_some_and(|group| withheld.contains(&(node, group)))
+        !withheld.is_empty() && consensus::peek_group(request).is_some_and(|group| withheld.contains(&(node, group)))
     }
 }
 

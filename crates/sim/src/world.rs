@@ -28,7 +28,7 @@ use crate::trace::Trace;
 use backup::schedule::destination::Destination;
 use blobs::BlobName;
 use blobs::files::MemoryFiles;
-use consensus::{Group, Timing};
+use consensus::{RaftGroup, Timing};
 use disk::Disk;
 use keyring::SigningKey;
 use machine::state::known_topology::KnownTopology;
@@ -196,7 +196,7 @@ pub struct World {
 impl World {
     /// Creates an environment without running nodes.
     pub fn new(seed: u64, shape: Shape, plant: Option<Plant>, trace: Arc<Trace>) -> Self {
-        consensus::seed(seed);
+        consensus::set_seed(seed);
         let cluster = Arc::new(setup::cluster(shape.regions, shape.nodes, shape.groups));
         let network = MemoryNetwork::new(seed);
         let conditions = Arc::new(Conditions::default());
@@ -514,7 +514,7 @@ impl World {
     pub fn fault(&self) -> Option<String> {
         self.processes.values().find_map(|process| {
             let node = &process.node;
-            let group = groups_of(node).into_iter().find_map(|group| group.status().fault);
+            let group = groups_of(node).into_iter().find_map(|group| group.status().fatal_error);
             let group = group.or(node.divergence().map(|why| why.to_string()));
             process.engine.failure().or(group).map(|why| format!("stop: {} stopped by itself: {why}", node.local.name))
         })
@@ -530,6 +530,6 @@ fn destination(vault: &Vault) -> Arc<Destination> {
 }
 
 /// Returns all Raft groups of a node.
-pub fn groups_of(node: &Node) -> Vec<Group> {
+pub fn groups_of(node: &Node) -> Vec<RaftGroup> {
     node.data.values().map(|data| data.group.clone()).chain([node.control.group.clone()]).collect()
 }

@@ -34,7 +34,7 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
             node.topology().residences.values().any(|residence| residence.leaving.contains(&node.region.id));
         let sent = |data: &replica::DataGroup| {
             let erased = (is_leaving && data.group.is_leader()).then(|| data.machine.erased_bytes());
-            data.group.shipped_bytes().max(data.machine.exported_bytes()).or(erased)
+            data.group.snapshot_progress_bytes().max(data.machine.exported_bytes()).or(erased)
         };
         Some(node.data.iter().filter_map(|(group, data)| Some((*group, sent(data)?))).collect())
     });

@@ -51,7 +51,7 @@ async fn fetch_from(link: &dyn Link, known: &KnownTopology, peers: &[NodeId]) {
 pub async fn run(node: Arc<Node>) {
     for round in node.local.id.get() as usize.. {
         tokio::time::sleep(node.world.until_beat(POLL_INTERVAL)).await;
-        if !node.control.group.is_led() {
+        if !node.control.group.has_live_leader() {
             let peers: Vec<NodeId> =
                 node.topology().members.keys().copied().filter(|id| *id != node.local.id).collect();
             let turn = round % peers.len().div_ceil(PEERS_MAX).max(1);

@@ -66,7 +66,7 @@ pub(crate) fn register(calls: &mut Calls, manager: &Arc<Manager>) {
 
 pub(crate) async fn view(node: &Node) -> HealingView {
     let control = node.control();
-    let waiting = match node.control.group.leader().filter(|_| node.control.group.is_led()) {
+    let waiting = match node.control.group.leader().filter(|_| node.control.group.has_live_leader()) {
         _ if !control.heals() => Some(Vec::new()),
         Some(leader) => node.call(leader, &Unhealed).await.ok(),
         None => None,
@@ -89,7 +89,7 @@ pub(crate) async fn run(manager: &Manager) {
         // Before the adoption all nodes have all groups. Only recordings can then be rebuilt, on a fourth node.
         let has_work = node.is_adopted()
             || control.topology.cluster.regions.iter().any(|one| one.nodes.len() > REPLICATION_FACTOR);
-        let waiting = if has_work && control.heals() && group.is_leader() && group.is_led() {
+        let waiting = if has_work && control.heals() && group.is_leader() && group.has_live_leader() {
             let new = || Healer { manager, seen: BTreeMap::new(), balanced: None, unbalanced: Vec::new() };
             healer.get_or_insert_with(new).round().await
         } else {

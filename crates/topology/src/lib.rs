@@ -96,11 +96,12 @@ pub async fn admitted(node: &Node) {
     let is_admitted = || {
         let topology = node.topology();
         let own = node.local.id;
-        let is_wanted = |group: &&consensus::Group| topology.target_members(node.region.id, group.id()).contains(&own);
+        let is_wanted =
+            |group: &&consensus::RaftGroup| topology.target_members(node.region.id, group.id()).contains(&own);
         let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
         topology.node_state(own) != Some(NodeState::Joining)
             && !matches!(topology.regions.get(&node.region.id), Some(RegionState::Joining { .. }))
-            && groups.filter(is_wanted).all(consensus::Group::is_member)
+            && groups.filter(is_wanted).all(consensus::RaftGroup::is_member)
     };
     while !is_admitted() {
         tokio::time::sleep(ADMISSION_POLL).await;

@@ -7,7 +7,7 @@
 //! needs a topology that the control group has just confirmed.
 
 use crate::defects;
-use consensus::{Group, GroupStatus, MemberStep, Members};
+use consensus::{GroupStatus, Members, MembershipStep, RaftGroup};
 use model::topology::{ChangeKind, NodeState};
 use model::{GroupId, NodeId, Topology};
 use replica::Node;
@@ -52,7 +52,7 @@ impl Call for Inspect {
     type Response = ReplicaStatus;
 }
 
-fn group_of(node: &Node, id: GroupId) -> Option<&Group> {
+fn group_of(node: &Node, id: GroupId) -> Option<&RaftGroup> {
     if id == GroupId::CONTROL { Some(&node.control.group) } else { node.data.get(&id).map(|data| &data.group) }
 }
 
@@ -63,12 +63,12 @@ pub(crate) fn register(calls: &mut Calls, node: &Arc<Node>) {
         let is_wanted = |other: GroupId| topology.voters(node.region.id, other).contains(&node.local.id);
         let is_copying =
             node.data.iter().take(id.get().into()).any(|(other, data)| is_wanted(*other) && !data.group.has_joined());
-        Some(ReplicaStatus { applied: group.applied().filter(|_| group.has_joined()), is_turn: !is_copying })
+        Some(ReplicaStatus { applied: group.applied_index().filter(|_| group.has_joined()), is_turn: !is_copying })
     });
 }
 
 enum Action {
-    Members(MemberStep),
+    Members(MembershipStep),
     Transfer(NodeId),
 }
 
@@ -87,7 +87,7 @@ struct Situation<'a> {
 pub(crate) async fn run(node: &Node, id: GroupId) {
     let Some(group) = group_of(node, id) else { return };
     let mut changes = node.known.changes();
-    let mut pulse = group.changes();
+    let mut pulse = group.watch_leadership();
     // The commit index that learners have to reach, and when it was chosen. It expires after `LAG_MAX`.
     let mut mark: Option<(u64, Instant)> = None;
     loop {
@@ -106,7 +106,7 @@ pub(crate) async fn run(node: &Node, id: GroupId) {
 }
 
 /// Takes at most one step. Returns whether the group matches the layout.
-async fn reconcile(node: &Node, group: &Group, mark: &mut Option<(u64, Instant)>) -> bool {
+async fn reconcile(node: &Node, group: &RaftGroup, mark: &mut Option<(u64, Instant)>) -> bool {
     let topology = node.topology();
     let members = group.members();
     let status = group.status();
@@ -121,9 +121,9 @@ async fn reconcile(node: &Node, group: &Group, mark: &mut Option<(u64, Instant)>
     let action = if members.is_settled { situation.next(committed).await } else { None };
     let Some(action) = action else { return false };
     let only_adds = match &action {
-        Action::Members(MemberStep::SetVoters(voters)) => voters.is_superset(&members.voters),
-        Action::Members(MemberStep::AddLearner(_)) | Action::Transfer(_) => true,
-        Action::Members(MemberStep::RemoveLearner(_)) => false,
+        Action::Members(MembershipStep::SetVoters(voters)) => voters.is_superset(&members.voters),
+        Action::Members(MembershipStep::AddLearner(_)) | Action::Transfer(_) => true,
+        Action::Members(MembershipStep::RemoveLearner(_)) => false,
     };
     if !only_adds && (node.confirmed_now().await.is_none() || node.topology().epoch != topology.epoch) {
         return false;
@@ -131,14 +131,14 @@ async fn reconcile(node: &Node, group: &Group, mark: &mut Option<(u64, Instant)>
     let done = match action {
         Action::Members(step) => {
             tracing::info!(group = id.name(), ?step, "changing the members");
-            if matches!(step, MemberStep::AddLearner(_)) {
+            if matches!(step, MembershipStep::AddLearner(_)) {
                 // If this fails, the learner only has more of the log to replay.
-                let _ = timeout(STEP_TIMEOUT, group.prepare_copy()).await;
+                let _ = timeout(STEP_TIMEOUT, group.prepare_snapshot()).await;
             }
             timeout(STEP_TIMEOUT, group.change_members(&members, step)).await
         }
         Action::Transfer(to) => {
-            let mut pulse = group.changes();
+            let mut pulse = group.watch_leadership();
             let done = timeout(STEP_TIMEOUT, group.transfer_leader(to)).await;
             let _ = timeout(IDLE_INTERVAL, pulse.changed()).await;
             done
@@ -152,7 +152,7 @@ async fn reconcile(node: &Node, group: &Group, mark: &mut Option<(u64, Instant)>
 
 impl Situation<'_> {
     fn is_live(&self, id: NodeId) -> bool {
-        id == self.node.local.id || self.status.heard_ms.get(&id).is_some_and(|ms| *ms <= HEARD_WITHIN_MS)
+        id == self.node.local.id || self.status.ack_age_ms.get(&id).is_some_and(|ms| *ms <= HEARD_WITHIN_MS)
     }
 
     fn is_in_place(&self) -> bool {
@@ -192,11 +192,11 @@ impl Situation<'_> {
         for missing in self.wanted.iter().copied().filter(|id| !members.contains(*id)) {
             let is_followed = group == GroupId::CONTROL || group == self.node.home_id();
             if is_followed || self.inspect(missing).await.is_some_and(|status| status.is_turn) {
-                return Some(Action::Members(MemberStep::AddLearner(missing)));
+                return Some(Action::Members(MembershipStep::AddLearner(missing)));
             }
         }
         if let Some(unwanted) = members.learners.difference(&self.wanted).next() {
-            return Some(Action::Members(MemberStep::RemoveLearner(*unwanted)));
+            return Some(Action::Members(MembershipStep::RemoveLearner(*unwanted)));
         }
         if members.voters == self.voters {
             return self.better_leader().map(Action::Transfer);
@@ -220,6 +220,6 @@ impl Situation<'_> {
             return None;
         };
         let has_majority = 2 * next.iter().filter(|id| self.is_live(**id)).count() > next.len();
-        (has_majority && next != members.voters).then_some(Action::Members(MemberStep::SetVoters(next)))
+        (has_majority && next != members.voters).then_some(Action::Members(MembershipStep::SetVoters(next)))
     }
 }

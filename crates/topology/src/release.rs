@@ -42,7 +42,7 @@ fn is_unwanted(node: &Node, data: &DataGroup) -> bool {
     let id = data.group.id();
     let is_member = topology.members.contains_key(&node.local.id);
     is_member
-        && data.group.status().last_log.is_some()
+        && data.group.status().last_log_index.is_some()
         && !topology.target_members(node.region.id, id).contains(&node.local.id)
 }
 

@@ -162,7 +162,7 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
     let topology = node.topology();
     let control = node.control();
     let mut replicas = BTreeMap::new();
-    for data in node.data.values().filter(|data| data.group.applied().is_some()) {
+    for data in node.data.values().filter(|data| data.group.applied_index().is_some()) {
         let mut partition_bytes = BTreeMap::<PartitionId, u64>::new();
         for tenant in control.tenants.values().filter(|tenant| with_sizes && tenant.allows_region(node.region.id)) {
             let partition = node.partition_of(tenant.id);
@@ -193,9 +193,9 @@ fn report(manager: &Manager, with_sizes: bool) -> Report {
     }
 }
 
-fn led(group: &consensus::Group) -> Option<Led> {
+fn led(group: &consensus::RaftGroup) -> Option<Led> {
     let consensus::Members { voters, learners, is_settled, .. } = group.members();
-    (group.is_leader() && group.is_led()).then(|| Led { voters, learners, is_settled, ..Led::default() })
+    (group.is_leader() && group.has_live_leader()).then(|| Led { voters, learners, is_settled, ..Led::default() })
 }
 
 /// Returns the digest of the founding description. Incarnations are left out: each node knows only its region's.

@@ -24,7 +24,7 @@ impl Manager {
         let node = &self.node;
         let topology = self.node.topology();
         let progress = async {
-            let leader = node.control.group.leader().filter(|_| node.control.group.is_led())?;
+            let leader = node.control.group.leader().filter(|_| node.control.group.has_live_leader())?;
             node.call(leader, &Waiting).await.ok()
         };
         let (survey, progress, healing) =

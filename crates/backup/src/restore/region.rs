@@ -298,7 +298,7 @@ pub fn lead(engine: &dyn Engine, groups: u16, node: NodeId, starts: bool) -> io:
         let space = engine.state_store(&name, &KEYSPACES)?;
         let mut batch = Batch::default();
         rebuild::finish(&*space)?;
-        batch.put(keys::META, keys::META_POSITION, consensus::begin_restored(group, node, &*engine.log())?);
+        batch.put(keys::META, keys::META_POSITION, consensus::init_restored_log(group, node, &*engine.log())?);
         space.write(batch)?;
         space.flush()?;
     }

@@ -62,7 +62,7 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn of_group(node: &Node, group: GroupId, mut before: State, is_full: bool) -> io::Result<Self> {
         let data = node.data.get(&group).ok_or_else(|| io::Error::other("there is no such group"))?;
-        let deletions = data.group.deletions();
+        let deletions = data.group.deletion_count();
         let mut space = data.machine.read_space();
         check_held(node, group, deletions)?;
         // A full backup scans rows that change, so it needs a frozen state. An increment reads numbered rows up to its
@@ -110,7 +110,7 @@ impl Source {
 
 /// Fails unless this node holds a group, and has not deleted its replica since it counted `deletions`.
 fn check_held(node: &Node, group: GroupId, deletions: u64) -> io::Result<()> {
-    if node.holds(group) && node.data.get(&group).is_none_or(|data| data.group.deletions() == deletions) {
+    if node.holds(group) && node.data.get(&group).is_none_or(|data| data.group.deletion_count() == deletions) {
         return Ok(());
     }
     Err(delayed(format!("group {} has left node {}", group.name(), node.local.name)))

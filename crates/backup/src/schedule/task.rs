@@ -482,7 +482,7 @@ fn damage(checked: Result<(), ManifestError>) -> io::Result<Option<ManifestError
 /// Waits until the nodes that write have applied all that the region had acknowledged at some time. Returns that time.
 async fn catch_up(node: &Node, remote: &mut [Remote]) -> io::Result<u64> {
     // A region that is cut off is backed up with the control plane as it knows it.
-    if node.control.group.is_led() {
+    if node.control.group.has_live_leader() {
         is_current(&node.control.group).await;
     }
     let mut since_ms = 0;

@@ -1,58 +1,58 @@
 //! Tests of a replica that is deleted and added again.
 
-use crate::support::{World, node, nodes, until};
-use consensus::{Group, MemberStep};
+use crate::support::{TestCluster, node, nodes, wait_until};
+use consensus::{MembershipStep, RaftGroup};
 use std::time::Duration;
 use tokio::time::sleep;
 
 /// Takes a step, and waits until the leader shows its result.
-async fn take(leader: &Group, step: MemberStep) {
+async fn apply_step(leader: &RaftGroup, step: MembershipStep) {
     let before = leader.members();
     leader.change_members(&before, step).await.unwrap();
-    until(|| leader.members() != before && leader.members().is_settled).await;
+    wait_until(|| leader.members() != before && leader.members().is_settled).await;
 }
 
-async fn assert_no_leader_is_elected(world: &World) {
+async fn assert_no_leader_is_elected(cluster: &TestCluster) {
     sleep(Duration::from_secs(10)).await;
-    assert!(world.lives.values().all(|life| !life.group.is_leader()), "{:#?}", world.statuses());
+    assert!(cluster.running.values().all(|member| !member.group.is_leader()), "{:#?}", cluster.statuses());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deleted_replica_votes_only_after_it_has_caught_up_also_across_a_restart() {
-    let mut world = World::founded(1).await;
-    world.write("first").await;
-    let written = world.assert_equal().await;
-    let first = world.leader().await;
+async fn deleted_replica_votes_only_after_catching_up() {
+    let mut cluster = TestCluster::with_three_nodes(1).await;
+    cluster.write("first").await;
+    let written = cluster.assert_converged().await;
+    let first = cluster.leader().await;
     let other = first % 3 + 1;
-    let back = (first + 1) % 3 + 1;
-    let leader = world.lives[&first].group.clone();
+    let rejoiner = (first + 1) % 3 + 1;
+    let leader = cluster.running[&first].group.clone();
 
-    world.network.partition(&[node(back)], &[node(first), node(other)]);
-    take(&leader, MemberStep::SetVoters(nodes(&[first, other]))).await;
-    take(&leader, MemberStep::RemoveLearner(node(back))).await;
-    let life = &world.lives[&back];
-    life.group.delete_replica().await.unwrap();
-    assert!(life.journal.commands().is_empty() && !life.group.has_joined() && !life.group.has_stopped());
-    assert_eq!((life.group.status().last_log, life.group.deletions()), (None, 1));
+    cluster.network.partition(&[node(rejoiner)], &[node(first), node(other)]);
+    apply_step(&leader, MembershipStep::SetVoters(nodes(&[first, other]))).await;
+    apply_step(&leader, MembershipStep::RemoveLearner(node(rejoiner))).await;
+    let member = &cluster.running[&rejoiner];
+    member.group.delete_replica().await.unwrap();
+    assert!(member.journal.commands().is_empty() && !member.group.has_joined() && !member.group.has_stopped());
+    assert_eq!((member.group.status().last_log_index, member.group.deletion_count()), (None, 1));
 
     // It is promoted while it is still empty, and then its vote would make the majority.
-    take(&leader, MemberStep::AddLearner(node(back))).await;
-    take(&leader, MemberStep::SetVoters(nodes(&[1, 2, 3]))).await;
-    world.crash(first).await;
-    world.network.heal_all();
-    assert_no_leader_is_elected(&world).await;
-    world.crash(back).await;
-    world.start(back).await.unwrap();
-    assert_no_leader_is_elected(&world).await;
+    apply_step(&leader, MembershipStep::AddLearner(node(rejoiner))).await;
+    apply_step(&leader, MembershipStep::SetVoters(nodes(&[1, 2, 3]))).await;
+    cluster.crash(first).await;
+    cluster.network.heal_all();
+    assert_no_leader_is_elected(&cluster).await;
+    cluster.crash(rejoiner).await;
+    cluster.start(rejoiner).await.unwrap();
+    assert_no_leader_is_elected(&cluster).await;
 
-    world.start(first).await.unwrap();
-    until(|| world.lives[&back].group.is_member()).await;
-    assert_eq!(world.assert_equal().await, written);
-    world.crash(back).await;
-    world.start(back).await.unwrap();
-    assert!(world.lives[&back].group.has_joined());
+    cluster.start(first).await.unwrap();
+    wait_until(|| cluster.running[&rejoiner].group.is_member()).await;
+    assert_eq!(cluster.assert_converged().await, written);
+    cluster.crash(rejoiner).await;
+    cluster.start(rejoiner).await.unwrap();
+    assert!(cluster.running[&rejoiner].group.has_joined());
     // The next election needs its vote.
-    let second = world.leader().await;
-    world.crash(second).await;
-    world.write("second").await;
+    let second = cluster.leader().await;
+    cluster.crash(second).await;
+    cluster.write("second").await;
 }

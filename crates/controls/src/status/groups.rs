@@ -43,5 +43,8 @@ pub(super) async fn all(node: &Node) -> Vec<(GroupId, Option<GroupHealth>)> {
 }
 
 fn own(node: &Node, group: GroupId) -> Option<GroupHealth> {
-    node.read_held(group, |data| GroupHealth { is_led: data.group.is_led(), exposed_ms: node.exposure_ms(data) })
+    node.read_held(group, |data| GroupHealth {
+        is_led: data.group.has_live_leader(),
+        exposed_ms: node.exposure_ms(data),
+    })
 }

@@ -108,7 +108,7 @@ impl Assessor {
 
 fn quorum(node: &Node, groups: &[(GroupId, Option<GroupHealth>)]) -> Found {
     let data = groups.iter().map(|(group, health)| (*group, health.as_ref().is_some_and(|health| health.is_led)));
-    match data.chain([(GroupId::CONTROL, node.control.group.is_led())]).find(|(_, is_led)| !is_led) {
+    match data.chain([(GroupId::CONTROL, node.control.group.has_live_leader())]).find(|(_, is_led)| !is_led) {
         Some((group, _)) => Err(format!("the group {} has no leader with a majority", group.name())),
         None => Ok(format!("each group has a leader with a majority; nodes: {}", node.region_nodes().len())),
     }

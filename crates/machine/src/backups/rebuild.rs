@@ -22,7 +22,7 @@ use crate::state::values::{Scalars, frontier};
 use crate::view::{View, stored};
 use audit::merkle::leaf_hash;
 use audit::{Frontier, Hash};
-use consensus::Machine as _;
+use consensus::StateMachine as _;
 use model::codec::encode;
 use model::{GroupId, Hlc, Origin, PartitionId, Record, TableId, TenantId, VersionVector};
 use replication::convergence::{self, Sum};
@@ -318,7 +318,7 @@ impl Rebuild {
         }
         self.rows.settle(Some(mark))?;
         // The loader bypasses the machine, whose values in memory are stale now.
-        self.machine.reloaded()
+        self.machine.reload()
     }
 
     pub fn marked(&self) -> io::Result<Option<Vec<u8>>> {

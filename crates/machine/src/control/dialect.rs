@@ -51,7 +51,7 @@ mod tests {
     use super::super::user_tests::{Fixed, Plane};
     use super::*;
     use crate::draft::AuditDraft;
-    use consensus::Machine as _;
+    use consensus::StateMachine as _;
     use identity::{KeyId, SessionKey};
 
     /// Returns the dialect after each entry, of which the first sets the cluster up.
@@ -63,7 +63,7 @@ mod tests {
             let draft = AuditDraft::new(audit::Action::ClusterBootstrap);
             plane.run(edition, 1_000, &ControlCommand::Bootstrap { key, account, draft });
             let dialect = plane.machine.control().sql_dialect();
-            plane.machine.reloaded().unwrap();
+            plane.machine.reload().unwrap();
             assert_eq!(plane.machine.control().sql_dialect(), dialect);
             dialect
         })

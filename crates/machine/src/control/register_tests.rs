@@ -14,7 +14,7 @@ use crate::draft::AuditDraft;
 use crate::keys;
 use crate::tests::{account, cluster};
 use crate::view::View;
-use consensus::Machine as _;
+use consensus::StateMachine as _;
 use identity::strict::StrictChange;
 use identity::{Account, Action, Login, Role};
 use model::duration::DAY_MS;
@@ -150,7 +150,7 @@ fn registers_and_the_tenant_of_the_probes_are_read_back_from_their_rows() {
     let before = acme.entries();
     let facts = |entry: &RegisterEntry| (entry.evidence.len(), entry.acknowledged.len(), entry.closed_ms);
     assert_eq!(before.iter().map(facts).collect::<Vec<_>>(), [(1, 0, None), (0, 1, Some(NOW_MS))]);
-    acme.plane.machine.reloaded().unwrap();
+    acme.plane.machine.reload().unwrap();
     assert_eq!(acme.entries(), before);
     let control = acme.control();
     assert_eq!(control.probe_tenant, Some(control.tenant(PROBE_TENANT).unwrap().id));
@@ -287,7 +287,7 @@ fn a_copy_has_the_categories_of_its_source_and_not_those_of_an_earlier_table() {
             acme.store(vec![put(kind::CATEGORIES, "calls", source)]);
         }
         acme.copy();
-        acme.plane.machine.reloaded().unwrap();
+        acme.plane.machine.reload().unwrap();
         ["number", "card"].map(|field| category(&acme.control(), "copy", field))
     };
     assert_eq!(inherited(&[("*", "traffic"), ("card", "payment")]), ["traffic", "payment"]);

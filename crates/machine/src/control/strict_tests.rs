@@ -8,7 +8,7 @@ use crate::draft::AuditDraft;
 use crate::keys;
 use crate::tests::account;
 use audit::AuditEvent;
-use consensus::Machine as _;
+use consensus::StateMachine as _;
 use identity::access::{AccessPolicy, AccessRequest, Act, Group, GroupRole};
 use identity::service_account::ServiceAccount;
 use identity::strict::{PROPOSAL_MS, ProposalStage, Scope, StrictChange, StrictMode};
@@ -298,11 +298,11 @@ fn strict_mode_and_proposals_are_read_back_from_their_rows() {
     let mut cluster = Cluster::strict();
     assert_eq!(proposed(cluster.reset("ada", "mia")), 1);
     assert_done(cluster.approve("bea", 1));
-    cluster.plane.machine.reloaded().unwrap();
+    cluster.plane.machine.reload().unwrap();
     let expected = StrictMode { is_enabled: true, is_set_up: true, ..StrictMode::default() };
     assert_eq!(cluster.control().strict_mode(ACME), expected);
     assert_done(cluster.reset("ada", "mia"));
-    cluster.plane.machine.reloaded().unwrap();
+    cluster.plane.machine.reload().unwrap();
     assert_eq!(cluster.control().proposals[&1].stage, ProposalStage::Done);
     assert_eq!(proposed(cluster.reset("ada", "mia")), 2);
 }
@@ -325,7 +325,7 @@ fn signed_roles_and_exposed_secrets_are_read_back_from_their_rows() {
     let billing = account.id;
     assert_done(cluster.run(ControlCommand::KeepUser { account, profile, draft: system() }));
 
-    cluster.plane.machine.reloaded().unwrap();
+    cluster.plane.machine.reload().unwrap();
     assert_eq!(cluster.grants("bob"), [Grant::whole(Role::Reader)]);
     assert!(cluster.control().is_exposed(billing, secret) && !cluster.control().is_orphaned(billing));
 }

@@ -5,7 +5,7 @@ use super::*;
 use crate::draft::AuditDraft;
 use crate::keys::KEYSPACES;
 use crate::tests::{account, cluster};
-use consensus::Machine as _;
+use consensus::StateMachine as _;
 use identity::access::{AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Stage, Term};
 use identity::profile::{CRITICAL_PASSWORD_MS_MAX, EARLIER_MAX, PASSWORD_MS_MAX};
 use identity::{Account, Grant, Profile, RecoveryCode, Role};
@@ -43,7 +43,7 @@ impl Plane {
             true => crate::log::evaluate::Prepared::commands(&entry),
             false => self.machine.prepare(self.index - 1, entry).unwrap(),
         };
-        let committed = Committed { index: self.index, command: &prepared.entry, is_awaited: true };
+        let committed = CommittedCommand { index: self.index, command: &prepared.entry, is_awaited: true };
         let answer = self.machine.apply(&[committed], &|_| Vec::new()).unwrap().remove(0);
         decode(&prepared.outcomes(&answer).unwrap()[0]).unwrap()
     }
@@ -77,7 +77,7 @@ fn passwords_of_the_first_release_count_from_the_upgrade() {
     for _ in 0..2 {
         assert_eq!(plane.expires_ms("ann"), Some(5_000 + PASSWORD_MS_MAX));
         assert_eq!(plane.expires_ms("bob"), Some(9_000 + CRITICAL_PASSWORD_MS_MAX));
-        plane.machine.reloaded().unwrap();
+        plane.machine.reload().unwrap();
     }
     let control = plane.machine.control();
     let must_change = |login: &str| {
@@ -198,7 +198,7 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
         assert_eq!(stands(10), (0, vec![narrowed]));
         assert_eq!(stands(500), (0, vec![]), "the role is withheld once the attestation expires");
         assert_eq!(stands(1_000), (2, vec![]), "earlier sessions have ended");
-        plane.machine.reloaded().unwrap();
+        plane.machine.reload().unwrap();
     }
     let revoke = AccessOrder { id: Some(1), request: None, act: Act::Revoke, by: olga, ..order };
     assert!(matches!(run(&mut plane, 20, &revoke), ControlOutcome::Access(_)));
@@ -241,7 +241,7 @@ impl Plane {
     fn purge(&mut self, at_ms: u64) -> Vec<u64> {
         let tenant = self.machine.control().tenant("acme").unwrap().id;
         self.run(Edition::NEWEST, at_ms, &ControlCommand::PurgeAccesses { tenant, draft: draft() });
-        self.machine.reloaded().unwrap();
+        self.machine.reload().unwrap();
         self.machine.control().access.accesses.keys().copied().collect()
     }
 }

@@ -15,7 +15,7 @@ use crate::keys;
 use crate::log::entry::{BATCH_BYTES, EFFECTS_BYTES_MAX, Effects, Entry, OUTDATED, WRITTEN};
 use crate::view::{View, invalid};
 use bytes::Bytes;
-use consensus::{Committed, Machine};
+use consensus::{CommittedCommand, StateMachine};
 use model::codec::{decode, encode};
 use std::io;
 use std::sync::Arc;
@@ -80,12 +80,12 @@ impl DataMachine {
     /// encoded outcomes, or nothing if no caller on this node waits for them.
     fn execute_entry(
         &self,
-        committed: &Committed<'_>,
+        committed: &CommittedCommand<'_>,
         position: &dyn Fn() -> Vec<u8>,
         state: &mut State,
         batch: &mut Batch,
     ) -> io::Result<Bytes> {
-        let Committed { index, is_awaited, .. } = *committed;
+        let CommittedCommand { index, is_awaited, .. } = *committed;
         let entry = Entry::decode(committed.command).map_err(invalid)?;
         self.refresh(state)?;
         // If execution fails, `state` is ahead of the store and must be reloaded.
@@ -127,13 +127,13 @@ impl DataMachine {
     }
 }
 
-impl Machine for DataMachine {
-    fn served(&self) -> u64 {
+impl StateMachine for DataMachine {
+    fn request_count(&self) -> u64 {
         self.audit_head().0
     }
 
     /// `position(n)` encodes the Raft position after the first `n` entries; every batch stores one.
-    fn apply(&self, commands: &[Committed<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
+    fn apply(&self, commands: &[CommittedCommand<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
         let mut state = self.state.lock();
         self.applying.store(commands.last().map_or(0, |last| last.index), SeqCst);
         let mut batch = Batch::default();
@@ -166,15 +166,15 @@ impl Machine for DataMachine {
         self.space.get(keys::META, keys::META_POSITION)
     }
 
-    fn last_change(&self) -> Option<u64> {
+    fn last_change_index(&self) -> Option<u64> {
         Some(self.last_change.load(SeqCst)).filter(|index| *index > 0)
     }
 
-    fn space(&self) -> Arc<dyn StateStore> {
+    fn state_store(&self) -> Arc<dyn StateStore> {
         Arc::clone(&self.space)
     }
 
-    fn reloaded(&self) -> io::Result<()> {
+    fn reload(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         state.basis = Basis::Unknown;
         self.last_change.store(0, SeqCst);

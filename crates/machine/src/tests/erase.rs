@@ -14,7 +14,7 @@ use crate::keys::{self, KEYSPACES};
 use crate::log::entry::Entry;
 use crate::log::evaluate::Prepare as _;
 use crate::state::log_writer::AuditLogWriter;
-use consensus::{Committed, Machine as _};
+use consensus::{CommittedCommand, StateMachine as _};
 use identity::{Account, Role};
 use model::codec::{decode, encode};
 use model::{FieldKind, GroupId, Hlc, MergeRule, RegionId, TenantId, VersionVector};
@@ -118,12 +118,12 @@ impl Plane {
         let commands = commands.iter().map(|command| encode(command).into()).collect();
         let entry = Entry { wall_ms: self.wall_ms, nonce: [0; 16], commands, edition: Edition::NEWEST };
         let prepared = self.machines[0].prepare(self.index - 1, entry).unwrap();
-        let committed = Committed { index: self.index, command: &prepared.entry, is_awaited: true };
+        let committed = CommittedCommand { index: self.index, command: &prepared.entry, is_awaited: true };
         let answers = self.machines.each_ref().map(|node| node.apply(&[committed], &|_| Vec::new()).unwrap().remove(0));
         let outcome = decode(&prepared.outcomes(&answers[0]).unwrap()[0]).unwrap();
         let [one, other] = self.machines.each_ref().map(ControlMachine::control);
         assert_eq!((&one.erasures, &one.tenants, &one.users), (&other.erasures, &other.tenants, &other.users));
-        self.machines[1].reloaded().unwrap();
+        self.machines[1].reload().unwrap();
         assert_eq!(self.machines[1].control().erasures, one.erasures, "also after a restart");
         outcome
     }

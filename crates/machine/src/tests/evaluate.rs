@@ -11,7 +11,7 @@ use crate::log::entry::{Effects, Entry};
 use crate::log::evaluate::Prepare as _;
 use crate::state::log_writer::AuditLogWriter;
 use bytes::Bytes;
-use consensus::{Committed, Machine as _};
+use consensus::{CommittedCommand, StateMachine as _};
 use model::codec::{decode, encode};
 use model::{GroupId, MergeRule, NodeId, RegionId, Value, limit};
 use std::ops::Bound::Unbounded;
@@ -177,8 +177,10 @@ fn small_entries_with_large_effects_are_written_in_several_batches() {
         entries.push(entry);
     }
     let index = |entry| Effects::decode(entry).unwrap().unwrap().base + 1;
-    let all: Vec<_> =
-        entries.iter().map(|entry| Committed { index: index(entry), command: entry, is_awaited: false }).collect();
+    let all: Vec<_> = entries
+        .iter()
+        .map(|entry| CommittedCommand { index: index(entry), command: entry, is_awaited: false })
+        .collect();
     let written = parking_lot::Mutex::new(Vec::new());
     let position = |done| {
         written.lock().push(done);
@@ -211,13 +213,13 @@ fn the_control_plane_is_the_same_whoever_evaluated() {
         let leader = if index == 1 { &one } else { &other };
         let entry = Entry { wall_ms: index, nonce: [0; 16], commands, edition };
         let prepared = leader.prepare(index - 1, entry).unwrap();
-        let committed = Committed { index, command: &prepared.entry, is_awaited: true };
+        let committed = CommittedCommand { index, command: &prepared.entry, is_awaited: true };
         let answers = [&one, &other].map(|machine| machine.apply(&[committed], &|_| Vec::new()).unwrap().remove(0));
         let outcome: ControlOutcome = decode(&prepared.outcomes(&answers[0]).unwrap()[0]).unwrap();
         assert_eq!(matches!(outcome, ControlOutcome::Tenant(_)), index < 3, "{outcome:?}");
     }
     assert_eq!(one.control().tenant_ids.len(), 3);
     assert_eq!((&one.control().tenants, one.audit_head()), (&other.control().tenants, other.audit_head()));
-    other.reloaded().unwrap();
+    other.reload().unwrap();
     assert_eq!(one.control().tenants, other.control().tenants);
 }

@@ -50,13 +50,16 @@ impl Overview {
                 }
                 continue;
             }
-            metrics.applied_index.with_label_values(&[&name]).set(data.group.applied().unwrap_or(0).cast_signed());
+            metrics
+                .applied_index
+                .with_label_values(&[&name])
+                .set(data.group.applied_index().unwrap_or(0).cast_signed());
             metrics.leading.with_label_values(&[&name]).set(i64::from(data.group.is_leader()));
             metrics.audit_leaves.with_label_values(&[&name]).set(data.machine.audit_head().0.cast_signed());
         }
         for group in self.node.data.values().map(|data| &data.group).chain([&self.node.control.group]) {
             // A follower does not know whether its leader reaches a majority, so that only leaders report it.
-            let is_led = group.is_leader() && group.is_led();
+            let is_led = group.is_leader() && group.has_live_leader();
             metrics.led.with_label_values(&[&group.id().name()]).set(i64::from(is_led));
         }
         // Groups and regions may have gone.

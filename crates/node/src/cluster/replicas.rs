@@ -137,11 +137,11 @@ pub(crate) async fn run(overview: Arc<Overview>, group: GroupId) {
     let mut due = Instant::now() + PASS_PAUSE;
     let mut is_recorded = false;
     loop {
-        let applied = data.group.applied().unwrap_or(0);
+        let applied = data.group.applied_index().unwrap_or(0);
         tokio::time::sleep(node.world.until_beat(SLICE_PAUSE)).await;
         // Drop old marks, because nobody requests one that was replayed after a restart, or whose leader has died.
         data.machine.drop_marks(applied);
-        if data.group.has_forgotten() && !is_recorded {
+        if data.group.has_lost_entries() && !is_recorded {
             is_recorded = record_refill(node, group).await;
         }
         if Instant::now() < due {
@@ -177,7 +177,8 @@ async fn compare_slice(node: &Node, group: GroupId, from: Cursor) -> Option<Outc
     }
     let mark = raft.propose(Effects::mark().encode().into()).await.ok()?.index;
     let request = ReadChecksum { group, mark, from };
-    let is_live = |id: &NodeId| *id == status.node || status.heard_ms.get(id).is_some_and(|ms| *ms <= HEARD_WITHIN_MS);
+    let is_live =
+        |id: &NodeId| *id == status.node || status.ack_age_ms.get(id).is_some_and(|ms| *ms <= HEARD_WITHIN_MS);
     let asked: Vec<NodeId> = silent.iter().copied().filter(is_live).collect();
     let responses = join_all(asked.iter().map(|to| node.call(*to, &request))).await;
     // Group the nodes by checksum.

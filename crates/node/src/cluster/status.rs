@@ -12,7 +12,7 @@ use crate::types::{
 use api::ApiResult;
 use api::types::Who;
 use backup::schedule::status::Status;
-use consensus::Role;
+use consensus::RaftRole;
 use futures::future::join_all;
 use identity::Action;
 use machine::command::Lease;
@@ -80,7 +80,8 @@ impl Overview {
         // A follower does not know whether its leader reaches a majority. Use the leader's own report.
         for status in &mut raft {
             if let Some(Probe::Reported(report)) = status.leader.and_then(|leader| peers.get(&leader)) {
-                status.is_led &= report.leads.iter().all(|led| led.group != status.group || led.is_led);
+                status.has_live_leader &=
+                    report.leads.iter().all(|led| led.group != status.group || led.has_live_leader);
             }
         }
         let links = self.links_of(&peers);
@@ -161,7 +162,7 @@ impl Overview {
         GroupStatus {
             group: status.group.name(),
             // Without a current leader, do not name the previous one.
-            leader: status.leader.filter(|_| status.is_led).map(|leader| self.node.node_name(leader)),
+            leader: status.leader.filter(|_| status.has_live_leader).map(|leader| self.node.node_name(leader)),
             role: if status.node == self.node.local.id { role_name(status.role) } else { "none" }.into(),
             term: status.term,
             committed: status.committed.unwrap_or(0),
@@ -196,7 +197,7 @@ impl Overview {
     fn stuck_group(&self, status: &consensus::GroupStatus) -> Option<Stuck> {
         let what = format!("group {}", status.group.name());
         let stuck = |why: String| Some(Stuck { what: what.clone(), why, since_ms: None });
-        if let Some(fault) = &status.fault {
+        if let Some(fault) = &status.fatal_error {
             let is_here = status.node == self.node.local.id;
             let place = if is_here { "this node".to_owned() } else { self.node.node_name(status.node) };
             return stuck(format!("stopped on {place}: {fault}"));
@@ -204,7 +205,7 @@ impl Overview {
         if status.voters.is_empty() {
             return stuck("not initialised: not all nodes of the new cluster have been started".into());
         }
-        if !status.is_led {
+        if !status.has_live_leader {
             return stuck("no leader with a majority: a majority of its voters cannot be reached from here".into());
         }
         let applied = status.applied.unwrap_or(0);
@@ -297,7 +298,7 @@ impl Overview {
             Probe::Reported(report) => Some(&report.leads),
             _ => None,
         });
-        let ages = leads.flatten().filter_map(|status| status.heard_ms.get(&id));
+        let ages = leads.flatten().filter_map(|status| status.ack_age_ms.get(&id));
         ages.min().map(|ms| self.node.world.clock.wall_ms().saturating_sub(*ms))
     }
 
@@ -308,7 +309,7 @@ impl Overview {
         for (leader, probe) in peers {
             let Probe::Reported(report) = probe else { continue };
             for status in &report.leads {
-                let last = status.last_log.unwrap_or(0);
+                let last = status.last_log_index.unwrap_or(0);
                 for (id, matched) in &status.matched {
                     // A new leader does not know the progress of its followers yet.
                     let Some(matched) = matched.filter(|matched| matched + BEHIND_MAX < last) else { continue };
@@ -389,16 +390,16 @@ fn node_view(region: &model::cluster::Region, node: &model::cluster::Node, probe
         region: region.name.clone(),
         answers: !matches!(probe, Some(Probe::Silent) | None),
         not_ready,
-        leads: leads.iter().filter(|status| status.is_led).map(|status| status.group.name()).collect(),
+        leads: leads.iter().filter(|status| status.has_live_leader).map(|status| status.group.name()).collect(),
     }
 }
 
-const fn role_name(role: Role) -> &'static str {
+const fn role_name(role: RaftRole) -> &'static str {
     match role {
-        Role::Leader => "leader",
-        Role::Follower => "follower",
-        Role::Candidate => "candidate",
-        Role::Learner => "learner",
-        Role::Stopped => "stopped",
+        RaftRole::Leader => "leader",
+        RaftRole::Follower => "follower",
+        RaftRole::Candidate => "candidate",
+        RaftRole::Learner => "learner",
+        RaftRole::Stopped => "stopped",
     }
 }

@@ -61,7 +61,10 @@ impl Overview {
             Probe::Reported(report) if group == GroupId::CONTROL || nodes.contains(id) => Some(&report.leads),
             _ => None,
         });
-        leads.flatten().filter(|status| status.group == group && status.is_led).max_by_key(|status| status.term)
+        leads
+            .flatten()
+            .filter(|status| status.group == group && status.has_live_leader)
+            .max_by_key(|status| status.term)
     }
 
     /// Returns whether a node can vote. A draining node is never ready, but still votes.

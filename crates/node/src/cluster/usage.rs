@@ -100,7 +100,7 @@ impl Overview {
 fn measure(node: &Node) -> Sizes {
     let control = node.control();
     let mut sizes = Sizes::new();
-    for data in node.data.values().filter(|data| data.group.applied().is_some()) {
+    for data in node.data.values().filter(|data| data.group.applied_index().is_some()) {
         for tenant in control.tenants.values().filter(|one| one.id != TenantId::PLATFORM && !control.is_deleted(one.id))
         {
             if tenant.allows_region(node.region.id) && data.machine.owns(node.partition_of(tenant.id)) {

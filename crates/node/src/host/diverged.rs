@@ -64,7 +64,7 @@ pub(super) fn runs_already(config: &Config, place: &str) -> anyhow::Error {
 pub(super) async fn found(node: &Node) -> Divergence {
     loop {
         let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
-        let mut changes: Vec<_> = groups.map(consensus::Group::changes).collect();
+        let mut changes: Vec<_> = groups.map(consensus::RaftGroup::watch_leadership).collect();
         if let Some(divergence) = node.divergence() {
             return divergence;
         }

@@ -1,6 +1,6 @@
 //! Logs changes that matter to the operator: leaders, nodes or regions that stop or resume responding, and a full disk.
 
-use consensus::Group;
+use consensus::RaftGroup;
 use model::{GroupId, NodeId, RegionId};
 use replica::Node;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +57,7 @@ pub(crate) async fn run(node: Arc<Node>, links: Arc<Links>, data: PathBuf) {
 /// The leadership of a group at the last check.
 struct Leadership {
     name: String,
-    group: Group,
+    group: RaftGroup,
     /// The term in which this node leads the group, and when it was first seen to lead.
     leads: Option<(u64, Instant)>,
     /// The time since which the group has no leader.
@@ -66,7 +66,7 @@ struct Leadership {
 }
 
 impl Leadership {
-    fn of(node: &Node, group: &Group) -> Self {
+    fn of(node: &Node, group: &RaftGroup) -> Self {
         let name = group.id().name();
         // The counter starts at 0, because a first value of 1 would not show as an increase.
         node.metrics.leader_changes.with_label_values(&[&name]).inc_by(0);
@@ -87,7 +87,7 @@ impl Leadership {
             self.is_logged = false;
             return;
         }
-        if !status.is_led {
+        if !status.has_live_leader {
             let lost = *self.lost.get_or_insert_with(Instant::now);
             if !self.is_logged && lost.elapsed() >= LOG_AFTER {
                 self.is_logged = true;
@@ -109,7 +109,7 @@ impl Leadership {
         let status = self.group.status();
         let members = status.voters.union(&status.learners).filter(|id| **id != node.local.id);
         // A member that has never responded counts as silent since this node became the leader.
-        let quiet = |id: &NodeId| status.heard_ms.get(id).map_or(since.elapsed(), |ms| Duration::from_millis(*ms));
+        let quiet = |id: &NodeId| status.ack_age_ms.get(id).map_or(since.elapsed(), |ms| Duration::from_millis(*ms));
         Some(members.filter(|id| quiet(id) >= QUIET_AFTER).copied().collect())
     }
 }

@@ -27,7 +27,7 @@ const ELECTION_WAIT: Duration = Duration::from_secs(8);
 /// has, because without a quorum the wait would not end.
 pub async fn recover(node: &Node) {
     let groups: Vec<_> = node.held().map(|data| &data.group).chain([&node.control.group]).collect();
-    let all = futures::future::join_all(groups.into_iter().map(consensus::Group::recovered));
+    let all = futures::future::join_all(groups.into_iter().map(consensus::RaftGroup::wait_recovered));
     if tokio::time::timeout(RECOVERY_WAIT, all).await.is_err() {
         tracing::warn!("not all groups have a quorum: serving the state from before the last stop");
     }
@@ -146,10 +146,10 @@ pub async fn fault(node: &Node, links: &Links) -> String {
             );
         }
         if let Some(group) = groups.iter().find(|group| group.has_stopped()) {
-            let fault = group.status().fault.unwrap_or_else(|| "no reason is known".into());
+            let fault = group.status().fatal_error.unwrap_or_else(|| "no reason is known".into());
             return format!("group {} has stopped: {fault}", group.id().name());
         }
-        let mut changes: Vec<_> = groups.iter().map(|group| group.changes()).collect();
+        let mut changes: Vec<_> = groups.iter().map(|group| group.watch_leadership()).collect();
         let any = futures::future::select_all(changes.iter_mut().map(|changes| Box::pin(changes.changed())));
         let _ = tokio::time::timeout(Duration::from_secs(1), any).await;
     }

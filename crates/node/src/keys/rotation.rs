@@ -7,7 +7,7 @@
 use super::data_keys::{blocking, root_key};
 use crate::config::Config;
 use anyhow::{Context as _, ensure};
-use consensus::Group;
+use consensus::RaftGroup;
 use encryption::FileCipher;
 use encryption::key_file::{self, KeyFile};
 use encryption::rotation::RotationResult;
@@ -122,11 +122,11 @@ impl Keys {
     /// Removes everything that the region has deleted until now from this node's databases.
     async fn compact(self: &Arc<Self>) -> anyhow::Result<()> {
         let control = &self.node.control.group;
-        let mut groups = vec![(control, control.applied().unwrap_or(0))];
+        let mut groups = vec![(control, control.applied_index().unwrap_or(0))];
         // Once a node has applied its own marker, it has also applied every deletion that was committed before.
         for (id, data) in self.node.data.iter() {
             if !self.node.holds(*id) {
-                ensure!(data.group.status().last_log.is_none(), "group {} is being copied or deleted", id.name());
+                ensure!(data.group.status().last_log_index.is_none(), "group {} is being copied or deleted", id.name());
                 continue;
             }
             let note = encode(&Command::Audit(self.draft(audit::Action::DataCompact)));
@@ -149,7 +149,7 @@ impl Keys {
     }
 
     /// Replaces the checkpoint of each group and purges its log before an index, then waits until old files are gone.
-    async fn release_files(&self, groups: &[(&Group, u64)], outdated: &[PathBuf]) -> anyhow::Result<()> {
+    async fn release_files(&self, groups: &[(&RaftGroup, u64)], outdated: &[PathBuf]) -> anyhow::Result<()> {
         for (group, index) in groups {
             group.checkpoint().await?;
             while self.engine.log().bounds(group.id())?.is_some_and(|(first, _)| first < *index) {

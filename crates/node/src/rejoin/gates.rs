@@ -2,7 +2,7 @@
 //!
 //! Invariant: a closed gate passes no message, and a learning one passes no request for this node's vote.
 
-use consensus::Group;
+use consensus::RaftGroup;
 use machine::state::known_topology::KnownTopology;
 use model::{GroupId, RegionId};
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ pub struct Gates {
     pub(super) region: RegionId,
     pub(super) known: KnownTopology,
     incarnation: std::sync::OnceLock<u16>,
-    groups: Mutex<BTreeMap<GroupId, Group>>,
+    groups: Mutex<BTreeMap<GroupId, RaftGroup>>,
     gates: Mutex<BTreeMap<GroupId, Gate>>,
 }
 
@@ -50,7 +50,7 @@ impl Gates {
         self.incarnation.get().copied()
     }
     /// Adds a group. Groups must respond before the node has started completely, since they elect leaders meanwhile.
-    pub fn add(&self, group: Group) {
+    pub fn add(&self, group: RaftGroup) {
         self.groups.lock().insert(group.id(), group);
     }
     /// Drops the groups. The link owns the gates and each group owns the link, so their stores would never close.
@@ -59,7 +59,7 @@ impl Gates {
     }
 
     /// Returns a group of this node, once it has started.
-    pub fn group(&self, id: GroupId) -> Option<Group> {
+    pub fn group(&self, id: GroupId) -> Option<RaftGroup> {
         self.groups.lock().get(&id).cloned()
     }
     pub fn set(&self, group: GroupId, gate: Gate) {
@@ -75,7 +75,7 @@ impl Gates {
     pub fn accepts(&self, group: GroupId, request: &[u8]) -> bool {
         match self.gate_of(group) {
             Gate::Open | Gate::Lending => true,
-            Gate::Learning => !consensus::asks_for_vote(request),
+            Gate::Learning => !consensus::is_vote_request(request),
             Gate::Closed => false,
         }
     }

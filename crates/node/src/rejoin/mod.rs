@@ -16,7 +16,7 @@ pub(crate) mod restored;
 
 use crate::rejoin::plan::Plan;
 use bytes::Bytes;
-use consensus::{ChangeError, Group, GroupStatus, Role};
+use consensus::{GroupStatus, MembershipError, RaftGroup, RaftRole};
 use futures::future::join_all;
 use gates::{Gate, Gates};
 use machine::control::ControlCommand;
@@ -147,14 +147,14 @@ impl Rejoin {
         // The group relies on this node's vote from now on, also to elect the leader that the next step needs.
         self.gates.set(GroupId::CONTROL, Gate::Lending);
         self.record(control).await;
-        control.group.caught_up().await;
+        control.group.enable_elections_when_caught_up().await;
         self.gates.set(GroupId::CONTROL, Gate::Open);
         tracing::info!(group = "control", "this node is back in the group");
         Ok(())
     }
 
     /// Rejoins a data group whose region has kept its data.
-    pub async fn data(&self, raft: &Group) {
+    pub async fn data(&self, raft: &RaftGroup) {
         let group = raft.id();
         let region_peers = self.region_peers();
         let mut waiting = WaitLog::default();
@@ -168,12 +168,12 @@ impl Rejoin {
         if is_adopted {
             return;
         }
-        raft.caught_up().await;
+        raft.enable_elections_when_caught_up().await;
         tracing::info!(group = group.name(), "this node is back in the group");
     }
 
     /// Leaves a data group, and becomes a replica that waits to be added. Returns `false` if no leader has removed it.
-    async fn try_leave(&self, raft: &Group) -> bool {
+    async fn try_leave(&self, raft: &RaftGroup) -> bool {
         let leave = Request { group: raft.id(), step: Step::Leave };
         self.send_to_leader(leave, &self.region_peers()).await.is_some() && raft.delete_replica().await.is_ok()
     }
@@ -203,7 +203,7 @@ impl Rejoin {
     }
 
     /// Lends this node's vote, with its empty log, to a group without a majority. Returns whether a leader was elected.
-    async fn try_lend(&self, group: &Group, others: &BTreeSet<NodeId>) -> bool {
+    async fn try_lend(&self, group: &RaftGroup, others: &BTreeSet<NodeId>) -> bool {
         // Sent before the gate opens, since a leader of the previous release would take the empty log for damage.
         let calls = others.iter().map(|to| ask(&*self.link, *to, group.id(), Step::Begin));
         if join_all(calls).await.iter().any(|response| matches!(response, Some(Response::Failed(_)))) {
@@ -211,7 +211,7 @@ impl Rejoin {
         }
         self.gates.set(group.id(), Gate::Lending);
         let is_led = async {
-            while !group.is_led() {
+            while !group.has_live_leader() {
                 tokio::time::sleep(PAUSE / 10).await;
             }
         };
@@ -318,7 +318,7 @@ pub(crate) async fn answer(gates: &Gates, peer: &Peer, ask: Request) -> Option<R
         let status = group.map(|group| group.status());
         let own = MemberStatus {
             has_lost: gates.has_lost(ask.group),
-            is_led: status.as_ref().is_some_and(|status| status.role == Role::Leader && status.is_led),
+            is_led: status.as_ref().is_some_and(|status| status.role == RaftRole::Leader && status.has_live_leader),
             voters: status.map(|status| status.voters).unwrap_or_default(),
             incarnation: gates.incarnation(),
         };
@@ -334,16 +334,16 @@ pub(crate) async fn answer(gates: &Gates, peer: &Peer, ask: Request) -> Option<R
 
 /// Returns whether the leader reaches a majority that does not include the given node.
 fn has_majority_without(status: &GroupStatus, node: NodeId) -> bool {
-    let is_live = |id: &NodeId| status.heard_ms.get(id).is_some_and(|ms| Duration::from_millis(*ms) <= HEARD_WITHIN);
+    let is_live = |id: &NodeId| status.ack_age_ms.get(id).is_some_and(|ms| Duration::from_millis(*ms) <= HEARD_WITHIN);
     let reachable = status.voters.iter().filter(|id| **id != node && (**id == status.node || is_live(id))).count();
     reachable > status.voters.len() / 2
 }
 
-async fn change(gates: &Gates, group: &Group, node: NodeId, step: Step) -> Response {
+async fn change(gates: &Gates, group: &RaftGroup, node: NodeId, step: Step) -> Response {
     let status = group.status();
     let shall_vote = gates.known.get().voters(gates.region, group.id()).contains(&node);
     let changed = match step {
-        Step::Begin if status.is_led => return Response::Failed("the group has a majority".into()),
+        Step::Begin if status.has_live_leader => return Response::Failed("the group has a majority".into()),
         Step::Begin => Ok(()),
         // Without a majority, the change could be neither completed nor undone.
         Step::Leave if !has_majority_without(&status, node) => {
@@ -356,7 +356,7 @@ async fn change(gates: &Gates, group: &Group, node: NodeId, step: Step) -> Respo
     };
     match changed {
         Ok(()) => Response::Done,
-        Err(ChangeError::NotLeader { leader }) => Response::NotLeader(leader),
+        Err(MembershipError::NotLeader { leader }) => Response::NotLeader(leader),
         Err(other) => Response::Failed(other.to_string()),
     }
 }

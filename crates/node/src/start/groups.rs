@@ -5,7 +5,7 @@
 
 use super::parameters::StartFailed;
 use crate::rejoin::gates::{Gate, Gates};
-use consensus::{Group, GroupOptions, StartError, Timing};
+use consensus::{GroupOptions, RaftGroup, StartError, Timing};
 use machine::compat::Edition;
 use machine::control::ControlMachine;
 use machine::data::{DataMachine, Observer};
@@ -61,9 +61,9 @@ impl Opener {
     async fn consensus(
         &self,
         id: GroupId,
-        machine: Arc<dyn consensus::Machine>,
+        machine: Arc<dyn consensus::StateMachine>,
         waits_to_be_added: bool,
-    ) -> Result<Group, StartError> {
+    ) -> Result<RaftGroup, StartError> {
         let timing = self.timing;
         let factor = if id == GroupId::CONTROL { CONTROL_TIMING_FACTOR } else { 1 };
         let timing = Timing {
@@ -75,19 +75,19 @@ impl Opener {
         let world = &self.world;
         let options = GroupOptions {
             timing,
-            first_beat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
+            first_heartbeat: tokio::time::Instant::now() + world.until_beat(Duration::from_millis(timing.heartbeat_ms)),
             has_lost_log: self.has_lost_log,
             waits_to_be_added,
             syncs_commits: id == GroupId::CONTROL,
             defect: self.defect,
             ..GroupOptions::new(id, self.local)
         };
-        Group::start(options, world.engine.log(), Arc::clone(&world.link), machine).await
+        RaftGroup::start(options, world.engine.log(), Arc::clone(&world.link), machine).await
     }
 
     fn proposer(
         &mut self,
-        group: &Group,
+        group: &RaftGroup,
         id: GroupId,
         machine: Arc<dyn Prepare>,
         control: &Arc<ControlMachine>,
@@ -125,7 +125,11 @@ impl Opener {
             }
         }
         let group = self
-            .consensus(GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn consensus::Machine>, self.waits_to_be_added)
+            .consensus(
+                GroupId::CONTROL,
+                Arc::clone(&machine) as Arc<dyn consensus::StateMachine>,
+                self.waits_to_be_added,
+            )
             .await?;
         let proposer = self.proposer(&group, GroupId::CONTROL, Arc::clone(&machine) as Arc<dyn Prepare>, &machine);
         Ok(ControlGroup { group, machine, proposer })
@@ -147,7 +151,8 @@ impl Opener {
         let log_writer = AuditLogWriter::new(self.topology.clone(), self.region.name.as_str(), id);
         let machine = DataMachine::open(id, self.region.origin(), cluster.partitions, space, log_writer, observer)?;
         let machine = Arc::new(machine.planted(self.defect).sized(self.sizes));
-        let group = self.consensus(id, Arc::clone(&machine) as Arc<dyn consensus::Machine>, waits_to_be_added).await?;
+        let group =
+            self.consensus(id, Arc::clone(&machine) as Arc<dyn consensus::StateMachine>, waits_to_be_added).await?;
         let proposer = self.proposer(&group, id, Arc::clone(&machine) as Arc<dyn Prepare>, &control.machine);
         // A founder whose replica has been deleted since must not create the group again.
         if let Some(founders) = founders.filter(|_| group.has_joined()) {
@@ -181,7 +186,7 @@ impl Opener {
     }
 }
 
-pub(super) async fn initialize_group(group: &Group, voters: &BTreeSet<NodeId>) {
+pub(super) async fn initialize_group(group: &RaftGroup, voters: &BTreeSet<NodeId>) {
     if let Err(error) = group.initialize(voters).await {
         tracing::warn!(group = group.id().name(), %error, "the group could not be initialised");
     }

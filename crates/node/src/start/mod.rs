@@ -15,7 +15,7 @@ use crate::rejoin::gates::{Gate, Gates};
 use crate::rejoin::{Rejoin, region};
 use crate::topics::{Settings, Topics};
 use crate::zones::Zones;
-use consensus::Group;
+use consensus::RaftGroup;
 use groups::{Opener, initialize_group};
 use identity::{Account, SessionKey};
 use model::NodeId;
@@ -274,7 +274,7 @@ impl Running {
         let _ = tokio::time::timeout(HANDOVER_WAIT, record::close(&self.node)).await;
         let _ = tokio::time::timeout(HANDOVER_WAIT, self.node.flush_ledger()).await;
         reads::settle(&self.node, HANDOVER_WAIT).await;
-        let groups: Vec<Group> =
+        let groups: Vec<RaftGroup> =
             self.node.data.values().map(|data| data.group.clone()).chain([self.node.control.group.clone()]).collect();
         for group in &groups {
             if group.is_leader() {

@@ -133,7 +133,7 @@ impl Examiner {
         if let Some(running) = topology.running.as_ref().filter(|running| running.author == HEALING_AUTHOR) {
             found.add(StatusLevel::Ok, "healing", format!("is at work: {}", running.title), "");
         }
-        if !self.node.control.group.is_led() {
+        if !self.node.control.group.has_live_leader() {
             found.add(Unknown, "healing", "the control group has no leader", "holdfast cluster status");
         }
         found.otherwise_well("healing", "has drained no node");

@@ -66,7 +66,7 @@ impl Examiner {
         let found = &mut Findings::about(Some(&self.node.region.name));
         self.data(found).await;
         // Without a leader, this node's copy of the region's state may be of any age.
-        if self.node.home().group.is_led() {
+        if self.node.home().group.has_live_leader() {
             let results = [self.backups(found).await, self.paging(found), self.detection(found).await];
             for (area, result) in AREAS[DATA_AREAS..].iter().zip(results) {
                 match result {

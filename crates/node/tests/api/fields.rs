@@ -84,7 +84,7 @@ async fn a_later_record_under_an_erased_key_keeps_its_debt_when_it_gets_a_minimu
     patch(&alice, "k", json!({"a": -5})).await;
     change_field(&alice, "", json!({"name": "a", "kind": "int", "merge": "counter", "minimum": 0})).await;
     let known = alice.node.control().table_details.clone();
-    consensus::Machine::reloaded(&*alice.node.control.machine).unwrap();
+    consensus::StateMachine::reload(&*alice.node.control.machine).unwrap();
     assert_eq!(alice.node.control().table_details, known);
     // Longer than the interval of write-offs.
     tokio::time::sleep(Duration::from_secs(70)).await;

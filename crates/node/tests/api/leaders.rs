@@ -34,7 +34,7 @@ async fn a_forwarded_command_gets_its_outcome_from_a_leader_that_has_handed_over
     let hand_over = async {
         sleep(DELAY / 10).await;
         leader.control.group.transfer_leader(next.local.id).await.unwrap();
-        sender.control.group.changes().wait_for(|pulse| pulse.leader == Some(next.local.id)).await.unwrap();
+        sender.control.group.watch_leadership().wait_for(|pulse| pulse.leader == Some(next.local.id)).await.unwrap();
         assert!(began.elapsed() < DELAY, "the new leader is known before the response arrives");
     };
     let (outcome, ()) = tokio::join!(sender.propose_control(&command), hand_over);

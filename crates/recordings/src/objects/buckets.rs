@@ -217,7 +217,7 @@ impl Recordings {
     /// current.
     async fn tenant_with(&self, who: &Who, bucket: &str) -> Result<Arc<Tenant>> {
         let tenant = self.own_tenant(who).await?;
-        if tenant.bucket(bucket).is_some() || !self.node.control.group.is_led() {
+        if tenant.bucket(bucket).is_some() || !self.node.control.group.has_live_leader() {
             return Ok(tenant);
         }
         self.node.confirmed_now().await;

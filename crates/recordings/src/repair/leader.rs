@@ -121,7 +121,7 @@ impl Leader {
         let forgotten = state.queue.forget_absent(|name| control.is_given_up(name.tenant, name.id.0));
         state.given_up.0.extend(forgotten);
         let mut all = state.queue.arrears(scope);
-        all.retain(|tenant, _| node.data_of(*tenant).group.is_led());
+        all.retain(|tenant, _| node.data_of(*tenant).group.has_live_leader());
         if let Scope::Tenant(tenant, changes) = scope {
             let followed = state.partitions.get(&node.partition_of(*tenant));
             let has_all = followed.is_some_and(|(source, seen)| source.is_joined && seen.covers(changes));
@@ -158,7 +158,7 @@ impl Leader {
         let mut changes = vec![self.node.control.machine.changes()];
         loop {
             for data in self.node.data.values().skip(roles.len()) {
-                roles.push(data.group.changes());
+                roles.push(data.group.watch_leadership());
                 changes.push(data.machine.changes());
             }
             changes.iter_mut().for_each(|changes| changes.mark_unchanged());
@@ -272,7 +272,7 @@ impl Leader {
         let data = &self.node.data[&self.node.group_of_partition(partition)];
         let vector = data.machine.vector(partition);
         let joined = joined(&data.machine, partition)?;
-        let place = (data.group.id(), data.machine.generation(partition), data.group.deletions());
+        let place = (data.group.id(), data.machine.generation(partition), data.group.deletion_count());
         let source = Source { place, is_joined: vector.covers(&joined), joined };
         let followed = state.partitions.get(&partition).filter(|(known, _)| *known == source);
         let Some(mut seen) = followed.map(|(_, seen)| seen.clone()) else {

@@ -10,7 +10,7 @@ use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, internal};
 use crate::wait::{until, wait_caught_up_within};
 use api::problem::{Problem, Unavailable};
-use consensus::Group;
+use consensus::RaftGroup;
 use machine::state::log_writer::first_entry;
 use model::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -124,7 +124,7 @@ pub fn unreadable(error: io::Error) -> Problem {
 }
 
 /// Waits until this node has applied all that a group has committed by now. Returns `false` if that takes too long.
-pub async fn catch_up(group: &Group) -> bool {
+pub async fn catch_up(group: &RaftGroup) -> bool {
     wait_caught_up_within(group, COMMIT_WAIT).await
 }
 
@@ -136,7 +136,7 @@ impl GroupLog {
         {
             return Err(unreached(group));
         }
-        let (head, deletions) = match node.read_held(group, |data| (head_of(data), Some(data.group.deletions()))) {
+        let (head, deletions) = match node.read_held(group, |data| (head_of(data), Some(data.group.deletion_count()))) {
             Some(here) => here,
             None => (node.ask_head(group, freshness).await?, None),
         };
@@ -151,7 +151,7 @@ impl GroupLog {
     /// Reads from the replica that the head came from, or else from one with at least `size_min` entries.
     pub async fn scan(&self, scan: Scan, size_min: u64) -> io::Result<Scanned> {
         let here = self.node.read_held(self.group, |data| {
-            (self.deletions == Some(data.group.deletions())).then(|| scan.read(&*data.machine.read_space()))
+            (self.deletions == Some(data.group.deletion_count())).then(|| scan.read(&*data.machine.read_space()))
         });
         if let Some(scanned) = here.flatten() {
             return scanned;
@@ -165,9 +165,9 @@ impl Node {
     /// Reads this node's replica of a data group. Returns `None` if it has none, or deleted it meanwhile.
     pub fn read_held<T>(&self, group: GroupId, read: impl FnOnce(&DataGroup) -> T) -> Option<T> {
         let data = self.data.get(&group)?;
-        let deletions = data.group.deletions();
+        let deletions = data.group.deletion_count();
         let result = self.holds(group).then(|| read(data))?;
-        (self.holds(group) && data.group.deletions() == deletions).then_some(result)
+        (self.holds(group) && data.group.deletion_count() == deletions).then_some(result)
     }
 
     /// Reads rows of a data group's log from any replica with at least `size_min` entries.
@@ -255,7 +255,7 @@ async fn serve_poll(node: Arc<Node>, _: Peer, Poll { group, from, limit }: Poll)
     let arrived = Instant::now();
     until(&data.machine, POLL_WAIT, || data.machine.audit_head().0 > from).await;
     // The silence of a replica that is cut off, or behind the reader, says nothing about the log.
-    if !data.group.is_led() || (!data.group.is_leader() && data.machine.audit_head().0 < from) {
+    if !data.group.has_live_leader() || (!data.group.is_leader() && data.machine.audit_head().0 < from) {
         return None;
     }
     let waited_ms = arrived.elapsed().as_millis() as u64;

@@ -205,7 +205,7 @@ async fn assign_leases(node: Arc<Node>, wanted: LeasedTasks, offers: watch::Rece
         }
         let now = Instant::now();
         let state = state.get_or_insert_with(|| Scheduler { since: now, live: BTreeSet::new(), changed_at: now });
-        let heard_ms = group.status().heard_ms;
+        let heard_ms = group.status().ack_age_ms;
         let is_live = |id: &NodeId| {
             *id == node.local.id || heard_ms.get(id).is_some_and(|ms| Duration::from_millis(*ms) < LIVENESS_TIMEOUT)
         };

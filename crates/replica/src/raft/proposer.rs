@@ -13,7 +13,7 @@ use crate::locate::Locator;
 use crate::past::Past;
 use crate::world::World;
 use bytes::Bytes;
-use consensus::{Group, ProposeError};
+use consensus::{ProposeError, RaftGroup};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use machine::compat::Edition;
@@ -116,7 +116,7 @@ impl Proposer {
     }
 
     /// Executes commands that another node forwarded, if this node leads. They share entries with this node's own.
-    pub async fn serve_forwarded(&self, group: &Group, forwarded: Forwarded) -> Bytes {
+    pub async fn serve_forwarded(&self, group: &RaftGroup, forwarded: Forwarded) -> Bytes {
         let response = if group.is_leader() {
             self.submit(forwarded.commands, Lane::Nodes).await
         } else {
@@ -147,7 +147,7 @@ const fn link_failure(error: &LinkError) -> ProposeFailed {
 }
 
 pub struct BatchSender {
-    pub group: Group,
+    pub group: RaftGroup,
     pub id: GroupId,
     /// The group's state machine, which prepares log entries.
     pub machine: Arc<dyn Prepare>,
@@ -223,7 +223,7 @@ impl BatchSender {
     /// Sends a batch to the leader. Looks for a leader until [`LEADER_WAIT`] is over.
     async fn deliver(&self, mut batch: Batch) {
         let deadline = Instant::now() + LEADER_WAIT;
-        let mut changes = self.group.changes();
+        let mut changes = self.group.watch_leadership();
         let mut has_failed = false;
         loop {
             let leader = self.group.leader();
@@ -262,12 +262,12 @@ impl BatchSender {
 
     /// Returns whether this node may not hear of the leader, because it has no replica or was removed.
     fn must_search(&self, has_failed: bool) -> bool {
-        self.region.is_some() && self.known.with(Topology::is_adopted) && (has_failed || !self.group.is_led())
+        self.region.is_some() && self.known.with(Topology::is_adopted) && (has_failed || !self.group.has_live_leader())
     }
 
     /// Asks the other nodes for the leader, and sends it commands. `known` is the leader that this node knows.
     async fn search_and_forward(&self, known: Option<NodeId>, commands: Vec<Bytes>) -> Response {
-        let mut changes = self.group.changes();
+        let mut changes = self.group.watch_leadership();
         let found = tokio::select! {
             biased;
             true = async { changes.wait_for(|pulse| pulse.leader != known).await.is_ok() } => None,
@@ -290,7 +290,7 @@ impl BatchSender {
         let request = Forwarded { group: self.id, commands }.encode();
         let call = self.world.link.call(leader, Service::Propose, request.into(), RESPONSE_TIMEOUT);
         tokio::pin!(call);
-        let mut changes = self.group.changes();
+        let mut changes = self.group.watch_leadership();
         let deadline = Instant::now() + HANDOVER_WAIT;
         let response = loop {
             tokio::select! {
@@ -338,8 +338,8 @@ impl BatchSender {
         loop {
             // The log index of the state on which the commands are evaluated: `settled` waits until all is applied.
             let base = match self.defect.has(machine::defects::BASE_IGNORED) {
-                true => self.group.applied().unwrap_or(0),
-                _ => self.group.settled().await.map_err(failed)?,
+                true => self.group.applied_index().unwrap_or(0),
+                _ => self.group.wait_log_applied().await.map_err(failed)?,
             };
             let mut nonce = [0; 16];
             self.world.entropy.fill(&mut nonce);
@@ -368,7 +368,7 @@ const fn failed(error: ProposeError) -> ProposeFailed {
     match error {
         ProposeError::NotLeader { .. } => ProposeFailed::NoLeader,
         ProposeError::TooLarge { .. } => ProposeFailed::TooLarge,
-        ProposeError::Unknown | ProposeError::Stopped => ProposeFailed::Unknown,
+        ProposeError::OutcomeUnknown | ProposeError::Stopped => ProposeFailed::Unknown,
     }
 }
 

@@ -7,7 +7,7 @@
 
 use super::evidence::Findings;
 use crate::world::{World, groups_of};
-use consensus::{Group, GroupStatus, Members, Role};
+use consensus::{GroupStatus, Members, RaftGroup, RaftRole};
 use machine::partitions::Stage;
 use model::{GroupId, NodeId, PartitionId, RegionId, Topology};
 use replica::Node;
@@ -26,7 +26,7 @@ const CLOSED_MAX: Duration = Duration::from_secs(10);
 
 struct Replica {
     node: Arc<Node>,
-    group: Group,
+    group: RaftGroup,
     status: GroupStatus,
 }
 
@@ -78,7 +78,9 @@ impl Groups {
             let seen = self.seen.entry((region, id)).or_default();
             seen.note(&replicas, wanted.len());
             let is_current = |one: &&Replica| {
-                one.status.role == Role::Leader && one.status.term >= seen.term && one.status.applied >= seen.applied
+                one.status.role == RaftRole::Leader
+                    && one.status.term >= seen.term
+                    && one.status.applied >= seen.applied
             };
             let Some(leader) = replicas.iter().find(is_current) else { continue };
             let members = leader.group.members();
@@ -87,7 +89,7 @@ impl Groups {
             findings.extend(seen.copies_are_kept(&members).map(at));
             findings.extend(seen.only_excluded_replicas_are_deleted(&members, wanted).map(at));
             if let Some(region) = region {
-                let is_at_rest = replicas.iter().all(|one| one.status.last_log <= leader.status.applied);
+                let is_at_rest = replicas.iter().all(|one| one.status.last_log_index <= leader.status.applied);
                 leaders.entry(region).or_default().push(Leader {
                     node: Arc::clone(&leader.node),
                     group: id,
@@ -161,11 +163,11 @@ impl Seen {
     fn note(&mut self, replicas: &[Replica], wanted: usize) {
         for Replica { group, status, .. } in replicas {
             self.applied = self.applied.max(status.applied);
-            if status.role == Role::Leader {
+            if status.role == RaftRole::Leader {
                 self.term = self.term.max(status.term);
             }
-            let last = status.last_log.max(status.applied);
-            let deletions = group.deletions();
+            let last = status.last_log_index.max(status.applied);
+            let deletions = group.deletion_count();
             if self.replicas.insert(status.node, (last, deletions)).is_some_and(|(_, before)| deletions > before) {
                 self.deleters.insert(status.node);
             }

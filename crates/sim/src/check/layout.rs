@@ -4,7 +4,7 @@
 //! the topology assigns to it.
 
 use crate::world::{World, groups_of};
-use consensus::Group;
+use consensus::RaftGroup;
 use machine::partitions::Stage;
 use model::{PartitionId, Topology};
 use replica::Node;
@@ -40,7 +40,7 @@ fn misplaced(node: &Node, topology: &Topology) -> Option<String> {
         let wanted = topology.target_members(node.region.id, id);
         let name = id.name();
         if !wanted.contains(&node.local.id) {
-            if group.status().last_log.is_some() {
+            if group.status().last_log_index.is_some() {
                 return Some(format!("still has a replica of group {name}"));
             }
             continue;
@@ -91,23 +91,23 @@ pub fn describe(world: &World) -> Vec<String> {
     lines
 }
 
-fn replica(node: &Node, group: &Group, topology: &Topology) -> String {
+fn replica(node: &Node, group: &RaftGroup, topology: &Topology) -> String {
     let id = group.id();
     let status = group.status();
     let members = group.members();
-    if status.last_log.is_none() && status.applied.is_none() {
+    if status.last_log_index.is_none() && status.applied.is_none() {
         return format!("  {}: empty, joined {}", id.name(), group.has_joined());
     }
     let marks = [
         (!node.holds(id), " NOT-HELD"),
         (!group.has_joined(), " JOINING"),
-        (!status.is_led, " UNLED"),
+        (!status.has_live_leader, " UNLED"),
         (!members.is_settled, " UNSETTLED"),
     ];
     let marks: String = marks.into_iter().filter(|(is, _)| *is).map(|(_, mark)| mark).collect();
     let mut line =
         format!("  {}: {:?}{marks}, term {}, leader {:?}", id.name(), status.role, status.term, status.leader);
-    line += &format!(", applied {:?} of {:?}", status.applied, status.last_log);
+    line += &format!(", applied {:?} of {:?}", status.applied, status.last_log_index);
     line += &format!(", voters {:?}, learners {:?}", members.voters, members.learners);
     if let Some(data) = node.data.get(&id) {
         let open: Vec<PartitionId> = partitions(topology).filter(|one| data.machine.owns(*one)).collect();

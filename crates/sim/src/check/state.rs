@@ -34,7 +34,7 @@ pub fn replicas_are_equal(world: &World, findings: &mut Findings) {
                     hasher.update(&(key.len() as u64).to_le_bytes()).update(&key).update(&value);
                 }
             }
-            let applied = data.group.applied();
+            let applied = data.group.applied_index();
             let hash = hasher.finalize();
             let at = (world.region_of(node.local.id), *group);
             let known = first.entry(at).or_insert_with(|| (applied, node.local.name.clone(), hash));

@@ -180,7 +180,7 @@ impl Storm {
 fn withhold(world: &World) {
     let Some(monitor) = &world.monitor else { return };
     for node in world.nodes() {
-        for (id, _) in node.data.iter().filter(|(_, data)| data.group.status().last_log.is_none()) {
+        for (id, _) in node.data.iter().filter(|(_, data)| data.group.status().last_log_index.is_none()) {
             world.trace.log(format!("{} gets no messages of {id}", node.local.id));
             monitor.withheld.lock().insert((node.local.id, *id));
         }
@@ -225,7 +225,7 @@ fn may_lose_disk(world: &World, id: NodeId) -> bool {
         )
     });
     let is_whole = |node: Arc<replica::Node>| {
-        let is_safe = |group: &consensus::Group| group.members().voters.len() >= REPLICATION_FACTOR;
+        let is_safe = |group: &consensus::RaftGroup| group.members().voters.len() >= REPLICATION_FACTOR;
         let own = world.region_of(node.local.id) == world.region_of(id);
         !own || groups_of(&node).iter().filter(|group| node.holds(group.id())).all(is_safe)
     };

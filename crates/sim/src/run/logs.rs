@@ -125,7 +125,7 @@ fn lagging(world: &World) -> Option<String> {
         if let Some(group) = groups_of(node).into_iter().find(|group| group.leader().is_none()) {
             return Some(format!("{name} knows no leader of {}: {:?}", group.id(), group.status()));
         }
-        if node.control.group.applied() != first.control.group.applied() {
+        if node.control.group.applied_index() != first.control.group.applied_index() {
             return Some(format!("{name} is behind in the control plane"));
         }
         if let Some(table) = indexes::unready(node) {
@@ -139,7 +139,7 @@ fn lagging(world: &World) -> Option<String> {
             if actual != wanted {
                 return Some(format!("{name} has {actual:?} of {group}, {} has {wanted:?}", first.local.name));
             }
-            if data.group.applied() != neighbour.data[group].group.applied() {
+            if data.group.applied_index() != neighbour.data[group].group.applied_index() {
                 return Some(format!("{name} is behind in {group}"));
             }
         }

@@ -38,7 +38,7 @@ pub(super) struct TenantIn<'a> {
 
 impl<'a> TenantIn<'a> {
     pub(super) fn new(node: &'a Node, data: &'a DataGroup, tenant: TenantId) -> Self {
-        let version = (data.machine.generation(node.partition_of(tenant)), data.group.deletions());
+        let version = (data.machine.generation(node.partition_of(tenant)), data.group.deletion_count());
         Self { node, data, tenant, version }
     }
 

@@ -15,7 +15,7 @@ use model::topology::NodeState;
 use model::{GroupId, NodeId, PartitionId};
 use replica::call::{Call, Calls};
 use replica::wait::aside;
-use replica::wait::throttled;
+use replica::wait::run_throttled;
 use replica::{DataGroup, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -133,7 +133,7 @@ fn destination(node: &Node, data: &DataGroup, partition: PartitionId) -> Option<
 /// valid for the rest of the term, and is cached in `exclusive_terms`.
 async fn require_sole(node: &Node, data: &DataGroup, sole_terms: &mut BTreeMap<GroupId, u64>) -> Result<(), MoveError> {
     let request = IsExporting(data.group.id());
-    let term = data.group.changes().borrow().term;
+    let term = data.group.watch_leadership().borrow().term;
     if sole_terms.get(&request.0) != Some(&term) {
         for voter in data.group.members().voters {
             if node.call(voter, &request).await.unwrap_or(false) {
@@ -235,7 +235,7 @@ impl Mover<'_> {
             // Catching up costs no more than the writes that caused it, and with pauses it might never end.
             (export, _) = match machine.backlog_bytes(&export)? {
                 Some(_) => self.send(export).await?,
-                None => throttled(|| self.served(), self.send(export)).await?,
+                None => run_throttled(|| self.served(), self.send(export)).await?,
             };
         }
         for requests in 0.. {

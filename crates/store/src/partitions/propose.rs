@@ -79,7 +79,7 @@ pub(super) async fn complete(node: &Node, attempt: Move) -> Result<(), MoveError
 pub(super) fn next_change(node: &Node, data: &DataGroup) -> impl Future<Output = ()> + Send + use<> {
     let mut ownerships = data.machine.ownership_changes();
     let mut routes = node.home().machine.ownership_changes();
-    let mut leader = data.group.changes();
+    let mut leader = data.group.watch_leadership();
     let mut topology = node.known.changes();
     async move {
         tokio::select! {

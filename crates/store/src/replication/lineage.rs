@@ -61,7 +61,7 @@ pub fn register(calls: &mut Calls, node: &Arc<Node>) {
             let progress = data.machine.progress().remove(&peer.region);
             let confirmed = progress.into_iter().flatten().filter(|(id, _)| wanted.contains(id));
             heads.confirmed.extend(confirmed.map(|(partition, vector)| (partition, origin, vector.get(origin))));
-            if data.group.is_led() && data.group.has_caught_up() {
+            if data.group.has_live_leader() && data.group.has_caught_up() {
                 heads.current.extend(wanted.iter().filter(|partition| data.machine.owns(**partition)));
             }
         }

@@ -61,7 +61,7 @@ fn start_links(
 
 /// Runs a link until the node stops, or finds that the peer has left the cluster.
 async fn run(node: Arc<Node>, links: Arc<Links>, group: GroupId, peer: RegionId) {
-    let mut status = node.data[&group].group.changes();
+    let mut status = node.data[&group].group.watch_leadership();
     let mut epochs = node.known.changes();
     while node.cluster().region(peer).is_some() {
         let is_leader = node.data[&group].group.is_leader();

@@ -128,7 +128,7 @@ impl Puller {
     /// Pulls until this node no longer leads the group, or the peer has a new incarnation.
     pub(super) async fn lead(&mut self) {
         let data = &self.node.data[&self.group];
-        let mut status = data.group.changes();
+        let mut status = data.group.watch_leadership();
         let mut applied = data.machine.changes();
         let mut receiver = self.receiver.take().expect("the receiver is taken once");
         self.step(Input::Tick);
@@ -274,7 +274,7 @@ impl Puller {
         let is_owned = |partition| self.node.data[&self.group].machine.owns(partition);
         let lacks = self.peer_heads.iter().any(|(partition, head)| has(*partition) < *head && is_owned(*partition));
         // Only a leader with a quorum can tell. After the grace period, `loss_detected_by` stops the node.
-        if !lacks || !self.node.data[&self.group].group.is_led() {
+        if !lacks || !self.node.data[&self.group].group.has_live_leader() {
             self.behind_since = None;
         } else if self.behind_since.get_or_insert_with(Instant::now).elapsed() >= LOSS_GRACE {
             let _ = self.links.forgotten.set(self.node.region_name(self.peer));
@@ -395,7 +395,7 @@ impl Puller {
             let served = || node.data[&group].machine.audit_head().0;
             let proposing = node.propose(group, &command);
             if let Err(error) =
-                if is_lagging { replica::wait::throttled(served, proposing).await } else { proposing.await }
+                if is_lagging { replica::wait::run_throttled(served, proposing).await } else { proposing.await }
             {
                 tracing::debug!(%group, %error, "foreign changes were not proposed");
             }

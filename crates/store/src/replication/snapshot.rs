@@ -113,7 +113,7 @@ pub async fn answer(node: &Arc<Node>, links: &Links, peer: &Peer, request: &[u8]
     // Compared before and after the read: the receiver takes records that a piece lacks for deleted.
     let ownership = || {
         let is_here = node.holds(group) && data.machine.owns(partition) && scope.tenants.iter().all(is_whole);
-        is_here.then(|| (data.machine.generation(partition), data.group.deletions()))
+        is_here.then(|| (data.machine.generation(partition), data.group.deletion_count()))
     };
     let before = ownership()?;
     if epoch != control.topology.epoch || !data.machine.vector(partition).covers(&seen) {
@@ -229,7 +229,7 @@ fn has_reached(node: &Node, group: GroupId, partition: PartitionId, transfer: &T
 }
 
 /// Commits a piece together with the progress of its transfer. While clients use the group,
-/// [`throttled`](replica::wait::throttled) pauses afterwards, so that the transfer takes at most a quarter of its time.
+/// [`run_throttled`](replica::wait::throttled) pauses afterwards, so that the transfer takes at most a quarter of its time.
 async fn join(
     node: &Node,
     group: GroupId,
@@ -239,7 +239,7 @@ async fn join(
 ) -> Result<(), SnapshotFailed> {
     let command = SnapshotCommand::Join { from, piece, transfer: transfer.clone() };
     let served = || node.data[&group].machine.audit_head().0;
-    replica::wait::throttled(served, node.propose_and_apply(group, &Command::Snapshot(command))).await?;
+    replica::wait::run_throttled(served, node.propose_and_apply(group, &Command::Snapshot(command))).await?;
     Ok(())
 }
 

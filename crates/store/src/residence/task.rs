@@ -16,7 +16,7 @@ use model::{RegionId, TableId, Tenant, TenantId, VersionVector};
 use replica::Node;
 use replica::holdings::BackUp;
 use replica::wait::SEEN_WAIT;
-use replica::wait::throttled;
+use replica::wait::run_throttled;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -69,7 +69,8 @@ fn leads(node: &Node, tenant: TenantId) -> bool {
 async fn take(node: &Node, tenant: TenantId, epoch: u64, action: Action) -> bool {
     let data = node.data_of(tenant);
     let command = Command::Residence(ResidenceCommand { tenant, epoch, action });
-    let outcome = throttled(|| data.machine.audit_head().0, node.propose_and_apply(data.group.id(), &command)).await;
+    let outcome =
+        run_throttled(|| data.machine.audit_head().0, node.propose_and_apply(data.group.id(), &command)).await;
     matches!(outcome, Ok(Outcome::Residence(ResidenceOutcome::Done(_))))
 }
 

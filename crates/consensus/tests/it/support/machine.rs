@@ -3,7 +3,7 @@
 #![allow(dead_code, reason = "each test binary uses a part")]
 
 use bytes::Bytes;
-use consensus::{Committed, Machine};
+use consensus::{CommittedCommand, StateMachine};
 use parking_lot::Mutex;
 use std::io;
 use std::ops::Bound;
@@ -15,51 +15,51 @@ const DATA: Keyspace = Keyspace(1);
 
 /// Stores every command under its index, and returns the number of commands as the result.
 pub struct Journal {
-    space: Arc<dyn StateStore>,
+    store: Arc<dyn StateStore>,
     count: Mutex<u64>,
 }
 
 impl Journal {
     pub fn open(engine: &dyn Engine) -> Arc<Self> {
-        let space = engine.state_store("journal", &["meta", "data"]).expect("the store opens");
-        let journal = Self { space, count: Mutex::new(0) };
-        journal.reloaded().expect("the store is readable");
+        let store = engine.state_store("journal", &["meta", "data"]).expect("the store opens");
+        let journal = Self { store, count: Mutex::new(0) };
+        journal.reload().expect("the store is readable");
         Arc::new(journal)
     }
 
     /// Returns all commands in order.
     pub fn commands(&self) -> Vec<(u64, Vec<u8>)> {
-        let rows = self.space.scan(DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
+        let rows = self.store.scan(DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
         rows.into_iter().map(|(key, value)| (u64::from_be_bytes(key.try_into().unwrap()), value)).collect()
     }
 }
 
-impl Machine for Journal {
-    fn apply(&self, commands: &[Committed<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
+impl StateMachine for Journal {
+    fn apply(&self, commands: &[CommittedCommand<'_>], position: &dyn Fn(usize) -> Vec<u8>) -> io::Result<Vec<Bytes>> {
         let mut count = self.count.lock();
         let mut batch = Batch::default();
         let mut results = Vec::new();
-        for Committed { index, command, .. } in commands {
-            assert_eq!(self.space.get(DATA, &index.to_be_bytes())?, None, "an entry was applied twice");
+        for CommittedCommand { index, command, .. } in commands {
+            assert_eq!(self.store.get(DATA, &index.to_be_bytes())?, None, "an entry was applied twice");
             batch.put(DATA, index.to_be_bytes(), *command);
             *count += 1;
             results.push(Bytes::copy_from_slice(&count.to_be_bytes()));
         }
         batch.put(META, *b"position", position(commands.len()));
-        self.space.write(batch)?;
+        self.store.write(batch)?;
         Ok(results)
     }
 
     fn position(&self) -> io::Result<Option<Vec<u8>>> {
-        self.space.get(META, b"position")
+        self.store.get(META, b"position")
     }
 
-    fn space(&self) -> Arc<dyn StateStore> {
-        Arc::clone(&self.space)
+    fn state_store(&self) -> Arc<dyn StateStore> {
+        Arc::clone(&self.store)
     }
 
-    fn reloaded(&self) -> io::Result<()> {
-        let rows = self.space.scan(DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)?;
+    fn reload(&self) -> io::Result<()> {
+        let rows = self.store.scan(DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX)?;
         *self.count.lock() = rows.len() as u64;
         Ok(())
     }

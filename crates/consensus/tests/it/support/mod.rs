@@ -4,7 +4,7 @@ pub mod machine;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus::{Applied, Group, GroupOptions, ProposeError, StartError, group_of};
+use consensus::{AppliedCommand, GroupOptions, ProposeError, RaftGroup, StartError, peek_group};
 use machine::Journal;
 use model::{GroupId, NodeId, RegionId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +31,7 @@ pub fn peer(number: u64) -> Peer {
     Peer { node: node(number), region: RegionId::new(1), zone: "data".to_owned() }
 }
 
-pub async fn until(condition: impl Fn() -> bool) {
+pub async fn wait_until(condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !condition() {
         assert!(Instant::now() < deadline, "condition not met within 30 s");
@@ -40,45 +40,45 @@ pub async fn until(condition: impl Fn() -> bool) {
 }
 
 /// A network with a latency high enough that a test can act between two messages.
-pub struct Slow;
+pub struct SlowNetwork;
 
-impl NetworkConditions for Slow {
+impl NetworkConditions for SlowNetwork {
     fn quality(&self, _: NodeId, _: NodeId) -> PathQuality {
         PathQuality { delay: Duration::from_millis(20), ..PathQuality::default() }
     }
 }
 
 /// Descriptions of the responses that acknowledged more than was on disk.
-type Broken = Arc<parking_lot::Mutex<Vec<String>>>;
+type PrematureAcks = Arc<parking_lot::Mutex<Vec<String>>>;
 
 /// Passes incoming calls to the group.
-struct Router {
-    group: Group,
-    frame_pause: Duration,
+struct GroupHandler {
+    group: RaftGroup,
+    frame_delay: Duration,
     engine: MemoryEngine,
-    broken: Broken,
+    premature_acks: PrematureAcks,
 }
 
 #[async_trait]
-impl LinkHandler for Router {
+impl LinkHandler for GroupHandler {
     async fn handle_call(&self, peer: &Peer, service: Service, request: Bytes) -> Option<Bytes> {
         assert_eq!(service, Service::Raft);
-        assert_eq!(group_of(&request), Some(GROUP));
-        let answer = self.group.handle_call(peer, request.clone()).await?;
-        self.broken.lock().extend(consensus::broken_promise(&request, &answer, &*self.engine.log()));
-        Some(answer)
+        assert_eq!(peek_group(&request), Some(GROUP));
+        let response = self.group.handle_call(peer, request.clone()).await?;
+        self.premature_acks.lock().extend(consensus::find_premature_ack(&request, &response, &*self.engine.log()));
+        Some(response)
     }
     async fn handle_stream(&self, peer: &Peer, service: Service, mut stream: Box<dyn FrameStream>) {
         assert_eq!(service, Service::Snapshot);
         let Ok(Some(first)) = stream.receive().await else { return };
-        self.group.handle_stream(peer, first, Box::new(Paced(stream, self.frame_pause))).await;
+        self.group.handle_stream(peer, first, Box::new(DelayedStream(stream, self.frame_delay))).await;
     }
 }
 
-struct Paced(Box<dyn FrameStream>, Duration);
+struct DelayedStream(Box<dyn FrameStream>, Duration);
 
 #[async_trait]
-impl FrameStream for Paced {
+impl FrameStream for DelayedStream {
     async fn send(&mut self, frame: Bytes) -> Result<(), LinkError> {
         self.0.send(frame).await
     }
@@ -92,54 +92,54 @@ impl FrameStream for Paced {
 }
 
 /// A running node.
-pub struct Life {
-    pub group: Group,
+pub struct RunningNode {
+    pub group: RaftGroup,
     pub journal: Arc<Journal>,
     engine: MemoryEngine,
-    syncing: tokio::task::JoinHandle<()>,
+    sync_task: tokio::task::JoinHandle<()>,
 }
 
 /// The groups of the running nodes, for concurrent clients.
-pub type Groups = Arc<parking_lot::Mutex<BTreeMap<u64, Group>>>;
+pub type SharedGroups = Arc<parking_lot::Mutex<BTreeMap<u64, RaftGroup>>>;
 
-pub struct World {
-    pub groups: Groups,
+pub struct TestCluster {
+    pub groups: SharedGroups,
     pub network: MemoryNetwork,
-    pub lives: BTreeMap<u64, Life>,
+    pub running: BTreeMap<u64, RunningNode>,
     pub disks: BTreeMap<u64, MemoryEngine>,
     pub options: fn(NodeId) -> GroupOptions,
     /// The time that nodes which start from now on take for each frame of a snapshot.
-    pub frame_pause: Duration,
-    broken: Broken,
+    pub frame_delay: Duration,
+    premature_acks: PrematureAcks,
 }
 
-impl World {
+impl TestCluster {
     pub fn new(seed: u64) -> Self {
-        consensus::seed(seed);
+        consensus::set_seed(seed);
         Self {
             network: MemoryNetwork::new(seed),
-            groups: Groups::default(),
-            lives: BTreeMap::new(),
+            groups: SharedGroups::default(),
+            running: BTreeMap::new(),
             disks: BTreeMap::new(),
             options: |node| GroupOptions::new(GROUP, node),
-            frame_pause: Duration::ZERO,
-            broken: Broken::default(),
+            frame_delay: Duration::ZERO,
+            premature_acks: PrematureAcks::default(),
         }
     }
 
     /// Creates a cluster of three nodes with an elected leader.
-    pub async fn founded(seed: u64) -> Self {
-        let mut world = Self::new(seed);
-        world.found(&[1, 2, 3]).await;
-        world
+    pub async fn with_three_nodes(seed: u64) -> Self {
+        let mut cluster = Self::new(seed);
+        cluster.bootstrap(&[1, 2, 3]).await;
+        cluster
     }
 
-    pub async fn found(&mut self, numbers: &[u64]) {
+    pub async fn bootstrap(&mut self, numbers: &[u64]) {
         for number in numbers {
             self.start(*number).await.unwrap();
         }
         for number in numbers {
-            self.lives[number].group.initialize(&nodes(numbers)).await.unwrap();
+            self.running[number].group.initialize(&nodes(numbers)).await.unwrap();
         }
         self.leader().await;
     }
@@ -148,81 +148,82 @@ impl World {
     pub async fn start(&mut self, number: u64) -> Result<(), StartError> {
         let engine = self.disks.remove(&number).unwrap_or_default();
         let link = self.network.join(peer(number));
-        let syncing = tokio::spawn(sync_now_and_then(engine.clone(), number));
+        let sync_task = tokio::spawn(sync_periodically(engine.clone(), number));
         let journal = Journal::open(&engine);
-        let group = Group::start((self.options)(node(number)), engine.log(), link.clone(), journal.clone()).await?;
-        link.serve(Arc::new(Router {
+        let group = RaftGroup::start((self.options)(node(number)), engine.log(), link.clone(), journal.clone()).await?;
+        link.serve(Arc::new(GroupHandler {
             group: group.clone(),
-            frame_pause: self.frame_pause,
+            frame_delay: self.frame_delay,
             engine: engine.clone(),
-            broken: self.broken.clone(),
+            premature_acks: self.premature_acks.clone(),
         }));
         self.groups.lock().insert(number, group.clone());
-        self.lives.insert(number, Life { group, journal, engine, syncing });
+        self.running.insert(number, RunningNode { group, journal, engine, sync_task });
         Ok(())
     }
 
     /// Simulates a power loss of a node: unsynced data is lost.
     pub async fn crash(&mut self, number: u64) {
-        let life = self.lives.remove(&number).expect("node is running");
+        let member = self.running.remove(&number).expect("node is running");
         self.groups.lock().remove(&number);
         self.network.kill(node(number));
-        self.disks.insert(number, life.engine.crash());
-        life.syncing.abort();
-        life.group.shutdown().await;
+        self.disks.insert(number, member.engine.crash());
+        member.sync_task.abort();
+        member.group.shutdown().await;
     }
 
     /// Returns the leader that all running nodes agree on.
     pub async fn leader(&self) -> u64 {
-        self.leader_among(&self.lives.keys().copied().collect::<Vec<_>>()).await
+        self.leader_among(&self.running.keys().copied().collect::<Vec<_>>()).await
     }
 
     pub async fn leader_among(&self, numbers: &[u64]) -> u64 {
-        let until = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + Duration::from_secs(30);
         loop {
-            let leads = |number: &&u64| self.lives[*number].group.is_leader();
-            let best = numbers.iter().filter(leads).max_by_key(|number| self.lives[*number].group.status().term);
-            if let Some(best) = best
-                && numbers.iter().all(|number| self.lives[number].group.leader() == Some(node(*best)))
+            let is_leader = |number: &&u64| self.running[*number].group.is_leader();
+            let newest =
+                numbers.iter().filter(is_leader).max_by_key(|number| self.running[*number].group.status().term);
+            if let Some(newest) = newest
+                && numbers.iter().all(|number| self.running[number].group.leader() == Some(node(*newest)))
             {
-                return *best;
+                return *newest;
             }
-            assert!(Instant::now() < until, "no leader in 30 s: {:#?}", self.statuses());
+            assert!(Instant::now() < deadline, "no leader in 30 s: {:#?}", self.statuses());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
     pub fn statuses(&self) -> Vec<consensus::GroupStatus> {
-        self.lives.values().map(|life| life.group.status()).collect()
+        self.running.values().map(|member| member.group.status()).collect()
     }
 
     /// Proposes a command to the leader among these nodes until it is acknowledged.
-    pub async fn write_among(&self, numbers: &[u64], command: String) -> Applied {
-        let until = Instant::now() + Duration::from_secs(30);
+    pub async fn write_among(&self, numbers: &[u64], command: String) -> AppliedCommand {
+        let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             for number in numbers {
-                let proposing = self.lives[number].group.propose(command.clone().into());
+                let proposing = self.running[number].group.propose(command.clone().into());
                 match tokio::time::timeout(Duration::from_millis(300), proposing).await {
                     Ok(Ok(applied)) => return applied,
-                    Ok(Err(ProposeError::NotLeader { .. } | ProposeError::Unknown)) | Err(_) => {}
+                    Ok(Err(ProposeError::NotLeader { .. } | ProposeError::OutcomeUnknown)) | Err(_) => {}
                     Ok(Err(error)) => panic!("{error}"),
                 }
             }
-            assert!(Instant::now() < until, "no write in 30 s: {:#?}", self.statuses());
+            assert!(Instant::now() < deadline, "no write in 30 s: {:#?}", self.statuses());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
-    pub async fn write(&self, command: impl Into<String>) -> Applied {
-        self.write_among(&self.lives.keys().copied().collect::<Vec<_>>(), command.into()).await
+    pub async fn write(&self, command: impl Into<String>) -> AppliedCommand {
+        self.write_among(&self.running.keys().copied().collect::<Vec<_>>(), command.into()).await
     }
 
     /// Waits until every running node has applied as much as the leader.
-    pub async fn settle(&self) {
+    pub async fn wait_all_applied(&self) {
         let leader = self.leader().await;
-        let last = self.lives[&leader].group.status().last_log.unwrap();
-        for life in self.lives.values() {
-            tokio::time::timeout(Duration::from_secs(30), life.group.wait_applied(last))
+        let last = self.running[&leader].group.status().last_log_index.unwrap();
+        for member in self.running.values() {
+            tokio::time::timeout(Duration::from_secs(30), member.group.wait_applied(last))
                 .await
                 .unwrap_or_else(|_| panic!("not everything was applied: {:#?}", self.statuses()))
                 .unwrap();
@@ -230,18 +231,18 @@ impl World {
     }
 
     /// Checks that all running nodes have the same commands in the same order at the same indices.
-    pub async fn assert_equal(&self) -> Vec<(u64, Vec<u8>)> {
-        self.settle().await;
-        assert_eq!(*self.broken.lock(), Vec::<String>::new());
-        let mut lives = self.lives.values();
-        let first = lives.next().unwrap().journal.commands();
-        lives.for_each(|life| assert_eq!(life.journal.commands(), first));
+    pub async fn assert_converged(&self) -> Vec<(u64, Vec<u8>)> {
+        self.wait_all_applied().await;
+        assert_eq!(*self.premature_acks.lock(), Vec::<String>::new());
+        let mut members = self.running.values();
+        let first = members.next().unwrap().journal.commands();
+        members.for_each(|member| assert_eq!(member.journal.commands(), first));
         first
     }
 }
 
 /// Syncs the disk 0.1 to 2 ms after each write, with different delays on each node.
-async fn sync_now_and_then(engine: MemoryEngine, number: u64) {
+async fn sync_periodically(engine: MemoryEngine, number: u64) {
     let mut state = number;
     loop {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);

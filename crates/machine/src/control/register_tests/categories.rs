@@ -41,7 +41,7 @@ fn a_retired_field_keeps_its_category_until_it_is_given_another() {
     let mut acme = Acme::classified(Edition::NEWEST);
     acme.alter(TableChange::RetireField("card".into()));
     acme.classify(&[("*", "traffic")]);
-    acme.plane.machine.reloaded().unwrap();
+    acme.plane.machine.reload().unwrap();
     assert_eq!(acme.control().category(ACME, acme.calls(), CARD), "payment");
     acme.classify(&[("card", "contact")]);
     assert_eq!(acme.control().category(ACME, acme.calls(), CARD), "contact");

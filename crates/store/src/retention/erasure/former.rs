@@ -81,7 +81,7 @@ async fn step(node: &Node, request: PurgeValues) -> Option<Purged> {
     let erasure = control.erasures.get(&id).filter(|_| !control.is_held(id))?;
     let matcher = Matcher::of(&control, id, erasure, control.tenants.get(&erasure.tenant)?);
     // A replica that lags or is deleted meanwhile would miss entries.
-    let deletions = data.group.deletions();
+    let deletions = data.group.deletion_count();
     data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
     let space = data.machine.read_space();
     let size = data.machine.audit_head().0;
@@ -98,6 +98,6 @@ async fn step(node: &Node, request: PurgeValues) -> Option<Purged> {
         }
         tokio::task::yield_now().await;
     }
-    let is_intact = node.holds(group) && data.group.deletions() == deletions;
+    let is_intact = node.holds(group) && data.group.deletion_count() == deletions;
     is_intact.then_some(Purged { count, next: (next < size).then_some(next) })
 }

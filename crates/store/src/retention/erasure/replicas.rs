@@ -29,7 +29,7 @@ pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
     calls.on(node, |node, _, IsCurrent| async move {
         // Also replicas that wait for their deletion, and those of groups that the tenant has left.
         let groups = node.data.values().map(|data| &data.group).chain([&node.control.group]);
-        let stored = groups.filter(|group| group.status().last_log.is_some());
+        let stored = groups.filter(|group| group.status().last_log_index.is_some());
         Some(join_all(stored.map(is_current)).await.into_iter().all(|is_current| is_current))
     });
 }

@@ -92,7 +92,7 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
     };
     // A replica that lags, or is deleted meanwhile, would miss rows.
     let data = node.data.get(&read).filter(|_| node.holds(read))?;
-    let deletions = data.group.deletions();
+    let deletions = data.group.deletion_count();
     data.group.wait_applied(data.group.commit_index().await?).await.ok()?;
     let space = data.machine.read_space();
     let judge = Judge::new(node, &control, sought);
@@ -115,7 +115,7 @@ async fn serve(topic: Arc<Retention>, peer: Peer, scan: Scan) -> Option<(Found, 
         tokio::task::yield_now().await;
     };
     page.doubt_past()?;
-    let is_intact = node.holds(read) && data.group.deletions() == deletions && node.place(owner.id) == place;
+    let is_intact = node.holds(read) && data.group.deletion_count() == deletions && node.place(owner.id) == place;
     is_intact.then_some((page.judge.found, next))
 }
 

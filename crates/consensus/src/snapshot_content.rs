@@ -10,14 +10,14 @@ use std::sync::Arc;
 use storage::{CHECKPOINT_FILES_MAX, Checkpoint, CheckpointInstaller, FileMeta};
 
 /// The content of a snapshot. The state itself is never held in memory.
-pub(crate) enum Shipment {
+pub(crate) enum SnapshotContent {
     /// A checkpoint on this node's disk.
     Local(Arc<dyn Checkpoint>),
     /// A complete set of files from another node, not yet installed.
-    Received { install: Box<dyn CheckpointInstaller>, files: Vec<FileMeta> },
+    Received { installer: Box<dyn CheckpointInstaller>, files: Vec<FileMeta> },
 }
 
-impl fmt::Debug for Shipment {
+impl fmt::Debug for SnapshotContent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Local(_) => "Local",
@@ -27,33 +27,36 @@ impl fmt::Debug for Shipment {
 }
 
 /// Copies a local checkpoint into an install.
-pub(crate) fn copy(checkpoint: &dyn Checkpoint, mut install: Box<dyn CheckpointInstaller>) -> io::Result<()> {
+pub(crate) fn install_local(
+    checkpoint: &dyn Checkpoint,
+    mut installer: Box<dyn CheckpointInstaller>,
+) -> io::Result<()> {
     let files = checkpoint.files()?;
     for file in &files {
-        if install.try_reuse(file)? {
+        if installer.try_reuse(file)? {
             continue;
         }
         let mut offset = 0;
         // Creates the file even if it is empty.
-        install.append(&file.name, &[])?;
+        installer.append(&file.name, &[])?;
         while offset < file.size_bytes {
             let bytes = checkpoint.read(&file.name, offset, SNAPSHOT_CHUNK_BYTES)?;
             if bytes.is_empty() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            install.append(&file.name, &bytes)?;
+            installer.append(&file.name, &bytes)?;
             offset += bytes.len() as u64;
         }
     }
-    install.finish(&files)
+    installer.finish(&files)
 }
 
 /// Returns whether a list of files from another node is within the limits and has plain, unique names.
-pub(crate) fn is_acceptable(files: &[FileMeta]) -> bool {
+pub(crate) fn is_valid_file_list(files: &[FileMeta]) -> bool {
     let mut names: Vec<&str> = files.iter().map(|file| file.name.as_str()).collect();
     names.sort_unstable();
     names.dedup();
-    let plain = |name: &str| {
+    let is_plain = |name: &str| {
         !name.is_empty()
             && name.len() <= SNAPSHOT_NAME_BYTES_MAX
             && !name.starts_with('.')
@@ -61,7 +64,7 @@ pub(crate) fn is_acceptable(files: &[FileMeta]) -> bool {
     };
     files.len() <= CHECKPOINT_FILES_MAX
         && names.len() == files.len()
-        && files.iter().all(|file| plain(&file.name))
+        && files.iter().all(|file| is_plain(&file.name))
         && files
             .iter()
             .try_fold(0u64, |sum, file| sum.checked_add(file.size_bytes))
@@ -70,18 +73,18 @@ pub(crate) fn is_acceptable(files: &[FileMeta]) -> bool {
 
 /// Runs work that blocks on the disk without blocking other tasks of this thread. In simulations there is only one
 /// thread, and the disk is in memory.
-pub(crate) fn blocking<T>(work: impl FnOnce() -> T) -> T {
-    if has_threads() { tokio::task::block_in_place(work) } else { work() }
+pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    if is_multi_thread_runtime() { tokio::task::block_in_place(work) } else { work() }
 }
 
-fn has_threads() -> bool {
+fn is_multi_thread_runtime() -> bool {
     use tokio::runtime::{Handle, RuntimeFlavor};
     Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
 /// Lists the files of a checkpoint. Hashing reads all of them, so it runs in the background, and is cancellable.
-pub(crate) async fn files_of(checkpoint: &Arc<dyn Checkpoint>) -> io::Result<Vec<FileMeta>> {
-    if !has_threads() {
+pub(crate) async fn list_files(checkpoint: &Arc<dyn Checkpoint>) -> io::Result<Vec<FileMeta>> {
+    if !is_multi_thread_runtime() {
         return checkpoint.files();
     }
     let checkpoint = Arc::clone(checkpoint);
@@ -93,9 +96,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_with_a_path_repeated_names_and_huge_files_are_refused() {
+    fn file_list_rejects_paths_duplicates_and_overflow() {
         let file = |name: &str, size_bytes| FileMeta { name: name.to_owned(), size_bytes, digest: [0; 32] };
-        let check = |files: &[FileMeta], expect| assert_eq!(is_acceptable(files), expect, "{files:?}");
+        let check = |files: &[FileMeta], expected| assert_eq!(is_valid_file_list(files), expected, "{files:?}");
         check(&[file("000012.sst", 5), file("CURRENT", 0), file("MANIFEST-000005", 9)], true);
         check(&[], true);
         check(&[file("../evil", 5)], false);

@@ -8,13 +8,13 @@
 //! restarts. Its stored vote is never deleted, so it refuses the leaders of earlier terms.
 
 use crate::error::StartError;
-use crate::log::{COMMITTED, PURGED, meta, write_durably};
-use crate::machine::Machine;
+use crate::log::{COMMITTED_KEY, PURGED_KEY, read_meta, write_durably};
+use crate::machine::StateMachine;
 use crate::options::GroupOptions;
-use crate::serve::Inbound;
-use crate::shipment::blocking;
-use crate::state::Raft;
-use crate::wire::asks_for_vote;
+use crate::serve::InboundState;
+use crate::snapshot_content::block_in_place;
+use crate::state_machine::Raft;
+use crate::wire::is_vote_request;
 use model::{GroupId, codec};
 use openraft::async_runtime::watch::WatchReceiver;
 use serde::{Deserialize, Serialize};
@@ -24,45 +24,49 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use storage::{Log, LogWrite};
 
-/// The name under which the log stores the [`Stage`].
-const STAGE: &str = "replica";
+/// The name under which the log stores the [`ReplicaStage`].
+const STAGE_KEY: &str = "replica";
 
 /// The longest time between two checks of a replica that catches up.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The stage of a replica. New variants go last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Stage {
+enum ReplicaStage {
     Joined,
     Joining,
     Deleting,
 }
 
-pub(crate) struct Joining {
+pub(crate) struct ReplicaLifecycle {
     group: GroupId,
     log: Arc<dyn Log>,
     is_joining: AtomicBool,
     is_closed: AtomicBool,
 }
 
-impl Joining {
+impl ReplicaLifecycle {
     /// Reads the stage, and completes an interrupted deletion.
-    pub async fn open(options: &GroupOptions, log: &Arc<dyn Log>, machine: &dyn Machine) -> Result<Self, StartError> {
+    pub async fn open(
+        options: &GroupOptions,
+        log: &Arc<dyn Log>,
+        machine: &dyn StateMachine,
+    ) -> Result<Self, StartError> {
         let group = options.group;
-        let disk = |source| StartError::Disk { group, source };
-        let stage = meta::<Stage>(group, &**log, STAGE)?;
+        let disk_error = |source| StartError::Disk { group, source };
+        let stage = read_meta::<ReplicaStage>(group, &**log, STAGE_KEY)?;
         let is_new = stage.is_none()
             && options.waits_to_be_added
-            && log.bounds(group).map_err(disk)?.is_none()
-            && machine.position().map_err(disk)?.is_none();
-        let is_joining = AtomicBool::new(is_new || stage.is_some_and(|stage| stage != Stage::Joined));
-        let joining = Self { group, log: Arc::clone(log), is_joining, is_closed: AtomicBool::new(false) };
-        if stage == Some(Stage::Deleting) {
-            joining.delete(machine).await.map_err(disk)?;
+            && log.bounds(group).map_err(disk_error)?.is_none()
+            && machine.position().map_err(disk_error)?.is_none();
+        let is_joining = AtomicBool::new(is_new || stage.is_some_and(|stage| stage != ReplicaStage::Joined));
+        let lifecycle = Self { group, log: Arc::clone(log), is_joining, is_closed: AtomicBool::new(false) };
+        if stage == Some(ReplicaStage::Deleting) {
+            lifecycle.delete(machine).await.map_err(disk_error)?;
         } else if is_new {
-            joining.store(Stage::Joining, Vec::new()).await.map_err(disk)?;
+            lifecycle.store_stage(ReplicaStage::Joining, Vec::new()).await.map_err(disk_error)?;
         }
-        Ok(joining)
+        Ok(lifecycle)
     }
 
     pub fn has_joined(&self) -> bool {
@@ -77,19 +81,19 @@ impl Joining {
         self.is_closed.store(is_closed, Ordering::SeqCst);
     }
 
-    pub fn admits(&self, request: &[u8]) -> bool {
-        self.has_joined() || !self.is_closed() && !asks_for_vote(request)
+    pub fn accepts_request(&self, request: &[u8]) -> bool {
+        self.has_joined() || !self.is_closed() && !is_vote_request(request)
     }
 
     /// Returns once the replica has joined. If the disk fails, it never does.
-    pub async fn end_when_caught_up(&self, raft: &Raft, inbound: &Inbound) {
-        let mut wanted = None;
+    pub async fn join_when_caught_up(&self, raft: &Raft, inbound: &InboundState) {
+        let mut target = None;
         let mut changes = raft.metrics();
         while self.is_joining.load(Ordering::SeqCst) {
-            wanted = wanted.or_else(|| inbound.committed());
+            target = target.or_else(|| inbound.leader_commit());
             let applied = changes.borrow_watched().last_applied.map(|last| last.index());
-            let has_caught_up = wanted.is_some() && applied >= wanted && !self.is_closed();
-            if has_caught_up && self.store(Stage::Joined, Vec::new()).await.is_ok() {
+            let has_caught_up = target.is_some() && applied >= target && !self.is_closed();
+            if has_caught_up && self.store_stage(ReplicaStage::Joined, Vec::new()).await.is_ok() {
                 self.is_joining.store(false, Ordering::SeqCst);
             } else if matches!(tokio::time::timeout(POLL_INTERVAL, changes.changed()).await, Ok(Err(_))) {
                 // The group has stopped. Returning would let the caller enable elections.
@@ -99,24 +103,24 @@ impl Joining {
     }
 
     /// Durably records the deletion, which the next [`Joining::open`] carries out.
-    pub async fn begin_deletion(&self) -> io::Result<()> {
+    pub async fn mark_for_deletion(&self) -> io::Result<()> {
         self.set_closed(true);
-        self.store(Stage::Deleting, Vec::new()).await
+        self.store_stage(ReplicaStage::Deleting, Vec::new()).await
     }
 
-    async fn delete(&self, machine: &dyn Machine) -> io::Result<()> {
+    async fn delete(&self, machine: &dyn StateMachine) -> io::Result<()> {
         // A checkpoint without files is an empty store.
-        blocking(|| machine.space().start_install()?.finish(&[]))?;
-        machine.reloaded()?;
+        block_in_place(|| machine.state_store().start_install()?.finish(&[]))?;
+        machine.reload()?;
         let group = self.group;
-        let forget = |key| LogWrite::Meta { group, key, value: Vec::new() };
-        let writes = vec![LogWrite::TruncateAfter { group, after: None }, forget(COMMITTED), forget(PURGED)];
-        self.store(Stage::Joining, writes).await
+        let clear = |key| LogWrite::Meta { group, key, value: Vec::new() };
+        let writes = vec![LogWrite::TruncateAfter { group, after: None }, clear(COMMITTED_KEY), clear(PURGED_KEY)];
+        self.store_stage(ReplicaStage::Joining, writes).await
     }
 
     /// Makes some writes durable, and the stage after them.
-    async fn store(&self, stage: Stage, mut writes: Vec<LogWrite>) -> io::Result<()> {
-        writes.push(LogWrite::Meta { group: self.group, key: STAGE, value: codec::encode(&stage) });
+    async fn store_stage(&self, stage: ReplicaStage, mut writes: Vec<LogWrite>) -> io::Result<()> {
+        writes.push(LogWrite::Meta { group: self.group, key: STAGE_KEY, value: codec::encode(&stage) });
         write_durably(&*self.log, writes).await
     }
 }

@@ -7,9 +7,9 @@
 //! that it knows to be committed, even if a majority has lost them.
 
 use crate::log::LogStore;
-use crate::state::Raft;
+use crate::state_machine::Raft;
 use crate::types::{LogId, TypeConfig};
-use crate::wire::{Body, Request, Response};
+use crate::wire::{RaftRequest, RaftResponse, RequestBody};
 use futures::future::join_all;
 use model::{GroupId, NodeId, codec};
 use openraft::async_runtime::watch::WatchReceiver;
@@ -23,75 +23,82 @@ use transport::{Link, Service};
 
 /// The time after a start in which a replica votes only for logs as long as the longest that it has polled. It is
 /// limited, because that log's node may die.
-const START_WAIT: Duration = Duration::from_secs(2);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const STARTUP_WINDOW: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The entries that this replica may have acknowledged, and lost since.
 #[derive(Default)]
-pub(crate) struct Forgotten {
+pub(crate) struct LostEntries {
     /// The last entry that a leader has confirmed as lost.
-    certain: Mutex<Option<LogId>>,
+    confirmed: Mutex<Option<LogId>>,
     /// The last entry that another voter had at this replica's start, and until when it counts.
-    possible: Mutex<Option<(LogId, Instant)>>,
+    suspected: Mutex<Option<(LogId, Instant)>>,
 }
 
-impl Forgotten {
-    pub fn is_certain(&self) -> bool {
-        self.certain.lock().is_some()
+impl LostEntries {
+    pub fn is_confirmed(&self) -> bool {
+        self.confirmed.lock().is_some()
     }
 
     /// Returns whether a log that ends with `last` lacks such an entry. This node then does not vote for it.
     pub fn is_missing_in(&self, last: Option<LogId>) -> bool {
-        let possible = self.possible.lock().filter(|(_, until)| Instant::now() < *until);
-        possible.map(|(id, _)| id).max(*self.certain.lock()) > last
+        let suspected = self.suspected.lock().filter(|(_, deadline)| Instant::now() < *deadline);
+        suspected.map(|(id, _)| id).max(*self.confirmed.lock()) > last
     }
 
     /// Polls the other voters for their last entries. Without a leader, nothing else shows a replica that it has lost
     /// entries, and it would elect a node that lacks the same ones.
-    pub async fn ask_voters(self: Arc<Self>, raft: Raft, link: Arc<dyn Link>, group: GroupId) {
-        let until = Instant::now() + START_WAIT;
-        let request = codec::encode(&Request { group, body: Body::LastEntry });
+    pub async fn poll_voters(self: Arc<Self>, raft: Raft, link: Arc<dyn Link>, group: GroupId) {
+        let deadline = Instant::now() + STARTUP_WINDOW;
+        let request = codec::encode(&RaftRequest { group, body: RequestBody::LastEntry });
         let this = &*self;
         let link = &*link;
         let request = &request;
-        let ask = |voter: u64| async move {
+        let poll = |voter: u64| async move {
             loop {
-                let response = link.call(NodeId::new(voter), Service::Raft, request.clone().into(), START_WAIT).await;
-                if let Some(Response::LastEntry(last)) = response.ok().and_then(|bytes| codec::decode(&bytes).ok()) {
-                    let mut possible = this.possible.lock();
-                    *possible = last.map(|id| (id, until)).max(*possible);
+                let response =
+                    link.call(NodeId::new(voter), Service::Raft, request.clone().into(), STARTUP_WINDOW).await;
+                if let Some(RaftResponse::LastEntry(last)) = response.ok().and_then(|bytes| codec::decode(&bytes).ok())
+                {
+                    let mut suspected = this.suspected.lock();
+                    *suspected = last.map(|id| (id, deadline)).max(*suspected);
                     return;
                 }
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
-        let asking = async {
+        let polling = async {
             let mut metrics = raft.metrics();
             while metrics.borrow_watched().membership_config.voter_ids().next().is_none() {
                 metrics.changed().await.ok()?;
             }
-            let known = metrics.borrow_watched().clone();
-            let others: Vec<u64> = known.membership_config.voter_ids().filter(|id| *id != known.id).collect();
-            Some(join_all(others.into_iter().map(ask)).await)
+            let current = metrics.borrow_watched().clone();
+            let others: Vec<u64> = current.membership_config.voter_ids().filter(|id| *id != current.id).collect();
+            Some(join_all(others.into_iter().map(poll)).await)
         };
-        let _ = tokio::time::timeout_at(until, asking).await;
+        let _ = tokio::time::timeout_at(deadline, polling).await;
     }
 }
 
-pub(crate) struct Witness {
+pub(crate) struct RollbackGuard {
     store: LogStore,
     /// The stored commit position may be older.
     applied_at_start: Option<LogId>,
     /// Whether the replica has started as a member with its log, so that it should have all that it has acknowledged.
-    is_whole: bool,
-    pub forgotten: Arc<Forgotten>,
+    has_full_log: bool,
+    pub lost_entries: Arc<LostEntries>,
     /// The first divergence that was found.
-    pub contradiction: OnceLock<String>,
+    pub divergence: OnceLock<String>,
 }
 
-impl Witness {
-    pub fn new(store: LogStore, applied_at_start: Option<LogId>, is_whole: bool, forgotten: Arc<Forgotten>) -> Self {
-        Self { store, applied_at_start, is_whole, forgotten, contradiction: OnceLock::new() }
+impl RollbackGuard {
+    pub fn new(
+        store: LogStore,
+        applied_at_start: Option<LogId>,
+        has_full_log: bool,
+        lost_entries: Arc<LostEntries>,
+    ) -> Self {
+        Self { store, applied_at_start, has_full_log, lost_entries, divergence: OnceLock::new() }
     }
 
     pub fn last_entry(&self) -> Option<LogId> {
@@ -100,18 +107,18 @@ impl Witness {
 
     /// Returns whether this replica still lacks entries that another voter had at its start.
     pub fn is_behind_voters(&self) -> bool {
-        self.forgotten.possible.lock().map(|(id, _)| id) > self.last_entry()
+        self.lost_entries.suspected.lock().map(|(id, _)| id) > self.last_entry()
     }
 
     /// Returns whether an append may be handled. After the first one that diverges from this replica, none may.
-    pub fn admits(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        if let Some(why) = self.contradiction_in(request) {
-            self.contradiction.get_or_init(|| why);
+    pub fn accepts_append(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        if let Some(reason) = self.find_divergence(request) {
+            self.divergence.get_or_init(|| reason);
         }
-        self.contradiction.get().is_none()
+        self.divergence.get().is_none()
     }
 
-    fn contradiction_in(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<String> {
+    fn find_divergence(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<String> {
         let (vote, committed) = self.store.vote_and_committed();
         let leader = request.vote.leader_id();
         let vote = vote?;
@@ -124,37 +131,41 @@ impl Witness {
         }
         let committed = committed.max(self.applied_at_start)?;
         let entries = request.entries.iter().map(|entry| entry.log_id);
-        let mut named = request.prev_log_id.into_iter().chain(request.leader_commit).chain(entries);
-        named.any(|other| !can_share_log(committed, other)).then(|| {
-            format!("its leader lacks entry {} of term {}, which is committed here", committed.index(), term(committed))
+        let mut log_ids = request.prev_log_id.into_iter().chain(request.leader_commit).chain(entries);
+        log_ids.any(|other| !can_share_log(committed, other)).then(|| {
+            format!(
+                "its leader lacks entry {} of term {}, which is committed here",
+                committed.index(),
+                entry_term(committed)
+            )
         })
     }
 
     /// Returns whether a candidate whose log ends with `last` may ask for this node's vote.
-    pub fn admits_candidate(&self, last: Option<LogId>) -> bool {
+    pub fn accepts_candidate(&self, last: Option<LogId>) -> bool {
         let committed = self.store.vote_and_committed().1.max(self.applied_at_start);
         // Raft prefers the later term, even in a log that is too short to have the committed entries.
-        let is_of_other_past = committed.zip(last).is_some_and(|(own, last)| last > own && !can_share_log(own, last));
-        !is_of_other_past && !self.forgotten.is_missing_in(last)
+        let has_diverged = committed.zip(last).is_some_and(|(local, last)| last > local && !can_share_log(local, last));
+        !has_diverged && !self.lost_entries.is_missing_in(last)
     }
 
     /// Records that this replica lacks an entry which a leader knows it to have acknowledged.
-    pub fn note_forgotten(&self, acknowledged: Option<LogId>) {
-        let mut known = self.forgotten.certain.lock();
-        *known = acknowledged.filter(|_| self.is_whole).max(*known);
+    pub fn record_lost_entry(&self, acknowledged: Option<LogId>) {
+        let mut confirmed = self.lost_entries.confirmed.lock();
+        *confirmed = acknowledged.filter(|_| self.has_full_log).max(*confirmed);
     }
 }
 
-fn term(id: LogId) -> u64 {
+fn entry_term(id: LogId) -> u64 {
     id.committed_leader_id().term
 }
 
 /// Returns whether one log can have both entries, given that its terms never decrease.
-fn can_share_log(one: LogId, other: LogId) -> bool {
-    match one.index().cmp(&other.index()) {
-        Ordering::Less => term(one) <= term(other),
-        Ordering::Equal => term(one) == term(other),
-        Ordering::Greater => term(one) >= term(other),
+fn can_share_log(a: LogId, b: LogId) -> bool {
+    match a.index().cmp(&b.index()) {
+        Ordering::Less => entry_term(a) <= entry_term(b),
+        Ordering::Equal => entry_term(a) == entry_term(b),
+        Ordering::Greater => entry_term(a) >= entry_term(b),
     }
 }
 
@@ -164,13 +175,14 @@ mod tests {
     use storage::{Engine as _, MemoryEngine};
 
     #[test]
-    fn no_vote_goes_to_a_candidate_without_what_this_replica_has_applied_or_acknowledged() {
+    fn candidate_missing_acknowledged_entries_gets_no_vote() {
         let id = |term, index| Some(LogId::new_term_index(term, index));
         let store = LogStore::open(model::GroupId::new(0), MemoryEngine::auto_sync().log()).unwrap();
-        let witness = Witness::new(store, id(2, 10), true, Arc::default());
-        let admits = |all: [(u64, u64); 4]| all.map(|(term, index)| witness.admits_candidate(id(term, index)));
-        assert_eq!(admits([(2, 10), (3, 9), (3, 10), (3, 11)]), [true, false, false, true]);
-        witness.note_forgotten(id(2, 20));
-        assert_eq!(admits([(2, 10), (2, 19), (2, 20), (3, 11)]), [false, false, true, true]);
+        let guard = RollbackGuard::new(store, id(2, 10), true, Arc::default());
+        let accepts =
+            |candidates: [(u64, u64); 4]| candidates.map(|(term, index)| guard.accepts_candidate(id(term, index)));
+        assert_eq!(accepts([(2, 10), (3, 9), (3, 10), (3, 11)]), [true, false, false, true]);
+        guard.record_lost_entry(id(2, 20));
+        assert_eq!(accepts([(2, 10), (2, 19), (2, 20), (3, 11)]), [false, false, true, true]);
     }
 }

@@ -3,9 +3,9 @@
 //!
 //! Invariant: a member's response never grants a vote or acknowledges an entry that is not yet on its disk.
 
-use crate::log::{PURGED, VOTE, meta};
+use crate::log::{PURGED_KEY, VOTE_KEY, read_meta};
 use crate::types::{LogId, Vote};
-use crate::wire::{Body, Request, Response};
+use crate::wire::{RaftRequest, RaftResponse, RequestBody};
 use model::codec;
 use openraft::raft::AppendEntriesResponse::Success;
 use storage::Log;
@@ -14,23 +14,23 @@ use storage::Log;
 /// replying node has not written. `log` must not show writes that are still queued. Returns `None` if there is no such
 /// thing, or if the log cannot be read.
 // Invariant (durability): A node has on disk what it tells its Raft group.
-pub fn broken_promise(request: &[u8], reply: &[u8], log: &dyn Log) -> Option<String> {
-    let Request { group, body } = codec::decode(request).ok()?;
+pub fn find_premature_ack(request: &[u8], reply: &[u8], log: &dyn Log) -> Option<String> {
+    let RaftRequest { group, body } = codec::decode(request).ok()?;
     let (vote, last) = match (body, codec::decode(reply).ok()?) {
-        (Body::Vote(request), Response::Vote(response)) if response.vote_granted => (request.vote, None),
+        (RequestBody::Vote(request), RaftResponse::Vote(response)) if response.vote_granted => (request.vote, None),
         (
-            Body::Append { request, .. } | Body::AppendForLease { request, .. },
-            Response::Append(Success) | Response::AppendWithLease { response: Success, .. },
+            RequestBody::Append { request, .. } | RequestBody::AppendForLease { request, .. },
+            RaftResponse::Append(Success) | RaftResponse::AppendWithLease { response: Success, .. },
         ) => (request.vote, request.entries.last().map(|entry| entry.log_id.index())),
         _ => return None,
     };
-    let stored: Option<Vote> = meta(group, log, VOTE).ok()?;
+    let stored: Option<Vote> = read_meta(group, log, VOTE_KEY).ok()?;
     if !stored.is_some_and(|stored| stored >= vote) {
         return Some(format!("{group}: the vote {vote} was accepted before it was on disk"));
     }
     // A later leader may have removed the entries already.
     let last = last.filter(|_| stored == Some(vote))?;
-    let purged: Option<LogId> = meta(group, log, PURGED).ok()?;
+    let purged: Option<LogId> = read_meta(group, log, PURGED_KEY).ok()?;
     let written = log.bounds(group).ok()?.map(|(_, last)| last).max(purged.map(|purged| purged.index()));
     (written < Some(last)).then(|| format!("{group}: entry {last} was acknowledged before it was on disk"))
 }
@@ -45,24 +45,24 @@ mod tests {
     use storage::{Engine, LogWrite, MemoryEngine};
 
     #[test]
-    fn a_promise_is_broken_until_its_write_is_synced() {
+    fn ack_is_premature_until_write_is_synced() {
         let engine = MemoryEngine::new();
         let group = GroupId::new(1);
         let vote = Vote::new_committed(2, 7);
-        let check = |body, reply: Response, write| {
-            let request = codec::encode(&Request { group, body });
+        let check = |body, reply: RaftResponse, write| {
+            let request = codec::encode(&RaftRequest { group, body });
             let reply = codec::encode(&reply);
             engine.log().submit(vec![write], true, Box::new(drop));
-            assert!(broken_promise(&request, &reply, &*engine.log()).is_some());
+            assert!(find_premature_ack(&request, &reply, &*engine.log()).is_some());
             engine.sync();
-            assert_eq!(broken_promise(&request, &reply, &*engine.log()), None);
+            assert_eq!(find_premature_ack(&request, &reply, &*engine.log()), None);
         };
-        let granted = Response::Vote(VoteResponse::new(vote, None, true));
-        let write = LogWrite::Meta { group, key: VOTE, value: codec::encode(&vote) };
-        check(Body::Vote(VoteRequest::new(vote, None)), granted, write);
+        let granted = RaftResponse::Vote(VoteResponse::new(vote, None, true));
+        let write = LogWrite::Meta { group, key: VOTE_KEY, value: codec::encode(&vote) };
+        check(RequestBody::Vote(VoteRequest::new(vote, None)), granted, write);
         let entry = Entry { log_id: LogId::new_term_index(2, 0), payload: EntryPayload::Blank };
         let write = LogWrite::Append { group, entries: vec![(0, codec::encode(&entry))] };
         let request = AppendEntriesRequest { vote, prev_log_id: None, entries: vec![entry], leader_commit: None };
-        check(Body::Append { order: None, request }, Response::Append(Success), write);
+        check(RequestBody::Append { order: None, request }, RaftResponse::Append(Success), write);
     }
 }
