@@ -5,7 +5,7 @@
 use incidents::escalation::ticket::TicketChange;
 use libfuzzer_sys::fuzz_target;
 use model::codec;
-use replication::wire::{Answer, Ask};
+use replication::wire::{ReceiverMessage, SourceMessage};
 use replication::{Change, Conflict};
 use serde_json::from_slice;
 use transport::NodeIdentity;
@@ -33,11 +33,11 @@ fuzz_target!(|input: (u8, &[u8])| {
     let _ = NodeIdentity::from_certificate(bytes);
     let _ = transport::earliest_expiry_ms(bytes);
     if let Ok(change) = Change::decode(bytes) {
-        let _ = (change.weight(), change.clone().withheld());
+        let _ = (change.weight(), change.clone().without_content());
     }
     round_trip!(bytes, Change::decode, Change::encode);
-    round_trip!(bytes, Ask::decode, Ask::encode);
-    round_trip!(bytes, Answer::decode, Answer::encode);
+    round_trip!(bytes, ReceiverMessage::decode, ReceiverMessage::encode);
+    round_trip!(bytes, SourceMessage::decode, SourceMessage::encode);
     round_trip!(bytes, codec::decode::<Conflict>, codec::encode);
     round_trip!(bytes, codec::decode::<model::Record>, codec::encode);
     round_trip!(bytes, codec::decode::<model::Table>, codec::encode);

@@ -24,8 +24,8 @@ use model::{
     Defect, GroupId, Hlc, Origin, PartitionId, PlantedDefect, Record, Stamp, TableId, TenantId, VersionVector,
 };
 use parking_lot::Mutex;
-use replication::join::Place;
-use replication::{Change, Conflict, Op, Position, Writer, convergence, evolve, merge, stamp};
+use replication::join::RecordRef;
+use replication::{AppliedPosition, Change, Conflict, Op, WriteContext, convergence, evolve, merge, stamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -71,7 +71,7 @@ pub(super) struct State {
     pub(super) values: Values,
     pub(super) begun: Begun,
     /// The convergence hashes used so far. They are cached because every write changes one.
-    pub(super) sums: BTreeMap<(PartitionId, u16), convergence::Sum>,
+    pub(super) sums: BTreeMap<(PartitionId, u16), convergence::DigestSum>,
     /// The indexes and settings of the tables used so far.
     pub(super) derived: BTreeMap<(TenantId, TableId), Arc<Derived>>,
     /// The fences of the tables used so far.
@@ -259,7 +259,7 @@ impl DataMachine {
         Arc::clone(&self.vectors.lock())
     }
     /// The last applied position of each origin in each open partition, with the hash chain's head.
-    pub fn positions(&self) -> BTreeMap<PartitionId, BTreeMap<Origin, Position>> {
+    pub fn positions(&self) -> BTreeMap<PartitionId, BTreeMap<Origin, AppliedPosition>> {
         self.applied.lock().values.open_positions().map(|(partition, all)| (*partition, all.clone())).collect()
     }
     /// The changes that other regions have made durable.
@@ -404,7 +404,7 @@ impl Step<'_> {
     pub(super) fn tick(&mut self, seen: Hlc) -> Hlc {
         let last = self.state.values.scalars.hlc;
         self.state.values.scalars.hlc = if self.edition >= replay::SECOND {
-            stamp::after(last, seen, self.wall_ms)
+            stamp::next_after(last, seen, self.wall_ms)
         } else {
             stamp::next(last, self.wall_ms)
         };
@@ -421,7 +421,7 @@ impl Step<'_> {
     pub(super) fn audit_time(&self) -> Hlc {
         let last = self.state.values.scalars.hlc;
         if self.edition >= replay::SECOND {
-            stamp::believed(last, self.wall_ms)
+            stamp::current_time(last, self.wall_ms)
         } else {
             last.max(Hlc::new(self.wall_ms, 0))
         }
@@ -433,23 +433,23 @@ impl Step<'_> {
     }
 
     /// Returns the last position of an origin in a partition.
-    pub(super) fn position(&self, partition: PartitionId, origin: Origin) -> Position {
+    pub(super) fn position(&self, partition: PartitionId, origin: Origin) -> AppliedPosition {
         self.state.values.position(partition, origin)
     }
 
     /// Merges an operation into its record and stores the record, its hash and any conflicts.
     pub(super) fn store(
         &mut self,
-        writer: Writer<'_>,
+        writer: WriteContext<'_>,
         op: &Op,
         old: Option<&Record>,
-    ) -> io::Result<replication::Merged> {
+    ) -> io::Result<replication::MergeOutcome> {
         let merged = merge(old, writer, op);
         if let Some(began) = self.replace(writer.tenant, op.table, &op.key, old, Some(&merged.record))? {
             self.note_images(writer, op, old, &merged.record, began);
         }
         self.put_conflicts(writer.tenant, &merged.conflicts);
-        let place = Place { tenant: writer.tenant, table: op.table, key: &op.key };
+        let place = RecordRef { tenant: writer.tenant, table: op.table, key: &op.key };
         self.put_slot_conflicts(place, (old, &merged.record), |one, other| {
             [one, other].contains(&writer.stamp) && !(writer.had_seen(one) && writer.had_seen(other))
         })?;
@@ -479,8 +479,12 @@ impl Step<'_> {
             }
             None => self.view.delete(keys::DATA, keys::record(tenant, table, key)),
         }
-        let delta = convergence::delta(tenant, table, key, old, new);
-        self.add_to_bucket(tenant.partition(self.machine.partitions), convergence::bucket(tenant, table, key), delta)?;
+        let delta = convergence::sum_delta(tenant, table, key, old, new);
+        self.add_to_bucket(
+            tenant.partition(self.machine.partitions),
+            convergence::bucket_index(tenant, table, key),
+            delta,
+        )?;
         Ok(began)
     }
 
@@ -497,13 +501,16 @@ impl Step<'_> {
     /// Stores the conflicts between writes under different merge rules, as far as this region knows the rules.
     pub(super) fn put_slot_conflicts(
         &mut self,
-        place: Place<'_>,
+        place: RecordRef<'_>,
         records: (Option<&Record>, &Record),
         are_concurrent: impl Fn(Stamp, Stamp) -> bool,
     ) -> io::Result<()> {
         let derived = self.derived(place.tenant, place.table)?;
         if self.edition >= since::SLOT_CONFLICTS && !derived.evolved.is_empty() {
-            self.put_conflicts(place.tenant, &evolve::conflicts(place, records, &derived.evolved, are_concurrent));
+            self.put_conflicts(
+                place.tenant,
+                &evolve::new_slot_conflicts(place, records, &derived.evolved, are_concurrent),
+            );
         }
         Ok(())
     }
@@ -512,14 +519,14 @@ impl Step<'_> {
         &mut self,
         partition: PartitionId,
         bucket: u16,
-        delta: convergence::Sum,
+        delta: convergence::DigestSum,
     ) -> io::Result<()> {
         let row = keys::bucket(partition, bucket);
         let sum = match self.state.sums.entry((partition, bucket)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(unknown) => {
                 let stored = self.view.get(keys::BUCKET, &row)?.and_then(|bytes| bytes.try_into().ok());
-                unknown.insert(stored.map_or(convergence::Sum::ZERO, convergence::Sum::from_bytes))
+                unknown.insert(stored.map_or(convergence::DigestSum::ZERO, convergence::DigestSum::from_bytes))
             }
         };
         *sum = sum.plus(delta);
@@ -530,7 +537,7 @@ impl Step<'_> {
     /// Appends a change to the change log and advances its origin's position.
     pub(super) fn append_change(&mut self, change: &Change) {
         let header = &change.header;
-        let position = Position { sequence: header.sequence, chain: change.chain };
+        let position = AppliedPosition { sequence: header.sequence, chain: change.chain };
         self.view.put(keys::CHANGE, keys::change(header.partition, header.origin, header.sequence), change.encode());
         self.view.put(keys::META, keys::chain(header.partition, header.origin), encode(&position));
         self.state.values.positions.entry(header.partition).or_default().insert(header.origin, position);

@@ -27,8 +27,8 @@ use crate::keys;
 use crate::view::stored;
 use model::codec::encode;
 use model::{FieldId, Origin, PartitionId, Record, RegionId, Stamp, Tenant, TenantId, VersionVector};
-use replication::join::{Copy, Place, join};
-use replication::{Conflict, Position, Side, stamp};
+use replication::join::{RecordCopy, RecordRef, join};
+use replication::{AppliedPosition, Conflict, ConflictSide, stamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Bound;
@@ -134,7 +134,11 @@ pub fn adoptable(
 }
 
 /// Returns the furthest position of `origin` among the snapshots of the regions that `counts` accepts.
-fn furthest(snapshots: &[(&RegionId, &Transfer)], origin: Origin, counts: impl Fn(RegionId) -> bool) -> Position {
+fn furthest(
+    snapshots: &[(&RegionId, &Transfer)],
+    origin: Origin,
+    counts: impl Fn(RegionId) -> bool,
+) -> AppliedPosition {
     let counted = snapshots.iter().filter(|(region, _)| counts(**region));
     let positions = counted.map(|(_, transfer)| transfer.positions.get(&origin).copied().unwrap_or_default());
     positions.max_by_key(|position| position.sequence).unwrap_or_default()
@@ -180,7 +184,7 @@ impl Step<'_> {
                 return Ok(());
             }
             Content::Conflicts(conflicts) => {
-                let has = |side: &Side| side.stamp.sequence <= before.get(side.stamp.origin);
+                let has = |side: &ConflictSide| side.stamp.sequence <= before.get(side.stamp.origin);
                 // If both writes were here, this region has found the conflict itself. That does not hold for writes
                 // that came during the snapshot: merged records may have replaced the loser before.
                 let is_new = |conflict: &Conflict| !has(&conflict.winner) || !has(&conflict.loser);
@@ -201,9 +205,11 @@ impl Step<'_> {
             if part.as_ref() == Some(&Record::default()) {
                 part = None;
             }
-            let copies =
-                (Copy { record: part.as_ref(), seen: &local }, Copy { record: records.get(row), seen: &remote });
-            let (new, conflicts) = join(Place { tenant, table, key }, copies.0, copies.1, &minima);
+            let copies = (
+                RecordCopy { record: part.as_ref(), seen: &local },
+                RecordCopy { record: records.get(row), seen: &remote },
+            );
+            let (new, conflicts) = join(RecordRef { tenant, table, key }, copies.0, copies.1, &minima);
             let new = if self.machine.has(defects::JOIN_BLIND) { records.get(row).cloned() } else { new };
             let new = with_fields(new, rest.unwrap_or_default());
             let last = new.as_ref().map(|record| record.version().hlc).unwrap_or_default();
@@ -214,7 +220,7 @@ impl Step<'_> {
             self.put_conflicts(tenant, &conflicts);
             if let Some(new) = &new {
                 let lacks = |seen: &VersionVector, write: Stamp| write.sequence > seen.get(write.origin);
-                self.put_slot_conflicts(Place { tenant, table, key }, (old.as_ref(), new), |one, other| {
+                self.put_slot_conflicts(RecordRef { tenant, table, key }, (old.as_ref(), new), |one, other| {
                     lacks(&local, one) && lacks(&remote, other) || lacks(&local, other) && lacks(&remote, one)
                 })?;
             }

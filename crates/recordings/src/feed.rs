@@ -18,7 +18,7 @@ use model::Tenant;
 use replica::control::OLD_NODES;
 use replica::release::Gate;
 use replication::stamp::SKEW_MS_MAX;
-use replication::{Header, Op, OpKind};
+use replication::{ChangeHeader, Op, OpKind};
 use std::sync::Arc;
 use std::time::Duration;
 use store::records::{News, Records};
@@ -55,7 +55,7 @@ impl Feed {
         }
         let target = node.target_by(Tenant::bucket, who, Action::RecordRead, &bucket.tenant.name, &bucket.name).await?;
         let has_rewrites = node.home().machine.has(crate::defects::REWRITE_ANNOUNCED);
-        let select = |header: &Header, ops: &[&Op]| {
+        let select = |header: &ChangeHeader, ops: &[&Op]| {
             Some((header.clone(), event(ops).filter(|_| has_rewrites || !ops.iter().any(|op| Row::is_rewrite(op)))?))
         };
         let Read { value: News { changes: events, restrictions, has_more: more }, token } =
@@ -108,7 +108,7 @@ fn event(ops: &[&Op]) -> Option<Event> {
 }
 
 /// Describes an event, given its version's current row. Returns `None` for the upload of a restricted version.
-fn view(rows: &Rows<'_>, header: &Header, event: Event, now: Option<Row>) -> Option<RecordingChange> {
+fn view(rows: &Rows<'_>, header: &ChangeHeader, event: Event, now: Option<Row>) -> Option<RecordingChange> {
     let Event { kind, id, added } = event;
     let changed_ms = header.hlc.wall_ms();
     let (name, present) = match (added, now) {

@@ -383,7 +383,7 @@ mod tests {
         let row = Row::Version(Version { body, ..version });
         let table = TableId::new(1);
         let written = row.write(table, None);
-        assert_eq!(replication::op::check(std::slice::from_ref(&written)), Ok(()));
+        assert_eq!(replication::op::validate_ops(std::slice::from_ref(&written)), Ok(()));
         assert!(written.weight() < model::limit::TRANSACTION_BYTES_MAX / 2);
         assert_eq!(Row::of_op(&written).as_ref(), Some(&row));
         let discarded = Row::Discarded(Id::default());

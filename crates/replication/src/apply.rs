@@ -5,13 +5,13 @@
 //! Invariant: each origin's changes are applied once, in sequence, on an unbroken hash chain, and only after their
 //! dependencies.
 
-use crate::{Change, Content, Digest};
+use crate::{Change, ChangeContent, Digest};
 use model::VersionVector;
 use serde::{Deserialize, Serialize};
 
 /// The last applied change of an origin in a partition. Stored in the same batch as the effects of that change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Position {
+pub struct AppliedPosition {
     /// The sequence of the last applied change, or 0 before the first.
     pub sequence: u64,
     /// The chain of that change, or [`Digest::ZERO`] before the first.
@@ -26,7 +26,7 @@ pub enum Admission {
     /// Ignore the change, because it has been applied already.
     Duplicate,
     /// Ignore the change, because earlier changes are missing.
-    Hole {
+    Gap {
         /// The next sequence that can be applied.
         expected: u64,
     },
@@ -40,22 +40,27 @@ pub enum Admission {
 
 /// Decides whether to apply a change.
 ///
-/// `have` is the partition's applied version over all origins, and `head` the position of the change's origin.
-/// `tenant_is_allowed_here` says whether this region may store the tenant's data.
-pub fn admit(have: &VersionVector, head: Position, change: &Change, tenant_is_allowed_here: bool) -> Admission {
+/// `applied` is the partition's applied version over all origins, and `head` the position of the change's origin.
+/// `is_tenant_allowed_here` says whether this region may store the tenant's data.
+pub fn admit(
+    applied: &VersionVector,
+    head: AppliedPosition,
+    change: &Change,
+    is_tenant_allowed_here: bool,
+) -> Admission {
     let sequence = change.header.sequence;
     if sequence <= head.sequence {
-        let forked = sequence == head.sequence && change.chain != head.chain;
-        return if forked { Admission::ForkedChain } else { Admission::Duplicate };
+        let is_forked = sequence == head.sequence && change.chain != head.chain;
+        return if is_forked { Admission::ForkedChain } else { Admission::Duplicate };
     }
     if sequence != head.sequence + 1 {
-        return Admission::Hole { expected: head.sequence + 1 };
+        return Admission::Gap { expected: head.sequence + 1 };
     }
     if !change.follows(head.chain) {
         return Admission::ForkedChain;
     }
-    if tenant_is_allowed_here && matches!(change.content, Content::Withheld(_)) {
+    if is_tenant_allowed_here && matches!(change.content, ChangeContent::Withheld(_)) {
         return Admission::ContentMissing;
     }
-    if have.covers(&change.header.deps) { Admission::Apply } else { Admission::MissingDeps }
+    if applied.covers(&change.header.deps) { Admission::Apply } else { Admission::MissingDeps }
 }

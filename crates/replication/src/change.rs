@@ -6,7 +6,7 @@
 //! Invariant: withholding the content of a change leaves its chain value unchanged, so all regions agree on the chain.
 
 use crate::Digest;
-use crate::merge::Writer;
+use crate::merge::WriteContext;
 use crate::op::{self, Op, OpError};
 use model::codec::{self, CodecError};
 use model::{Hlc, Origin, PartitionId, Stamp, TenantId, VersionVector, limit};
@@ -21,7 +21,7 @@ const CHANGE_WEIGHT_MIN: usize = 128;
 
 /// The part of a change that every region may store.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Header {
+pub struct ChangeHeader {
     /// The region and incarnation that wrote the change.
     pub origin: Origin,
     /// The number in the (partition, origin) sequence, from 1, without gaps.
@@ -37,28 +37,28 @@ pub struct Header {
 
 /// The part of a change that only regions allowed to store the tenant's data may have.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Body {
+pub struct ChangeBody {
     /// The client's idempotency key, and since feature version 5 the digest of its request.
     pub request_id: Option<String>,
     /// The distributed trace that the transaction belongs to, if it is traced.
-    pub trace: Option<Trace>,
+    pub trace: Option<ChangeTrace>,
     /// The operations, at most one per record.
     pub ops: Vec<Op>,
 }
 
 /// The position of a change in a distributed trace (W3C trace context), which its spans in other regions join.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trace {
-    pub trace: u128,
+pub struct ChangeTrace {
+    pub trace_id: u128,
     /// The id of the span that wrote the change.
-    pub span: u64,
+    pub span_id: u64,
 }
 
 /// The body of a change, or its digest. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Content {
+pub enum ChangeContent {
     /// The body, to be applied.
-    Body(Body),
+    Body(ChangeBody),
     /// The digest of the body, because the tenant's data must not be stored in this region.
     Withheld(Digest),
 }
@@ -67,8 +67,8 @@ pub enum Content {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Change {
     /// The part that every region may store.
-    pub header: Header,
-    pub content: Content,
+    pub header: ChangeHeader,
+    pub content: ChangeContent,
     /// The running digest of this origin's sequence, up to and including this change.
     pub chain: Digest,
 }
@@ -83,33 +83,33 @@ pub enum ChangeError {
     Codec(#[from] CodecError),
     /// The sequence is 0, or the dependencies contain the origin itself or more than [`DEPS_MAX`] origins.
     #[error("invalid change header: sequence 0, a dependency on its own origin, or too many dependencies")]
-    Header,
+    InvalidHeader,
     /// The request id is longer than [`limit::IDEMPOTENCY_KEY_BYTES_MAX`].
     #[error("the request id is too long")]
-    RequestId,
+    RequestIdTooLong,
     #[error(transparent)]
     Op(#[from] OpError),
 }
 
-impl Header {
+impl ChangeHeader {
     /// Returns the stamp, which orders this change among all changes.
     pub const fn stamp(&self) -> Stamp {
         Stamp { hlc: self.hlc, origin: self.origin, sequence: self.sequence }
     }
     /// Returns the writer of the change, for [`crate::merge`].
-    pub const fn writer(&self) -> Writer<'_> {
-        Writer { tenant: self.tenant, stamp: self.stamp(), deps: &self.deps }
+    pub const fn writer(&self) -> WriteContext<'_> {
+        WriteContext { tenant: self.tenant, stamp: self.stamp(), deps: &self.deps }
     }
 }
 
-impl Body {
+impl ChangeBody {
     /// Returns the digest that the chain covers.
     pub fn digest(&self) -> Digest {
-        Digest::of(&[&codec::encode(self)])
+        Digest::hash(&[&codec::encode(self)])
     }
 }
 
-impl Content {
+impl ChangeContent {
     /// Returns the digest that the chain covers.
     pub fn digest(&self) -> Digest {
         match self {
@@ -120,32 +120,32 @@ impl Content {
 }
 
 impl Change {
-    /// Creates a change at its origin. `previous` is the chain of its predecessor, or [`Digest::ZERO`] for the first.
-    pub fn new(header: Header, body: Body, previous: Digest) -> Self {
-        let chain = link(previous, &header, body.digest());
-        Self { header, content: Content::Body(body), chain }
+    /// Creates a change at its origin. `previous_chain` is the chain of its predecessor, or [`Digest::ZERO`] for the first.
+    pub fn new(header: ChangeHeader, body: ChangeBody, previous_chain: Digest) -> Self {
+        let chain = chain_digest(previous_chain, &header, body.digest());
+        Self { header, content: ChangeContent::Body(body), chain }
     }
-    /// Returns whether this change directly follows the one with chain `previous` and is unaltered.
-    pub fn follows(&self, previous: Digest) -> bool {
-        link(previous, &self.header, self.content.digest()) == self.chain
+    /// Returns whether this change directly follows the one with chain `previous_chain` and is unaltered.
+    pub fn follows(&self, previous_chain: Digest) -> bool {
+        chain_digest(previous_chain, &self.header, self.content.digest()) == self.chain
     }
     /// Replaces the content by its digest, for a region that must not store the tenant's data.
     #[must_use]
-    pub fn withheld(self) -> Self {
-        Self { content: Content::Withheld(self.content.digest()), ..self }
+    pub fn without_content(self) -> Self {
+        Self { content: ChangeContent::Withheld(self.content.digest()), ..self }
     }
     /// Returns the operations, unless they are withheld from this region.
-    pub const fn body(&self) -> Option<&Body> {
+    pub const fn body(&self) -> Option<&ChangeBody> {
         match &self.content {
-            Content::Body(body) => Some(body),
-            Content::Withheld(_) => None,
+            ChangeContent::Body(body) => Some(body),
+            ChangeContent::Withheld(_) => None,
         }
     }
     /// Returns the weight for credits and batches: roughly the size in bytes, and equal for sender and receiver.
     pub fn weight(&self) -> u64 {
-        let deps = self.header.deps.iter().count() * 8;
-        let ops = self.body().map_or(0, |body| body.ops.iter().map(Op::weight).sum());
-        (CHANGE_WEIGHT_MIN + deps + ops) as u64
+        let deps_weight = self.header.deps.iter().count() * 8;
+        let ops_weight = self.body().map_or(0, |body| body.ops.iter().map(Op::weight).sum());
+        (CHANGE_WEIGHT_MIN + deps_weight + ops_weight) as u64
     }
     /// Encodes the change for storage and for peers.
     pub fn encode(&self) -> Vec<u8> {
@@ -157,24 +157,24 @@ impl Change {
             return Err(ChangeError::TooLarge { size_bytes: bytes.len() });
         }
         let change: Self = codec::decode(bytes)?;
-        change.check()?;
+        change.validate()?;
         Ok(change)
     }
     /// Checks the rules that every region relies on.
-    pub fn check(&self) -> Result<(), ChangeError> {
+    pub fn validate(&self) -> Result<(), ChangeError> {
         let header = &self.header;
         if header.sequence == 0 || header.deps.get(header.origin) != 0 || header.deps.iter().count() > DEPS_MAX {
-            return Err(ChangeError::Header);
+            return Err(ChangeError::InvalidHeader);
         }
-        let Content::Body(body) = &self.content else { return Ok(()) };
+        let ChangeContent::Body(body) = &self.content else { return Ok(()) };
         if body.request_id.as_ref().is_some_and(|id| id.len() > limit::IDEMPOTENCY_KEY_BYTES_MAX) {
-            return Err(ChangeError::RequestId);
+            return Err(ChangeError::RequestIdTooLong);
         }
-        Ok(op::check(&body.ops)?)
+        Ok(op::validate_ops(&body.ops)?)
     }
 }
 
 /// Computes a change's chain value from that of its predecessor.
-fn link(previous: Digest, header: &Header, body: Digest) -> Digest {
-    Digest::of(&[previous.bytes(), &codec::encode(header), body.bytes()])
+fn chain_digest(previous_chain: Digest, header: &ChangeHeader, body_digest: Digest) -> Digest {
+    Digest::hash(&[previous_chain.bytes(), &codec::encode(header), body_digest.bytes()])
 }

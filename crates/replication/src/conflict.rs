@@ -36,7 +36,7 @@ impl fmt::Debug for ConflictId {
 
 /// One of the two conflicting writes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Side {
+pub struct ConflictSide {
     /// The stamp of the change that wrote.
     pub stamp: Stamp,
     /// The written value, or `None` for a deletion.
@@ -54,16 +54,23 @@ pub struct Conflict {
     /// The field that both wrote.
     pub field: FieldId,
     /// The write that readers see, unless a later one replaced it.
-    pub winner: Side,
+    pub winner: ConflictSide,
     /// The write that readers do not see.
-    pub loser: Side,
+    pub loser: ConflictSide,
 }
 
 impl Conflict {
     /// Creates a conflict in which the write with the later stamp wins.
-    pub fn between(tenant: TenantId, table: TableId, key: &str, field: FieldId, one: Side, other: Side) -> Self {
-        let (winner, loser) = if one.stamp > other.stamp { (one, other) } else { (other, one) };
-        let digest = Digest::of(&[&codec::encode(&(tenant, table, key, field, loser.stamp))]);
+    pub fn between(
+        tenant: TenantId,
+        table: TableId,
+        key: &str,
+        field: FieldId,
+        left: ConflictSide,
+        right: ConflictSide,
+    ) -> Self {
+        let (winner, loser) = if left.stamp > right.stamp { (left, right) } else { (right, left) };
+        let digest = Digest::hash(&[&codec::encode(&(tenant, table, key, field, loser.stamp))]);
         let mut id = [0; 16];
         id.copy_from_slice(&digest.bytes()[..16]);
         Self { id: ConflictId(id), tenant, table, key: key.to_owned(), field, winner, loser }

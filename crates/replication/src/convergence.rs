@@ -12,16 +12,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Number of buckets in a partition.
-pub const BUCKETS: usize = 1 << 12;
+pub const BUCKET_COUNT: usize = 1 << 12;
 
 /// A wrapping sum of digests, each read as a 256-bit little-endian number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Hash, Serialize, Deserialize)]
-pub struct Sum([u64; 4]);
+pub struct DigestSum([u64; 4]);
 
-impl Sum {
+impl DigestSum {
     pub const ZERO: Self = Self([0; 4]);
 
-    pub fn of(digest: Digest) -> Self {
+    pub fn from_digest(digest: Digest) -> Self {
         let mut words = [0; 4];
         for (word, bytes) in words.iter_mut().zip(digest.bytes().chunks_exact(8)) {
             *word = u64::from_le_bytes(bytes.try_into().expect("chunks_exact yields eight bytes"));
@@ -33,10 +33,10 @@ impl Sum {
         let mut words = [0; 4];
         let mut carry = false;
         for (index, word) in words.iter_mut().enumerate() {
-            let (partial, first) = self.0[index].overflowing_add(other.0[index]);
-            let (total, second) = partial.overflowing_add(u64::from(carry));
+            let (partial, first_overflow) = self.0[index].overflowing_add(other.0[index]);
+            let (total, second_overflow) = partial.overflowing_add(u64::from(carry));
             *word = total;
-            carry = first || second;
+            carry = first_overflow || second_overflow;
         }
         Self(words)
     }
@@ -45,10 +45,10 @@ impl Sum {
         let mut words = [0; 4];
         let mut borrow = false;
         for (index, word) in words.iter_mut().enumerate() {
-            let (partial, first) = self.0[index].overflowing_sub(other.0[index]);
-            let (total, second) = partial.overflowing_sub(u64::from(borrow));
+            let (partial, first_overflow) = self.0[index].overflowing_sub(other.0[index]);
+            let (total, second_overflow) = partial.overflowing_sub(u64::from(borrow));
             *word = total;
-            borrow = first || second;
+            borrow = first_overflow || second_overflow;
         }
         Self(words)
     }
@@ -61,14 +61,14 @@ impl Sum {
         bytes
     }
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self::of(Digest::new(bytes))
+        Self::from_digest(Digest::new(bytes))
     }
 }
 
-/// Returns the bucket of a record, below [`BUCKETS`].
-pub fn bucket(tenant: TenantId, table: TableId, key: &str) -> u16 {
-    let digest = Digest::of(&[&codec::encode(&(tenant, table, key))]);
-    u16::from_le_bytes([digest.bytes()[0], digest.bytes()[1]]) % BUCKETS as u16
+/// Returns the bucket of a record, below [`BUCKET_COUNT`].
+pub fn bucket_index(tenant: TenantId, table: TableId, key: &str) -> u16 {
+    let digest = Digest::hash(&[&codec::encode(&(tenant, table, key))]);
+    u16::from_le_bytes([digest.bytes()[0], digest.bytes()[1]]) % BUCKET_COUNT as u16
 }
 
 /// The part of a field's state that is equal in all regions with the same history.
@@ -92,30 +92,30 @@ fn canonical_field(state: &FieldState) -> CanonicalField<'_> {
         FieldState::Register { value, stamp } => CanonicalField::Register(value, *stamp),
         FieldState::Extreme { candidates } => CanonicalField::Extreme(candidates),
         FieldState::Counter { stamp, .. } => {
-            CanonicalField::Counter(state.balances().filter(|(_, left)| *left != 0).collect(), *stamp)
+            CanonicalField::Counter(state.balances().filter(|(_, remaining)| *remaining != 0).collect(), *stamp)
         }
     }
 }
 
 /// Returns the record's contribution to its bucket, which is zero if readers see no record.
-pub fn row_sum(tenant: TenantId, table: TableId, key: &str, record: Option<&Record>) -> Sum {
+pub fn row_sum(tenant: TenantId, table: TableId, key: &str, record: Option<&Record>) -> DigestSum {
     let row = record.and_then(|record| canonical_row(tenant, table, key, record));
-    row.map_or(Sum::ZERO, |row| Sum::of(Digest::of(&[&row])))
+    row.map_or(DigestSum::ZERO, |row| DigestSum::from_digest(Digest::hash(&[&row])))
 }
 
 /// Returns the value to add to the record's bucket and to the partition's sum when `old` is replaced by `new`.
-pub fn delta(tenant: TenantId, table: TableId, key: &str, old: Option<&Record>, new: Option<&Record>) -> Sum {
+pub fn sum_delta(tenant: TenantId, table: TableId, key: &str, old: Option<&Record>, new: Option<&Record>) -> DigestSum {
     row_sum(tenant, table, key, new).minus(row_sum(tenant, table, key, old))
 }
 
 /// Returns the buckets in which two regions with equal version vectors differ, for repair.
 ///
 /// Missing buckets count as empty.
-pub fn compare(one: &BTreeMap<u16, Sum>, other: &BTreeMap<u16, Sum>) -> Vec<u16> {
-    let get = |buckets: &BTreeMap<u16, Sum>, bucket| buckets.get(&bucket).copied().unwrap_or_default();
-    let mut all: Vec<u16> = one.keys().chain(other.keys()).copied().collect();
-    all.sort_unstable();
-    all.dedup();
-    all.retain(|bucket| get(one, *bucket) != get(other, *bucket));
-    all
+pub fn differing_buckets(left: &BTreeMap<u16, DigestSum>, right: &BTreeMap<u16, DigestSum>) -> Vec<u16> {
+    let sum_at = |buckets: &BTreeMap<u16, DigestSum>, bucket| buckets.get(&bucket).copied().unwrap_or_default();
+    let mut indexes: Vec<u16> = left.keys().chain(right.keys()).copied().collect();
+    indexes.sort_unstable();
+    indexes.dedup();
+    indexes.retain(|bucket| sum_at(left, *bucket) != sum_at(right, *bucket));
+    indexes
 }

@@ -16,7 +16,7 @@ impl Digest {
         Self(bytes)
     }
     /// Returns the digest of the concatenated parts. The caller must ensure that the concatenation is unambiguous.
-    pub fn of(parts: &[&[u8]]) -> Self {
+    pub fn hash(parts: &[&[u8]]) -> Self {
         let mut hasher = blake3::Hasher::new();
         for part in parts {
             hasher.update(part);

@@ -15,8 +15,8 @@
 //! Invariant: the value that readers see depends only on the record and the table, so regions with equal records return
 //! equal values.
 
-use crate::conflict::{Conflict, Side};
-use crate::join::Place;
+use crate::conflict::{Conflict, ConflictSide};
+use crate::join::RecordRef;
 use crate::merge::add_candidate;
 use crate::op::FieldWrite;
 use model::counter::{CounterAccount, RunningTotal};
@@ -25,44 +25,48 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Returns a record as readers see it: each changed field has one value, of its current type, under its own id.
-pub fn seen<'a>(record: &'a Record, evolved: &FieldHistories) -> Cow<'a, Record> {
+pub fn resolve_record<'a>(record: &'a Record, evolved: &FieldHistories) -> Cow<'a, Record> {
     if evolved.is_empty() {
         return Cow::Borrowed(record);
     }
-    let mut seen = record.clone();
+    let mut resolved = record.clone();
     for (id, field) in evolved {
         for slot in &field.slots {
-            seen.fields.remove(&slot.id);
+            resolved.fields.remove(&slot.id);
         }
-        seen.fields.extend(state(record, field).map(|state| (*id, state)));
+        resolved.fields.extend(resolve_field(record, field).map(|state| (*id, state)));
     }
-    Cow::Owned(seen)
+    Cow::Owned(resolved)
 }
 
 /// Returns the fields that are null in `resolved` only because their text in `stored` does not fit their current type.
-pub fn unconverted(stored: &Record, seen: &Record, evolved: &FieldHistories) -> impl Iterator<Item = FieldId> {
+pub fn unconvertible_fields(
+    stored: &Record,
+    resolved: &Record,
+    evolved: &FieldHistories,
+) -> impl Iterator<Item = FieldId> {
     evolved.iter().filter_map(|(id, field)| {
-        let FieldState::Register { value: Value::Null, stamp } = seen.fields.get(id)? else { return None };
+        let FieldState::Register { value: Value::Null, stamp } = resolved.fields.get(id)? else { return None };
         let mut states = field.slots.iter().filter_map(|slot| stored.fields.get(&slot.id));
         states.any(|state| state.stamp() == *stamp && matches!(state.value(), Value::Text(_))).then_some(*id)
     })
 }
 
 /// Returns the state that a field would have if its current rule had merged all of its values.
-fn state(record: &Record, field: &FieldHistory) -> Option<FieldState> {
+fn resolve_field(record: &Record, field: &FieldHistory) -> Option<FieldState> {
     let is_visible = |state: &FieldState| record.tombstone.is_none_or(|tombstone| state.stamp() > tombstone);
-    let mut found: Option<FieldState> = None;
+    let mut folded: Option<FieldState> = None;
     for slot in &field.slots {
-        let own = record.fields.get(&slot.id).cloned();
-        found = match found.filter(is_visible) {
+        let slot_state = record.fields.get(&slot.id).cloned();
+        folded = match folded.filter(is_visible) {
             Some(older) => {
                 let value = field.convert(older.value(), slot.kind);
-                Some(fold(older.stamp(), value, own, slot.merge))
+                Some(fold_into_slot(older.stamp(), value, slot_state, slot.merge))
             }
-            None => own,
+            None => slot_state,
         };
     }
-    Some(match found? {
+    Some(match folded? {
         FieldState::Register { value, stamp } => {
             FieldState::Register { value: field.convert(value, field.current_slot().kind), stamp }
         }
@@ -71,23 +75,24 @@ fn state(record: &Record, field: &FieldHistory) -> Option<FieldState> {
 }
 
 /// Merges the value of the older slots into `slot_state`, the state of the next slot, by the rule of that slot.
-fn fold(stamp: Stamp, value: Value, own: Option<FieldState>, merge: MergeRule) -> FieldState {
+fn fold_into_slot(stamp: Stamp, value: Value, slot_state: Option<FieldState>, rule: MergeRule) -> FieldState {
     let has_no_value = value.is_absent() || value == Value::Null;
-    match (merge, own) {
-        (MergeRule::Lww, Some(own)) if own.stamp() >= stamp => own,
-        (MergeRule::Max | MergeRule::Min | MergeRule::Counter, Some(own)) if has_no_value => own,
+    match (rule, slot_state) {
+        (MergeRule::Lww, Some(slot_state)) if slot_state.stamp() >= stamp => slot_state,
+        (MergeRule::Max | MergeRule::Min | MergeRule::Counter, Some(slot_state)) if has_no_value => slot_state,
         (MergeRule::Lww, _) => FieldState::Register { value, stamp },
         (_, None) if has_no_value => FieldState::Register { value, stamp },
-        (MergeRule::Max | MergeRule::Min, own) => {
+        (MergeRule::Max | MergeRule::Min, slot_state) => {
             // `add_candidate` works on a map of fields, so the state is wrapped in one under an arbitrary id.
             let id = FieldId::new(0);
-            let mut fields: BTreeMap<FieldId, FieldState> = own.into_iter().map(|own| (id, own)).collect();
-            add_candidate(&mut fields, stamp, id, &value, merge);
+            let mut fields: BTreeMap<FieldId, FieldState> =
+                slot_state.into_iter().map(|slot_state| (id, slot_state)).collect();
+            add_candidate(&mut fields, stamp, id, &value, rule);
             fields.remove(&id).expect("adding a candidate leaves the field in the map")
         }
-        (MergeRule::Counter, Some(own)) if value_set_after(&own, stamp).is_some() => own,
-        (MergeRule::Counter, own) => {
-            let (mut added, removed, latest) = match own {
+        (MergeRule::Counter, Some(slot_state)) if value_set_after(&slot_state, stamp).is_some() => slot_state,
+        (MergeRule::Counter, slot_state) => {
+            let (mut added, removed, latest) = match slot_state {
                 Some(FieldState::Counter { added, removed, stamp }) => (added, removed, stamp),
                 _ => (BTreeMap::new(), BTreeMap::new(), Stamp::default()),
             };
@@ -109,63 +114,75 @@ fn value_set_after(state: &FieldState, write: Stamp) -> Option<i64> {
 
 /// Returns the conflicts between the slots of a field that have arisen since `old`. A merge cannot see them, because
 /// it knows no table. `are_concurrent` says whether neither of two writes had seen the other.
-pub fn conflicts(
-    place: Place<'_>,
+pub fn new_slot_conflicts(
+    record_ref: RecordRef<'_>,
     (old, new): (Option<&Record>, &Record),
     evolved: &FieldHistories,
     are_concurrent: impl Fn(Stamp, Stamp) -> bool,
 ) -> Vec<Conflict> {
-    let known: Vec<_> = old.into_iter().flat_map(|old| replaced(place, old, evolved)).map(|one| one.id).collect();
-    let mut found = replaced(place, new, evolved);
-    found.retain(|one| !known.contains(&one.id) && are_concurrent(one.loser.stamp, one.winner.stamp));
-    found
+    let known_ids: Vec<_> =
+        old.into_iter().flat_map(|old| slot_conflicts(record_ref, old, evolved)).map(|conflict| conflict.id).collect();
+    let mut conflicts = slot_conflicts(record_ref, new, evolved);
+    conflicts.retain(|conflict| {
+        !known_ids.contains(&conflict.id) && are_concurrent(conflict.loser.stamp, conflict.winner.stamp)
+    });
+    conflicts
 }
 
 /// Returns each value that readers do not see because another slot of its field has a later one.
-fn replaced(place: Place<'_>, record: &Record, evolved: &FieldHistories) -> Vec<Conflict> {
-    let mut found = Vec::new();
+fn slot_conflicts(record_ref: RecordRef<'_>, record: &Record, evolved: &FieldHistories) -> Vec<Conflict> {
+    let mut conflicts = Vec::new();
     for field in evolved.values().filter(|field| field.slots.len() > 1) {
-        let state = |id: FieldId| record.visible_fields().find(|(known, _)| *known == id).map(|(_, state)| state);
-        let slots: Vec<_> = field.slots.iter().filter_map(|slot| Some((slot, state(slot.id)?))).collect();
-        for (at, (slot, own)) in slots.iter().enumerate() {
+        let visible_state = |id: FieldId| {
+            record.visible_fields().find(|(field_id, _)| *field_id == id).map(|(_, visible_state)| visible_state)
+        };
+        let slots: Vec<_> = field.slots.iter().filter_map(|slot| Some((slot, visible_state(slot.id)?))).collect();
+        for (index, (slot, newer)) in slots.iter().enumerate() {
             // An absent value is a slot that `route_writes` has cleared.
-            for (older_slot, older) in slots[..at].iter().filter(|(_, older)| !older.value().is_absent()) {
+            for (older_slot, older) in slots[..index].iter().filter(|(_, older)| !older.value().is_absent()) {
                 let value = match slot.merge {
-                    MergeRule::Lww => Some(own.value()),
-                    MergeRule::Counter => value_set_after(own, older.stamp()).map(Value::Int),
+                    MergeRule::Lww => Some(newer.value()),
+                    MergeRule::Counter => value_set_after(newer, older.stamp()).map(Value::Int),
                     MergeRule::Max | MergeRule::Min => None,
                 };
                 if value.is_some() {
-                    let lost_in = if older.stamp() < own.stamp() { older_slot.id } else { slot.id };
-                    let older = Side { stamp: older.stamp(), value: Some(older.value()) };
-                    let own = Side { stamp: own.stamp(), value };
-                    found.push(Conflict::between(place.tenant, place.table, place.key, lost_in, older, own));
+                    let losing_slot = if older.stamp() < newer.stamp() { older_slot.id } else { slot.id };
+                    let older = ConflictSide { stamp: older.stamp(), value: Some(older.value()) };
+                    let newer = ConflictSide { stamp: newer.stamp(), value };
+                    conflicts.push(Conflict::between(
+                        record_ref.tenant,
+                        record_ref.table,
+                        record_ref.key,
+                        losing_slot,
+                        older,
+                        newer,
+                    ));
                 }
             }
         }
     }
-    found
+    conflicts
 }
 
 /// Redirects the writes of changed fields to their newest slots. If the last write wins there, the older slots are
 /// cleared, so that the overwritten value does not stay in the record.
 pub fn route_writes(writes: &mut Vec<(FieldId, FieldWrite)>, old: Option<&Record>, evolved: &FieldHistories) {
-    let mut replaced = Vec::new();
+    let mut clearing_writes = Vec::new();
     for (id, _) in writes.iter_mut() {
         let Some(field) = evolved.get(id) else { continue };
-        let present = field.current_slot();
-        *id = present.id;
-        if present.merge != MergeRule::Lww {
+        let current_slot = field.current_slot();
+        *id = current_slot.id;
+        if current_slot.merge != MergeRule::Lww {
             // The older slots still count towards a counter, maximum or minimum.
             continue;
         }
-        let registers = field.slots.iter().filter(|slot| slot.id != present.id).filter(|slot| {
+        let registers = field.slots.iter().filter(|slot| slot.id != current_slot.id).filter(|slot| {
             let state = old.and_then(|old| old.fields.get(&slot.id));
             matches!(state, Some(FieldState::Register { value, .. }) if !value.is_absent())
         });
         let clear = || FieldWrite::Set { value: Value::ABSENT, merge: MergeRule::Lww };
-        replaced.extend(registers.map(|slot| (slot.id, clear())));
+        clearing_writes.extend(registers.map(|slot| (slot.id, clear())));
     }
-    replaced.truncate(limit::FIELDS_MAX.saturating_sub(writes.len()));
-    writes.append(&mut replaced);
+    clearing_writes.truncate(limit::FIELDS_MAX.saturating_sub(writes.len()));
+    writes.append(&mut clearing_writes);
 }

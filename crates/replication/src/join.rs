@@ -5,21 +5,21 @@
 //!
 //! Invariant: joining two copies gives the same record as merging all changes that led to them.
 
-use crate::conflict::{Conflict, Side};
-use crate::merge::{add_candidate, drop_hidden, raise};
+use crate::conflict::{Conflict, ConflictSide};
+use crate::merge::{add_candidate, drop_hidden, merge_totals};
 use model::counter::Totals;
 use model::{FieldId, FieldState, MergeRule, Record, Stamp, TableId, TenantId, Value, VersionVector};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A record as one region has it.
 #[derive(Clone, Copy, Debug)]
-pub struct Copy<'a> {
+pub struct RecordCopy<'a> {
     pub record: Option<&'a Record>,
     /// A lower bound of the changes that the region had applied when the record was read.
     pub seen: &'a VersionVector,
 }
 
-impl Copy<'_> {
+impl RecordCopy<'_> {
     fn field(&self, id: FieldId) -> Option<&FieldState> {
         self.record?.fields.get(&id)
     }
@@ -33,33 +33,35 @@ impl Copy<'_> {
 
 /// The identity of a record.
 #[derive(Clone, Copy, Debug)]
-pub struct Place<'a> {
+pub struct RecordRef<'a> {
     pub tenant: TenantId,
     pub table: TableId,
     pub key: &'a str,
 }
 
 /// Joins two copies of a record. Returns the record (`None` if it has neither fields nor a tombstone), and the
-/// conflicts of concurrent writes. `minima` lists the fields with the merge rule `min`; other extremes use `max`.
+/// conflicts of concurrent writes. `min_fields` lists the fields with the merge rule `min`; other extremes use `max`.
 pub fn join(
-    place: Place<'_>,
-    one: Copy<'_>,
-    other: Copy<'_>,
-    minima: &BTreeSet<(TableId, FieldId)>,
+    record_ref: RecordRef<'_>,
+    left_copy: RecordCopy<'_>,
+    right_copy: RecordCopy<'_>,
+    min_fields: &BTreeSet<(TableId, FieldId)>,
 ) -> (Option<Record>, Vec<Conflict>) {
-    let mut joined = Record { fields: BTreeMap::new(), tombstone: one.tombstone().max(other.tombstone()) };
-    let ids = |copy: &Copy<'_>| copy.record.into_iter().flat_map(|record| record.fields.keys().copied()).collect();
-    let more: BTreeSet<FieldId> = ids(&other);
-    let mut ids: BTreeSet<FieldId> = ids(&one);
-    ids.extend(more);
+    let mut joined = Record { fields: BTreeMap::new(), tombstone: left_copy.tombstone().max(right_copy.tombstone()) };
+    let ids =
+        |copy: &RecordCopy<'_>| copy.record.into_iter().flat_map(|record| record.fields.keys().copied()).collect();
+    let right_ids: BTreeSet<FieldId> = ids(&right_copy);
+    let mut ids: BTreeSet<FieldId> = ids(&left_copy);
+    ids.extend(right_ids);
     for id in &ids {
-        let rule = if minima.contains(&(place.table, *id)) { MergeRule::Min } else { MergeRule::Max };
-        join_field(&mut joined, *id, (one, other), rule);
+        let rule = if min_fields.contains(&(record_ref.table, *id)) { MergeRule::Min } else { MergeRule::Max };
+        join_field(&mut joined, *id, (left_copy, right_copy), rule);
     }
     if let Some(tombstone) = joined.tombstone {
         drop_hidden(&mut joined.fields, tombstone);
     }
-    let mut conflicts: Vec<Conflict> = ids.iter().flat_map(|id| conflicts(place, *id, one, other)).collect();
+    let mut conflicts: Vec<Conflict> =
+        ids.iter().flat_map(|id| lww_conflicts(record_ref, *id, left_copy, right_copy)).collect();
     // If a write lost to a value and to a deletion, the conflict with the visible value is kept.
     conflicts.sort_by_key(|conflict| (conflict.id, conflict.winner.value.is_none()));
     conflicts.dedup_by_key(|conflict| conflict.id);
@@ -68,34 +70,41 @@ pub fn join(
 }
 
 /// Counters keep each account's newer total, extremes (`max`, `min`) pool their candidates, and the later `lww` wins.
-fn join_field(joined: &mut Record, id: FieldId, (one, other): (Copy<'_>, Copy<'_>), rule: MergeRule) {
-    let left = one.field(id);
-    let right = other.field(id);
+fn join_field(
+    joined: &mut Record,
+    id: FieldId,
+    (left_copy, right_copy): (RecordCopy<'_>, RecordCopy<'_>),
+    rule: MergeRule,
+) {
+    let left = left_copy.field(id);
+    let right = right_copy.field(id);
     // A value that the other side lacks counts only if it is new there.
-    let is_kept = |stamp: &Stamp, by: &Copy<'_>| !by.has_seen(*stamp);
+    let is_new_to = |stamp: &Stamp, other_copy: &RecordCopy<'_>| !other_copy.has_seen(*stamp);
     let state = match (left, right) {
         (Some(FieldState::Counter { .. }), _) | (_, Some(FieldState::Counter { .. })) => {
             Some(join_counters(left, right))
         }
         (Some(FieldState::Extreme { .. }), _) | (_, Some(FieldState::Extreme { .. })) => {
-            let left = candidates(left);
-            let right = candidates(right);
-            let of_left = left.iter().filter(|(stamp, _)| right.contains_key(*stamp) || is_kept(stamp, &other));
-            let of_right = right.iter().filter(|(stamp, _)| left.contains_key(*stamp) || is_kept(stamp, &one));
-            for (stamp, value) in of_left.chain(of_right) {
+            let left = extreme_candidates(left);
+            let right = extreme_candidates(right);
+            let from_left =
+                left.iter().filter(|(stamp, _)| right.contains_key(*stamp) || is_new_to(stamp, &right_copy));
+            let from_right =
+                right.iter().filter(|(stamp, _)| left.contains_key(*stamp) || is_new_to(stamp, &left_copy));
+            for (stamp, value) in from_left.chain(from_right) {
                 add_candidate(&mut joined.fields, *stamp, id, value, rule);
             }
             return;
         }
         (Some(left), Some(right)) => Some(if left.stamp() >= right.stamp() { left } else { right }.clone()),
-        (Some(only), None) => Some(only.clone()).filter(|only| is_kept(&only.stamp(), &other)),
-        (None, Some(only)) => Some(only.clone()).filter(|only| is_kept(&only.stamp(), &one)),
+        (Some(only), None) => Some(only.clone()).filter(|only| is_new_to(&only.stamp(), &right_copy)),
+        (None, Some(only)) => Some(only.clone()).filter(|only| is_new_to(&only.stamp(), &left_copy)),
         (None, None) => None,
     };
     joined.fields.extend(state.map(|state| (id, state)));
 }
 
-fn candidates(state: Option<&FieldState>) -> BTreeMap<Stamp, Value> {
+fn extreme_candidates(state: Option<&FieldState>) -> BTreeMap<Stamp, Value> {
     match state {
         Some(FieldState::Extreme { candidates }) => candidates.clone(),
         _ => BTreeMap::new(),
@@ -107,9 +116,9 @@ fn join_counters(left: Option<&FieldState>, right: Option<&FieldState>) -> Field
     let mut removed = Totals::new();
     let mut latest = Stamp::default();
     for state in [left, right].into_iter().flatten() {
-        if let FieldState::Counter { added: more, removed: less, stamp } = state {
-            raise(&mut added, more);
-            raise(&mut removed, less);
+        if let FieldState::Counter { added: state_added, removed: state_removed, stamp } = state {
+            merge_totals(&mut added, state_added);
+            merge_totals(&mut removed, state_removed);
             latest = latest.max(*stamp);
         }
     }
@@ -117,20 +126,27 @@ fn join_counters(left: Option<&FieldState>, right: Option<&FieldState>) -> Field
 }
 
 /// Returns the conflicts of an `lww` field: pairs of writes that the other region had not seen, except two deletions.
-fn conflicts(place: Place<'_>, id: FieldId, one: Copy<'_>, other: Copy<'_>) -> Vec<Conflict> {
-    let sides = |copy: Copy<'_>, by: Copy<'_>| -> Vec<Side> {
+fn lww_conflicts(
+    record_ref: RecordRef<'_>,
+    id: FieldId,
+    left_copy: RecordCopy<'_>,
+    right_copy: RecordCopy<'_>,
+) -> Vec<Conflict> {
+    let unseen_writes = |copy: RecordCopy<'_>, other_copy: RecordCopy<'_>| -> Vec<ConflictSide> {
         let value = copy.field(id).and_then(|state| match state {
-            FieldState::Register { value, stamp } => Some(Side { stamp: *stamp, value: Some(value.clone()) }),
+            FieldState::Register { value, stamp } => Some(ConflictSide { stamp: *stamp, value: Some(value.clone()) }),
             _ => None,
         });
-        let deletion = copy.tombstone().map(|stamp| Side { stamp, value: None });
-        value.into_iter().chain(deletion).filter(|side| !by.has_seen(side.stamp)).collect()
+        let deletion = copy.tombstone().map(|stamp| ConflictSide { stamp, value: None });
+        value.into_iter().chain(deletion).filter(|side| !other_copy.has_seen(side.stamp)).collect()
     };
-    let left = sides(one, other);
-    let right = sides(other, one);
+    let left = unseen_writes(left_copy, right_copy);
+    let right = unseen_writes(right_copy, left_copy);
     let pairs = left.iter().flat_map(|left| right.iter().map(move |right| (left, right)));
     pairs
         .filter(|(left, right)| left.stamp != right.stamp && (left.value.is_some() || right.value.is_some()))
-        .map(|(left, right)| Conflict::between(place.tenant, place.table, place.key, id, left.clone(), right.clone()))
+        .map(|(left, right)| {
+            Conflict::between(record_ref.tenant, record_ref.table, record_ref.key, id, left.clone(), right.clone())
+        })
         .collect()
 }

@@ -1,6 +1,6 @@
 //! Replication between regions without a global order.
 //!
-//! Read [`Change`] first, the unit that replicates, then [`merge()`], which applies it to a record. [`Serve`] is the
+//! Read [`Change`] first, the unit that replicates, then [`merge()`], which applies it to a record. [`PullSender`] is the
 //! sending end of a stream of changes and [`Inbox`] the receiving end.
 //!
 //! Each region numbers its own changes per (partition, origin). A region pulls the changes of others, holds them until
@@ -28,12 +28,12 @@ pub mod wire;
 
 pub mod convergence;
 
-pub use apply::{Admission, Position, admit};
-pub use change::{Body, Change, ChangeError, Content, Header, Trace};
-pub use conflict::{Conflict, ConflictId, Side};
+pub use apply::{Admission, AppliedPosition, admit};
+pub use change::{Change, ChangeBody, ChangeContent, ChangeError, ChangeHeader, ChangeTrace};
+pub use conflict::{Conflict, ConflictId, ConflictSide};
 pub use digest::Digest;
 pub use inbox::Inbox;
 pub use join::join;
-pub use merge::{FieldChange, Merged, Writer, merge, observe};
+pub use merge::{FieldChange, MergeOutcome, WriteContext, merge, with_observed_state};
 pub use op::{FieldWrite, Op, OpError, OpKind};
-pub use serve::Serve;
+pub use serve::PullSender;

@@ -6,7 +6,7 @@
 //! - `lww`: the greatest stamp (HLC, origin, sequence) wins.
 //! - `max`, `min`: the most extreme value that no deletion removed. Later, less extreme values are kept in case a
 //!   deletion removes it.
-//! - `counter`: a running total per account. A deletion or a new value subtracts the totals that its writer had seen, and
+//! - `counter_mut`: a running total per account. A deletion or a new value subtracts the totals that its writer had seen, and
 //!   no others; of concurrent values the later one counts.
 //! - deletion: the greatest stamp is kept as the tombstone. A field is visible if its stamp is later.
 //!   Other values are dropped at once, except for counters, whose totals continue.
@@ -14,7 +14,7 @@
 //! A field that changes its rule gets another id for its values ([`crate::evolve`]). If different rules still meet under
 //! one id, counters take precedence over extremes, and extremes over registers.
 
-use crate::conflict::{Conflict, Side};
+use crate::conflict::{Conflict, ConflictSide};
 use crate::op::{FieldWrite, Op, OpKind};
 use model::counter::{CounterAccount, RunningTotal, Totals};
 use model::{FieldId, FieldState, MergeRule, Record, Stamp, TenantId, Value, VersionVector};
@@ -23,14 +23,14 @@ use std::collections::BTreeMap;
 
 /// The writer of an operation: from the change's header, or from the future header of a local write.
 #[derive(Clone, Copy, Debug)]
-pub struct Writer<'a> {
+pub struct WriteContext<'a> {
     pub tenant: TenantId,
     pub stamp: Stamp,
     /// The version of the writer's partition over other origins.
     pub deps: &'a VersionVector,
 }
 
-impl Writer<'_> {
+impl WriteContext<'_> {
     /// Returns whether the writer had seen the change with this stamp. It has always seen its own earlier changes.
     pub fn had_seen(&self, stamp: Stamp) -> bool {
         if stamp.origin == self.stamp.origin {
@@ -52,7 +52,7 @@ pub struct FieldChange {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Merged {
+pub struct MergeOutcome {
     pub record: Record,
     /// The conflicts of this merge. They are exact if each change is merged once, which admission ensures.
     pub conflicts: Vec<Conflict>,
@@ -63,13 +63,13 @@ pub struct Merged {
 /// Completes a local operation with the current state of the record; the result goes into the change. A deletion or a
 /// counter's new value gets the totals that it observes. A `max` or `min` that does not exceed the current value is removed.
 #[must_use]
-pub fn observe(old: Option<&Record>, op: Op) -> Op {
+pub fn with_observed_state(old: Option<&Record>, op: Op) -> Op {
     let Some(old) = old else { return op };
     let kind = match op.kind {
         OpKind::Upsert { mut fields } => {
             fields.retain(|(id, write)| match (write, old.fields.get(id)) {
                 (FieldWrite::Set { value, merge }, Some(state @ FieldState::Extreme { .. })) => {
-                    !at_least(*merge, &state.value(), value)
+                    !is_at_least_as_extreme(*merge, &state.value(), value)
                 }
                 _ => true,
             });
@@ -95,20 +95,20 @@ pub fn observe(old: Option<&Record>, op: Op) -> Op {
 }
 
 /// Merges one operation of the writer's change into a record.
-pub fn merge(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
+pub fn merge(old: Option<&Record>, writer: WriteContext<'_>, op: &Op) -> MergeOutcome {
     let before = old.cloned().unwrap_or_default();
     let mut record = before.clone();
     let mut conflicts = Vec::new();
     let fields: Vec<FieldId> = match &op.kind {
         OpKind::Upsert { fields } => {
             for (id, write) in fields {
-                conflicts.extend(conflict_of_write(&before, writer, op, *id, write));
+                conflicts.extend(write_conflicts(&before, writer, op, *id, write));
                 merge_field(&mut record, writer.stamp, *id, write);
             }
             fields.iter().map(|(id, _)| *id).collect()
         }
         OpKind::Delete { observed } => {
-            conflicts.extend(conflicts_of_delete(&before, writer, op));
+            conflicts.extend(delete_conflicts(&before, writer, op));
             merge_delete(&mut record, writer.stamp, observed);
             before.visible_fields().map(|(id, _)| id).collect()
         }
@@ -117,14 +117,14 @@ pub fn merge(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
             before.visible_fields().map(|(id, _)| id).collect()
         }
     };
-    let seen =
+    let visible_value =
         |record: &Record, id| record.visible_fields().find(|(field, _)| *field == id).map(|(_, state)| state.value());
     let mut touched: Vec<FieldChange> = fields
         .into_iter()
-        .map(|field| FieldChange { field, before: seen(&before, field), after: seen(&record, field) })
+        .map(|field| FieldChange { field, before: visible_value(&before, field), after: visible_value(&record, field) })
         .collect();
     touched.sort_by_key(|change| change.field);
-    Merged { record, conflicts, touched }
+    MergeOutcome { record, conflicts, touched }
 }
 
 fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrite) {
@@ -134,12 +134,12 @@ fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrit
         FieldWrite::Set { value, merge: merge @ (MergeRule::Max | MergeRule::Min) } => {
             add_candidate(&mut record.fields, stamp, id, value, *merge);
         }
-        // `op::check` refuses a `Set` of a counter, so only `lww` gets here.
+        // `op::validate_ops` refuses a `Set` of a counter, so only `lww` gets here.
         FieldWrite::Set { value, merge: MergeRule::Lww | MergeRule::Counter } => {
             let incoming = FieldState::Register { value: value.clone(), stamp };
             match record.fields.get_mut(&id) {
-                Some(FieldState::Register { stamp: written, .. }) if stamp < *written => {}
-                Some(known @ FieldState::Register { .. }) => *known = incoming,
+                Some(FieldState::Register { stamp: existing_stamp, .. }) if stamp < *existing_stamp => {}
+                Some(existing @ FieldState::Register { .. }) => *existing = incoming,
                 Some(FieldState::Extreme { .. } | FieldState::Counter { .. }) => {}
                 None => {
                     record.fields.insert(id, incoming);
@@ -147,14 +147,14 @@ fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrit
             }
         }
         FieldWrite::Increment { by } => {
-            let (added, _, latest) = counter(&mut record.fields, id);
+            let (added, _, latest) = counter_mut(&mut record.fields, id);
             add_to_account(added, CounterAccount::Own(stamp.origin), stamp, *by);
             *latest = stamp.max(*latest);
         }
         // Subtracts the observed totals. A new counter's value is an increment; otherwise the latest base value wins.
         FieldWrite::Reset { to, observed, is_new } => {
-            let (added, removed, latest) = counter(&mut record.fields, id);
-            raise(removed, observed);
+            let (added, removed, latest) = counter_mut(&mut record.fields, id);
+            merge_totals(removed, observed);
             match is_new {
                 true => add_to_account(added, CounterAccount::Own(stamp.origin), stamp, *to),
                 false => added
@@ -165,8 +165,8 @@ fn merge_field(record: &mut Record, stamp: Stamp, id: FieldId, write: &FieldWrit
             *latest = stamp.max(*latest);
         }
         // Moves stock to an account of the region `to`; the sum stays the same.
-        FieldWrite::Hand { to, amount } => {
-            let (added, ..) = counter(&mut record.fields, id);
+        FieldWrite::Handover { to, amount } => {
+            let (added, ..) = counter_mut(&mut record.fields, id);
             add_to_account(added, CounterAccount::Own(stamp.origin), stamp, amount.wrapping_neg());
             add_to_account(added, CounterAccount::Handed(stamp.origin, *to), stamp, *amount);
         }
@@ -182,9 +182,9 @@ fn add_to_account(added: &mut Totals, account: CounterAccount, stamp: Stamp, amo
 }
 
 /// Merges `totals` into `target`, keeping the newer total of each account.
-pub(crate) fn raise(known: &mut Totals, totals: &Totals) {
+pub(crate) fn merge_totals(target: &mut Totals, totals: &Totals) {
     for (account, running) in totals {
-        known.entry(*account).or_default().merge(*running);
+        target.entry(*account).or_default().merge(*running);
     }
 }
 
@@ -196,27 +196,29 @@ pub(crate) fn add_candidate(
     value: &Value,
     rule: MergeRule,
 ) {
-    let single = || FieldState::Extreme { candidates: BTreeMap::from([(stamp, value.clone())]) };
+    let single_candidate = || FieldState::Extreme { candidates: BTreeMap::from([(stamp, value.clone())]) };
     match fields.get_mut(&id) {
         Some(FieldState::Extreme { candidates }) => {
-            if candidates.range(stamp..).any(|(_, later)| at_least(rule, later, value)) {
+            if candidates.range(stamp..).any(|(_, later)| is_at_least_as_extreme(rule, later, value)) {
                 return;
             }
-            candidates.retain(|known, other| *known > stamp || !at_least(rule, value, other));
+            candidates.retain(|candidate_stamp, candidate| {
+                *candidate_stamp > stamp || !is_at_least_as_extreme(rule, value, candidate)
+            });
             candidates.insert(stamp, value.clone());
         }
         Some(FieldState::Counter { .. }) => {}
-        Some(register @ FieldState::Register { .. }) => *register = single(),
+        Some(register @ FieldState::Register { .. }) => *register = single_candidate(),
         None => {
-            fields.insert(id, single());
+            fields.insert(id, single_candidate());
         }
     }
 }
 
 fn merge_delete(record: &mut Record, stamp: Stamp, observed: &BTreeMap<FieldId, Totals>) {
     for (id, totals) in observed {
-        let (_, removed, _) = counter(&mut record.fields, *id);
-        raise(removed, totals);
+        let (_, removed, _) = counter_mut(&mut record.fields, *id);
+        merge_totals(removed, totals);
     }
     record.tombstone = record.tombstone.max(Some(stamp));
     drop_hidden(&mut record.fields, record.tombstone.expect("the tombstone was just set"));
@@ -235,7 +237,7 @@ pub(crate) fn drop_hidden(fields: &mut BTreeMap<FieldId, FieldState>, tombstone:
 }
 
 /// Returns the counter with this id. Replaces any other kind of field.
-fn counter(fields: &mut BTreeMap<FieldId, FieldState>, id: FieldId) -> (&mut Totals, &mut Totals, &mut Stamp) {
+fn counter_mut(fields: &mut BTreeMap<FieldId, FieldState>, id: FieldId) -> (&mut Totals, &mut Totals, &mut Stamp) {
     let empty = || FieldState::Counter { added: BTreeMap::new(), removed: BTreeMap::new(), stamp: Stamp::default() };
     let state = fields.entry(id).or_insert_with(empty);
     if !matches!(state, FieldState::Counter { .. }) {
@@ -248,14 +250,20 @@ fn counter(fields: &mut BTreeMap<FieldId, FieldState>, id: FieldId) -> (&mut Tot
 }
 
 /// Returns the conflicts of an `lww` write with the current value and with a deletion, unless the writer had seen them.
-fn conflict_of_write(old: &Record, writer: Writer<'_>, op: &Op, field: FieldId, write: &FieldWrite) -> Vec<Conflict> {
+fn write_conflicts(
+    old: &Record,
+    writer: WriteContext<'_>,
+    op: &Op,
+    field: FieldId,
+    write: &FieldWrite,
+) -> Vec<Conflict> {
     let FieldWrite::Set { value, merge: MergeRule::Lww } = write else { return Vec::new() };
-    let incoming = Side { stamp: writer.stamp, value: Some(value.clone()) };
+    let incoming = ConflictSide { stamp: writer.stamp, value: Some(value.clone()) };
     let mut concurrent = Vec::new();
     if let Some((_, FieldState::Register { value, stamp })) = old.visible_fields().find(|(id, _)| *id == field) {
-        concurrent.push(Side { stamp: *stamp, value: Some(value.clone()) });
+        concurrent.push(ConflictSide { stamp: *stamp, value: Some(value.clone()) });
     }
-    concurrent.extend(old.tombstone.map(|stamp| Side { stamp, value: None }));
+    concurrent.extend(old.tombstone.map(|stamp| ConflictSide { stamp, value: None }));
     concurrent.retain(|side| is_concurrent(writer, side.stamp));
     let mut conflicts: Vec<Conflict> = concurrent
         .into_iter()
@@ -268,15 +276,15 @@ fn conflict_of_write(old: &Record, writer: Writer<'_>, op: &Op, field: FieldId, 
 
 /// Returns the conflicts of a deletion with every visible `lww` value that its writer had not seen. Counters and
 /// extremes never conflict.
-fn conflicts_of_delete(old: &Record, writer: Writer<'_>, op: &Op) -> Vec<Conflict> {
+fn delete_conflicts(old: &Record, writer: WriteContext<'_>, op: &Op) -> Vec<Conflict> {
     let unseen = old.visible_fields().filter_map(|(field, state)| match state {
         FieldState::Register { value, stamp } if is_concurrent(writer, *stamp) => Some((field, value, stamp)),
         _ => None,
     });
     unseen
         .map(|(field, value, stamp)| {
-            let deletion = Side { stamp: writer.stamp, value: None };
-            let existing = Side { stamp: *stamp, value: Some(value.clone()) };
+            let deletion = ConflictSide { stamp: writer.stamp, value: None };
+            let existing = ConflictSide { stamp: *stamp, value: Some(value.clone()) };
             Conflict::between(writer.tenant, op.table, &op.key, field, deletion, existing)
         })
         .collect()
@@ -284,33 +292,33 @@ fn conflicts_of_delete(old: &Record, writer: Writer<'_>, op: &Op) -> Vec<Conflic
 
 /// Returns whether neither of two writes was made knowing the other. A later write of the same origin can be here first
 /// if the record was joined.
-fn is_concurrent(writer: Writer<'_>, stamp: Stamp) -> bool {
+fn is_concurrent(writer: WriteContext<'_>, stamp: Stamp) -> bool {
     stamp.origin != writer.stamp.origin && !writer.had_seen(stamp)
 }
 
 /// Returns whether `left` is at least as extreme as `right`. Null is the least extreme value under both rules.
-fn at_least(rule: MergeRule, one: &Value, other: &Value) -> bool {
-    match (one, other) {
+fn is_at_least_as_extreme(rule: MergeRule, left: &Value, right: &Value) -> bool {
+    match (left, right) {
         (_, Value::Null) => true,
         (Value::Null, _) => false,
         _ => match rule {
-            MergeRule::Min => compare(one, other).is_le(),
-            MergeRule::Lww | MergeRule::Counter | MergeRule::Max => compare(one, other).is_ge(),
+            MergeRule::Min => compare_values(left, right).is_le(),
+            MergeRule::Lww | MergeRule::Counter | MergeRule::Max => compare_values(left, right).is_ge(),
         },
     }
 }
 
 /// Orders values by their type, then by their content.
-fn compare(one: &Value, other: &Value) -> Ordering {
-    match (one, other) {
-        (Value::Bool(one), Value::Bool(other)) => one.cmp(other),
-        (Value::Int(one), Value::Int(other)) | (Value::Time(one), Value::Time(other)) => one.cmp(other),
-        (Value::Float(one), Value::Float(other)) => one.total_cmp(other),
-        (Value::Text(one), Value::Text(other)) => one.cmp(other),
-        (Value::Bytes(one), Value::Bytes(other)) => one.cmp(other),
-        (Value::Date(one), Value::Date(other)) => one.cmp(other),
-        (Value::Decimal(one), Value::Decimal(other)) => one.cmp_value(*other),
-        (Value::List(one), Value::List(other)) | (Value::Map(one), Value::Map(other)) => one.cmp(other),
+fn compare_values(left: &Value, right: &Value) -> Ordering {
+    match (left, right) {
+        (Value::Bool(left), Value::Bool(right)) => left.cmp(right),
+        (Value::Int(left), Value::Int(right)) | (Value::Time(left), Value::Time(right)) => left.cmp(right),
+        (Value::Float(left), Value::Float(right)) => left.total_cmp(right),
+        (Value::Text(left), Value::Text(right)) => left.cmp(right),
+        (Value::Bytes(left), Value::Bytes(right)) => left.cmp(right),
+        (Value::Date(left), Value::Date(right)) => left.cmp(right),
+        (Value::Decimal(left), Value::Decimal(right)) => left.cmp_value(*right),
+        (Value::List(left), Value::List(right)) | (Value::Map(left), Value::Map(right)) => left.cmp(right),
         (
             Value::Null
             | Value::Bool(_)
@@ -324,11 +332,11 @@ fn compare(one: &Value, other: &Value) -> Ordering {
             | Value::List(_)
             | Value::Map(_),
             _,
-        ) => rank(one).cmp(&rank(other)),
+        ) => type_rank(left).cmp(&type_rank(right)),
     }
 }
 
-const fn rank(value: &Value) -> u8 {
+const fn type_rank(value: &Value) -> u8 {
     match value {
         Value::Null => 0,
         Value::Bool(_) => 1,

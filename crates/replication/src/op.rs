@@ -61,7 +61,7 @@ pub enum FieldWrite {
         is_new: bool,
     },
     /// Moves stock to another region's account. The counter's value and version stay. Since feature version 3.
-    Hand { to: RegionId, amount: i64 },
+    Handover { to: RegionId, amount: i64 },
 }
 
 /// An error that rejects the operations of a transaction. `index` is that of the operation, from 0.
@@ -69,22 +69,22 @@ pub enum FieldWrite {
 pub enum OpError {
     /// There are more than [`limit::TRANSACTION_OPERATIONS_MAX`] operations.
     #[error("{count} operations; a transaction has at most {max}", max = limit::TRANSACTION_OPERATIONS_MAX)]
-    Count { count: usize },
+    TooManyOps { count: usize },
     /// A key is empty or longer than [`limit::KEY_BYTES_MAX`].
     #[error("operation {index}: a key must have 1 to {max} bytes", max = limit::KEY_BYTES_MAX)]
-    Key { index: usize },
+    InvalidKey { index: usize },
     /// Two operations refer to one record.
     #[error("operation {index}: this record already has an operation in the transaction")]
-    Repeated { index: usize },
+    DuplicateRecord { index: usize },
     /// A field is given twice, or there are more than [`limit::FIELDS_MAX`] fields.
     #[error("operation {index}: a field is given twice, or there are more than {max}", max = limit::FIELDS_MAX)]
-    Fields { index: usize },
+    InvalidFields { index: usize },
     /// A value is longer than [`limit::VALUE_BYTES_MAX`].
     #[error("operation {index}: a value has at most {max} bytes", max = limit::VALUE_BYTES_MAX)]
-    Value { index: usize },
+    ValueTooLarge { index: usize },
     /// The operation sets a counter, which can only be incremented.
     #[error("operation {index}: a counter cannot be set, only incremented")]
-    SetOfCounter { index: usize },
+    SetOnCounter { index: usize },
 }
 
 impl Op {
@@ -100,8 +100,8 @@ impl Op {
     }
     /// Returns whether the operation only hands stock to other regions, which no reader can see.
     pub fn is_handover(&self) -> bool {
-        let is_hand = |(_, write): &(FieldId, FieldWrite)| matches!(write, FieldWrite::Hand { .. });
-        matches!(&self.kind, OpKind::Upsert { fields } if fields.first().is_some_and(is_hand))
+        let is_handover_write = |(_, write): &(FieldId, FieldWrite)| matches!(write, FieldWrite::Handover { .. });
+        matches!(&self.kind, OpKind::Upsert { fields } if fields.first().is_some_and(is_handover_write))
     }
     pub fn upsert(table: TableId, key: impl Into<String>, fields: Vec<(FieldId, FieldWrite)>) -> Self {
         Self { table, key: key.into(), kind: OpKind::Upsert { fields } }
@@ -116,44 +116,46 @@ impl FieldWrite {
     fn weight(&self) -> usize {
         match self {
             Self::Set { value, .. } => value.size_bytes() + 8,
-            Self::Increment { .. } | Self::Hand { .. } => 12,
+            Self::Increment { .. } | Self::Handover { .. } => 12,
             Self::Reset { observed, .. } => 12 + observed.len() * 24,
         }
     }
 }
 
 /// Checks the rules that every region relies on: limits, one operation per record, one write per field.
-pub fn check(ops: &[Op]) -> Result<(), OpError> {
+pub fn validate_ops(ops: &[Op]) -> Result<(), OpError> {
     if ops.len() > limit::TRANSACTION_OPERATIONS_MAX {
-        return Err(OpError::Count { count: ops.len() });
+        return Err(OpError::TooManyOps { count: ops.len() });
     }
     let mut seen = BTreeSet::new();
     for (index, op) in ops.iter().enumerate() {
         if op.key.is_empty() || op.key.len() > limit::KEY_BYTES_MAX {
-            return Err(OpError::Key { index });
+            return Err(OpError::InvalidKey { index });
         }
         if !seen.insert((op.table, op.key.as_str())) {
-            return Err(OpError::Repeated { index });
+            return Err(OpError::DuplicateRecord { index });
         }
         match &op.kind {
-            OpKind::Upsert { fields } => check_fields(index, fields)?,
-            OpKind::Delete { observed } if observed.len() > limit::FIELDS_MAX => return Err(OpError::Fields { index }),
+            OpKind::Upsert { fields } => validate_fields(index, fields)?,
+            OpKind::Delete { observed } if observed.len() > limit::FIELDS_MAX => {
+                return Err(OpError::InvalidFields { index });
+            }
             OpKind::Delete { .. } | OpKind::Purge { .. } => {}
         }
     }
     Ok(())
 }
 
-fn check_fields(index: usize, fields: &[(FieldId, FieldWrite)]) -> Result<(), OpError> {
+fn validate_fields(index: usize, fields: &[(FieldId, FieldWrite)]) -> Result<(), OpError> {
     let ids: BTreeSet<FieldId> = fields.iter().map(|(id, _)| *id).collect();
     if ids.len() != fields.len() || fields.len() > limit::FIELDS_MAX {
-        return Err(OpError::Fields { index });
+        return Err(OpError::InvalidFields { index });
     }
     for (_, write) in fields {
         match write {
-            FieldWrite::Set { merge: MergeRule::Counter, .. } => return Err(OpError::SetOfCounter { index }),
+            FieldWrite::Set { merge: MergeRule::Counter, .. } => return Err(OpError::SetOnCounter { index }),
             FieldWrite::Set { value, .. } if value.size_bytes() > limit::VALUE_BYTES_MAX => {
-                return Err(OpError::Value { index });
+                return Err(OpError::ValueTooLarge { index });
             }
             _ => {}
         }

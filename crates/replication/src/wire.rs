@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The applied version of each partition of a group.
-pub type Vectors = BTreeMap<PartitionId, VersionVector>;
+pub type PartitionVersions = BTreeMap<PartitionId, VersionVector>;
 
 /// A message from the receiver to the source. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Ask {
+pub enum ReceiverMessage {
     /// Starts the stream. A later pull restarts it from the versions that are durable at the receiver.
     Pull {
         /// The group whose partitions are pulled.
@@ -19,21 +19,21 @@ pub enum Ask {
         /// The receiver's current incarnation. Its changes are not sent back, but those of earlier incarnations are.
         receiver: Origin,
         /// The versions that are durable at the receiver. Also counts as an acknowledgement.
-        have: Vectors,
+        durable: PartitionVersions,
         /// Third regions whose changes this source must relay.
         relay: BTreeSet<RegionId>,
         /// The total credit, in units of [`Change::weight`].
         credit: u64,
     },
     /// Grants more credit.
-    Grant {
+    GrantCredit {
         /// The additional credit, in units of [`Change::weight`].
         credit: u64,
     },
     /// Acknowledges the versions that a quorum of the receiver's region has on disk, for the partitions that changed.
     Ack {
         /// The versions over all origins, including the receiver's own region.
-        durable: Vectors,
+        durable: PartitionVersions,
     },
     /// Names the partitions that the receiver wants, before the first pull. The source serves those that its group
     /// has, and lists each of them in its heads. The fourth release omits it until the adoption, and gets all.
@@ -42,11 +42,11 @@ pub enum Ask {
 
 /// A message from the source to the receiver. New variants go last.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum SourceMessage {
     /// Changes in each origin's order. Within a partition they are also in causal order.
     Changes(Vec<Change>),
     /// The source's versions. They show the receiver's lag, and how much it would lose if the source disappeared.
-    Heads(Vectors),
+    Heads(PartitionVersions),
     /// The receiver needs a snapshot of this partition: the source has truncated changes that it lacks, or never had the
     /// content of changes that the receiver made before it lost its disks.
     Truncated { partition: PartitionId, origin: Origin },
@@ -66,5 +66,5 @@ macro_rules! message {
         }
     };
 }
-message!(Ask);
-message!(Answer);
+message!(ReceiverMessage);
+message!(SourceMessage);

@@ -14,7 +14,7 @@ use machine::control::Control;
 use machine::keys;
 use model::{Hlc, Origin, PartitionId, RegionId, TableId, TenantId, VersionVector};
 use recordings::row::{self, Row};
-use replication::{Body, Change, Digest, Header, Op};
+use replication::{Change, ChangeBody, ChangeHeader, Digest, Op};
 use storage::batch::Update;
 
 /// Returns a blob of several frames, with bytes that stand in for its ciphertext.
@@ -127,8 +127,8 @@ fn an_increment_names_the_blobs_that_its_changes_write_also_in_a_bucket_that_is_
     let origin = Origin::new(RegionId::new(1), 1);
     let partition = PartitionId::new(0);
     let deps = VersionVector::new();
-    let header = Header { origin, sequence: 1, hlc: Hlc::ZERO, deps, tenant, partition, schema_version: 1 };
-    let change = Change::new(header, Body { request_id: None, trace: None, ops }, Digest::ZERO).encode();
+    let header = ChangeHeader { origin, sequence: 1, hlc: Hlc::ZERO, deps, tenant, partition, schema_version: 1 };
+    let change = Change::new(header, ChangeBody { request_id: None, trace: None, ops }, Digest::ZERO).encode();
     let name = || "c/eu/news.list".to_owned();
     let mut list = ListWriter::new(&*catalog.store, &name);
     list.push_row(&Control::default(), (keys::CHANGE, b"", Update::Put(&change))).unwrap();

@@ -32,7 +32,7 @@ use recordings::lifecycle::lock::LockChange;
 use recordings::lifecycle::relock;
 use recordings::row::{Blob, Row};
 use replica::world::SystemEntropy;
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::path::Path;
 use std::sync::Arc;
 use storage::rocks::RocksOptions;
@@ -253,8 +253,10 @@ impl Scratch {
         let found = self.rebuild.machine().read_local(self.tenant.id, table.id, &select)?;
         // Fields whose type or merge rule was changed have their values under other ids, or in the old type.
         let details = self.control.details(self.tenant.id, table.id).unwrap_or_default();
-        let records =
-            found.records.into_iter().map(|(key, record)| (key, seen(&record, &details.evolved).into_owned()));
+        let records = found
+            .records
+            .into_iter()
+            .map(|(key, record)| (key, resolve_record(&record, &details.evolved).into_owned()));
         Ok((records.collect(), found.more))
     }
 }

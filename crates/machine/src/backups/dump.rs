@@ -16,7 +16,7 @@ use crate::state::values::Applied;
 use crate::view::stored;
 use model::codec::encode;
 use model::{Origin, PartitionId, VersionVector};
-use replication::{Change, Header, convergence};
+use replication::{Change, ChangeHeader, convergence};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
@@ -135,9 +135,10 @@ fn is_imported(ownerships: &Ownerships, keyspace: Keyspace, key: &[u8]) -> bool 
 fn sum_of(space: &dyn StateStore, partition: PartitionId) -> io::Result<[u8; 32]> {
     let from = keys::bucket(partition, 0);
     let to = keys::bucket(partition, u16::MAX);
-    let rows = space.scan(keys::BUCKET, Bound::Included(&from), Bound::Included(&to), false, convergence::BUCKETS)?;
-    let sums = rows.into_iter().filter_map(|(_, value)| value.try_into().ok()).map(convergence::Sum::from_bytes);
-    Ok(sums.fold(convergence::Sum::ZERO, convergence::Sum::plus).to_bytes())
+    let rows =
+        space.scan(keys::BUCKET, Bound::Included(&from), Bound::Included(&to), false, convergence::BUCKET_COUNT)?;
+    let sums = rows.into_iter().filter_map(|(_, value)| value.try_into().ok()).map(convergence::DigestSum::from_bytes);
+    Ok(sums.fold(convergence::DigestSum::ZERO, convergence::DigestSum::plus).to_bytes())
 }
 
 /// Passes all rows of a snapshot to `emit`, including those of unknown kinds, but not those of unfinished imports.
@@ -241,13 +242,14 @@ fn changes(
 /// Returns the origin whose next change comes first: one whose dependencies are applied. A change of `here` precedes
 /// those that it had not seen, which reproduces that region's order, and so its versions and conflicts.
 pub(crate) fn next_of<'a>(
-    heads: impl Iterator<Item = &'a Header> + Clone,
+    heads: impl Iterator<Item = &'a ChangeHeader> + Clone,
     applied: &VersionVector,
     here: Origin,
 ) -> Option<Origin> {
     let own = heads.clone().find(|header| header.origin == here);
-    let is_later =
-        |header: &Header| own.is_some_and(|own| header.origin != here && own.deps.get(header.origin) < header.sequence);
+    let is_later = |header: &ChangeHeader| {
+        own.is_some_and(|own| header.origin != here && own.deps.get(header.origin) < header.sequence)
+    };
     let ready =
         heads.filter(|header| header.sequence == applied.get(header.origin) + 1 && applied.covers(&header.deps));
     ready.min_by_key(|header| (is_later(header), header.stamp())).map(|header| header.origin)

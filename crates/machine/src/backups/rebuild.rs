@@ -25,8 +25,8 @@ use audit::{Frontier, Hash};
 use consensus::StateMachine as _;
 use model::codec::encode;
 use model::{GroupId, Hlc, Origin, PartitionId, Record, TableId, TenantId, VersionVector};
-use replication::convergence::{self, Sum};
-use replication::{Change, Content};
+use replication::convergence::{self, DigestSum};
+use replication::{Change, ChangeContent};
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::io;
 use std::ops::Bound;
@@ -64,7 +64,7 @@ pub struct Rows {
     frontier: Frontier,
     hlc: Hlc,
     event_next: u64,
-    sums: BTreeMap<(PartitionId, u16), Sum>,
+    sums: BTreeMap<(PartitionId, u16), DigestSum>,
     batch: Batch,
 }
 
@@ -125,12 +125,12 @@ impl Rows {
         let Some(partitions) = self.partitions else { return Ok(()) };
         let (tenant, table, name) = keys::parse_record(key);
         let record: Record = stored(value)?;
-        let bucket = (tenant.partition(partitions), convergence::bucket(tenant, table, name));
+        let bucket = (tenant.partition(partitions), convergence::bucket_index(tenant, table, name));
         let sum = match self.sums.entry(bucket) {
             btree_map::Entry::Occupied(known) => known.into_mut(),
             btree_map::Entry::Vacant(new) => {
                 let row = self.space.get(keys::BUCKET, &keys::bucket(bucket.0, bucket.1))?;
-                new.insert(row.and_then(|row| row.try_into().ok()).map_or(Sum::ZERO, Sum::from_bytes))
+                new.insert(row.and_then(|row| row.try_into().ok()).map_or(DigestSum::ZERO, DigestSum::from_bytes))
             }
         };
         *sum = sum.plus(convergence::row_sum(tenant, table, name, Some(&record)));
@@ -259,7 +259,7 @@ impl Rebuild {
             return self.rows.put((keyspace, key, value));
         };
         let change: Change = stored(value)?;
-        let is_bare = matches!(change.content, Content::Withheld(_)) && self.left.contains(&change.header.tenant);
+        let is_bare = matches!(change.content, ChangeContent::Withheld(_)) && self.left.contains(&change.header.tenant);
         if self.until.is_some_and(|until| change.header.hlc > until || is_bare) {
             return Ok(());
         }
@@ -294,7 +294,7 @@ impl Rebuild {
                     && let Some(change) = origins.get_mut(&origin).and_then(VecDeque::pop_front)
                 {
                     applied.raise(origin, change.header.sequence);
-                    let has_content = matches!(change.content, Content::Body(_));
+                    let has_content = matches!(change.content, ChangeContent::Body(_));
                     if let Outcome::Taken { refused: Some(reason), .. } = step.foreign(vec![(change, has_content)])? {
                         return Err(invalid(&format!("cannot apply change from backup: {reason}")));
                     }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use model::{GroupId, Hlc, Origin, PartitionId, RegionId, VersionVector};
-use replication::Position;
-use replication::convergence::Sum;
+use replication::AppliedPosition;
+use replication::convergence::DigestSum;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -56,11 +56,11 @@ pub struct Closing {
     pub(crate) pieces: u64,
     /// The sum of the records' hashes. The target computes its own from the imported rows, and opens only if they
     /// agree.
-    pub(crate) sum: Sum,
+    pub(crate) sum: DigestSum,
     /// The source's clock, so that the target's next stamps follow those in the records.
     pub(crate) hlc: Hlc,
     /// The last change of each origin, from which the target continues its sequence and hash chain.
-    pub(crate) positions: BTreeMap<Origin, Position>,
+    pub(crate) positions: BTreeMap<Origin, AppliedPosition>,
     /// The changes whose effects snapshots of other regions may have put into the records, ahead of `positions`.
     pub(crate) joined: Option<VersionVector>,
     /// The encoded progress of snapshots from other regions, so that they resume in the target.

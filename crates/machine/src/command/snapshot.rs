@@ -5,7 +5,7 @@
 use super::outcome::Written;
 use crate::keys;
 use model::{FieldId, Hlc, Origin, PartitionId, Record, RegionId, TableId, TenantId, VersionVector};
-use replication::{Conflict, Position};
+use replication::{AppliedPosition, Conflict};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use storage::Keyspace;
@@ -30,7 +30,7 @@ impl Default for Sizes {
 }
 
 /// The last applied change of each origin.
-pub type Positions = BTreeMap<Origin, Position>;
+pub type Positions = BTreeMap<Origin, AppliedPosition>;
 
 /// The version vector of each other region, once it can get no more changes of this region's earlier incarnations.
 pub type Ends = BTreeMap<RegionId, VersionVector>;

@@ -139,7 +139,7 @@ pub struct Transact {
     /// The common part of the audit log entries. Each operation gets its own entry.
     pub draft: AuditDraft,
     /// The trace that the transaction belongs to, if it is recorded.
-    pub trace: Option<replication::Trace>,
+    pub trace: Option<replication::ChangeTrace>,
 }
 
 /// Returns a transaction on one record of the platform.

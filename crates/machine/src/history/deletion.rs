@@ -10,7 +10,7 @@ use crate::reads::reader::Reader;
 use crate::view::stored;
 use model::codec::encode;
 use model::{FieldId, Origin, PartitionId, Stamp, TenantId, VersionVector};
-use replication::{FieldChange, Op, OpKind, Writer};
+use replication::{FieldChange, Op, OpKind, WriteContext};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
@@ -32,7 +32,7 @@ pub(crate) fn key_of(partition: PartitionId, change: Stamp, op: &Op) -> Vec<u8> 
 
 impl Step<'_> {
     /// Writes the note of an operation that has deleted values.
-    pub(crate) fn note_deletion(&mut self, writer: Writer<'_>, op: &Op, touched: &[FieldChange]) {
+    pub(crate) fn note_deletion(&mut self, writer: WriteContext<'_>, op: &Op, touched: &[FieldChange]) {
         let is_upsert = matches!(op.kind, OpKind::Upsert { .. });
         if is_upsert || self.edition < replay::THIRD || writer.tenant == TenantId::PLATFORM {
             return;

@@ -15,7 +15,7 @@ use crate::reads::reader::Reader;
 use crate::view::stored;
 use model::codec::encode;
 use model::{FieldState, Hlc, Origin, PartitionId, Record, Stamp, TenantId, VersionVector};
-use replication::{Change, Header, Op, Writer};
+use replication::{Change, ChangeHeader, Op, WriteContext};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Bound;
@@ -70,7 +70,7 @@ impl Step<'_> {
     /// Writes the note of an operation that has turned `old` into `new`.
     pub(crate) fn note_images(
         &mut self,
-        writer: Writer<'_>,
+        writer: WriteContext<'_>,
         op: &Op,
         old: Option<&Record>,
         new: &Record,
@@ -95,7 +95,7 @@ impl Step<'_> {
 
 impl Reader {
     /// Returns the images of an operation of a change, or `None` if this region lacks one of them.
-    pub fn images(&self, change: &Header, op: &Op) -> io::Result<Option<Images>> {
+    pub fn images(&self, change: &ChangeHeader, op: &Op) -> io::Result<Option<Images>> {
         let Some(row) = self.space.get(keys::DUTY, &note_key(self.partition, change.stamp(), op))? else {
             return Ok(None);
         };

@@ -20,7 +20,7 @@ use crate::state::tap::Tap;
 use crate::state::values::{Applied, Values};
 use bytes::Bytes;
 use model::RegionId;
-use replication::convergence::Sum;
+use replication::convergence::DigestSum;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::ops::Bound;
@@ -259,7 +259,7 @@ impl DataMachine {
     /// `meta`. Chunks do not carry that share, because the target must not act on it before it opens the partition.
     fn closing(&self, export: &Export, values: &Values) -> io::Result<Closing> {
         let partition = export.attempt.partition;
-        let sum = self.buckets(partition)?.into_values().fold(Sum::ZERO, Sum::plus);
+        let sum = self.buckets(partition)?.into_values().fold(DigestSum::ZERO, DigestSum::plus);
         let key = |region| keys::transfer(partition, RegionId::new(region));
         let from = key(0);
         let to = key(u16::MAX);

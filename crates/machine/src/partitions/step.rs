@@ -14,7 +14,7 @@ use crate::state::rows::{self, Owner, Range, owner_of};
 use crate::view::stored;
 use model::codec::{decode, encode};
 use model::{GroupId, PartitionId, Record, RegionId, TenantId, VersionVector};
-use replication::convergence::{self, Sum};
+use replication::convergence::{self, DigestSum};
 use replication::stamp;
 use std::collections::BTreeSet;
 use std::io;
@@ -192,7 +192,7 @@ impl Step<'_> {
             if keyspace == keys::DATA {
                 let (tenant, table, name) = keys::parse_record(key);
                 let old = convergence::row_sum(tenant, table, name, self.load(tenant, table, name)?.as_ref());
-                self.add_to_bucket(partition, convergence::bucket(tenant, table, name), sum.minus(old))?;
+                self.add_to_bucket(partition, convergence::bucket_index(tenant, table, name), sum.minus(old))?;
             }
             match update {
                 Update::Put(value) if owner == Owner::Shared => self.import_erasure(key, value)?,
@@ -234,9 +234,10 @@ impl Step<'_> {
             return Ok(MoveOutcome::Refused);
         }
         let (keyspace, from, to) = rows::buckets(partition);
-        let buckets = self.view.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), convergence::BUCKETS)?;
-        let sums = buckets.into_iter().filter_map(|(_, sum)| sum.try_into().ok()).map(Sum::from_bytes);
-        if sums.fold(Sum::ZERO, Sum::plus) != closing.sum {
+        let buckets =
+            self.view.scan(keyspace, Bound::Included(&from), Bound::Excluded(&to), convergence::BUCKET_COUNT)?;
+        let sums = buckets.into_iter().filter_map(|(_, sum)| sum.try_into().ok()).map(DigestSum::from_bytes);
+        if sums.fold(DigestSum::ZERO, DigestSum::plus) != closing.sum {
             return Ok(MoveOutcome::Differs);
         }
         let values = &mut self.state.values;
@@ -380,7 +381,7 @@ fn pieces(partition: PartitionId) -> Range {
 }
 
 /// Returns the owner of an imported row, and its hash if it is a record. Returns `None` if it must not be written.
-fn check((keyspace, key, update): Write<'_>, partition: PartitionId, partitions: u16) -> Option<(Owner, Sum)> {
+fn check((keyspace, key, update): Write<'_>, partition: PartitionId, partitions: u16) -> Option<(Owner, DigestSum)> {
     let owner = owner_of(keyspace, key).filter(|owner| owner.moves_with(partition, partitions))?;
     match update {
         Update::DeleteTo(_) if keyspace == keys::DATA => None,
@@ -389,6 +390,6 @@ fn check((keyspace, key, update): Write<'_>, partition: PartitionId, partitions:
             let record = decode::<Record>(value).ok()?;
             Some((owner, convergence::row_sum(tenant, table, name, Some(&record))))
         }
-        _ => Some((owner, Sum::ZERO)),
+        _ => Some((owner, DigestSum::ZERO)),
     }
 }

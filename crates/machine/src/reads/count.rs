@@ -10,7 +10,7 @@ use crate::view::stored;
 use model::filter::Filter;
 use model::index::prefix_end;
 use model::{FieldId, Record, TableId, TenantId};
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
@@ -23,7 +23,7 @@ const BYTES_AT_ONCE: usize = 16 * PAGE_BYTES;
 impl IndexRange {
     /// Returns whether a stored record fulfils all conditions.
     pub(crate) fn holds(&self, record: &Record) -> bool {
-        let record = seen(record, &self.evolved);
+        let record = resolve_record(record, &self.evolved);
         self.conditions.iter().all(|condition| condition.matches(&record))
     }
 }
@@ -31,7 +31,7 @@ impl IndexRange {
 impl Search {
     /// Returns whether a stored record fulfils the filter.
     pub(crate) fn holds(&self, key: &str, record: &Record) -> bool {
-        self.filter == Filter::EVERYTHING || self.filter.matches(key, &seen(record, &self.evolved))
+        self.filter == Filter::EVERYTHING || self.filter.matches(key, &resolve_record(record, &self.evolved))
     }
 }
 

@@ -12,7 +12,7 @@ use crate::state::derived::derived;
 use crate::view::{View, stored};
 use model::index::{field_value, prefix_end};
 use model::{FieldHistories, Index, Record, TableId, TenantId, Value};
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
@@ -119,7 +119,7 @@ fn group_by_values(
     for key in keys {
         let Some(row) = view.get(keys::DATA, &keys::record(tenant, table, &key))? else { continue };
         let record: Record = stored(&row)?;
-        let record = seen(&record, evolved);
+        let record = resolve_record(&record, evolved);
         let values = index.values(&record);
         if values.contains(&Value::Null) {
             continue;

@@ -8,7 +8,7 @@ use crate::reads::reader::Reader;
 use crate::view::stored;
 use crate::{defects, keys};
 use model::{Hlc, Origin, PartitionId, TenantId, VersionVector};
-use replication::{Change, Conflict, Position, convergence};
+use replication::{AppliedPosition, Change, Conflict, convergence};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Bound;
@@ -35,7 +35,12 @@ pub enum Continuation {
 
 impl DataMachine {
     /// Compares the changes of `origin` in `partition` with another region's position, by their hash chains.
-    pub fn continuation(&self, partition: PartitionId, origin: Origin, other: Position) -> io::Result<Continuation> {
+    pub fn continuation(
+        &self,
+        partition: PartitionId,
+        origin: Origin,
+        other: AppliedPosition,
+    ) -> io::Result<Continuation> {
         Ok(match self.position_at(partition, origin, other.sequence)? {
             Some(own) if own.sequence < other.sequence => Continuation::Lacks,
             Some(own) if own != other && !self.has(defects::CHAINS_UNCOMPARED) => Continuation::Forks,
@@ -44,14 +49,23 @@ impl DataMachine {
     }
 
     /// Returns the position after a change, or the last one if this replica has fewer; `None` if the change is purged.
-    pub fn position_at(&self, partition: PartitionId, origin: Origin, sequence: u64) -> io::Result<Option<Position>> {
+    pub fn position_at(
+        &self,
+        partition: PartitionId,
+        origin: Origin,
+        sequence: u64,
+    ) -> io::Result<Option<AppliedPosition>> {
         let reader = self.reader(partition)?;
         let last = reader.positions.get(&origin).copied().unwrap_or_default();
         if last.sequence <= sequence {
             return Ok(Some(last));
         }
         let row = reader.space.get(keys::CHANGE, &keys::change(partition, origin, sequence))?;
-        Ok(row.as_deref().map(stored::<Change>).transpose()?.map(|change| Position { sequence, chain: change.chain }))
+        Ok(row
+            .as_deref()
+            .map(stored::<Change>)
+            .transpose()?
+            .map(|change| AppliedPosition { sequence, chain: change.chain }))
     }
 
     /// Returns at most `limit` changes of `origin` in `partition` after the sequence number `after`.
@@ -82,13 +96,18 @@ impl DataMachine {
     }
 
     /// Returns the convergence hashes of a partition, by bucket.
-    pub fn buckets(&self, partition: PartitionId) -> io::Result<BTreeMap<u16, convergence::Sum>> {
+    pub fn buckets(&self, partition: PartitionId) -> io::Result<BTreeMap<u16, convergence::DigestSum>> {
         let from = keys::bucket(partition, 0);
         let to = keys::bucket(partition, u16::MAX);
-        let rows =
-            self.space.scan(keys::BUCKET, Bound::Included(&from), Bound::Included(&to), false, convergence::BUCKETS)?;
+        let rows = self.space.scan(
+            keys::BUCKET,
+            Bound::Included(&from),
+            Bound::Included(&to),
+            false,
+            convergence::BUCKET_COUNT,
+        )?;
         let sum = |bytes: Vec<u8>| {
-            <[u8; 32]>::try_from(bytes).map(convergence::Sum::from_bytes).unwrap_or(convergence::Sum::ZERO)
+            <[u8; 32]>::try_from(bytes).map(convergence::DigestSum::from_bytes).unwrap_or(convergence::DigestSum::ZERO)
         };
         Ok(rows.into_iter().map(|(key, value)| (u16::from_be_bytes([key[2], key[3]]), sum(value))).collect())
     }
@@ -106,7 +125,7 @@ impl DataMachine {
                 continue;
             }
             let buckets = self.buckets(*partition)?;
-            let total = buckets.values().fold(convergence::Sum::ZERO, |total, sum| total.plus(*sum));
+            let total = buckets.values().fold(convergence::DigestSum::ZERO, |total, sum| total.plus(*sum));
             digests.push((*partition, applied.values.vector(*partition), total.to_bytes()));
         }
         Ok(digests)

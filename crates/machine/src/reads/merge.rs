@@ -13,7 +13,7 @@ use crate::state::derived::{Phase, derived};
 use crate::view::View;
 use model::index::prefix_end;
 use model::{FieldHistories, FieldId, Index, Record, TableId, TenantId};
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -159,7 +159,7 @@ impl Merge {
             return true;
         }
         let key = record_of(bytes, offset).unwrap_or_default();
-        let record = seen(record, &self.evolved);
+        let record = resolve_record(record, &self.evolved);
         self.indexes.values().all(|index| {
             let rows = entries(self.tenant, self.table, index, key, &record);
             self.parts.iter().filter(|part| part.index == index.id).all(|part| {

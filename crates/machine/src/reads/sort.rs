@@ -8,7 +8,7 @@ use crate::records::index::record_of;
 use crate::view::{View, stored};
 use model::index::{append_column_value, field_value};
 use model::{Column, Record, TableId, TenantId};
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -41,7 +41,7 @@ pub(crate) fn sorted(
     let mut entries = BTreeSet::new();
     for (name, row) in names.into_iter().zip(rows).filter_map(|(name, row)| Some((name, row?))) {
         let record: Record = stored(&row)?;
-        let record = seen(&record, &search.evolved);
+        let record = resolve_record(&record, &search.evolved);
         if search.filter.matches(name, &record) {
             let mut bytes = Vec::new();
             for column in order {

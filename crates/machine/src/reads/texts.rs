@@ -9,7 +9,7 @@ use model::codec::encode;
 use model::index::{TEXT_BYTES_MAX, append_value, field_value};
 use model::{Record, Value};
 use replication::Digest;
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::cmp::Ordering;
 use std::io;
 use std::iter::Peekable;
@@ -32,7 +32,7 @@ pub(crate) struct Ranked {
 impl Ranked {
     /// Returns an id for the record that stays valid as long as it keeps its place in the order.
     pub(crate) fn id(&self) -> String {
-        hex::encode(&Digest::of(&[&encode(&(&self.key, &self.values))]).bytes()[..16])
+        hex::encode(&Digest::hash(&[&encode(&(&self.key, &self.values))]).bytes()[..16])
     }
 
     /// Returns the bytes that the entries of its run share; `None` if none of its texts is cut off.
@@ -45,7 +45,7 @@ impl Ranked {
 
 impl TextOrder {
     pub(crate) fn values(&self, record: &Record) -> Vec<Value> {
-        let record = seen(record, &self.evolved);
+        let record = resolve_record(record, &self.evolved);
         self.columns.iter().map(|column| column.form.convert(field_value(&record, column.field))).collect()
     }
 

@@ -9,8 +9,8 @@ use crate::data::Step;
 use crate::draft::AuditDraft;
 use model::index::field_value;
 use model::{FieldId, Record, Stamp, TableId, Value};
-use replication::evolve::seen;
-use replication::{merge, observe};
+use replication::evolve::resolve_record;
+use replication::{merge, with_observed_state};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -69,10 +69,10 @@ impl Step<'_> {
                 Old::Stored => self.load(transact.tenant, operation.table, &operation.key)?,
             };
             let op = ops.next().expect("the plan has an op for each changing operation");
-            let new = merge(old.as_ref(), header.writer(), &observe(old.as_ref(), op.clone())).record;
+            let new = merge(old.as_ref(), header.writer(), &with_observed_state(old.as_ref(), op.clone())).record;
             let old = old.unwrap_or_default();
             let evolved = &rules.of(operation.table).evolved;
-            effects.push(Effect::between(&seen(&old, evolved), &seen(&new, evolved)));
+            effects.push(Effect::between(&resolve_record(&old, evolved), &resolve_record(&new, evolved)));
         }
         Ok(effects)
     }

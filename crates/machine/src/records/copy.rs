@@ -19,7 +19,7 @@ use crate::state::derived::derived;
 use crate::view::{View, stored};
 use model::codec::encode;
 use model::{FieldId, MergeRule, Record, TableId, TenantId, Value, limit};
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
@@ -136,7 +136,7 @@ impl Step<'_> {
             let Some(record) = record.as_ref().filter(|record| record.exists()) else { continue };
             count += 1;
             let mut fields = 0;
-            for (field, state) in seen(record, &command.evolved).visible_fields() {
+            for (field, state) in resolve_record(record, &command.evolved).visible_fields() {
                 let Some((merge, name)) = command.fields.get(&field) else { continue };
                 let value = state.value();
                 size_bytes = size_bytes + value.size_bytes();

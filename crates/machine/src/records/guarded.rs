@@ -6,7 +6,7 @@ use crate::keys;
 use crate::records::index;
 use crate::state::derived::Phase;
 use model::{Hlc, Record, TableId, TenantId, limit};
-use replication::{Body, Change, Op};
+use replication::{Change, ChangeBody, Op};
 use std::io;
 use std::ops::Bound;
 
@@ -18,7 +18,7 @@ impl Step<'_> {
             return Ok(Outcome::Deferred(Deferral::Outdated));
         }
         let weight: usize = ops.iter().map(Op::weight).sum();
-        if ops.is_empty() || replication::op::check(&ops).is_err() || weight > limit::TRANSACTION_BYTES_MAX {
+        if ops.is_empty() || replication::op::validate_ops(&ops).is_err() || weight > limit::TRANSACTION_BYTES_MAX {
             return Ok(Outcome::Refused(Refusal::TooLarge));
         }
         for (number, guard) in (0..).zip(&guards) {
@@ -36,7 +36,7 @@ impl Step<'_> {
         }
         let stamp = header.stamp();
         let partition = header.partition;
-        self.append_change(&Change::new(header, Body { request_id: None, trace: None, ops }, previous));
+        self.append_change(&Change::new(header, ChangeBody { request_id: None, trace: None, ops }, previous));
         drafts.iter().for_each(|draft| self.audit(draft));
         let vector = self.state.values.vector(partition);
         Ok(Outcome::Written(Written { stamp, vector, operations: Vec::new(), replayed: false }))

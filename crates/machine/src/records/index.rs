@@ -15,7 +15,7 @@ use crate::view::{View, stored};
 use model::codec::encode;
 use model::index::{OVERFLOW_TAG, append_column_value, append_value, field_value, prefix_end};
 use model::{Column, FieldHistories, Index, Record, TableId, TenantId, Value};
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Bound;
@@ -119,8 +119,8 @@ impl Step<'_> {
         if derived.indexes.is_empty() {
             return Ok(());
         }
-        let old = old.map(|old| seen(old, &derived.evolved));
-        let new = seen(new, &derived.evolved);
+        let old = old.map(|old| resolve_record(old, &derived.evolved));
+        let new = resolve_record(new, &derived.evolved);
         for state in derived.indexes.iter().filter(|state| state.phase != Phase::Dropped) {
             let of = |record| entries(tenant, table, &state.index, key, record);
             let mut before = old.as_deref().map(of).unwrap_or_default();
@@ -214,7 +214,7 @@ impl Step<'_> {
         for (row, count) in self.view.rows(keys::DATA, bounds.0, bounds.1, BUILT_AT_ONCE).zip(1..) {
             let (key, row) = row?;
             let key = keys::record_key(&key);
-            let new = entries(tenant, table, index, key, &seen(&stored(&row)?, evolved));
+            let new = entries(tenant, table, index, key, &resolve_record(&stored(&row)?, evolved));
             // The entries of a multi-valued index may be far larger than their records.
             size_bytes += new.iter().skip(1).map(|(row, _)| row.len()).sum::<usize>();
             rows.extend(new);

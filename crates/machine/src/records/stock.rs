@@ -19,7 +19,7 @@ use crate::defects;
 use crate::draft::AuditDraft;
 use model::counter::CounterAccount;
 use model::{FieldState, Origin, RegionId};
-use replication::evolve::{route_writes, seen};
+use replication::evolve::{resolve_record, route_writes};
 use replication::{FieldWrite, Op};
 use std::collections::BTreeMap;
 use std::io;
@@ -88,17 +88,17 @@ impl Step<'_> {
         for Want { table, key, field, amount: wanted } in wants {
             let old = self.load(tenant, table, &key)?;
             let evolved = evolved.get(&table).unwrap_or(&unchanged);
-            let held = old.as_ref().map_or(0, |old| holder.stock(seen(old, evolved).fields.get(&field)).held);
+            let held = old.as_ref().map_or(0, |old| holder.stock(resolve_record(old, evolved).fields.get(&field)).held);
             let held = if may_hand { i64::try_from(held.max(0)).unwrap_or(i64::MAX) } else { 0 };
             let amount = held.min(wanted.max(held / i64::from(regions.max(1))));
             is_met_in_full &= amount >= wanted;
             if amount > 0 {
-                let mut writes = vec![(field, FieldWrite::Hand { to, amount })];
+                let mut writes = vec![(field, FieldWrite::Handover { to, amount })];
                 route_writes(&mut writes, None, evolved);
                 ops.push(Op::upsert(table, key, writes));
             }
         }
-        if replication::op::check(&ops).is_err() {
+        if replication::op::validate_ops(&ops).is_err() {
             return Ok(Outcome::Malformed);
         }
         if !ops.is_empty() {

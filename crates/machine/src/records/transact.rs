@@ -25,8 +25,10 @@ use crate::{defects, keys};
 use identity::FieldMask;
 use model::codec::encode;
 use model::{FieldId, FieldState, Hlc, MergeRule, Record, Stamp, TenantId, Value, limit};
-use replication::evolve::{route_writes, seen};
-use replication::{Body, Change, Digest, FieldChange, FieldWrite, Header, Op, OpKind, Position, observe};
+use replication::evolve::{resolve_record, route_writes};
+use replication::{
+    AppliedPosition, Change, ChangeBody, ChangeHeader, Digest, FieldChange, FieldWrite, Op, OpKind, with_observed_state,
+};
 use std::collections::BTreeMap;
 use std::io;
 
@@ -154,7 +156,8 @@ impl Step<'_> {
                 return Ok(PlanResult::Deferred(deferral));
             }
             // The record as readers see it: a field whose type or rule was changed (`evolved`) has several slots.
-            let known = old.as_ref().map(|old| seen(old, &table.evolved)).filter(|old| self.is_known(operation, old));
+            let known =
+                old.as_ref().map(|old| resolve_record(old, &table.evolved)).filter(|old| self.is_known(operation, old));
             if self.is_expiring(transact.tenant, operation, known.as_deref())? {
                 return Ok(PlanResult::Deferred(Deferral::Expiring));
             }
@@ -226,7 +229,7 @@ impl Step<'_> {
     /// Returns the refusal of a transaction that is too large.
     fn excess(&self, plan: &Plan, rewritten_bytes: usize) -> Option<Refusal> {
         let weight: usize = plan.ops.iter().map(Op::weight).sum();
-        if replication::op::check(&plan.ops).is_err() || weight > limit::TRANSACTION_BYTES_MAX {
+        if replication::op::validate_ops(&plan.ops).is_err() || weight > limit::TRANSACTION_BYTES_MAX {
             // Other regions would refuse this transaction, so that it must not be written here.
             return Some(Refusal::TooLarge);
         }
@@ -259,17 +262,20 @@ impl Step<'_> {
                 Old::Held(old) => old,
                 Old::Stored => self.load(transact.tenant, operation.table, &operation.key)?,
             };
-            let op = observe(old.as_ref(), planned.next().expect("the plan has an op for each changing operation"));
+            let op = with_observed_state(
+                old.as_ref(),
+                planned.next().expect("the plan has an op for each changing operation"),
+            );
             let merged = self.store(header.writer(), &op, old.as_ref())?;
             self.audit(&draft_of(&transact.draft, operation, &merged.touched));
-            let known = seen(&merged.record, &rules.of(operation.table).evolved);
+            let known = resolve_record(&merged.record, &rules.of(operation.table).evolved);
             let version = known.exists().then(|| seen_version(operation, &known));
             results.push((old.as_ref().is_some_and(Record::exists), version));
             ops.push(op);
         }
         if !ops.is_empty() {
             let request_id = transact.idempotency.as_ref().map(|idempotency| idempotency.key.clone());
-            self.append_change(&Change::new(header, Body { request_id, trace: transact.trace, ops }, previous));
+            self.append_change(&Change::new(header, ChangeBody { request_id, trace: transact.trace, ops }, previous));
         }
         let vector = self.state.values.vector(partition);
         let written = Written { stamp, vector, operations: results, replayed: false };
@@ -281,18 +287,18 @@ impl Step<'_> {
     }
 
     /// Advances the clock beyond `latest`. Returns the header of the next local change, and the previous chain value.
-    pub(crate) fn header(&mut self, tenant: TenantId, schema_version: u32, latest: Hlc) -> (Header, Digest) {
+    pub(crate) fn header(&mut self, tenant: TenantId, schema_version: u32, latest: Hlc) -> (ChangeHeader, Digest) {
         let partition = tenant.partition(self.machine.partitions);
         let origin = self.machine.origin;
-        let Position { sequence, chain } = self.position(partition, origin);
+        let AppliedPosition { sequence, chain } = self.position(partition, origin);
         let seen = self.state.values.vector(partition);
         let deps = seen.iter().filter(|(other, _)| *other != origin).collect();
         let hlc = if self.machine.has(defects::CLOCK_ORDERED) { Hlc::new(self.wall_ms, 0) } else { self.tick(latest) };
-        (Header { origin, sequence: sequence + 1, hlc, deps, tenant, partition, schema_version }, chain)
+        (ChangeHeader { origin, sequence: sequence + 1, hlc, deps, tenant, partition, schema_version }, chain)
     }
 
     /// Returns the header that a transaction gets if it is written next. Changes nothing.
-    pub(super) fn next_header(&mut self, transact: &Transact, latest: Hlc) -> Header {
+    pub(super) fn next_header(&mut self, transact: &Transact, latest: Hlc) -> ChangeHeader {
         let clock = self.state.values.scalars.hlc;
         let (header, _) = self.header(transact.tenant, transact.schema_version, latest);
         self.state.values.scalars.hlc = clock;

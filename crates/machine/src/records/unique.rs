@@ -12,7 +12,7 @@ use crate::state::derived::{Derived, IndexState, Phase};
 use crate::view::stored;
 use model::index::{append_column_value, append_value, field_value, prefix_end};
 use model::{Column, FieldId, Index, Record, TableId, TenantId, Value};
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use replication::{FieldWrite, Op, OpKind};
 use std::collections::BTreeSet;
 use std::io;
@@ -124,7 +124,7 @@ impl Step<'_> {
             // Index entries have only a prefix of long texts, so compare the record itself.
             let Some(bytes) = self.view.get(keys::DATA, &keys::record(tenant, claim.table, key))? else { continue };
             let record: Record = stored(&bytes)?;
-            let record = seen(&record, &claim.derived.evolved);
+            let record = resolve_record(&record, &claim.derived.evolved);
             let values = claim.index.values(&record);
             if claim.is_same(claim.table, claim.index.id, &values) {
                 return Ok(true);

@@ -21,7 +21,7 @@ impl Step<'_> {
         for (change, allowed_here) in changes {
             let (change, allowed_here) = self.as_resident(change, allowed_here)?;
             let header = &change.header;
-            if header.origin == self.machine.origin || change.check().is_err() {
+            if header.origin == self.machine.origin || change.validate().is_err() {
                 refused = Some(format!("{} {}: not a sound change of another origin", header.origin, header.sequence));
                 break;
             }

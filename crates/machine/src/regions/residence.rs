@@ -138,7 +138,7 @@ impl Step<'_> {
         Ok(match self.presence(change.header.tenant)?.map(|presence| presence.role) {
             Some(Role::Filling(fill)) => (change, fill.needs_content),
             Some(role) if !role.is_whole() && !self.machine.has(defects::LEAVER_SUPPLIED) => {
-                (change.withheld(), needs_content)
+                (change.without_content(), needs_content)
             }
             _ => (change, needs_content),
         })

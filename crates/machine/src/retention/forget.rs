@@ -15,7 +15,7 @@ use crate::keys;
 use crate::view::stored;
 use model::codec::encode;
 use model::{Hlc, NodeId, Origin, PartitionId, Record, VersionVector, limit};
-use replication::{Body, Change, Op, Position, observe};
+use replication::{AppliedPosition, Change, ChangeBody, Op, with_observed_state};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
@@ -93,7 +93,7 @@ impl Step<'_> {
         let mut records = Vec::new();
         for key in keys.into_iter().take(limit::TRANSACTION_OPERATIONS_MAX) {
             let old = self.load(tenant, table, &key)?.filter(|old| old.exists() && old.written_at() < before);
-            records.extend(old.map(|old| (observe(Some(&old), Op::delete(table, key)), old)));
+            records.extend(old.map(|old| (with_observed_state(Some(&old), Op::delete(table, key)), old)));
         }
         let Some(latest) = records.iter().map(|(_, old)| old.version().hlc).max() else { return Ok(()) };
         let (header, previous) = self.header(tenant, schema_version, latest);
@@ -102,7 +102,7 @@ impl Step<'_> {
         }
         let count = serde_json::json!({ "records": records.len() }).to_string();
         let ops = records.into_iter().map(|(op, _)| op).collect();
-        self.append_change(&Change::new(header, Body { request_id: None, trace: None, ops }, previous));
+        self.append_change(&Change::new(header, ChangeBody { request_id: None, trace: None, ops }, previous));
         self.audit(&AuditDraft { values: Some((Some(count), None)), ..draft });
         Ok(())
     }
@@ -155,7 +155,7 @@ impl DataMachine {
         &self,
         partition: PartitionId,
         origin: Origin,
-        head: Position,
+        head: AppliedPosition,
         time: Hlc,
     ) -> io::Result<Option<u64>> {
         let first = self.changes_after(partition, origin, 0, 1)?;

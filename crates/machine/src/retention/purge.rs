@@ -9,9 +9,9 @@ use crate::draft::AuditDraft;
 use crate::records::conditions::is_due;
 use model::counter::Totals;
 use model::{FieldId, FieldState, Hlc, Record, RegionId, Stamp, TenantId, limit};
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use replication::stamp::{self, SKEW_MS_MAX};
-use replication::{Body, Change, Op, OpKind};
+use replication::{Change, ChangeBody, Op, OpKind};
 use std::collections::BTreeMap;
 use std::io;
 
@@ -34,7 +34,7 @@ impl Step<'_> {
         let mut ops = Vec::new();
         for key in keys {
             let Some(old) = self.load(tenant, table, &key)? else { continue };
-            let record = seen(&old, &due.evolved);
+            let record = resolve_record(&old, &due.evolved);
             if is_due(&record, due.field, before) && record.fields.get(&due.field).is_some_and(is_fenced) {
                 ops.push(Op { table, key, kind: purge_up_to(&old, old.version(), None) });
             }
@@ -94,7 +94,7 @@ impl Step<'_> {
             let old = self.load(tenant, op.table, &op.key)?;
             self.store(header.writer(), op, old.as_ref())?;
         }
-        self.append_change(&Change::new(header, Body { request_id: None, trace: None, ops }, previous));
+        self.append_change(&Change::new(header, ChangeBody { request_id: None, trace: None, ops }, previous));
         Ok(())
     }
 }
@@ -105,7 +105,9 @@ impl Overdrawn {
         let is_negative = |state: &FieldState| state.balances().map(|(_, left)| i128::from(left)).sum::<i128>() < 0;
         // A negative value from before the field became a counter cannot be written off.
         record.fields.values().any(is_negative)
-            && seen(record, &self.evolved).visible_fields().any(|(id, state)| id == self.field && is_negative(state))
+            && resolve_record(record, &self.evolved)
+                .visible_fields()
+                .any(|(id, state)| id == self.field && is_negative(state))
     }
 }
 

@@ -10,7 +10,7 @@ use crate::view::stored;
 use model::codec::encode;
 use model::{FieldId, Record, TenantId};
 use replication::Digest;
-use replication::convergence::Sum;
+use replication::convergence::DigestSum;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Bound;
@@ -22,7 +22,7 @@ const TENANT_BYTES: usize = 8;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     records: u64,
-    hash: Sum,
+    hash: DigestSum,
 }
 
 /// The reason why a chunk must not be merged.
@@ -68,7 +68,7 @@ impl Summary {
 
     fn add(&mut self, key: &[u8], record: &Record) {
         self.records += 1;
-        self.hash = self.hash.plus(Sum::of(Digest::of(&[&encode(&(key, record))])));
+        self.hash = self.hash.plus(DigestSum::from_digest(Digest::hash(&[&encode(&(key, record))])));
     }
 }
 

@@ -91,7 +91,7 @@ impl AuditLogWriter {
     /// Advances the log clock of a group that has no other clock, and returns the new time.
     pub fn advance(&mut self, edition: Edition, leader_wall_ms: u64) -> Hlc {
         self.hlc = if edition >= replay::SECOND {
-            stamp::after(self.hlc, Hlc::ZERO, leader_wall_ms)
+            stamp::next_after(self.hlc, Hlc::ZERO, leader_wall_ms)
         } else {
             stamp::next(self.hlc, leader_wall_ms)
         };

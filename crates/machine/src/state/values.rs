@@ -8,7 +8,7 @@ use crate::keys;
 use crate::view::stored;
 use audit::Frontier;
 use model::{Hlc, Origin, PartitionId, RegionId, TenantId, VersionVector};
-use replication::Position;
+use replication::AppliedPosition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -34,7 +34,7 @@ pub(crate) struct Scalars {
 pub(crate) struct Values {
     pub(crate) scalars: Scalars,
     /// The last applied change of each origin, with the head of the hash chain.
-    pub(crate) positions: BTreeMap<PartitionId, BTreeMap<Origin, Position>>,
+    pub(crate) positions: BTreeMap<PartitionId, BTreeMap<Origin, AppliedPosition>>,
     pub(crate) progress: ProgressOfRegions,
     /// The changes whose effects may be in records merged from another region's snapshot, by partition.
     pub(crate) joined: BTreeMap<PartitionId, VersionVector>,
@@ -49,7 +49,7 @@ impl Values {
     }
 
     /// Returns the positions without those of sealed partitions.
-    pub(crate) fn open_positions(&self) -> impl Iterator<Item = (&PartitionId, &BTreeMap<Origin, Position>)> {
+    pub(crate) fn open_positions(&self) -> impl Iterator<Item = (&PartitionId, &BTreeMap<Origin, AppliedPosition>)> {
         self.positions.iter().filter(|(partition, _)| !self.ownerships.is_closed(**partition))
     }
 
@@ -71,7 +71,7 @@ impl Values {
     }
 
     /// Returns the last applied position of an origin in a partition.
-    pub(crate) fn position(&self, partition: PartitionId, origin: Origin) -> Position {
+    pub(crate) fn position(&self, partition: PartitionId, origin: Origin) -> AppliedPosition {
         self.positions.get(&partition).and_then(|origins| origins.get(&origin)).copied().unwrap_or_default()
     }
 }

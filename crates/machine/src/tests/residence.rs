@@ -8,7 +8,7 @@ use crate::regions::residence::{Action, Fill, KnownResidence, Piece, ResidenceCo
 use crate::snapshots::SnapshotCommand;
 use model::codec::encode;
 use model::{FieldId, FieldState, Hlc, Index, MergeRule, Origin, Record, RegionId, Stamp, Value, VersionVector};
-use replication::{Change, Position};
+use replication::{AppliedPosition, Change};
 use std::ops::Bound;
 use std::sync::Arc;
 use storage::{Batch, Engine as _, Keyspace, MemoryEngine};
@@ -33,7 +33,7 @@ fn piece(from: &Fixture, to: &Fixture) -> Option<Piece> {
 
 /// Delivers a region's changes, with or without their content. Returns whether all were taken.
 fn deliver(from: &Fixture, to: &mut Fixture, has_content: bool) -> bool {
-    let sent = |change: Change| (if has_content { change } else { change.withheld() }, has_content);
+    let sent = |change: Change| (if has_content { change } else { change.without_content() }, has_content);
     let changes = from.changes().into_iter().map(sent).collect();
     let outcome = to.one(Command::Foreign { from: from.machine.origin.region, changes });
     matches!(outcome, Outcome::Taken { refused: None, .. })
@@ -182,7 +182,8 @@ fn snapshot_that_skips_changes_restarts_the_copy() {
     while let Some(piece) = piece(&old, &new) {
         assert!(act(&mut new, 1, Action::Copy(piece)));
     }
-    let positions = [(Origin::new(RegionId::new(1), 0), Position { sequence: 5, ..Position::default() })].into();
+    let positions =
+        [(Origin::new(RegionId::new(1), 0), AppliedPosition { sequence: 5, ..AppliedPosition::default() })].into();
     new.one(Command::Snapshot(SnapshotCommand::Adopt { partition: TENANT.partition(4), positions }));
     assert!(!act(&mut new, 2, Action::Confirm(VersionVector::new())) && piece(&old, &new).is_some());
 }

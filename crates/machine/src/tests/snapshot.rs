@@ -8,7 +8,7 @@ use crate::keys;
 use crate::snapshots::{Content, Cursor, Ends, Scope, SnapshotCommand, Transfer, Unsound, adoptable};
 use model::{FieldId, Hlc, MergeRule, Origin, RegionId, Tenant, Value, VersionVector};
 use proptest::prelude::*;
-use replication::{Digest, Position};
+use replication::{AppliedPosition, Digest};
 use std::collections::BTreeSet;
 
 fn upsert(value: &str) -> OperationChange {
@@ -298,7 +298,7 @@ proptest! {
 #[test]
 fn changes_count_as_known_once_each_tenant_is_in_a_snapshot() {
     let region = RegionId::new;
-    let position = |sequence| Position { sequence, chain: Digest::of(&[&[sequence as u8]]) };
+    let position = |sequence| AppliedPosition { sequence, chain: Digest::hash(&[&[sequence as u8]]) };
     let transfer = |positions: &[(u16, u64)], next| Transfer {
         known: VersionVector::new(),
         positions: positions.iter().map(|(of, last)| (Origin::new(region(*of), 0), position(*last))).collect(),

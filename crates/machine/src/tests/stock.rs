@@ -8,7 +8,7 @@ use crate::records::stock::{Handover, Want};
 use model::evolve::Slot;
 use model::{FieldHistory, FieldId, FieldKind, MergeRule, RegionId, Value};
 use proptest::prelude::*;
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 
 const HOME: RegionId = RegionId::new(1);
 
@@ -210,7 +210,7 @@ fn a_value_from_before_a_field_became_a_counter_is_replaced_once() {
     }
     exchange(&mut beds);
     let found = beds[0].machine.read_local(TENANT, TABLE, &crate::command::Select::Key("a".into())).unwrap();
-    assert_eq!(seen(&found.records[0].1, &evolved).fields[&COUNT].value(), Value::Int(5));
+    assert_eq!(resolve_record(&found.records[0].1, &evolved).fields[&COUNT].value(), Value::Int(5));
 }
 
 proptest! {

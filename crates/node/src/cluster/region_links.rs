@@ -8,7 +8,7 @@ use crate::types::RegionLink;
 use bia::Disruption;
 use model::cluster::Region;
 use model::{NodeId, TenantId};
-use replication::inbox::State;
+use replication::inbox::LinkState;
 use std::collections::BTreeMap;
 use store::replication::links::link_state;
 
@@ -62,6 +62,6 @@ fn progress(peers: &BTreeMap<NodeId, Probe>, from: &Region, to: &Region) -> (&'s
     if is_silent(from) || links.is_empty() {
         return ("unreachable", None);
     }
-    let worst = links.iter().map(|link| link.state).find(|state| *state != State::Live);
-    (link_state(worst.unwrap_or(State::Live)), links.iter().map(|link| link.behind).sum())
+    let worst = links.iter().map(|link| link.state).find(|state| *state != LinkState::Live);
+    (link_state(worst.unwrap_or(LinkState::Live)), links.iter().map(|link| link.behind).sum())
 }

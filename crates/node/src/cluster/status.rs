@@ -20,7 +20,7 @@ use model::cluster::Region;
 use model::topology::{NodeState, Outage};
 use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
 use replica::problems::internal;
-use replication::inbox::State;
+use replication::inbox::LinkState;
 use std::collections::{BTreeMap, BTreeSet};
 use store::replication::links::{LinkView, link_state};
 
@@ -332,13 +332,13 @@ impl Overview {
 
     fn stuck_link(&self, (group, from): (GroupId, RegionId), link: &LinkView) -> Option<Stuck> {
         let why = match link.state {
-            State::Live => return None,
-            State::Lagging if !link.connected => "no replication stream from any node of the region".into(),
-            State::Lagging => format!("{} changes behind", link.behind.unwrap_or(0)),
-            State::NeedsSnapshot => "the other region has purged changes that are missing here".into(),
-            State::Bootstrapping => "merging a snapshot".into(),
-            State::ClockQuarantine => "its changes are stamped in the future: compare the regions' clocks".into(),
-            State::Fenced => "fenced".into(),
+            LinkState::Live => return None,
+            LinkState::Lagging if !link.connected => "no replication stream from any node of the region".into(),
+            LinkState::Lagging => format!("{} changes behind", link.behind.unwrap_or(0)),
+            LinkState::NeedsSnapshot => "the other region has purged changes that are missing here".into(),
+            LinkState::Bootstrapping => "merging a snapshot".into(),
+            LinkState::ClockQuarantine => "its changes are stamped in the future: compare the regions' clocks".into(),
+            LinkState::Fenced => "fenced".into(),
         };
         let what = format!("link from {} for group {}", self.node.region_name(from), group.get());
         Some(Stuck { what, why, since_ms: Some(link.since_ms) })

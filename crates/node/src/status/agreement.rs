@@ -51,7 +51,7 @@ pub(super) async fn hashes(node: Arc<Node>) -> Option<Vec<(Subject, [u8; 32])>> 
             BTreeSet::from_iter(control.tenants.values().filter(is_partial).map(|one| node.partition_of(one.id)));
         for data in node.held().filter(|data| data.group.is_leader()) {
             for (partition, origins) in data.machine.positions() {
-                let changes = |(origin, last): (Origin, replication::Position)| {
+                let changes = |(origin, last): (Origin, replication::AppliedPosition)| {
                     (Subject::Changes(partition, origin, last.sequence), *last.chain.bytes())
                 };
                 all.extend(origins.into_iter().map(changes));

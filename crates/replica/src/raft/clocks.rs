@@ -15,7 +15,7 @@ use model::NodeId;
 use model::Topology;
 use model::time::Clock;
 use parking_lot::Mutex;
-use replication::stamp::{SKEW_MS_MAX, agreed_ms};
+use replication::stamp::{SKEW_MS_MAX, median_clock_ms};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -173,8 +173,8 @@ impl Clocks {
         let mut agreed = self.agreed.lock();
         // `agreed_ms` is the median; of the two medians of an even number of clocks, the one nearer to `before`.
         // A node that has just started has not agreed on a time yet, and takes that of the others.
-        let before = agreed.map(now).or_else(|| agreed_ms(peers_agreed, None));
-        *agreed = agreed_ms(clocks, before).map(|agreed| signed(agreed).saturating_sub(now_ms));
+        let before = agreed.map(now).or_else(|| median_clock_ms(peers_agreed, None));
+        *agreed = median_clock_ms(clocks, before).map(|agreed| signed(agreed).saturating_sub(now_ms));
         drop(agreed);
         self.is_wrong.store(self.ahead_ms().is_some_and(|ahead_ms| !Self::is_trusted(ahead_ms)), Ordering::Relaxed);
     }

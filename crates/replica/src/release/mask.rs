@@ -7,7 +7,7 @@ use crate::auth::authorize::Target;
 use model::codec::encode;
 use model::counter::Totals;
 use model::{FieldId, FieldState, Record, Value};
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ pub fn masked<'a>(target: &Target, key: &str, record: &'a Record) -> Cow<'a, Rec
     if target.restricted.has(key) {
         return Cow::Owned(Record::default());
     }
-    let mut record = seen(record, target.evolved());
+    let mut record = resolve_record(record, target.evolved());
     // The table decides, not the mask, which may still name a retired field. Entity tags of writes go by it too.
     let is_visible = |id: &FieldId| target.table.field_by_id(*id).is_some();
     if !target.mask.is_whole() && !record.fields.keys().all(is_visible) {

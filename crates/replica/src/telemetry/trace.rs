@@ -5,7 +5,7 @@
 use api::types::TraceParent;
 use opentelemetry::Context;
 use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState};
-use replication::Trace;
+use replication::ChangeTrace;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
@@ -26,13 +26,15 @@ pub fn continued(span: Span, request: Option<TraceParent>) -> Span {
 }
 
 /// Returns the current trace context, if it is recorded, for attaching it to a change.
-pub fn current() -> Option<Trace> {
-    context_of(&Span::current()).filter(|here| here.sampled).map(|here| Trace { trace: here.trace, span: here.span })
+pub fn current() -> Option<ChangeTrace> {
+    context_of(&Span::current())
+        .filter(|here| here.sampled)
+        .map(|here| ChangeTrace { trace_id: here.trace, span_id: here.span })
 }
 
 /// Makes a span continue the trace of a change from another region.
-pub fn followed(span: Span, trace: Trace) -> Span {
-    set_parent(&span, TraceParent { trace: trace.trace, span: trace.span, sampled: true }, true);
+pub fn followed(span: Span, trace: ChangeTrace) -> Span {
+    set_parent(&span, TraceParent { trace: trace.trace_id, span: trace.span_id, sampled: true }, true);
     span
 }
 

@@ -1,26 +1,26 @@
 //! The configuration, inputs and effects of an [`Inbox`](super::Inbox), the state machine that pulls the changes of one
 //! group from one peer region over a stream (the link).
 
-use crate::wire::{Answer, Ask};
-use crate::{Change, Position};
+use crate::wire::{ReceiverMessage, SourceMessage};
+use crate::{AppliedPosition, Change};
 use model::{GroupId, NodeId, Origin, PartitionId, RegionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Config {
+pub struct InboxConfig {
     /// The peer's group that serves the stream.
     pub group: GroupId,
     /// The partitions to pull.
     pub partitions: BTreeSet<PartitionId>,
     /// The third regions that are fenced or gone. The peer relays their changes from the start.
-    pub absent: BTreeSet<RegionId>,
+    pub absent_regions: BTreeSet<RegionId>,
     /// This region and its current incarnation.
-    pub home: Origin,
+    pub local_origin: Origin,
     /// The region to pull from.
     pub peer: RegionId,
     /// The peer's nodes that may serve the stream, at least one.
-    pub nodes: Vec<NodeId>,
+    pub peer_nodes: Vec<NodeId>,
     /// The flow-control window: the credit that the peer starts with, in units of [`Change::weight`].
     pub window: u64,
     /// Maximum difference between clocks in milliseconds.
@@ -33,22 +33,22 @@ pub struct Config {
     pub reconnect_ms_max: u64,
 }
 
-impl Config {
+impl InboxConfig {
     /// Creates a configuration with the default limits.
     pub fn new(
         group: GroupId,
         partitions: BTreeSet<PartitionId>,
-        home: Origin,
+        local_origin: Origin,
         peer: RegionId,
-        nodes: Vec<NodeId>,
+        peer_nodes: Vec<NodeId>,
     ) -> Self {
         Self {
             group,
             partitions,
-            absent: BTreeSet::new(),
-            home,
+            absent_regions: BTreeSet::new(),
+            local_origin,
             peer,
-            nodes,
+            peer_nodes,
             window: 8 * 1024 * 1024,
             skew_ms_max: crate::stamp::SKEW_MS_MAX,
             relay_after_ms: 2_000,
@@ -60,7 +60,7 @@ impl Config {
 
 /// The time of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct Now {
+pub struct StepTime {
     /// Wall clock time, for stamps. May jump.
     pub wall_ms: u64,
     /// Monotonic time, for deadlines.
@@ -68,7 +68,7 @@ pub struct Now {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum State {
+pub enum LinkState {
     /// Connected, with at most [`super::LIVE_LAG_MAX`] missing changes.
     Live,
     /// Not connected, or with more missing changes.
@@ -85,16 +85,16 @@ pub enum State {
 
 /// An event that the task which owns the inbox reports to it.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Input {
-    /// The stream requested by [`Effect::Open`] is open.
+pub enum InboxInput {
+    /// The stream requested by [`InboxEffect::Open`] is open.
     Connected,
     /// The stream could not be opened, or it has ended.
     Disconnected,
-    Answer(Answer),
+    Message(SourceMessage),
     /// Positions that advanced, through this link, another link or a local write.
-    Committed(Vec<(PartitionId, Origin, Position)>),
-    /// A proposal has ended. The positions that it committed were reported before, as [`Input::Committed`].
-    Settled {
+    Committed(Vec<(PartitionId, Origin, AppliedPosition)>),
+    /// A proposal has ended. The positions that it committed were reported before, as [`InboxInput::Committed`].
+    ProposalFinished {
         batch: u64,
     },
     /// This region's own link to a third region is up.
@@ -102,9 +102,9 @@ pub enum Input {
     /// This region's own link to a third region is down.
     SourceDown(RegionId),
     /// The merge of a snapshot has begun.
-    BootstrapBegan,
-    /// The merge of a snapshot has succeeded or failed. Its positions were reported before, as [`Input::Committed`].
-    BootstrapEnded,
+    BootstrapStarted,
+    /// The merge of a snapshot has succeeded or failed. Its positions were reported before, as [`InboxInput::Committed`].
+    BootstrapFinished,
     /// The control plane fenced the peer.
     Fence,
     /// The control plane admits the peer again.
@@ -115,16 +115,16 @@ pub enum Input {
 
 /// An action that the task which owns the inbox must execute, in order.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Effect {
+pub enum InboxEffect {
     /// Open a stream to this node, and report `Connected` or `Disconnected`.
     Open(NodeId),
     /// Close the stream. `Disconnected` need not be reported, but does no harm.
     Close,
     /// Send a message on the stream.
-    Send(Ask),
-    /// Propose changes to the group, and report `Settled`. Only one proposal is open at a time.
+    Send(ReceiverMessage),
+    /// Propose changes to the group, and report `ProposalFinished`. Only one proposal is open at a time.
     Propose {
-        /// The number of the batch, which `Settled` must repeat.
+        /// The number of the batch, which `ProposalFinished` must repeat.
         batch: u64,
         /// The changes in causal order.
         changes: Vec<Change>,
@@ -132,22 +132,22 @@ pub enum Effect {
     /// Fetch a snapshot of this partition from the peer and merge it, and report the bootstrap inputs.
     FetchSnapshot(PartitionId),
     /// Notify the operators.
-    Alarm(Alarm),
+    Alarm(LinkAlarm),
 }
 
 /// A problem for the operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Alarm {
+pub enum LinkAlarm {
     /// A change does not continue its origin's sequence.
-    Hole { origin: Origin, expected: u64, found: u64 },
+    Gap { origin: Origin, expected: u64, actual: u64 },
     /// A change does not continue its origin's chain, because of damage or two histories of one origin.
     BrokenChain { origin: Origin, sequence: u64 },
     /// A change is invalid or was not requested.
-    BadChange { origin: Origin, sequence: u64 },
+    InvalidChange { origin: Origin, sequence: u64 },
     /// The peer sent more changes than its credit allows.
     CreditExceeded,
     /// A change is further in the future than clocks may differ.
-    FromTheFuture {
+    FutureTimestamp {
         origin: Origin,
         sequence: u64,
         /// The time by which it is ahead, in milliseconds.

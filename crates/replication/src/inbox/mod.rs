@@ -2,7 +2,7 @@
 //!
 //! An inbox opens the stream, checks each origin's sequence and chain, holds changes with missing dependencies,
 //! proposes changes in causal order, and returns credit for committed ones. It never applies a change and never blocks:
-//! its task executes the [`Effect`]s in order and reports events as [`Input`]s.
+//! its task executes the [`InboxEffect`]s in order and reports events as [`InboxInput`]s.
 //!
 //! Uncommitted changes can always be pulled again. On any inconsistency the inbox therefore closes the stream and
 //! starts over. Start reading at [`Inbox::step`].
@@ -13,31 +13,31 @@
 mod interface;
 mod queue;
 
-pub use interface::{Alarm, Config, Effect, Input, Now, State};
+pub use interface::{InboxConfig, InboxEffect, InboxInput, LinkAlarm, LinkState, StepTime};
 
-use crate::wire::{Answer, Ask, Vectors};
-use crate::{Change, Position, stamp};
+use crate::wire::{PartitionVersions, ReceiverMessage, SourceMessage};
+use crate::{AppliedPosition, Change, stamp};
 use model::{Hlc, Origin, PartitionId, RegionId, VersionVector};
-use queue::{Queues, Refusal};
+use queue::{ChangeQueues, PushError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of changes in a proposal.
 pub const BATCH_CHANGES_MAX: usize = 512;
 /// Weight at which a proposal is complete.
-pub const BATCH_WEIGHT: u64 = 1024 * 1024;
-/// Number of missing changes above which a link is [`State::Lagging`].
+pub const BATCH_WEIGHT_MAX: u64 = 1024 * 1024;
+/// Number of missing changes above which a link is [`LinkState::Lagging`].
 pub const LIVE_LAG_MAX: u64 = 1_000;
 /// Maximum delay in milliseconds of acknowledgements for this region's own changes. Others are acknowledged at once.
-const OWN_ACK_DELAY_MS: u64 = 500;
+const LOCAL_ACK_DELAY_MS: u64 = 500;
 /// Milliseconds for which a change from the future counts against the peer's clock, which may have been corrected since.
 const QUARANTINE_MS: u64 = 30_000;
 
 /// The connection: `Closed` → `Opening` once the retry is due → `Open` once connected; `Closed` again on any failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stream {
-    /// Closed, to be reopened at `retry_at` in monotonic milliseconds.
+enum StreamState {
+    /// Closed, to be reopened at `retry_at_ms` in monotonic milliseconds.
     Closed {
-        retry_at: u64,
+        retry_at_ms: u64,
     },
     Opening,
     Open,
@@ -45,9 +45,9 @@ enum Stream {
 
 /// The inbox opens a stream and proposes only while `Pulling`. If the peer has truncated changes that are missing here,
 /// it goes through `NeedsSnapshot` and `Bootstrapping` (merging the snapshot) back to `Pulling`. `Fenced` is entered
-/// from any phase by [`Input::Fence`], and left by [`Input::Unfence`].
+/// from any phase by [`InboxInput::Fence`], and left by [`InboxInput::Unfence`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum InboxPhase {
     Pulling,
     NeedsSnapshot,
     Bootstrapping,
@@ -57,130 +57,138 @@ enum Phase {
 /// The state machine of one link.
 #[derive(Clone, Debug)]
 pub struct Inbox {
-    config: Config,
-    phase: Phase,
-    stream: Stream,
+    config: InboxConfig,
+    phase: InboxPhase,
+    stream: StreamState,
     /// Disconnections since changes last arrived. Determines the backoff, and which of the peer's nodes is tried next.
     attempts: u32,
-    /// The committed positions; `vectors` has the same sequences as version vectors.
-    positions: BTreeMap<(PartitionId, Origin), Position>,
-    vectors: Vectors,
+    /// The committed positions; `committed_versions` has the same sequences as version vectors.
+    positions: BTreeMap<(PartitionId, Origin), AppliedPosition>,
+    committed_versions: PartitionVersions,
     /// The peer's latest versions, once received on this stream.
-    heads: Option<Vectors>,
+    peer_heads: Option<PartitionVersions>,
     /// The first versions received on this stream.
-    goal: Option<Vectors>,
-    queues: Queues,
+    catch_up_target: Option<PartitionVersions>,
+    queues: ChangeQueues,
     last_batch: u64,
-    /// The number of the open proposal; `in_flight_until` has the last sequences that it must commit.
-    in_flight: Option<u64>,
-    in_flight_until: Vec<(PartitionId, Origin, u64)>,
+    /// The number of the open proposal; `in_flight_sequences` has the last sequences that it must commit.
+    in_flight_batch: Option<u64>,
+    in_flight_sequences: Vec<(PartitionId, Origin, u64)>,
     /// The weight (roughly bytes) of committed and duplicate changes that is not yet returned to the peer as credit.
     credit_owed: u64,
-    /// The partitions that have advanced since the last acknowledgement; the next one is due at `ack_at`.
+    /// The partitions that have advanced since the last acknowledgement; the next one is due at `ack_due_ms`.
     unacked: BTreeSet<PartitionId>,
-    ack_at: Option<u64>,
-    /// The third regions whose links are down, and since when; `relay` has those whose changes the peer must relay.
+    ack_due_ms: Option<u64>,
+    /// The third regions whose links are down, and since when; `relayed_regions` has those whose changes the peer must relay.
     sources_down: BTreeMap<RegionId, u64>,
-    relay: BTreeSet<RegionId>,
+    relayed_regions: BTreeSet<RegionId>,
     /// The latest future time stamp from the peer, with the monotonic time at which the last such change came.
-    ahead: Option<(Hlc, u64)>,
+    future_stamp: Option<(Hlc, u64)>,
 }
 
 impl Inbox {
     /// Creates an inbox with the committed positions. It opens its stream at the first step.
-    pub fn new(config: Config, committed: impl IntoIterator<Item = (PartitionId, Origin, Position)>) -> Self {
-        assert!(!config.nodes.is_empty(), "the peer region must have at least one node");
-        let relay = config.absent.clone();
+    pub fn new(
+        config: InboxConfig,
+        committed: impl IntoIterator<Item = (PartitionId, Origin, AppliedPosition)>,
+    ) -> Self {
+        assert!(!config.peer_nodes.is_empty(), "the peer region must have at least one node");
+        let relayed_regions = config.absent_regions.clone();
         let mut inbox = Self {
             config,
-            phase: Phase::Pulling,
-            stream: Stream::Closed { retry_at: 0 },
+            phase: InboxPhase::Pulling,
+            stream: StreamState::Closed { retry_at_ms: 0 },
             attempts: 0,
             positions: BTreeMap::new(),
-            vectors: Vectors::new(),
-            heads: None,
-            goal: None,
-            queues: Queues::default(),
+            committed_versions: PartitionVersions::new(),
+            peer_heads: None,
+            catch_up_target: None,
+            queues: ChangeQueues::default(),
             last_batch: 0,
-            in_flight: None,
-            in_flight_until: Vec::new(),
+            in_flight_batch: None,
+            in_flight_sequences: Vec::new(),
             credit_owed: 0,
             unacked: BTreeSet::new(),
-            ack_at: None,
-            sources_down: relay.iter().map(|region| (*region, 0)).collect(),
-            relay,
-            ahead: None,
+            ack_due_ms: None,
+            sources_down: relayed_regions.iter().map(|region| (*region, 0)).collect(),
+            relayed_regions,
+            future_stamp: None,
         };
         for (partition, origin, position) in committed {
-            inbox.advance(partition, origin, position);
+            inbox.advance_position(partition, origin, position);
         }
         inbox
     }
 
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> LinkState {
         match self.phase {
-            Phase::Fenced => State::Fenced,
-            Phase::NeedsSnapshot => State::NeedsSnapshot,
-            Phase::Bootstrapping => State::Bootstrapping,
-            Phase::Pulling if self.ahead.is_some() => State::ClockQuarantine,
-            Phase::Pulling if self.is_connected() && self.lag().unwrap_or(0) <= LIVE_LAG_MAX => State::Live,
-            Phase::Pulling => State::Lagging,
+            InboxPhase::Fenced => LinkState::Fenced,
+            InboxPhase::NeedsSnapshot => LinkState::NeedsSnapshot,
+            InboxPhase::Bootstrapping => LinkState::Bootstrapping,
+            InboxPhase::Pulling if self.future_stamp.is_some() => LinkState::ClockQuarantine,
+            InboxPhase::Pulling if self.is_connected() && self.lag().unwrap_or(0) <= LIVE_LAG_MAX => LinkState::Live,
+            InboxPhase::Pulling => LinkState::Lagging,
         }
     }
     pub fn is_connected(&self) -> bool {
-        self.stream == Stream::Open
+        self.stream == StreamState::Open
     }
     /// Returns the number of the peer's changes that are not committed here; `None` until it reports its versions.
     pub fn lag(&self) -> Option<u64> {
-        self.heads.as_ref().map(|heads| self.missing(heads))
+        self.peer_heads.as_ref().map(|heads| self.missing_count(heads))
     }
     /// Returns whether everything that the peer had when the stream started is committed here.
     pub fn has_caught_up(&self) -> bool {
-        self.goal.as_ref().is_some_and(|goal| self.missing(goal) == 0)
+        self.catch_up_target.as_ref().is_some_and(|goal| self.missing_count(goal) == 0)
     }
     /// Returns the partitions that the peer serves on this stream, once it has reported its versions.
-    pub fn served(&self) -> impl Iterator<Item = PartitionId> {
-        self.goal.iter().flat_map(|goal| goal.keys().copied())
+    pub fn served_partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.catch_up_target.iter().flat_map(|goal| goal.keys().copied())
     }
-    fn missing(&self, heads: &Vectors) -> u64 {
-        let missing = |(partition, heads): (&PartitionId, &VersionVector)| -> u64 {
-            let have = self.vectors.get(partition);
-            let wanted = heads.iter().filter(|(origin, _)| self.wants(*origin));
-            wanted.map(|(origin, head)| head.saturating_sub(have.map_or(0, |have| have.get(origin)))).sum()
+    fn missing_count(&self, heads: &PartitionVersions) -> u64 {
+        let missing_in_partition = |(partition, heads): (&PartitionId, &VersionVector)| -> u64 {
+            let committed = self.committed_versions.get(partition);
+            let expected = heads.iter().filter(|(origin, _)| self.expects_origin(*origin));
+            expected
+                .map(|(origin, head)| head.saturating_sub(committed.map_or(0, |committed| committed.get(origin))))
+                .sum()
         };
-        heads.iter().map(missing).sum()
+        heads.iter().map(missing_in_partition).sum()
     }
 
-    /// Returns the time in monotonic milliseconds by which [`Input::Tick`] must be passed to [`Inbox::step`].
+    /// Returns the time in monotonic milliseconds by which [`InboxInput::Tick`] must be passed to [`Inbox::step`].
     pub fn next_deadline(&self) -> Option<u64> {
-        let retry = match self.stream {
-            Stream::Closed { retry_at } if self.phase == Phase::Pulling => Some(retry_at),
+        let retry_ms = match self.stream {
+            StreamState::Closed { retry_at_ms } if self.phase == InboxPhase::Pulling => Some(retry_at_ms),
             _ => None,
         };
-        let relay = self.sources_down.iter().filter(|(region, _)| !self.relay.contains(region));
-        let relay = relay.map(|(_, since)| since.saturating_add(self.config.relay_after_ms)).min();
-        let ack = self.ack_at.filter(|_| self.is_connected());
-        [retry, relay, ack].into_iter().flatten().min()
+        let relay_ms = self.sources_down.iter().filter(|(region, _)| !self.relayed_regions.contains(region));
+        let relay_ms =
+            relay_ms.map(|(_, down_since_ms)| down_since_ms.saturating_add(self.config.relay_after_ms)).min();
+        let ack_ms = self.ack_due_ms.filter(|_| self.is_connected());
+        [retry_ms, relay_ms, ack_ms].into_iter().flatten().min()
     }
 
     /// Handles one input and appends the resulting effects.
-    pub fn step(&mut self, now: Now, input: Input, effects: &mut Vec<Effect>) {
+    pub fn step(&mut self, now: StepTime, input: InboxInput, effects: &mut Vec<InboxEffect>) {
         match input {
-            Input::Connected => self.connected(effects),
-            Input::Disconnected => self.disconnected(now),
-            Input::Answer(answer) => self.on_answer(now, answer, effects),
-            Input::Committed(moved) => self.committed(now, moved, effects),
-            Input::Settled { batch } => self.settled(now, batch, effects),
-            Input::SourceUp(region) => self.source_up(region),
-            Input::SourceDown(region) => self.source_down(now, region),
-            Input::BootstrapBegan => self.transition(&[Phase::NeedsSnapshot], Phase::Bootstrapping),
-            Input::BootstrapEnded => self.transition(&[Phase::NeedsSnapshot, Phase::Bootstrapping], Phase::Pulling),
-            Input::Fence => {
-                self.close(now, effects);
-                self.phase = Phase::Fenced;
+            InboxInput::Connected => self.on_connected(effects),
+            InboxInput::Disconnected => self.on_disconnected(now),
+            InboxInput::Message(message) => self.on_message(now, message, effects),
+            InboxInput::Committed(advanced) => self.on_committed(now, advanced, effects),
+            InboxInput::ProposalFinished { batch } => self.on_proposal_finished(now, batch, effects),
+            InboxInput::SourceUp(region) => self.on_source_up(region),
+            InboxInput::SourceDown(region) => self.on_source_down(now, region),
+            InboxInput::BootstrapStarted => self.transition(&[InboxPhase::NeedsSnapshot], InboxPhase::Bootstrapping),
+            InboxInput::BootstrapFinished => {
+                self.transition(&[InboxPhase::NeedsSnapshot, InboxPhase::Bootstrapping], InboxPhase::Pulling)
             }
-            Input::Unfence => self.transition(&[Phase::Fenced], Phase::Pulling),
-            Input::Tick => {}
+            InboxInput::Fence => {
+                self.close(now, effects);
+                self.phase = InboxPhase::Fenced;
+            }
+            InboxInput::Unfence => self.transition(&[InboxPhase::Fenced], InboxPhase::Pulling),
+            InboxInput::Tick => {}
         }
         self.start_relays(now, effects);
         self.open_when_due(now, effects);
@@ -189,52 +197,55 @@ impl Inbox {
     }
 
     /// Panics if the state is inconsistent. Tests call it after every step.
-    pub fn check(&self) {
-        self.queues.check();
-        assert!(self.in_flight.is_some() || self.in_flight_until.is_empty(), "sequences in flight without a batch");
+    pub fn assert_invariants(&self) {
+        self.queues.assert_invariants();
+        assert!(
+            self.in_flight_batch.is_some() || self.in_flight_sequences.is_empty(),
+            "sequences in flight without a batch"
+        );
         assert!(self.is_connected() || self.queues.is_empty(), "changes are queued although the stream is closed");
         for ((partition, origin), position) in &self.positions {
-            let known = self.vectors.get(partition).map_or(0, |vector| vector.get(*origin));
-            assert_eq!(known, position.sequence, "committed versions and positions differ");
+            let sequence = self.committed_versions.get(partition).map_or(0, |vector| vector.get(*origin));
+            assert_eq!(sequence, position.sequence, "committed versions and positions differ");
         }
     }
 
-    fn transition(&mut self, from: &[Phase], to: Phase) {
+    fn transition(&mut self, from: &[InboxPhase], to: InboxPhase) {
         if from.contains(&self.phase) {
             self.phase = to;
         }
     }
 
     /// Raises a committed position. Returns false if it was that far already.
-    fn advance(&mut self, partition: PartitionId, origin: Origin, position: Position) -> bool {
-        let known = self.positions.entry((partition, origin)).or_default();
-        if position.sequence <= known.sequence {
+    fn advance_position(&mut self, partition: PartitionId, origin: Origin, position: AppliedPosition) -> bool {
+        let current = self.positions.entry((partition, origin)).or_default();
+        if position.sequence <= current.sequence {
             return false;
         }
-        *known = position;
-        self.vectors.entry(partition).or_default().raise(origin, position.sequence);
+        *current = position;
+        self.committed_versions.entry(partition).or_default().raise(origin, position.sequence);
         true
     }
 
-    fn connected(&mut self, effects: &mut Vec<Effect>) {
-        if self.stream == Stream::Opening && self.phase == Phase::Pulling {
-            self.stream = Stream::Open;
-            self.relay.retain(|region| self.sources_down.contains_key(region));
-            effects.push(Effect::Send(Ask::Partitions(self.config.partitions.clone())));
-            self.pull(effects);
+    fn on_connected(&mut self, effects: &mut Vec<InboxEffect>) {
+        if self.stream == StreamState::Opening && self.phase == InboxPhase::Pulling {
+            self.stream = StreamState::Open;
+            self.relayed_regions.retain(|region| self.sources_down.contains_key(region));
+            effects.push(InboxEffect::Send(ReceiverMessage::Partitions(self.config.partitions.clone())));
+            self.send_pull(effects);
         }
     }
 
     /// Restarts the stream from the committed versions.
-    fn pull(&mut self, effects: &mut Vec<Effect>) {
+    fn send_pull(&mut self, effects: &mut Vec<InboxEffect>) {
         self.drop_queued();
         self.unacked.clear();
-        self.ack_at = None;
-        effects.push(Effect::Send(Ask::Pull {
+        self.ack_due_ms = None;
+        effects.push(InboxEffect::Send(ReceiverMessage::Pull {
             group: self.config.group,
-            receiver: self.config.home,
-            have: self.vectors.clone(),
-            relay: self.relay.clone(),
+            receiver: self.config.local_origin,
+            durable: self.committed_versions.clone(),
+            relay: self.relayed_regions.clone(),
             credit: self.config.window,
         }));
     }
@@ -244,92 +255,94 @@ impl Inbox {
         self.credit_owed = 0;
     }
 
-    fn disconnected(&mut self, now: Now) {
-        if !matches!(self.stream, Stream::Closed { .. }) {
+    fn on_disconnected(&mut self, now: StepTime) {
+        if !matches!(self.stream, StreamState::Closed { .. }) {
             self.drop_queued();
-            self.heads = None;
-            self.goal = None;
-            self.stream = Stream::Closed { retry_at: now.monotonic_ms.saturating_add(self.backoff_ms()) };
+            self.peer_heads = None;
+            self.catch_up_target = None;
+            self.stream = StreamState::Closed { retry_at_ms: now.monotonic_ms.saturating_add(self.backoff_ms()) };
             self.attempts = self.attempts.saturating_add(1);
         }
     }
 
-    fn close(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        if !matches!(self.stream, Stream::Closed { .. }) {
-            effects.push(Effect::Close);
-            self.disconnected(now);
+    fn close(&mut self, now: StepTime, effects: &mut Vec<InboxEffect>) {
+        if !matches!(self.stream, StreamState::Closed { .. }) {
+            effects.push(InboxEffect::Close);
+            self.on_disconnected(now);
         }
     }
 
-    fn fail(&mut self, now: Now, alarm: Alarm, effects: &mut Vec<Effect>) {
-        effects.push(Effect::Alarm(alarm));
+    fn fail(&mut self, now: StepTime, alarm: LinkAlarm, effects: &mut Vec<InboxEffect>) {
+        effects.push(InboxEffect::Alarm(alarm));
         self.close(now, effects);
     }
 
     /// Returns the delay before the next attempt. It doubles with each attempt. Part of it depends on the link, so that
     /// links do not all reconnect at once.
     fn backoff_ms(&self) -> u64 {
-        let longest = self.config.reconnect_ms_max;
-        let wait = self.config.reconnect_ms_min.saturating_mul(1 << self.attempts.min(16)).min(longest).max(1);
+        let delay_ms_max = self.config.reconnect_ms_max;
+        let delay_ms = self.config.reconnect_ms_min.saturating_mul(1 << self.attempts.min(16)).min(delay_ms_max).max(1);
         let link = (u32::from(self.config.group.get()), self.config.peer.get(), self.attempts);
-        let jitter = crate::Digest::of(&[&model::codec::encode(&link)]);
-        wait / 2 + u64::from(u32::from_le_bytes([jitter.bytes()[0], jitter.bytes()[1], 0, 0])) % (wait / 2 + 1)
+        let jitter = crate::Digest::hash(&[&model::codec::encode(&link)]);
+        delay_ms / 2 + u64::from(u32::from_le_bytes([jitter.bytes()[0], jitter.bytes()[1], 0, 0])) % (delay_ms / 2 + 1)
     }
 
-    fn open_when_due(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let Stream::Closed { retry_at } = self.stream else { return };
-        if self.phase == Phase::Pulling && now.monotonic_ms >= retry_at {
-            let node = self.config.nodes[self.attempts as usize % self.config.nodes.len()];
-            self.stream = Stream::Opening;
-            effects.push(Effect::Open(node));
+    fn open_when_due(&mut self, now: StepTime, effects: &mut Vec<InboxEffect>) {
+        let StreamState::Closed { retry_at_ms } = self.stream else { return };
+        if self.phase == InboxPhase::Pulling && now.monotonic_ms >= retry_at_ms {
+            let node = self.config.peer_nodes[self.attempts as usize % self.config.peer_nodes.len()];
+            self.stream = StreamState::Opening;
+            effects.push(InboxEffect::Open(node));
         }
     }
 
-    fn on_answer(&mut self, now: Now, answer: Answer, effects: &mut Vec<Effect>) {
+    fn on_message(&mut self, now: StepTime, message: SourceMessage, effects: &mut Vec<InboxEffect>) {
         if !self.is_connected() {
             return;
         }
-        match answer {
-            Answer::Changes(changes) => {
+        match message {
+            SourceMessage::Changes(changes) => {
                 for change in changes {
                     if let Err(alarm) = self.receive(change) {
                         return self.fail(now, alarm, effects);
                     }
                 }
                 self.attempts = 0;
-                self.give_credit(effects);
+                self.return_credit(effects);
             }
-            Answer::Heads(heads) => {
+            SourceMessage::Heads(heads) => {
                 // The peer ends a stream whenever a partition moves, which is no reason to back off.
                 self.attempts = 0;
-                self.goal.get_or_insert_with(|| heads.clone());
-                let known = self.heads.get_or_insert_default();
+                self.catch_up_target.get_or_insert_with(|| heads.clone());
+                let peer_heads = self.peer_heads.get_or_insert_default();
                 for (partition, vector) in heads {
-                    known.entry(partition).or_default().join(&vector);
+                    peer_heads.entry(partition).or_default().join(&vector);
                 }
             }
-            Answer::Truncated { partition, .. } => {
+            SourceMessage::Truncated { partition, .. } => {
                 self.close(now, effects);
-                self.phase = Phase::NeedsSnapshot;
-                effects.push(Effect::FetchSnapshot(partition));
+                self.phase = InboxPhase::NeedsSnapshot;
+                effects.push(InboxEffect::FetchSnapshot(partition));
             }
         }
     }
 
     /// Returns whether changes of this origin are expected: the peer's own, relayed ones, and those of this region's
     /// earlier incarnations.
-    fn wants(&self, origin: Origin) -> bool {
+    fn expects_origin(&self, origin: Origin) -> bool {
         let region = origin.region;
-        (region == self.config.peer || region == self.config.home.region || self.relay.contains(&region))
-            && origin != self.config.home
+        (region == self.config.peer
+            || region == self.config.local_origin.region
+            || self.relayed_regions.contains(&region))
+            && origin != self.config.local_origin
     }
 
-    fn receive(&mut self, change: Change) -> Result<(), Alarm> {
+    fn receive(&mut self, change: Change) -> Result<(), LinkAlarm> {
         let origin = change.header.origin;
         let sequence = change.header.sequence;
-        let is_named = self.config.partitions.contains(&change.header.partition);
-        if change.check().is_err() || !self.wants(origin) || !is_named {
-            return Err(Alarm::BadChange { origin, sequence });
+        let is_requested = self.config.partitions.contains(&change.header.partition);
+        if change.validate().is_err() || !self.expects_origin(origin) || !is_requested {
+            return Err(LinkAlarm::InvalidChange { origin, sequence });
         }
         let weight = change.weight();
         let key = (change.header.partition, origin);
@@ -339,135 +352,151 @@ impl Inbox {
                 // The peer may overdraw its credit by one change, and no more.
                 if self.queues.weight() > self.config.window.saturating_add(crate::change::CHANGE_BYTES_MAX as u64) =>
             {
-                Err(Alarm::CreditExceeded)
+                Err(LinkAlarm::CreditExceeded)
             }
             Ok(()) => Ok(()),
-            Err(Refusal::Duplicate) => {
+            Err(PushError::Duplicate) => {
                 self.credit_owed += weight;
                 Ok(())
             }
-            Err(Refusal::Hole { expected }) => Err(Alarm::Hole { origin, expected, found: sequence }),
-            Err(Refusal::BrokenChain) => Err(Alarm::BrokenChain { origin, sequence }),
+            Err(PushError::Gap { expected }) => Err(LinkAlarm::Gap { origin, expected, actual: sequence }),
+            Err(PushError::BrokenChain) => Err(LinkAlarm::BrokenChain { origin, sequence }),
         }
     }
 
     /// Dequeues committed changes, whichever link brought them, and schedules the acknowledgement and the credit.
-    fn committed(&mut self, now: Now, moved: Vec<(PartitionId, Origin, Position)>, effects: &mut Vec<Effect>) {
-        let mut foreign = false;
-        let mut forked = None;
-        for (partition, origin, position) in moved {
-            if !self.advance(partition, origin, position) {
+    fn on_committed(
+        &mut self,
+        now: StepTime,
+        advanced: Vec<(PartitionId, Origin, AppliedPosition)>,
+        effects: &mut Vec<InboxEffect>,
+    ) {
+        let mut has_remote_change = false;
+        let mut fork_alarm = None;
+        for (partition, origin, position) in advanced {
+            if !self.advance_position(partition, origin, position) {
                 continue;
             }
             self.unacked.insert(partition);
-            foreign |= origin != self.config.home;
-            match self.queues.release(partition, origin, position) {
+            has_remote_change |= origin != self.config.local_origin;
+            match self.queues.remove_committed(partition, origin, position) {
                 Ok(weight) => self.credit_owed += weight,
-                Err(sequence) => forked = Some(Alarm::BrokenChain { origin, sequence }),
+                Err(sequence) => fork_alarm = Some(LinkAlarm::BrokenChain { origin, sequence }),
             }
         }
-        if foreign {
-            self.ack_at = Some(now.monotonic_ms);
-        } else if !self.unacked.is_empty() && self.ack_at.is_none() {
-            self.ack_at = Some(now.monotonic_ms.saturating_add(OWN_ACK_DELAY_MS));
+        if has_remote_change {
+            self.ack_due_ms = Some(now.monotonic_ms);
+        } else if !self.unacked.is_empty() && self.ack_due_ms.is_none() {
+            self.ack_due_ms = Some(now.monotonic_ms.saturating_add(LOCAL_ACK_DELAY_MS));
         }
-        match forked {
+        match fork_alarm {
             Some(alarm) => self.fail(now, alarm, effects),
-            None => self.give_credit(effects),
+            None => self.return_credit(effects),
         }
     }
 
     /// Ends the open proposal. If not all of its changes were committed, closes the stream to pull them again.
-    fn settled(&mut self, now: Now, batch: u64, effects: &mut Vec<Effect>) {
-        if self.in_flight != Some(batch) {
+    fn on_proposal_finished(&mut self, now: StepTime, batch: u64, effects: &mut Vec<InboxEffect>) {
+        if self.in_flight_batch != Some(batch) {
             return;
         }
-        self.in_flight = None;
-        let until = std::mem::take(&mut self.in_flight_until);
-        let committed = until.into_iter().all(|(partition, origin, sequence)| {
-            self.vectors.get(&partition).is_some_and(|vector| vector.get(origin) >= sequence)
+        self.in_flight_batch = None;
+        let last_sequences = std::mem::take(&mut self.in_flight_sequences);
+        let is_committed = last_sequences.into_iter().all(|(partition, origin, sequence)| {
+            self.committed_versions.get(&partition).is_some_and(|vector| vector.get(origin) >= sequence)
         });
-        if !committed {
-            self.fail(now, Alarm::NotCommitted, effects);
+        if !is_committed {
+            self.fail(now, LinkAlarm::NotCommitted, effects);
         }
     }
 
     /// Returns credit once a quarter of the window is owed, or when nothing is queued.
-    fn give_credit(&mut self, effects: &mut Vec<Effect>) {
-        let enough = self.credit_owed >= self.config.window / 4 || self.queues.is_empty();
-        if self.is_connected() && self.credit_owed > 0 && enough {
-            effects.push(Effect::Send(Ask::Grant { credit: std::mem::take(&mut self.credit_owed) }));
+    fn return_credit(&mut self, effects: &mut Vec<InboxEffect>) {
+        let is_due = self.credit_owed >= self.config.window / 4 || self.queues.is_empty();
+        if self.is_connected() && self.credit_owed > 0 && is_due {
+            effects.push(InboxEffect::Send(ReceiverMessage::GrantCredit {
+                credit: std::mem::take(&mut self.credit_owed),
+            }));
         }
     }
 
-    fn acknowledge_when_due(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        if self.is_connected() && self.ack_at.is_some_and(|at| now.monotonic_ms >= at) {
-            self.ack_at = None;
-            let moved = std::mem::take(&mut self.unacked);
-            let durable = moved.into_iter().filter_map(|id| self.vectors.get(&id).map(|vector| (id, vector.clone())));
-            effects.push(Effect::Send(Ask::Ack { durable: durable.collect() }));
+    fn acknowledge_when_due(&mut self, now: StepTime, effects: &mut Vec<InboxEffect>) {
+        if self.is_connected() && self.ack_due_ms.is_some_and(|due_ms| now.monotonic_ms >= due_ms) {
+            self.ack_due_ms = None;
+            let advanced = std::mem::take(&mut self.unacked);
+            let durable = advanced
+                .into_iter()
+                .filter_map(|id| self.committed_versions.get(&id).map(|vector| (id, vector.clone())));
+            effects.push(InboxEffect::Send(ReceiverMessage::Ack { durable: durable.collect() }));
         }
     }
 
-    fn source_down(&mut self, now: Now, region: RegionId) {
-        if region != self.config.peer && region != self.config.home.region {
+    fn on_source_down(&mut self, now: StepTime, region: RegionId) {
+        if region != self.config.peer && region != self.config.local_origin.region {
             self.sources_down.entry(region).or_insert(now.monotonic_ms);
         }
     }
 
     /// Keeps the relay until the next pull, because duplicates cost less than a restart of the stream.
-    fn source_up(&mut self, region: RegionId) {
+    fn on_source_up(&mut self, region: RegionId) {
         self.sources_down.remove(&region);
     }
 
     /// Asks the peer to relay the changes of third regions whose links have been down for too long. This restarts the
     /// stream: the old one may have filled the window with changes that depend on the relayed ones, and would block
     /// them.
-    fn start_relays(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        let after = self.config.relay_after_ms;
-        let due = |since: &u64| now.monotonic_ms >= since.saturating_add(after);
-        let due: BTreeSet<RegionId> =
-            self.sources_down.iter().filter(|(_, since)| due(since)).map(|(region, _)| *region).collect();
-        if !due.is_subset(&self.relay) {
-            self.relay = due;
+    fn start_relays(&mut self, now: StepTime, effects: &mut Vec<InboxEffect>) {
+        let delay_ms = self.config.relay_after_ms;
+        let due = |down_since_ms: &u64| now.monotonic_ms >= down_since_ms.saturating_add(delay_ms);
+        let due: BTreeSet<RegionId> = self
+            .sources_down
+            .iter()
+            .filter(|(_, down_since_ms)| due(down_since_ms))
+            .map(|(region, _)| *region)
+            .collect();
+        if !due.is_subset(&self.relayed_regions) {
+            self.relayed_regions = due;
             if self.is_connected() {
                 self.close(now, effects);
                 self.attempts = 0;
-                self.stream = Stream::Closed { retry_at: now.monotonic_ms };
+                self.stream = StreamState::Closed { retry_at_ms: now.monotonic_ms };
             }
         }
     }
 
-    fn propose(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        if self.in_flight.is_some() || self.phase != Phase::Pulling {
+    fn propose(&mut self, now: StepTime, effects: &mut Vec<InboxEffect>) {
+        if self.in_flight_batch.is_some() || self.phase != InboxPhase::Pulling {
             return;
         }
-        let ready = self.queues.ready(&self.vectors, BATCH_CHANGES_MAX, BATCH_WEIGHT);
+        let ready = self.queues.next_batch(&self.committed_versions, BATCH_CHANGES_MAX, BATCH_WEIGHT_MAX);
         self.check_clock_skew(now, &ready.changes, effects);
         if !ready.changes.is_empty() {
             self.last_batch += 1;
-            self.in_flight = Some(self.last_batch);
-            self.in_flight_until = ready.until;
-            effects.push(Effect::Propose { batch: self.last_batch, changes: ready.changes });
+            self.in_flight_batch = Some(self.last_batch);
+            self.in_flight_sequences = ready.last_sequences;
+            effects.push(InboxEffect::Propose { batch: self.last_batch, changes: ready.changes });
         }
     }
 
     /// Raises an alarm when the peer's clock is ahead. Its changes are still accepted, because holding them back would
     /// not help: their stamps would still win against this region's writes, whereas writes made after applying them get
     /// later stamps.
-    fn check_clock_skew(&mut self, now: Now, changes: &[Change], effects: &mut Vec<Effect>) {
-        let is_ahead = |hlc: Hlc| stamp::is_from_the_future(hlc, now.wall_ms, self.config.skew_ms_max);
-        self.ahead = self.ahead.filter(|(hlc, came)| is_ahead(*hlc) && now.monotonic_ms < came + QUARANTINE_MS);
+    fn check_clock_skew(&mut self, now: StepTime, changes: &[Change], effects: &mut Vec<InboxEffect>) {
+        let is_ahead = |hlc: Hlc| stamp::is_in_future(hlc, now.wall_ms, self.config.skew_ms_max);
+        self.future_stamp = self
+            .future_stamp
+            .filter(|(hlc, received_ms)| is_ahead(*hlc) && now.monotonic_ms < received_ms + QUARANTINE_MS);
         let headers = changes.iter().map(|change| &change.header);
         let Some(latest) = headers.filter(|header| is_ahead(header.hlc)).max_by_key(|header| header.hlc) else {
             return;
         };
-        if self.ahead.is_none() {
+        if self.future_stamp.is_none() {
             let ahead_ms = latest.hlc.wall_ms().saturating_sub(now.wall_ms);
             let origin = latest.origin;
             let sequence = latest.sequence;
-            effects.push(Effect::Alarm(Alarm::FromTheFuture { origin, sequence, ahead_ms }));
+            effects.push(InboxEffect::Alarm(LinkAlarm::FutureTimestamp { origin, sequence, ahead_ms }));
         }
-        self.ahead = Some((self.ahead.map_or(latest.hlc, |(hlc, _)| hlc.max(latest.hlc)), now.monotonic_ms));
+        self.future_stamp =
+            Some((self.future_stamp.map_or(latest.hlc, |(hlc, _)| hlc.max(latest.hlc)), now.monotonic_ms));
     }
 }

@@ -1,9 +1,9 @@
 //! Sums of digests that are updated by differences equal sums over all records.
 
-use crate::world::{TABLE, TENANT, World, replay, steps};
+use crate::world::{TABLE, TENANT, World, any_steps, replay};
 use model::Record;
 use proptest::prelude::*;
-use replication::convergence::{BUCKETS, Sum, bucket, compare, delta, row_sum};
+use replication::convergence::{BUCKET_COUNT, DigestSum, bucket_index, differing_buckets, row_sum, sum_delta};
 use replication::{Digest, merge};
 use std::collections::BTreeMap;
 
@@ -11,44 +11,44 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_sum_kept_by_differences_is_the_sum_of_all_rows(steps in steps(3)) {
+    fn incremental_sum_equals_full_sum(steps in any_steps(3)) {
         let mut world = World::new(3, merge);
         world.run(&steps);
-        world.heal();
+        world.deliver_all();
         let mut records: BTreeMap<String, Record> = BTreeMap::new();
-        let mut sum = Sum::ZERO;
+        let mut sum = DigestSum::ZERO;
         let region = replay(&world, &[0], merge);
         for change in world.changes.iter().flatten() {
             for op in &change.body().expect("content").ops {
                 let old = records.get(&op.key).cloned();
                 let new = merge(old.as_ref(), change.header.writer(), op).record;
-                sum = sum.plus(delta(TENANT, TABLE, &op.key, old.as_ref(), Some(&new)));
+                sum = sum.plus(sum_delta(TENANT, TABLE, &op.key, old.as_ref(), Some(&new)));
                 records.insert(op.key.clone(), new);
             }
         }
-        let full = |records: &BTreeMap<String, Record>| {
-            records.iter().fold(Sum::ZERO, |sum, (key, record)| sum.plus(row_sum(TENANT, TABLE, key, Some(record))))
+        let full_sum = |records: &BTreeMap<String, Record>| {
+            records.iter().fold(DigestSum::ZERO, |sum, (key, record)| sum.plus(row_sum(TENANT, TABLE, key, Some(record))))
         };
-        prop_assert_eq!(sum, full(&records));
-        prop_assert_eq!(sum, full(&region.records));
+        prop_assert_eq!(sum, full_sum(&records));
+        prop_assert_eq!(sum, full_sum(&region.records));
     }
 
     #[test]
-    fn sums_are_a_group(one in any::<[u8; 32]>(), other in any::<[u8; 32]>()) {
-        let one = Sum::of(Digest::new(one));
-        let other = Sum::of(Digest::new(other));
-        prop_assert_eq!(one.plus(other), other.plus(one));
-        prop_assert_eq!(one.plus(other).minus(other), one);
-        prop_assert_eq!(Sum::from_bytes(one.to_bytes()), one);
-        prop_assert_eq!(Sum::ZERO.minus(one).plus(one), Sum::ZERO);
+    fn sums_obey_group_laws(left in any::<[u8; 32]>(), right in any::<[u8; 32]>()) {
+        let left = DigestSum::from_digest(Digest::new(left));
+        let right = DigestSum::from_digest(Digest::new(right));
+        prop_assert_eq!(left.plus(right), right.plus(left));
+        prop_assert_eq!(left.plus(right).minus(right), left);
+        prop_assert_eq!(DigestSum::from_bytes(left.to_bytes()), left);
+        prop_assert_eq!(DigestSum::ZERO.minus(left).plus(left), DigestSum::ZERO);
     }
 }
 
 #[test]
-fn comparing_names_the_buckets_that_differ() {
-    let sum = |n: u8| Sum::of(Digest::of(&[&[n]]));
-    let one = BTreeMap::from([(1, sum(1)), (2, sum(2)), (3, sum(3))]);
-    let other = BTreeMap::from([(2, sum(2)), (3, sum(9)), (7, sum(7)), (8, Sum::ZERO)]);
-    assert_eq!(compare(&one, &other), vec![1, 3, 7]);
-    assert!(usize::from(bucket(TENANT, TABLE, "k")) < BUCKETS);
+fn comparison_returns_differing_buckets() {
+    let sum = |n: u8| DigestSum::from_digest(Digest::hash(&[&[n]]));
+    let left = BTreeMap::from([(1, sum(1)), (2, sum(2)), (3, sum(3))]);
+    let right = BTreeMap::from([(2, sum(2)), (3, sum(9)), (7, sum(7)), (8, DigestSum::ZERO)]);
+    assert_eq!(differing_buckets(&left, &right), vec![1, 3, 7]);
+    assert!(usize::from(bucket_index(TENANT, TABLE, "k")) < BUCKET_COUNT);
 }

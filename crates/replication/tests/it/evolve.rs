@@ -6,18 +6,18 @@ use model::{
     index::field_value,
 };
 use proptest::prelude::*;
-use replication::evolve::{conflicts, route_writes, seen};
-use replication::join::Place;
-use replication::{FieldWrite, Op, OpKind, Writer, merge};
+use replication::evolve::{new_slot_conflicts, resolve_record, route_writes};
+use replication::join::RecordRef;
+use replication::{FieldWrite, Op, OpKind, WriteContext, merge};
 
 const FIELD: FieldId = FieldId::new(1);
 
 /// Returns a field of integers that had these merge rules, one after the other.
-fn evolved(rules: &[MergeRule]) -> FieldHistories {
+fn field_with_rules(rules: &[MergeRule]) -> FieldHistories {
     let field = Field { id: FIELD, name: "n".into(), kind: FieldKind::Int, merge: rules[0] };
     let mut evolved = FieldHistory::new(&field);
-    for (at, rule) in rules.iter().enumerate().skip(1) {
-        evolved.change(FieldId::new(10 + at as u16), FieldKind::Int, *rule);
+    for (index, rule) in rules.iter().enumerate().skip(1) {
+        evolved.change(FieldId::new(10 + index as u16), FieldKind::Int, *rule);
     }
     [(FIELD, evolved)].into()
 }
@@ -26,24 +26,25 @@ fn set(number: i64, merge: MergeRule) -> FieldWrite {
     FieldWrite::Set { value: Value::Int(number), merge }
 }
 
-/// A write of a region that knows the first `known` rules.
-struct Write {
-    known: usize,
+/// A write of a region that knows the first `known_rules` rules.
+struct RegionWrite {
+    known_rules: usize,
     write: FieldWrite,
 }
 
 /// Merges writes into a record in the given `order`. The timestamp of each write is its index in `writes`.
-fn record(writes: &[Write], rules: &[MergeRule], order: &[usize]) -> Record {
+fn merge_writes(writes: &[RegionWrite], rules: &[MergeRule], order: &[usize]) -> Record {
     let deps = VersionVector::new();
-    order.iter().fold(Record::default(), |record, at| {
-        let Write { known, write } = &writes[*at];
+    order.iter().fold(Record::default(), |record, index| {
+        let RegionWrite { known_rules, write } = &writes[*index];
         let mut fields = vec![(FIELD, write.clone())];
-        if *known > 1 {
-            route_writes(&mut fields, None, &evolved(&rules[..*known]));
+        if *known_rules > 1 {
+            route_writes(&mut fields, None, &field_with_rules(&rules[..*known_rules]));
         }
         // Each write is the only one of its region, so that they may arrive in any order.
-        let stamp = Stamp { hlc: Hlc::new(1 + *at as u64, 0), origin: origin(*at), sequence: 1 };
-        merge(Some(&record), Writer { tenant: TENANT, stamp, deps: &deps }, &Op::upsert(TABLE, "k", fields)).record
+        let stamp = Stamp { hlc: Hlc::new(1 + *index as u64, 0), origin: origin(*index), sequence: 1 };
+        merge(Some(&record), WriteContext { tenant: TENANT, stamp, deps: &deps }, &Op::upsert(TABLE, "k", fields))
+            .record
     })
 }
 
@@ -52,23 +53,23 @@ proptest! {
 
     // Invariant (convergence): A field that changes its merge rule keeps the values of all regions.
     #[test]
-    fn the_value_is_that_of_all_writes_by_the_rules_that_their_writers_knew(
+    fn value_folds_writes_under_old_and_new_rules(
         numbers in proptest::collection::vec((any::<bool>(), -9_i64..10), 1..9),
         order in Just((0..9_usize).collect::<Vec<_>>()).prop_shuffle(),
     ) {
-        let order: Vec<usize> = order.into_iter().filter(|at| *at < numbers.len()).collect();
+        let order: Vec<usize> = order.into_iter().filter(|index| *index < numbers.len()).collect();
         let value = |rules: &[MergeRule], write: fn(i64) -> FieldWrite| {
             let writes = numbers.iter().map(|(is_old, number)| match is_old {
-                true => Write { known: 1, write: set(*number, rules[0]) },
-                false => Write { known: 2, write: write(*number) },
+                true => RegionWrite { known_rules: 1, write: set(*number, rules[0]) },
+                false => RegionWrite { known_rules: 2, write: write(*number) },
             });
-            let record = record(&writes.collect::<Vec<_>>(), rules, &order);
-            field_value(&seen(&record, &evolved(rules)), FIELD)
+            let record = merge_writes(&writes.collect::<Vec<_>>(), rules, &order);
+            field_value(&resolve_record(&record, &field_with_rules(rules)), FIELD)
         };
         let old = numbers.iter().rfind(|(is_old, _)| *is_old).map(|(_, number)| *number);
         let new = || numbers.iter().filter(|(is_old, _)| !is_old).map(|(_, number)| *number);
-        let counted = value(&[MergeRule::Lww, MergeRule::Counter], |by| FieldWrite::Increment { by });
-        prop_assert_eq!(counted, Value::Int(old.unwrap_or(0) + new().sum::<i64>()));
+        let counter_value = value(&[MergeRule::Lww, MergeRule::Counter], |by| FieldWrite::Increment { by });
+        prop_assert_eq!(counter_value, Value::Int(old.unwrap_or(0) + new().sum::<i64>()));
         let largest = value(&[MergeRule::Lww, MergeRule::Max], |number| set(number, MergeRule::Max));
         prop_assert_eq!(largest, Value::Int(new().chain(old).max().unwrap()));
         let last = value(&[MergeRule::Min, MergeRule::Lww], |number| set(number, MergeRule::Lww));
@@ -79,38 +80,40 @@ proptest! {
 }
 
 #[test]
-fn a_value_that_is_replaced_does_not_stay_in_the_record() {
+fn overwrite_clears_older_slot() {
     let rules = [MergeRule::Lww, MergeRule::Max, MergeRule::Lww];
-    let old = record(&[Write { known: 1, write: set(7, MergeRule::Lww) }], &rules, &[0]);
+    let old = merge_writes(&[RegionWrite { known_rules: 1, write: set(7, MergeRule::Lww) }], &rules, &[0]);
     let mut fields = vec![(FIELD, set(8, MergeRule::Lww))];
-    route_writes(&mut fields, Some(&old), &evolved(&rules));
-    let nothing = FieldWrite::Set { value: Value::ABSENT, merge: MergeRule::Lww };
-    assert_eq!(fields, [(FieldId::new(12), set(8, MergeRule::Lww)), (FIELD, nothing)]);
+    route_writes(&mut fields, Some(&old), &field_with_rules(&rules));
+    let clearing_write = FieldWrite::Set { value: Value::ABSENT, merge: MergeRule::Lww };
+    assert_eq!(fields, [(FieldId::new(12), set(8, MergeRule::Lww)), (FIELD, clearing_write)]);
     let deps = VersionVector::new();
     let stamp = Stamp { hlc: Hlc::new(9, 0), origin: origin(0), sequence: 2 };
     let op = Op { table: TABLE, key: "k".into(), kind: OpKind::Upsert { fields } };
-    let new = merge(Some(&old), Writer { tenant: TENANT, stamp, deps: &deps }, &op).record;
-    assert_eq!(field_value(&seen(&new, &evolved(&rules)), FIELD), Value::Int(8));
+    let new = merge(Some(&old), WriteContext { tenant: TENANT, stamp, deps: &deps }, &op).record;
+    assert_eq!(field_value(&resolve_record(&new, &field_with_rules(&rules)), FIELD), Value::Int(8));
     assert!(!format!("{new:?}").contains("Int(7)"), "{new:?}");
 }
 
 #[test]
-fn a_deletion_takes_values_of_all_places() {
+fn delete_removes_values_of_all_slots() {
     let rules = [MergeRule::Lww, MergeRule::Counter];
-    let writes =
-        [Write { known: 1, write: set(7, MergeRule::Lww) }, Write { known: 2, write: FieldWrite::Increment { by: 1 } }];
-    let old = record(&writes, &rules, &[0, 1]);
-    assert_eq!(field_value(&seen(&old, &evolved(&rules)), FIELD), Value::Int(8));
+    let writes = [
+        RegionWrite { known_rules: 1, write: set(7, MergeRule::Lww) },
+        RegionWrite { known_rules: 2, write: FieldWrite::Increment { by: 1 } },
+    ];
+    let old = merge_writes(&writes, &rules, &[0, 1]);
+    assert_eq!(field_value(&resolve_record(&old, &field_with_rules(&rules)), FIELD), Value::Int(8));
     let deps = VersionVector::new();
     let stamp = Stamp { hlc: Hlc::new(9, 0), origin: origin(0), sequence: 2 };
-    let op = replication::observe(Some(&old), Op::delete(TABLE, "k"));
-    let deleted = merge(Some(&old), Writer { tenant: TENANT, stamp, deps: &deps }, &op).record;
-    assert!(!seen(&deleted, &evolved(&rules)).exists());
+    let op = replication::with_observed_state(Some(&old), Op::delete(TABLE, "k"));
+    let deleted = merge(Some(&old), WriteContext { tenant: TENANT, stamp, deps: &deps }, &op).record;
+    assert!(!resolve_record(&deleted, &field_with_rules(&rules)).exists());
 }
 
 #[test]
-fn a_write_that_loses_under_another_rule_is_a_conflict_once() {
-    let place = Place { tenant: TENANT, table: TABLE, key: "k" };
+fn conflict_between_slots_is_reported_once() {
+    let record_ref = RecordRef { tenant: TENANT, table: TABLE, key: "k" };
     let reset = FieldWrite::Reset { to: 2, observed: [].into(), is_new: false };
     for (rules, new, is_old_later, lost) in [
         ([MergeRule::Max, MergeRule::Lww], set(2, MergeRule::Lww), false, Some((1, 2))),
@@ -119,19 +122,23 @@ fn a_write_that_loses_under_another_rule_is_a_conflict_once() {
         ([MergeRule::Lww, MergeRule::Counter], FieldWrite::Increment { by: 2 }, false, None),
         ([MergeRule::Lww, MergeRule::Max], set(2, MergeRule::Max), false, None),
     ] {
-        let mut writes = [Write { known: 1, write: set(1, rules[0]) }, Write { known: 2, write: new }];
+        let mut writes =
+            [RegionWrite { known_rules: 1, write: set(1, rules[0]) }, RegionWrite { known_rules: 2, write: new }];
         writes.rotate_left(usize::from(is_old_later));
-        let both = record(&writes, &rules, &[0, 1]);
-        let evolved = evolved(&rules);
-        let listed = |old: &Record, are_concurrent: bool| -> Vec<_> {
-            let found = conflicts(place, (Some(old), &both), &evolved, |_, _| are_concurrent);
-            found.into_iter().map(|one| (one.loser.value.unwrap(), one.winner.value.unwrap())).collect()
+        let both = merge_writes(&writes, &rules, &[0, 1]);
+        let evolved = field_with_rules(&rules);
+        let conflict_values = |old: &Record, are_concurrent: bool| -> Vec<_> {
+            let slot_conflicts = new_slot_conflicts(record_ref, (Some(old), &both), &evolved, |_, _| are_concurrent);
+            slot_conflicts
+                .into_iter()
+                .map(|conflict| (conflict.loser.value.unwrap(), conflict.winner.value.unwrap()))
+                .collect()
         };
-        for first in [0, 1].map(|at| record(&writes, &rules, &[at])) {
+        for first in [0, 1].map(|index| merge_writes(&writes, &rules, &[index])) {
             let expected = lost.map(|(lost, won)| (Value::Int(lost), Value::Int(won)));
-            assert_eq!(listed(&first, true), Vec::from_iter(expected), "{rules:?}");
-            assert_eq!(listed(&first, false), []);
+            assert_eq!(conflict_values(&first, true), Vec::from_iter(expected), "{rules:?}");
+            assert_eq!(conflict_values(&first, false), []);
         }
-        assert_eq!(listed(&both, true), []);
+        assert_eq!(conflict_values(&both, true), []);
     }
 }

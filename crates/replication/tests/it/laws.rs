@@ -1,103 +1,109 @@
 //! The laws of merging. Each law is also run with an artificial bug, which it must detect.
 
-use crate::world::{LWW, MergeFn, Step, TABLE, TENANT, What, World, had_seen, lww_writes, origin, replay, steps};
+use crate::world::{
+    LWW, MergeFn, RecordEdit, ScriptStep, TABLE, TENANT, World, any_steps, had_seen, lww_writes, origin, replay,
+};
 use model::{FieldState, Hlc, Origin, Record, Stamp, VersionVector};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestRng, TestRunner};
-use replication::{FieldWrite, Merged, Op, OpKind, Writer, merge, stamp};
+use replication::{FieldWrite, MergeOutcome, Op, OpKind, WriteContext, merge, stamp};
 
 const REGIONS: usize = 4;
 
-type Law = Result<(), TestCaseError>;
+type LawResult = Result<(), TestCaseError>;
 
 /// Creates regions whose clocks agree, or differ by more than the allowed maximum.
-fn regions(merge: MergeFn, draws: &[usize]) -> World {
-    let apart_ms = if draws[0].is_multiple_of(2) { 1 } else { 10 * stamp::SKEW_MS_MAX };
-    World { apart_ms, ..World::new(REGIONS, merge) }
+fn new_world(merge: MergeFn, choices: &[usize]) -> World {
+    let clock_step_ms = if choices[0].is_multiple_of(2) { 1 } else { 10 * stamp::SKEW_MS_MAX };
+    World { clock_step_ms, ..World::new(REGIONS, merge) }
 }
 
 /// Asserts that a law holds for random scripts.
-fn holds(cases: u32, law: impl Fn(&[Step], &[usize]) -> Law) {
-    run(cases, 300, law).expect("the law holds");
+fn assert_holds(cases: u32, law: impl Fn(&[ScriptStep], &[usize]) -> LawResult) {
+    run_law(cases, 300, law).expect("the law holds");
 }
 
 /// Asserts that some script violates a law.
-fn breaks(cases: u32, law: impl Fn(&[Step], &[usize]) -> Law) {
-    run(cases, 0, law).expect_err("the planted bug is found");
+fn assert_violated(cases: u32, law: impl Fn(&[ScriptStep], &[usize]) -> LawResult) {
+    run_law(cases, 0, law).expect_err("the planted bug is found");
 }
 
-fn run(cases: u32, shrinks: u32, law: impl Fn(&[Step], &[usize]) -> Law) -> Result<(), String> {
+fn run_law(cases: u32, shrinks: u32, law: impl Fn(&[ScriptStep], &[usize]) -> LawResult) -> Result<(), String> {
     let config = Config { cases, failure_persistence: None, max_shrink_iters: shrinks, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    let input = (steps(REGIONS), proptest::collection::vec(0usize..1_000, 40));
-    runner.run(&input, |(steps, draws)| law(&steps, &draws)).map_err(|failure| failure.to_string())
+    let input = (any_steps(REGIONS), proptest::collection::vec(0usize..1_000, 40));
+    runner.run(&input, |(steps, choices)| law(&steps, &choices)).map_err(|failure| failure.to_string())
 }
 
 /// Regions become identical to the last byte, whatever the order of delivery.
-fn converges(merge: MergeFn) -> impl Fn(&[Step], &[usize]) -> Result<(), TestCaseError> {
-    move |steps, draws| {
-        let mut world = regions(merge, draws);
+fn converges(merge: MergeFn) -> impl Fn(&[ScriptStep], &[usize]) -> Result<(), TestCaseError> {
+    move |steps, choices| {
+        let mut world = new_world(merge, choices);
         world.run(steps);
-        world.heal();
+        world.deliver_all();
         for region in &world.regions[1..] {
-            prop_assert_eq!(&region.have, &world.regions[0].have);
+            prop_assert_eq!(&region.version, &world.regions[0].version);
             prop_assert_eq!(&region.records, &world.regions[0].records);
-            prop_assert_eq!(region.bytes(), world.regions[0].bytes());
+            prop_assert_eq!(region.encode_records(), world.regions[0].encode_records());
         }
-        for turn in 0..3 {
-            let replayed = replay(&world, &draws[turn * 10..], merge);
-            prop_assert_eq!(replayed.bytes(), world.regions[0].bytes());
+        for round in 0..3 {
+            let replayed = replay(&world, &choices[round * 10..], merge);
+            prop_assert_eq!(replayed.encode_records(), world.regions[0].encode_records());
         }
         Ok(())
     }
 }
 
 /// Counters contain every increment once, minus those that deletions had seen.
-fn counters_are_exact(merge: MergeFn) -> impl Fn(&[Step], &[usize]) -> Result<(), TestCaseError> {
-    move |steps, draws| {
-        let mut world = regions(merge, draws);
+fn counters_are_exact(merge: MergeFn) -> impl Fn(&[ScriptStep], &[usize]) -> Result<(), TestCaseError> {
+    move |steps, choices| {
+        let mut world = new_world(merge, choices);
         world.run(steps);
-        world.heal();
+        world.deliver_all();
         let changes: Vec<_> = world.changes.iter().flatten().collect();
-        let region = replay(&world, draws, merge);
+        let region = replay(&world, choices, merge);
         for key in ["k0", "k1"] {
-            let ops =
-                || changes.iter().flat_map(|c| c.body().into_iter().flat_map(|b| &b.ops).map(|op| (&c.header, op)));
+            let ops = || {
+                changes.iter().flat_map(|change| {
+                    change.body().into_iter().flat_map(|body| &body.ops).map(|op| (&change.header, op))
+                })
+            };
             let ops = || ops().filter(|(_, op)| op.key == key);
             let mut expected = 0;
             for (header, op) in ops() {
                 let OpKind::Upsert { fields } = &op.kind else { continue };
-                let taken = ops()
+                let is_deleted = ops()
                     .any(|(other, op)| matches!(op.kind, OpKind::Delete { .. }) && had_seen(other, header.stamp()));
                 let added = fields.iter().filter_map(|(_, write)| match write {
                     FieldWrite::Increment { by } => Some(*by),
                     _ => None,
                 });
-                expected += if taken { 0 } else { added.sum::<i64>() };
+                expected += if is_deleted { 0 } else { added.sum::<i64>() };
             }
             let states = region.records.get(key).into_iter().flat_map(|record| record.fields.values());
-            let found =
+            let actual =
                 states.filter(|state| matches!(state, FieldState::Counter { .. })).map(FieldState::value).next();
-            prop_assert_eq!(found.unwrap_or(model::Value::Int(0)), model::Value::Int(expected), "{}", key);
+            prop_assert_eq!(actual.unwrap_or(model::Value::Int(0)), model::Value::Int(expected), "{}", key);
         }
         Ok(())
     }
 }
 
 /// A write that is lost before another writer saw it is the loser of a conflict, and there are no other conflicts.
-fn conflicts_are_exact(merge: MergeFn) -> impl Fn(&[Step], &[usize]) -> Result<(), TestCaseError> {
-    move |steps, draws| {
+fn conflicts_are_exact(merge: MergeFn) -> impl Fn(&[ScriptStep], &[usize]) -> Result<(), TestCaseError> {
+    move |steps, choices| {
         // Conflicts are determined when a change is merged first; admission prevents a second merge.
-        let once: Vec<Step> = steps.iter().filter(|step| !matches!(step, Step::Again { .. })).cloned().collect();
-        let mut world = regions(merge, draws);
-        world.run(&once);
-        world.heal();
-        let listed: Vec<_> = world.regions.iter().flat_map(|region| &region.conflicts).collect();
+        let without_redelivery: Vec<ScriptStep> =
+            steps.iter().filter(|step| !matches!(step, ScriptStep::Redeliver { .. })).cloned().collect();
+        let mut world = new_world(merge, choices);
+        world.run(&without_redelivery);
+        world.deliver_all();
+        let conflicts: Vec<_> = world.regions.iter().flat_map(|region| &region.conflicts).collect();
         let header = |stamp: Stamp| {
             let index = (0..REGIONS).find(|region| origin(*region) == stamp.origin).expect("a region wrote it");
             &world.changes[index][stamp.sequence as usize - 1].header
         };
-        for conflict in &listed {
+        for conflict in &conflicts {
             let winner = header(conflict.winner.stamp);
             let loser = header(conflict.loser.stamp);
             prop_assert!(conflict.winner.stamp > conflict.loser.stamp);
@@ -111,17 +117,26 @@ fn conflicts_are_exact(merge: MergeFn) -> impl Fn(&[Step], &[usize]) -> Result<(
                         OpKind::Delete { .. } | OpKind::Purge { .. } => true,
                     }
             };
-            let knowingly = world.changes.iter().flatten().any(|change| {
+            let is_knowingly_overwritten = world.changes.iter().flatten().any(|change| {
                 had_seen(&change.header, writer.stamp())
                     && change.body().is_some_and(|body| body.ops.iter().any(touches))
             });
             let survives = world.regions[0].records.get(key).is_some_and(|record| {
                 record.visible_fields().any(|(id, state)| id == field && state.stamp() == writer.stamp())
             });
-            let is_listed = listed.iter().any(|it| {
-                it.key == key && it.field == field && it.loser.stamp == writer.stamp() && it.loser.value.is_some()
+            let is_listed = conflicts.iter().any(|candidate| {
+                candidate.key == key
+                    && candidate.field == field
+                    && candidate.loser.stamp == writer.stamp()
+                    && candidate.loser.value.is_some()
             });
-            prop_assert!(knowingly || survives || is_listed, "lost unlisted: {:?} of {} {}", writer, key, field);
+            prop_assert!(
+                is_knowingly_overwritten || survives || is_listed,
+                "lost unlisted: {:?} of {} {}",
+                writer,
+                key,
+                field
+            );
         }
         Ok(())
     }
@@ -129,30 +144,30 @@ fn conflicts_are_exact(merge: MergeFn) -> impl Fn(&[Step], &[usize]) -> Result<(
 
 // Invariant (convergence): Every causal order of delivery gives the same bytes.
 #[test]
-fn every_causal_delivery_ends_in_the_same_bytes() {
-    holds(800, converges(merge));
+fn every_causal_order_converges() {
+    assert_holds(800, converges(merge));
 }
 
 // Invariant (convergence): Counters count every increment once.
 #[test]
 fn counters_count_every_increment_once() {
-    holds(600, counters_are_exact(merge));
+    assert_holds(600, counters_are_exact(merge));
 }
 
 // Invariant (convergence): Every concurrent write that lost is listed as a conflict, and no other.
 #[test]
-fn every_lost_concurrent_write_is_listed_and_no_other() {
-    holds(800, conflicts_are_exact(merge));
+fn conflicts_list_exactly_lost_concurrent_writes() {
+    assert_holds(800, conflicts_are_exact(merge));
 }
 
 /// Artificial bug: writes are ordered by wall clock only, and the later arrival wins a tie.
-fn clock_ordered(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
+fn merge_by_wall_clock(old: Option<&Record>, writer: WriteContext<'_>, op: &Op) -> MergeOutcome {
     let stamp = Stamp { hlc: Hlc::new(writer.stamp.hlc.wall_ms(), 0), origin: Origin::default(), sequence: 0 };
-    merge(old, Writer { stamp, ..writer }, op)
+    merge(old, WriteContext { stamp, ..writer }, op)
 }
 
 /// Artificial bug: an increment counts each time it arrives.
-fn double_counting(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
+fn merge_counting_twice(old: Option<&Record>, writer: WriteContext<'_>, op: &Op) -> MergeOutcome {
     let mut merged = merge(old, writer, op);
     let OpKind::Upsert { fields } = &op.kind else { return merged };
     let account = model::counter::CounterAccount::Own(writer.stamp.origin);
@@ -162,13 +177,13 @@ fn double_counting(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged 
         else {
             continue;
         };
-        let counted = old.and_then(|record| record.fields.get(id)).is_some_and(|state| match state {
+        let is_counted = old.and_then(|record| record.fields.get(id)).is_some_and(|state| match state {
             FieldState::Counter { added, .. } => {
                 added.get(&account).is_some_and(|running| running.sequence >= writer.stamp.sequence)
             }
             _ => false,
         });
-        if counted {
+        if is_counted {
             added.entry(account).or_default().total += by;
         }
     }
@@ -176,53 +191,58 @@ fn double_counting(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged 
 }
 
 /// Artificial bug: lost writes are dropped without a conflict.
-fn silent(old: Option<&Record>, writer: Writer<'_>, op: &Op) -> Merged {
-    Merged { conflicts: Vec::new(), ..merge(old, writer, op) }
+fn merge_without_conflicts(old: Option<&Record>, writer: WriteContext<'_>, op: &Op) -> MergeOutcome {
+    MergeOutcome { conflicts: Vec::new(), ..merge(old, writer, op) }
 }
 
 #[test]
-fn a_planted_clock_order_is_found() {
-    breaks(3_000, converges(clock_ordered));
+fn laws_detect_wall_clock_ordering() {
+    assert_violated(3_000, converges(merge_by_wall_clock));
 }
 
 #[test]
-fn a_planted_double_count_is_found() {
-    breaks(3_000, counters_are_exact(double_counting));
-    breaks(3_000, converges(double_counting));
+fn laws_detect_double_counting() {
+    assert_violated(3_000, counters_are_exact(merge_counting_twice));
+    assert_violated(3_000, converges(merge_counting_twice));
 }
 
 #[test]
-fn a_planted_silent_loss_is_found() {
-    breaks(3_000, conflicts_are_exact(silent));
+fn laws_detect_unreported_conflicts() {
+    assert_violated(3_000, conflicts_are_exact(merge_without_conflicts));
 }
 
 /// Shows why the totals of a deleted counter must never be purged: regions would purge at different times, and a
 /// restore would undo a purge.
 #[test]
-fn a_region_that_purged_the_totals_of_a_deleted_counter_would_count_wrongly() {
+fn purging_deleted_counter_totals_causes_divergence() {
     let values = |purges: bool| {
         let mut world = World::new(2, merge);
-        for (at, what) in
-            [(0, What::Add(10)), (0, What::Delete), (0, What::Add(3)), (1, What::Delete), (1, What::Add(1))]
-        {
-            if purges && matches!(what, What::Add(3)) {
+        for (region, edit) in [
+            (0, RecordEdit::Add(10)),
+            (0, RecordEdit::Delete),
+            (0, RecordEdit::Add(3)),
+            (1, RecordEdit::Delete),
+            (1, RecordEdit::Add(1)),
+        ] {
+            if purges && matches!(edit, RecordEdit::Add(3)) {
                 world.regions[0].records.clear();
             }
-            world.run(&[Step::Write { at, wall: 0, key: 0, what: vec![what] }]);
-            world.heal();
+            world.run(&[ScriptStep::Write { region, wall_time: 0, key: 0, edits: vec![edit] }]);
+            world.deliver_all();
         }
-        let value = |at: usize| world.regions[at].records["k0"].visible_fields().next().map(|(_, state)| state.value());
-        [0, 1].map(|at| value(at).and_then(|value| value.to_json().as_i64()))
+        let value =
+            |region: usize| world.regions[region].records["k0"].visible_fields().next().map(|(_, state)| state.value());
+        [0, 1].map(|region| value(region).and_then(|value| value.to_json().as_i64()))
     };
     assert_eq!([values(false), values(true)], [[Some(1), Some(1)], [Some(-9), Some(1)]]);
 }
 
 // Invariant (convergence): A deleted value does not return.
 #[test]
-fn deleted_value_is_gone_from_the_record() {
+fn delete_removes_values_from_record() {
     use model::{FieldId, MergeRule, Value};
     let deps = VersionVector::new();
-    let at = |n: u64| Writer {
+    let writer_at = |n: u64| WriteContext {
         tenant: TENANT,
         stamp: Stamp { hlc: Hlc::new(n, 0), origin: origin(0), sequence: n },
         deps: &deps,
@@ -238,12 +258,12 @@ fn deleted_value_is_gone_from_the_record() {
             ],
         )
     };
-    let one = merge(None, at(1), &write(10)).record;
-    let deleted = merge(Some(&one), at(2), &Op::delete(TABLE, "k"));
+    let created = merge(None, writer_at(1), &write(10)).record;
+    let deleted = merge(Some(&created), writer_at(2), &Op::delete(TABLE, "k"));
     assert!(deleted.record.fields.is_empty() && !deleted.record.exists());
     assert_eq!(deleted.touched.len(), 2);
     assert_eq!(deleted.touched[0].before, Some(Value::Text("secret".into())));
     assert_eq!(deleted.touched[0].after, None);
-    let again = merge(Some(&deleted.record), at(3), &write(3)).record;
-    assert_eq!(again.fields[&max].value(), Value::Int(3));
+    let recreated = merge(Some(&deleted.record), writer_at(3), &write(3)).record;
+    assert_eq!(recreated.fields[&max].value(), Value::Int(3));
 }

@@ -1,12 +1,12 @@
 //! Pulls over links that lose, repeat, reorder and break: each change is applied once and after its dependencies.
 
-use crate::world::{PARTITION, Step, TENANT, What, World, origin, steps};
+use crate::world::{PARTITION, RecordEdit, ScriptStep, TENANT, World, any_steps, origin};
 use model::{GroupId, NodeId, Origin, PartitionId, VersionVector};
 use proptest::prelude::*;
-use replication::inbox::{Alarm, Config, Effect, Input, Now, State};
-use replication::serve::{Next, ServeError, Supply};
-use replication::wire::{Answer, Ask};
-use replication::{Admission, Change, Content, Digest, Inbox, Position, Serve, admit, merge};
+use replication::inbox::{InboxConfig, InboxEffect, InboxInput, LinkAlarm, LinkState, StepTime};
+use replication::serve::{DeliveryForm, PullProtocolError, SendStep};
+use replication::wire::{ReceiverMessage, SourceMessage};
+use replication::{Admission, AppliedPosition, Change, ChangeContent, Digest, Inbox, PullSender, admit, merge};
 use std::collections::{BTreeMap, VecDeque};
 
 const GROUP: GroupId = GroupId::new(3);
@@ -14,71 +14,72 @@ const WINDOW: u64 = 900;
 
 /// An event at the receiver (region 0) or on its links to regions 1 and 2.
 #[derive(Clone, Debug)]
-enum Event {
+enum LinkEvent {
     /// The source sends as much as it can.
     Send { link: usize },
     /// The next frame arrives.
     Arrive { link: usize },
     /// The next frame arrives twice.
-    Repeat { link: usize },
+    Duplicate { link: usize },
     /// Two frames are swapped.
     Swap { link: usize },
     /// A frame is lost.
     Lose { link: usize },
     /// The stream breaks.
-    Break { link: usize },
+    Disconnect { link: usize },
     /// The pending proposal is committed, or fails.
-    Settle { link: usize, commits: bool },
+    FinishProposal { link: usize, commits: bool },
     /// Time passes.
     Wait { ms: u64 },
 }
 
-fn events() -> impl Strategy<Value = Vec<Event>> {
+fn any_events() -> impl Strategy<Value = Vec<LinkEvent>> {
     let link = || 0usize..2;
     let event = prop_oneof![
-        5 => link().prop_map(|link| Event::Send { link }),
-        5 => link().prop_map(|link| Event::Arrive { link }),
-        1 => link().prop_map(|link| Event::Repeat { link }),
-        1 => link().prop_map(|link| Event::Swap { link }),
-        1 => link().prop_map(|link| Event::Lose { link }),
-        1 => link().prop_map(|link| Event::Break { link }),
-        4 => (link(), prop::bool::weighted(0.8)).prop_map(|(link, commits)| Event::Settle { link, commits }),
-        2 => (1u64..3_000).prop_map(|ms| Event::Wait { ms }),
+        5 => link().prop_map(|link| LinkEvent::Send { link }),
+        5 => link().prop_map(|link| LinkEvent::Arrive { link }),
+        1 => link().prop_map(|link| LinkEvent::Duplicate { link }),
+        1 => link().prop_map(|link| LinkEvent::Swap { link }),
+        1 => link().prop_map(|link| LinkEvent::Lose { link }),
+        1 => link().prop_map(|link| LinkEvent::Disconnect { link }),
+        4 => (link(), prop::bool::weighted(0.8)).prop_map(|(link, commits)| LinkEvent::FinishProposal { link, commits }),
+        2 => (1u64..3_000).prop_map(|ms| LinkEvent::Wait { ms }),
     ];
     proptest::collection::vec(event, 0..80)
 }
 
-struct Link {
+struct TestLink {
     peer: usize,
     inbox: Inbox,
-    serve: Serve,
-    frames: VecDeque<Answer>,
+    sender: PullSender,
+    frames: VecDeque<SourceMessage>,
     proposal: Option<(u64, Vec<Change>)>,
     /// The source is permanently unreachable.
-    is_dead: bool,
+    is_unreachable: bool,
 }
 
 /// The receiver: its state machine and one inbox for each source.
-struct Receiver {
-    now: Now,
-    links: Vec<Link>,
-    positions: BTreeMap<(PartitionId, Origin), Position>,
+struct TestReceiver {
+    now: StepTime,
+    links: Vec<TestLink>,
+    positions: BTreeMap<(PartitionId, Origin), AppliedPosition>,
     applied: Vec<(Origin, u64)>,
-    have: VersionVector,
+    version: VersionVector,
     /// Artificial bug: the state machine applies changes from the inbox without checking them.
-    is_trusting: bool,
+    skips_admission: bool,
 }
 
-impl Receiver {
-    fn new(history: &World, dead: Option<usize>) -> Self {
+impl TestReceiver {
+    fn new(history: &World, unreachable_peer: Option<usize>) -> Self {
         let mut positions = BTreeMap::new();
         // Region 0 has its own changes from the beginning.
-        let own = history.changes[0].last();
-        let own = own.map(|change| Position { sequence: change.header.sequence, chain: change.chain });
-        positions.extend(own.map(|position| ((PARTITION, origin(0)), position)));
-        let have = own.map(|position| (origin(0), position.sequence)).into_iter().collect();
+        let local_head = history.changes[0].last();
+        let local_head =
+            local_head.map(|change| AppliedPosition { sequence: change.header.sequence, chain: change.chain });
+        positions.extend(local_head.map(|position| ((PARTITION, origin(0)), position)));
+        let version = local_head.map(|position| (origin(0), position.sequence)).into_iter().collect();
         let link = |peer: usize| {
-            let mut config = Config::new(
+            let mut config = InboxConfig::new(
                 GROUP,
                 [PARTITION].into(),
                 origin(0),
@@ -88,62 +89,67 @@ impl Receiver {
             config.window = WINDOW;
             config.relay_after_ms = 1_000;
             let committed = positions.iter().map(|((partition, origin), position)| (*partition, *origin, *position));
-            Link {
+            TestLink {
                 peer,
                 inbox: Inbox::new(config, committed),
-                serve: Serve::new(origin(peer).region, origin(0).region),
+                sender: PullSender::new(origin(peer).region, origin(0).region),
                 frames: VecDeque::new(),
                 proposal: None,
-                is_dead: dead == Some(peer),
+                is_unreachable: unreachable_peer == Some(peer),
             }
         };
         let links = vec![link(1), link(2)];
-        let now = Now { wall_ms: 1_000_000, monotonic_ms: 0 };
-        let mut receiver = Self { now, links, positions, applied: Vec::new(), have, is_trusting: false };
-        receiver.step(0, Input::Tick);
-        receiver.step(1, Input::Tick);
+        let now = StepTime { wall_ms: 1_000_000, monotonic_ms: 0 };
+        let mut receiver = Self { now, links, positions, applied: Vec::new(), version, skips_admission: false };
+        receiver.step(0, InboxInput::Tick);
+        receiver.step(1, InboxInput::Tick);
         receiver
     }
 
-    fn step(&mut self, link: usize, input: Input) {
+    fn step(&mut self, link: usize, input: InboxInput) {
         let mut inputs = VecDeque::from([(link, input)]);
         while let Some((link, input)) = inputs.pop_front() {
             let mut effects = Vec::new();
-            let it = &mut self.links[link];
-            it.inbox.step(self.now, input, &mut effects);
-            it.inbox.check();
+            let test_link = &mut self.links[link];
+            test_link.inbox.step(self.now, input, &mut effects);
+            test_link.inbox.assert_invariants();
             for effect in effects {
                 match effect {
-                    Effect::Open(_) if it.is_dead => {
-                        inputs.push_back((link, Input::Disconnected));
-                        inputs.push_back((1 - link, Input::SourceDown(origin(it.peer).region)));
+                    InboxEffect::Open(_) if test_link.is_unreachable => {
+                        inputs.push_back((link, InboxInput::Disconnected));
+                        inputs.push_back((1 - link, InboxInput::SourceDown(origin(test_link.peer).region)));
                     }
-                    Effect::Open(_) => {
-                        it.serve = Serve::new(origin(it.peer).region, origin(0).region);
-                        it.frames.clear();
-                        inputs.push_back((link, Input::Connected));
-                        inputs.push_back((1 - link, Input::SourceUp(origin(it.peer).region)));
+                    InboxEffect::Open(_) => {
+                        test_link.sender = PullSender::new(origin(test_link.peer).region, origin(0).region);
+                        test_link.frames.clear();
+                        inputs.push_back((link, InboxInput::Connected));
+                        inputs.push_back((1 - link, InboxInput::SourceUp(origin(test_link.peer).region)));
                     }
-                    Effect::Close => it.frames.clear(),
-                    Effect::Send(ask) => drop(it.serve.ask(ask).expect("the message is valid")),
-                    Effect::Propose { batch, changes } => {
-                        assert!(it.proposal.is_none(), "one proposal at a time");
-                        let mut have = self.have.clone();
+                    InboxEffect::Close => test_link.frames.clear(),
+                    InboxEffect::Send(message) => {
+                        drop(test_link.sender.handle_message(message).expect("the message is valid"))
+                    }
+                    InboxEffect::Propose { batch, changes } => {
+                        assert!(test_link.proposal.is_none(), "one proposal at a time");
+                        let mut version = self.version.clone();
                         for change in &changes {
-                            assert!(have.covers(&change.header.deps), "a change is proposed before its dependencies");
-                            have.raise(change.header.origin, change.header.sequence);
+                            assert!(
+                                version.covers(&change.header.deps),
+                                "a change is proposed before its dependencies"
+                            );
+                            version.raise(change.header.origin, change.header.sequence);
                         }
-                        it.proposal = Some((batch, changes));
+                        test_link.proposal = Some((batch, changes));
                     }
-                    Effect::Alarm(_) => {}
-                    Effect::FetchSnapshot(_) => panic!("no snapshot is needed: the source truncates nothing"),
+                    InboxEffect::Alarm(_) => {}
+                    InboxEffect::FetchSnapshot(_) => panic!("no snapshot is needed: the source truncates nothing"),
                 }
             }
         }
     }
 
     fn send(&mut self, link: usize, history: &World) {
-        let it = &mut self.links[link];
+        let test_link = &mut self.links[link];
         // A source has all changes, including those that it relays.
         let heads: VersionVector =
             (0..3).map(|region| (origin(region), history.changes[region].len() as u64)).collect();
@@ -151,99 +157,100 @@ impl Receiver {
         let read = |_, origin: Origin, sequence: u64| {
             history.changes[usize::from(origin.region.get())].get(sequence as usize - 1).cloned()
         };
-        if let Next::Changes(changes) = it.serve.next(&heads, read, |_| Supply::Content) {
+        if let SendStep::Changes(changes) = test_link.sender.next_step(&heads, read, |_| DeliveryForm::WithContent) {
             // Splits the changes into small frames.
-            it.frames.extend(changes.chunks(2).map(|chunk| Answer::Changes(chunk.to_vec())));
+            test_link.frames.extend(changes.chunks(2).map(|chunk| SourceMessage::Changes(chunk.to_vec())));
         }
     }
 
-    fn settle(&mut self, link: usize, commits: bool) {
+    fn finish_proposal(&mut self, link: usize, commits: bool) {
         let Some((batch, changes)) = self.links[link].proposal.take() else { return };
-        let mut moved = Vec::new();
+        let mut advanced = Vec::new();
         for change in changes.iter().filter(|_| commits) {
             let key = (PARTITION, change.header.origin);
             let head = self.positions.get(&key).copied().unwrap_or_default();
-            match admit(&self.have, head, change, true) {
+            match admit(&self.version, head, change, true) {
                 Admission::Apply => {}
-                _ if self.is_trusting => {}
+                _ if self.skips_admission => {}
                 _ => continue,
             }
-            let position = Position { sequence: change.header.sequence, chain: change.chain };
+            let position = AppliedPosition { sequence: change.header.sequence, chain: change.chain };
             self.positions.insert(key, position);
-            self.have.raise(change.header.origin, change.header.sequence);
+            self.version.raise(change.header.origin, change.header.sequence);
             self.applied.push((change.header.origin, change.header.sequence));
-            moved.push((PARTITION, change.header.origin, position));
+            advanced.push((PARTITION, change.header.origin, position));
         }
         for link in 0..2 {
-            self.step(link, Input::Committed(moved.clone()));
+            self.step(link, InboxInput::Committed(advanced.clone()));
         }
-        self.step(link, Input::Settled { batch });
+        self.step(link, InboxInput::ProposalFinished { batch });
     }
 
-    fn wait(&mut self, ms: u64) {
+    fn advance_time(&mut self, ms: u64) {
         self.now.monotonic_ms += ms;
         self.now.wall_ms += ms;
-        self.step(0, Input::Tick);
-        self.step(1, Input::Tick);
+        self.step(0, InboxInput::Tick);
+        self.step(1, InboxInput::Tick);
     }
 
-    fn run(&mut self, event: &Event, history: &World) {
+    fn handle_event(&mut self, event: &LinkEvent, history: &World) {
         match *event {
-            Event::Send { link } => self.send(link, history),
-            Event::Arrive { link } => {
+            LinkEvent::Send { link } => self.send(link, history),
+            LinkEvent::Arrive { link } => {
                 if let Some(frame) = self.links[link].frames.pop_front() {
-                    self.step(link, Input::Answer(frame));
+                    self.step(link, InboxInput::Message(frame));
                 }
             }
-            Event::Repeat { link } => {
+            LinkEvent::Duplicate { link } => {
                 if let Some(frame) = self.links[link].frames.pop_front() {
-                    self.step(link, Input::Answer(frame.clone()));
-                    self.step(link, Input::Answer(frame));
+                    self.step(link, InboxInput::Message(frame.clone()));
+                    self.step(link, InboxInput::Message(frame));
                 }
             }
-            Event::Swap { link } if self.links[link].frames.len() > 1 => self.links[link].frames.swap(0, 1),
-            Event::Swap { .. } => {}
-            Event::Lose { link } => drop(self.links[link].frames.pop_front()),
-            Event::Break { link } => {
+            LinkEvent::Swap { link } if self.links[link].frames.len() > 1 => self.links[link].frames.swap(0, 1),
+            LinkEvent::Swap { .. } => {}
+            LinkEvent::Lose { link } => drop(self.links[link].frames.pop_front()),
+            LinkEvent::Disconnect { link } => {
                 self.links[link].frames.clear();
-                self.step(link, Input::Disconnected);
+                self.step(link, InboxInput::Disconnected);
             }
-            Event::Settle { link, commits } => self.settle(link, commits),
-            Event::Wait { ms } => self.wait(ms),
+            LinkEvent::FinishProposal { link, commits } => self.finish_proposal(link, commits),
+            LinkEvent::Wait { ms } => self.advance_time(ms),
         }
     }
 
     /// Restores all links. Returns whether every change arrived.
     fn heal(&mut self, history: &World) -> bool {
-        let all: VersionVector = (0..3).map(|region| (origin(region), history.changes[region].len() as u64)).collect();
+        let full_version: VersionVector =
+            (0..3).map(|region| (origin(region), history.changes[region].len() as u64)).collect();
         // A lost or reordered frame is only noticed when a later one arrives, so every link is restarted.
         for link in 0..2 {
-            self.run(&Event::Break { link }, history);
+            self.handle_event(&LinkEvent::Disconnect { link }, history);
         }
         for _ in 0..400 {
             for link in 0..2 {
-                self.settle(link, true);
+                self.finish_proposal(link, true);
                 self.send(link, history);
                 while let Some(frame) = self.links[link].frames.pop_front() {
-                    self.step(link, Input::Answer(frame));
+                    self.step(link, InboxInput::Message(frame));
                 }
             }
-            if self.have == all {
+            if self.version == full_version {
                 return true;
             }
-            self.wait(100);
+            self.advance_time(100);
         }
         false
     }
 }
 
-fn history(steps: &[Step]) -> World {
+fn run_steps(steps: &[ScriptStep]) -> World {
     let mut world = World::new(3, merge);
     world.run(steps);
     world
 }
 
-fn each_once(receiver: &Receiver) -> bool {
+fn has_no_duplicates(receiver: &TestReceiver) -> bool {
     let mut sorted = receiver.applied.clone();
     sorted.sort_unstable();
     sorted.windows(2).all(|pair| pair[0] != pair[1])
@@ -254,16 +261,16 @@ proptest! {
 
     // Invariant (convergence): Each change is applied once and after its causes, whatever the links do.
     #[test]
-    fn each_change_is_applied_once_and_causes_first_whatever_the_links_do(
-        steps in steps(3), events in events(), dead in proptest::option::of(1usize..3),
+    fn faulty_links_apply_changes_once_in_causal_order(
+        steps in any_steps(3), events in any_events(), unreachable_peer in proptest::option::of(1usize..3),
     ) {
-        let history = history(&steps);
-        let mut receiver = Receiver::new(&history, dead);
+        let history = run_steps(&steps);
+        let mut receiver = TestReceiver::new(&history, unreachable_peer);
         for event in &events {
-            receiver.run(event, &history);
+            receiver.handle_event(event, &history);
         }
-        prop_assert!(receiver.heal(&history), "changes are missing: the receiver has only {:?}", receiver.have);
-        prop_assert!(each_once(&receiver));
+        prop_assert!(receiver.heal(&history), "changes are missing: the receiver has only {:?}", receiver.version);
+        prop_assert!(has_no_duplicates(&receiver));
         let mut seen: BTreeMap<Origin, u64> = BTreeMap::from([(origin(0), u64::MAX)]);
         for (origin, sequence) in &receiver.applied {
             let last = seen.entry(*origin).or_default();
@@ -274,251 +281,289 @@ proptest! {
 }
 
 #[test]
-fn a_planted_trust_in_the_inbox_applies_twice() {
+fn skipping_admission_applies_changes_twice() {
     use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
     let config = ProptestConfig { cases: 3_000, failure_persistence: None, max_shrink_iters: 0, ..Default::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
-    let found = runner.run(&(steps(3), events()), |(steps, events)| {
-        let history = history(&steps);
+    let result = runner.run(&(any_steps(3), any_events()), |(steps, events)| {
+        let history = run_steps(&steps);
         // Both links deliver region 2's changes: the first still relays them after an outage that has ended.
-        let mut receiver = Receiver::new(&history, None);
-        receiver.is_trusting = true;
-        receiver.step(0, Input::SourceDown(origin(2).region));
-        receiver.wait(2_000);
+        let mut receiver = TestReceiver::new(&history, None);
+        receiver.skips_admission = true;
+        receiver.step(0, InboxInput::SourceDown(origin(2).region));
+        receiver.advance_time(2_000);
         for event in &events {
-            receiver.run(event, &history);
+            receiver.handle_event(event, &history);
         }
-        prop_assert!(each_once(&receiver));
+        prop_assert!(has_no_duplicates(&receiver));
         Ok(())
     });
-    found.expect_err("two links propose the same change");
+    result.expect_err("two links propose the same change");
 }
 
-fn written(count: usize) -> World {
-    let what = || vec![What::Set(0, 1)];
-    let steps: Vec<_> = (0..count).map(|_| Step::Write { at: 1, wall: 1, key: 0, what: what() }).collect();
-    history(&steps)
+fn world_with_writes(count: usize) -> World {
+    let edits = || vec![RecordEdit::Set(0, 1)];
+    let steps: Vec<_> =
+        (0..count).map(|_| ScriptStep::Write { region: 1, wall_time: 1, key: 0, edits: edits() }).collect();
+    run_steps(&steps)
 }
 
-fn inbox() -> (Inbox, Now) {
-    let config = Config::new(GROUP, [PARTITION].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
+fn connected_inbox() -> (Inbox, StepTime) {
+    let config = InboxConfig::new(GROUP, [PARTITION].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
     let mut inbox = Inbox::new(config, []);
-    let now = Now { wall_ms: 1_000, monotonic_ms: 1 };
+    let now = StepTime { wall_ms: 1_000, monotonic_ms: 1 };
     let mut effects = Vec::new();
-    inbox.step(now, Input::Tick, &mut effects);
-    assert_eq!(effects, vec![Effect::Open(NodeId::new(1))]);
-    inbox.step(now, Input::Connected, &mut effects);
-    assert!(matches!(effects[2], Effect::Send(Ask::Pull { .. })));
-    assert_eq!(inbox.state(), State::Live);
+    inbox.step(now, InboxInput::Tick, &mut effects);
+    assert_eq!(effects, vec![InboxEffect::Open(NodeId::new(1))]);
+    inbox.step(now, InboxInput::Connected, &mut effects);
+    assert!(matches!(effects[2], InboxEffect::Send(ReceiverMessage::Pull { .. })));
+    assert_eq!(inbox.state(), LinkState::Live);
     (inbox, now)
 }
 
-fn effects_of(inbox: &mut Inbox, now: Now, input: Input) -> Vec<Effect> {
+fn step_inbox(inbox: &mut Inbox, now: StepTime, input: InboxInput) -> Vec<InboxEffect> {
     let mut effects = Vec::new();
     inbox.step(now, input, &mut effects);
-    inbox.check();
+    inbox.assert_invariants();
     effects
 }
 
 // Invariant (convergence): A gap in the sequence or a broken hash chain is refused.
 #[test]
-fn a_hole_or_a_broken_chain_closes_the_stream_and_starts_over() {
-    let changes = &written(3).changes[1];
-    let (mut it, now) = inbox();
-    let effects = effects_of(&mut it, now, Input::Answer(Answer::Changes(vec![changes[1].clone()])));
-    let alarm = Alarm::Hole { origin: origin(1), expected: 1, found: 2 };
-    assert_eq!(effects, vec![Effect::Alarm(alarm), Effect::Close]);
-    let again = Now { monotonic_ms: it.next_deadline().expect("a new attempt"), ..now };
-    assert_eq!(effects_of(&mut it, again, Input::Tick), vec![Effect::Open(NodeId::new(1))]);
+fn gap_or_broken_chain_restarts_stream() {
+    let changes = &world_with_writes(3).changes[1];
+    let (mut inbox, now) = connected_inbox();
+    let effects = step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Changes(vec![changes[1].clone()])));
+    let alarm = LinkAlarm::Gap { origin: origin(1), expected: 1, actual: 2 };
+    assert_eq!(effects, vec![InboxEffect::Alarm(alarm), InboxEffect::Close]);
+    let retry_time = StepTime { monotonic_ms: inbox.next_deadline().expect("a new attempt"), ..now };
+    assert_eq!(step_inbox(&mut inbox, retry_time, InboxInput::Tick), vec![InboxEffect::Open(NodeId::new(1))]);
 
-    let (mut it, now) = inbox();
+    let (mut inbox, now) = connected_inbox();
     let forged = Change { chain: Digest::ZERO, ..changes[0].clone() };
-    let effects = effects_of(&mut it, now, Input::Answer(Answer::Changes(vec![forged])));
-    let alarm = Alarm::BrokenChain { origin: origin(1), sequence: 1 };
-    assert_eq!(effects, vec![Effect::Alarm(alarm), Effect::Close]);
+    let effects = step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Changes(vec![forged])));
+    let alarm = LinkAlarm::BrokenChain { origin: origin(1), sequence: 1 };
+    assert_eq!(effects, vec![InboxEffect::Alarm(alarm), InboxEffect::Close]);
 }
 
 #[test]
-fn a_change_from_the_future_is_told_and_holds_nothing_up() {
-    let write = |wall| Step::Write { at: 1, wall, key: 0, what: vec![What::Set(0, 1)] };
-    let changes = history(&[write(9_000), write(1_000)]).changes[1].clone();
-    let (mut it, now) = inbox();
-    let effects = effects_of(&mut it, now, Input::Answer(Answer::Changes(changes.clone())));
-    let alarm = Alarm::FromTheFuture { origin: origin(1), sequence: 2, ahead_ms: 8_000 };
-    assert_eq!(effects, vec![Effect::Alarm(alarm), Effect::Propose { batch: 1, changes }]);
-    assert_eq!(it.state(), State::ClockQuarantine);
+fn future_change_raises_alarm_and_is_proposed() {
+    let write = |wall| ScriptStep::Write { region: 1, wall_time: wall, key: 0, edits: vec![RecordEdit::Set(0, 1)] };
+    let changes = run_steps(&[write(9_000), write(1_000)]).changes[1].clone();
+    let (mut inbox, now) = connected_inbox();
+    let effects = step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Changes(changes.clone())));
+    let alarm = LinkAlarm::FutureTimestamp { origin: origin(1), sequence: 2, ahead_ms: 8_000 };
+    assert_eq!(effects, vec![InboxEffect::Alarm(alarm), InboxEffect::Propose { batch: 1, changes }]);
+    assert_eq!(inbox.state(), LinkState::ClockQuarantine);
     // The quarantine ends once the time of the change has passed.
-    let later = Now { wall_ms: 8_501, monotonic_ms: 7_501 };
-    effects_of(&mut it, later, Input::Settled { batch: 1 });
-    effects_of(&mut it, later, Input::Tick);
-    assert_ne!(it.state(), State::ClockQuarantine);
+    let later = StepTime { wall_ms: 8_501, monotonic_ms: 7_501 };
+    step_inbox(&mut inbox, later, InboxInput::ProposalFinished { batch: 1 });
+    step_inbox(&mut inbox, later, InboxInput::Tick);
+    assert_ne!(inbox.state(), LinkState::ClockQuarantine);
 }
 
 #[test]
-fn a_quarantine_ends_when_no_more_changes_come_from_the_future() {
-    let write = Step::Write { at: 1, wall: 400 * 86_400_000, key: 0, what: vec![What::Set(0, 1)] };
-    let (mut it, now) = inbox();
-    effects_of(&mut it, now, Input::Answer(Answer::Changes(history(&[write]).changes[1].clone())));
-    effects_of(&mut it, now, Input::Settled { batch: 1 });
-    assert_eq!(it.state(), State::ClockQuarantine);
-    effects_of(&mut it, Now { wall_ms: now.wall_ms + 30_000, monotonic_ms: now.monotonic_ms + 30_000 }, Input::Tick);
-    assert_ne!(it.state(), State::ClockQuarantine);
+fn clock_quarantine_expires_without_future_changes() {
+    let write =
+        ScriptStep::Write { region: 1, wall_time: 400 * 86_400_000, key: 0, edits: vec![RecordEdit::Set(0, 1)] };
+    let (mut inbox, now) = connected_inbox();
+    step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Changes(run_steps(&[write]).changes[1].clone())));
+    step_inbox(&mut inbox, now, InboxInput::ProposalFinished { batch: 1 });
+    assert_eq!(inbox.state(), LinkState::ClockQuarantine);
+    step_inbox(
+        &mut inbox,
+        StepTime { wall_ms: now.wall_ms + 30_000, monotonic_ms: now.monotonic_ms + 30_000 },
+        InboxInput::Tick,
+    );
+    assert_ne!(inbox.state(), LinkState::ClockQuarantine);
 }
 
 #[test]
-fn what_is_committed_is_acknowledged_and_its_credit_returned() {
-    let change = written(1).changes[1][0].clone();
-    let (mut it, now) = inbox();
-    effects_of(&mut it, now, Input::Answer(Answer::Changes(vec![change.clone()])));
-    let position = Position { sequence: 1, chain: change.chain };
-    let effects = effects_of(&mut it, now, Input::Committed(vec![(PARTITION, origin(1), position)]));
+fn commit_sends_ack_and_returns_credit() {
+    let change = world_with_writes(1).changes[1][0].clone();
+    let (mut inbox, now) = connected_inbox();
+    step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Changes(vec![change.clone()])));
+    let position = AppliedPosition { sequence: 1, chain: change.chain };
+    let effects = step_inbox(&mut inbox, now, InboxInput::Committed(vec![(PARTITION, origin(1), position)]));
     let durable = BTreeMap::from([(PARTITION, [(origin(1), 1)].into_iter().collect())]);
-    assert_eq!(effects, vec![Effect::Send(Ask::Grant { credit: change.weight() }), Effect::Send(Ask::Ack { durable })]);
-    assert!(effects_of(&mut it, now, Input::Settled { batch: 1 }).is_empty());
+    assert_eq!(
+        effects,
+        vec![
+            InboxEffect::Send(ReceiverMessage::GrantCredit { credit: change.weight() }),
+            InboxEffect::Send(ReceiverMessage::Ack { durable })
+        ]
+    );
+    assert!(step_inbox(&mut inbox, now, InboxInput::ProposalFinished { batch: 1 }).is_empty());
 }
 
 #[test]
-fn how_far_behind_a_link_is_is_known_once_the_peer_has_said_it() {
-    let change = written(1).changes[1][0].clone();
-    let (mut it, now) = inbox();
-    assert_eq!((it.lag(), it.has_caught_up()), (None, false));
+fn lag_is_known_after_peer_reports_heads() {
+    let change = world_with_writes(1).changes[1][0].clone();
+    let (mut inbox, now) = connected_inbox();
+    assert_eq!((inbox.lag(), inbox.has_caught_up()), (None, false));
     let heads = |sequence| BTreeMap::from([(PARTITION, [(origin(1), sequence)].into_iter().collect())]);
-    effects_of(&mut it, now, Input::Answer(Answer::Heads(heads(1))));
-    assert_eq!((it.lag(), it.has_caught_up()), (Some(1), false));
+    step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Heads(heads(1))));
+    assert_eq!((inbox.lag(), inbox.has_caught_up()), (Some(1), false));
     // Later writes of the peer do not postpone the end of catching up.
-    effects_of(&mut it, now, Input::Answer(Answer::Heads(heads(3))));
-    let position = Position { sequence: 1, chain: change.chain };
-    effects_of(&mut it, now, Input::Committed(vec![(PARTITION, origin(1), position)]));
-    assert_eq!((it.lag(), it.has_caught_up()), (Some(2), true));
-    effects_of(&mut it, now, Input::Disconnected);
-    assert_eq!((it.lag(), it.has_caught_up()), (None, false));
+    step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Heads(heads(3))));
+    let position = AppliedPosition { sequence: 1, chain: change.chain };
+    step_inbox(&mut inbox, now, InboxInput::Committed(vec![(PARTITION, origin(1), position)]));
+    assert_eq!((inbox.lag(), inbox.has_caught_up()), (Some(2), true));
+    step_inbox(&mut inbox, now, InboxInput::Disconnected);
+    assert_eq!((inbox.lag(), inbox.has_caught_up()), (None, false));
 }
 
 #[test]
-fn a_truncated_source_leads_to_a_snapshot_and_back() {
-    let (mut it, now) = inbox();
-    let effects =
-        effects_of(&mut it, now, Input::Answer(Answer::Truncated { partition: PARTITION, origin: origin(1) }));
-    assert_eq!(effects, vec![Effect::Close, Effect::FetchSnapshot(PARTITION)]);
-    assert_eq!(it.state(), State::NeedsSnapshot);
-    effects_of(&mut it, now, Input::BootstrapBegan);
-    assert_eq!(it.state(), State::Bootstrapping);
-    let later = Now { monotonic_ms: 10_000, ..now };
-    assert_eq!(effects_of(&mut it, later, Input::BootstrapEnded), vec![Effect::Open(NodeId::new(1))]);
+fn truncated_source_triggers_snapshot_then_resumes() {
+    let (mut inbox, now) = connected_inbox();
+    let effects = step_inbox(
+        &mut inbox,
+        now,
+        InboxInput::Message(SourceMessage::Truncated { partition: PARTITION, origin: origin(1) }),
+    );
+    assert_eq!(effects, vec![InboxEffect::Close, InboxEffect::FetchSnapshot(PARTITION)]);
+    assert_eq!(inbox.state(), LinkState::NeedsSnapshot);
+    step_inbox(&mut inbox, now, InboxInput::BootstrapStarted);
+    assert_eq!(inbox.state(), LinkState::Bootstrapping);
+    let later = StepTime { monotonic_ms: 10_000, ..now };
+    assert_eq!(step_inbox(&mut inbox, later, InboxInput::BootstrapFinished), vec![InboxEffect::Open(NodeId::new(1))]);
 }
 
 #[test]
-fn nothing_is_pulled_from_a_fenced_region() {
-    let (mut it, now) = inbox();
-    assert_eq!(effects_of(&mut it, now, Input::Fence), vec![Effect::Close]);
-    assert_eq!((it.state(), it.next_deadline()), (State::Fenced, None));
-    let later = Now { monotonic_ms: 60_000, ..now };
-    assert!(effects_of(&mut it, later, Input::Tick).is_empty());
-    assert_eq!(effects_of(&mut it, later, Input::Unfence), vec![Effect::Open(NodeId::new(1))]);
+fn fenced_region_is_not_pulled() {
+    let (mut inbox, now) = connected_inbox();
+    assert_eq!(step_inbox(&mut inbox, now, InboxInput::Fence), vec![InboxEffect::Close]);
+    assert_eq!((inbox.state(), inbox.next_deadline()), (LinkState::Fenced, None));
+    let later = StepTime { monotonic_ms: 60_000, ..now };
+    assert!(step_inbox(&mut inbox, later, InboxInput::Tick).is_empty());
+    assert_eq!(step_inbox(&mut inbox, later, InboxInput::Unfence), vec![InboxEffect::Open(NodeId::new(1))]);
 }
 
 #[test]
-fn content_leaves_only_for_regions_where_it_may_be() {
-    let history = written(2);
+fn content_is_sent_only_to_allowed_regions() {
+    let history = world_with_writes(2);
     let heads = BTreeMap::from([(PARTITION, [(origin(1), 2)].into_iter().collect::<VersionVector>())]);
-    let pull = Ask::Pull {
+    let pull = ReceiverMessage::Pull {
         group: GROUP,
         receiver: origin(0),
-        have: BTreeMap::new(),
+        durable: BTreeMap::new(),
         relay: Default::default(),
         credit: 1_000_000,
     };
-    let stored = |_, _, sequence: u64| history.changes[1].get(sequence as usize - 1).cloned();
-    let mut serve = Serve::new(origin(1).region, origin(0).region);
-    assert_eq!(serve.ask(Ask::Grant { credit: 1 }), Err(ServeError::NoPull));
-    serve.ask(pull.clone()).expect("a pull");
-    let allows = |change: &Change| if change.header.tenant == TENANT { Supply::Header } else { Supply::Content };
-    let Next::Changes(sent) = serve.next(&heads, stored, allows) else { panic!("two changes wait") };
+    let read_stored = |_, _, sequence: u64| history.changes[1].get(sequence as usize - 1).cloned();
+    let mut sender = PullSender::new(origin(1).region, origin(0).region);
+    assert_eq!(sender.handle_message(ReceiverMessage::GrantCredit { credit: 1 }), Err(PullProtocolError::MissingPull));
+    sender.handle_message(pull.clone()).expect("a pull");
+    let delivery_form = |change: &Change| {
+        if change.header.tenant == TENANT { DeliveryForm::HeaderOnly } else { DeliveryForm::WithContent }
+    };
+    let SendStep::Changes(sent) = sender.next_step(&heads, read_stored, delivery_form) else {
+        panic!("two changes wait")
+    };
     assert_eq!(sent.len(), 2);
-    assert!(sent.iter().all(|change| matches!(change.content, Content::Withheld(_))));
+    assert!(sent.iter().all(|change| matches!(change.content, ChangeContent::Withheld(_))));
     assert!(sent[0].follows(Digest::ZERO) && sent[1].follows(sent[0].chain));
-    assert_eq!(serve.next(&heads, stored, allows), Next::Idle);
-    let head = Position::default();
+    assert_eq!(sender.next_step(&heads, read_stored, delivery_form), SendStep::Idle);
+    let head = AppliedPosition::default();
     assert_eq!(admit(&VersionVector::new(), head, &sent[0], false), Admission::Apply);
     assert_eq!(admit(&VersionVector::new(), head, &sent[0], true), Admission::ContentMissing);
 
     // A source that never received the content cannot serve a region that needs it.
-    let mut serve = Serve::new(origin(1).region, origin(0).region);
-    serve.ask(pull).expect("a pull");
-    let bare = |partition, origin, sequence| stored(partition, origin, sequence).map(Change::withheld);
-    assert_eq!(serve.next(&heads, bare, |_| Supply::Content), Next::Idle);
+    let mut sender = PullSender::new(origin(1).region, origin(0).region);
+    sender.handle_message(pull).expect("a pull");
+    let read_withheld =
+        |partition, origin, sequence| read_stored(partition, origin, sequence).map(Change::without_content);
+    assert_eq!(sender.next_step(&heads, read_withheld, |_| DeliveryForm::WithContent), SendStep::Idle);
     // A change that the region has from elsewhere does not block later ones.
     let durable = BTreeMap::from([(PARTITION, [(origin(1), 1)].into_iter().collect())]);
-    let mut other = serve.clone();
-    other.ask(Ask::Ack { durable }).expect("an acknowledgement");
-    let Next::Changes(sent) = other.next(&heads, stored, |_| Supply::Content) else { panic!("one more change waits") };
+    let mut acked_sender = sender.clone();
+    acked_sender.handle_message(ReceiverMessage::Ack { durable }).expect("an acknowledgement");
+    let SendStep::Changes(sent) = acked_sender.next_step(&heads, read_stored, |_| DeliveryForm::WithContent) else {
+        panic!("one more change waits")
+    };
     assert_eq!(sent.iter().map(|change| change.header.sequence).collect::<Vec<_>>(), [2]);
     assert_eq!(
-        serve.next(&heads, |_, _, _| None, |_| Supply::Content),
-        Next::Truncated { partition: PARTITION, origin: origin(1) }
+        sender.next_step(&heads, |_, _, _| None, |_| DeliveryForm::WithContent),
+        SendStep::Truncated { partition: PARTITION, origin: origin(1) }
     );
 
     // The region that made the changes and lost them is not kept waiting for their content.
-    let mut serve = Serve::new(origin(0).region, origin(1).region);
+    let mut sender = PullSender::new(origin(0).region, origin(1).region);
     let receiver = model::Origin::new(origin(1).region, 1);
-    let have = BTreeMap::new();
-    serve.ask(Ask::Pull { group: GROUP, receiver, have, relay: Default::default(), credit: 1_000 }).expect("a pull");
+    let version = BTreeMap::new();
+    sender
+        .handle_message(ReceiverMessage::Pull {
+            group: GROUP,
+            receiver,
+            durable: version,
+            relay: Default::default(),
+            credit: 1_000,
+        })
+        .expect("a pull");
     assert_eq!(
-        serve.next(&heads, bare, |_| Supply::Content),
-        Next::Truncated { partition: PARTITION, origin: origin(1) }
+        sender.next_step(&heads, read_withheld, |_| DeliveryForm::WithContent),
+        SendStep::Truncated { partition: PARTITION, origin: origin(1) }
     );
 }
 
 #[test]
-fn a_stream_has_only_the_partitions_that_were_named() {
-    let history = written(1);
-    let other = PartitionId::new(PARTITION.get() + 1);
+fn stream_carries_only_requested_partitions() {
+    let history = world_with_writes(1);
+    let other_partition = PartitionId::new(PARTITION.get() + 1);
     let heads = BTreeMap::from([(PARTITION, [(origin(1), 1)].into_iter().collect::<VersionVector>())]);
-    let stored = |_, _, sequence: u64| history.changes[1].get(sequence as usize - 1).cloned();
-    for (named, is_sent) in [(PARTITION, true), (other, false)] {
-        let config = Config::new(GROUP, [named].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
-        let mut it = Inbox::new(config, []);
-        let now = Now::default();
-        let mut serve = Serve::new(origin(1).region, origin(0).region);
-        effects_of(&mut it, now, Input::Tick);
-        for effect in effects_of(&mut it, now, Input::Connected) {
-            let Effect::Send(ask) = effect else { panic!("expected a message, got {effect:?}") };
-            serve.ask(Ask::decode(&ask.encode()).expect("a message")).expect("partitions, then a pull");
+    let read_stored = |_, _, sequence: u64| history.changes[1].get(sequence as usize - 1).cloned();
+    for (requested, is_sent) in [(PARTITION, true), (other_partition, false)] {
+        let config = InboxConfig::new(GROUP, [requested].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
+        let mut inbox = Inbox::new(config, []);
+        let now = StepTime::default();
+        let mut sender = PullSender::new(origin(1).region, origin(0).region);
+        step_inbox(&mut inbox, now, InboxInput::Tick);
+        for effect in step_inbox(&mut inbox, now, InboxInput::Connected) {
+            let InboxEffect::Send(message) = effect else { panic!("expected a message, got {effect:?}") };
+            sender
+                .handle_message(ReceiverMessage::decode(&message.encode()).expect("a message"))
+                .expect("partitions, then a pull");
         }
-        assert_eq!(serve.ask(Ask::Partitions([PARTITION].into())), Err(ServeError::OtherPartitions));
-        assert_eq!(serve.next(&heads, stored, |_| Supply::Content) != Next::Idle, is_sent);
-        let effects = effects_of(&mut it, now, Input::Answer(Answer::Changes(history.changes[1].clone())));
-        assert_eq!(effects.contains(&Effect::Close), !is_sent);
+        assert_eq!(
+            sender.handle_message(ReceiverMessage::Partitions([PARTITION].into())),
+            Err(PullProtocolError::UnexpectedPartitions)
+        );
+        assert_eq!(sender.next_step(&heads, read_stored, |_| DeliveryForm::WithContent) != SendStep::Idle, is_sent);
+        let effects =
+            step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Changes(history.changes[1].clone())));
+        assert_eq!(effects.contains(&InboxEffect::Close), !is_sent);
     }
 }
 
 #[test]
-fn a_link_has_not_caught_up_without_the_changes_of_a_region_that_is_gone() {
-    let config = Config::new(GROUP, [PARTITION].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
-    let mut it = Inbox::new(Config { absent: [origin(2).region].into(), ..config }, []);
-    let now = Now::default();
-    effects_of(&mut it, now, Input::Tick);
-    let effects = effects_of(&mut it, now, Input::Connected);
-    assert!(matches!(&effects[1], Effect::Send(Ask::Pull { relay, .. }) if relay.contains(&origin(2).region)));
+fn catch_up_waits_for_absent_regions_changes() {
+    let config = InboxConfig::new(GROUP, [PARTITION].into(), origin(0), origin(1).region, vec![NodeId::new(1)]);
+    let mut inbox = Inbox::new(InboxConfig { absent_regions: [origin(2).region].into(), ..config }, []);
+    let now = StepTime::default();
+    step_inbox(&mut inbox, now, InboxInput::Tick);
+    let effects = step_inbox(&mut inbox, now, InboxInput::Connected);
+    assert!(
+        matches!(&effects[1], InboxEffect::Send(ReceiverMessage::Pull { relay, .. }) if relay.contains(&origin(2).region))
+    );
     let heads = BTreeMap::from([(PARTITION, [(origin(2), 4)].into_iter().collect::<VersionVector>())]);
-    effects_of(&mut it, now, Input::Answer(Answer::Heads(heads)));
-    assert_eq!((it.has_caught_up(), it.lag()), (false, Some(4)));
+    step_inbox(&mut inbox, now, InboxInput::Message(SourceMessage::Heads(heads)));
+    assert_eq!((inbox.has_caught_up(), inbox.lag()), (false, Some(4)));
 }
 
 #[test]
-fn admission_lets_in_what_continues_and_nothing_else() {
-    let changes = &written(3).changes[1];
-    let have = VersionVector::new();
-    let head = Position { sequence: 1, chain: changes[0].chain };
-    assert_eq!(admit(&have, head, &changes[1], true), Admission::Apply);
-    assert_eq!(admit(&have, head, &changes[0], true), Admission::Duplicate);
-    assert_eq!(admit(&have, head, &changes[2], true), Admission::Hole { expected: 2 });
-    let other = Position { sequence: 1, chain: Digest::ZERO };
-    assert_eq!(admit(&have, other, &changes[0], true), Admission::ForkedChain);
-    assert_eq!(admit(&have, other, &changes[1], true), Admission::ForkedChain);
+fn admission_accepts_only_next_change() {
+    let changes = &world_with_writes(3).changes[1];
+    let version = VersionVector::new();
+    let head = AppliedPosition { sequence: 1, chain: changes[0].chain };
+    assert_eq!(admit(&version, head, &changes[1], true), Admission::Apply);
+    assert_eq!(admit(&version, head, &changes[0], true), Admission::Duplicate);
+    assert_eq!(admit(&version, head, &changes[2], true), Admission::Gap { expected: 2 });
+    let forked_head = AppliedPosition { sequence: 1, chain: Digest::ZERO };
+    assert_eq!(admit(&version, forked_head, &changes[0], true), Admission::ForkedChain);
+    assert_eq!(admit(&version, forked_head, &changes[1], true), Admission::ForkedChain);
     let mut header = changes[1].header.clone();
     header.deps.raise(origin(2), 4);
     let body = changes[1].body().cloned().expect("content");
     let dependent = Change::new(header, body, changes[0].chain);
-    assert_eq!(admit(&have, head, &dependent, true), Admission::MissingDeps);
+    assert_eq!(admit(&version, head, &dependent, true), Admission::MissingDeps);
 }

@@ -17,7 +17,7 @@ use pipeline::transform::enrich::Addresses;
 use replica::Node;
 use replica::audit_log::holder::unreached;
 use replica::audit_log::scan::{Part, Scan, Scanned};
-use replication::{Change, Content, FieldWrite, OpKind};
+use replication::{Change, ChangeContent, FieldWrite, OpKind};
 use serde_json::Value as Json;
 use std::borrow::Cow;
 use std::io;
@@ -250,7 +250,7 @@ fn partition(node: &Node) -> PartitionId {
 
 /// Returns the match record that a change wrote, if any.
 fn match_record_of(change: &Change) -> Option<&str> {
-    let Content::Body(body) = &change.content else { return None };
+    let ChangeContent::Body(body) = &change.content else { return None };
     let op = body.ops.iter().find(|op| op.table == platform::TUPLES)?;
     let OpKind::Upsert { fields } = &op.kind else { return None };
     fields.iter().find_map(|(field, write)| match write {

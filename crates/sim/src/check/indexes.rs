@@ -7,7 +7,7 @@ use machine::records::index::{Phase, entries};
 use model::Record;
 use model::codec::decode;
 use replica::Node;
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::collections::BTreeMap;
 
 /// Returns a table whose indexes are not ready on a node that has its records.
@@ -44,7 +44,13 @@ pub fn they_hold_what_records_hold(world: &World, findings: &mut Findings) {
                 for (key, row) in records.iter().filter(|(key, _)| key.starts_with(&start)) {
                     let Ok(record) = decode::<Record>(row) else { continue };
                     let of = |state: &machine::records::index::IndexState| {
-                        entries(*tenant, *table, &state.index, keys::record_key(key), &seen(&record, &derived.evolved))
+                        entries(
+                            *tenant,
+                            *table,
+                            &state.index,
+                            keys::record_key(key),
+                            &resolve_record(&record, &derived.evolved),
+                        )
                     };
                     expected.extend(derived.indexes.iter().flat_map(of).map(|(row, place)| (row, place.to_vec())));
                 }

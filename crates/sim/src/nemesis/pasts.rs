@@ -12,7 +12,7 @@ use model::duration::{DAY_MS, MINUTE_MS};
 use model::{NodeId, Origin, PartitionId};
 use reference::Workload;
 use reference::topology::region_name;
-use replication::Position;
+use replication::AppliedPosition;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -23,7 +23,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The last changes that a region has from another one.
-type Heads = Vec<(PartitionId, Origin, Position)>;
+type Heads = Vec<(PartitionId, Origin, AppliedPosition)>;
 
 impl Nemesis {
     /// Takes snapshots of all machines at the first call, and injects the fault at a later one.

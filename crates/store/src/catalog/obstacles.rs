@@ -9,7 +9,7 @@ use api::types::Obstacle;
 use machine::control::table::TableDetails;
 use model::index::{append_value, field_value};
 use model::{Field, FieldHistories, FieldId, FieldRule, Index, Record, Table, TableId, Value};
-use replication::evolve::seen;
+use replication::evolve::resolve_record;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
@@ -137,14 +137,14 @@ impl Survey {
         stored: &Record,
         exists: impl Fn(TableId, &str) -> io::Result<bool>,
     ) -> io::Result<()> {
-        let record = seen(stored, &self.after.details.evolved);
+        let record = resolve_record(stored, &self.after.details.evolved);
         let mut first = None;
         // Continues after a failure, because later records are compared with the unique values of this one.
         for test in &self.tests {
             let fault: Option<Fault> = match test {
                 Test::Parses(field) => {
                     let is_lost = field_value(&record, field.id) == Value::Null
-                        && field_value(&seen(stored, &self.evolved), field.id) != Value::Null;
+                        && field_value(&resolve_record(stored, &self.evolved), field.id) != Value::Null;
                     is_lost.then(|| (format!("the text cannot be read as {}", field.kind.name()), None))
                 }
                 Test::Keeps(id, rule) => {

@@ -13,7 +13,7 @@ use model::codec::encode;
 use model::{FieldId, Stamp, Tenant};
 use replica::problems::internal;
 use replica::release::{Gate, Shown};
-use replication::{Conflict, Side};
+use replication::{Conflict, ConflictSide};
 
 /// The number of stored conflicts that are read at once.
 const CONFLICTS_AT_ONCE: usize = 500;
@@ -94,7 +94,8 @@ impl Records {
         if is_restricted || erased.is_some_and(|until| conflict.loser.stamp.hlc <= until) {
             return None;
         }
-        let json = |side: &Side| side.value.as_ref().map_or(serde_json::Value::Null, |value| values.write(value));
+        let json =
+            |side: &ConflictSide| side.value.as_ref().map_or(serde_json::Value::Null, |value| values.write(value));
         let region = |stamp: Stamp| self.node.region_name(stamp.origin.region);
         Some(ConflictView {
             table: table.name.clone(),

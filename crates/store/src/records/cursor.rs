@@ -85,7 +85,7 @@ pub(super) struct Proof {
 }
 
 impl Proof {
-    fn of(origin: Origin, position: replication::Position) -> Self {
+    fn of(origin: Origin, position: replication::AppliedPosition) -> Self {
         let hash = position.chain.bytes().first_chunk().copied().map_or(0, u64::from_be_bytes);
         Self { origin, sequence: position.sequence, hash }
     }

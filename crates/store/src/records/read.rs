@@ -23,7 +23,7 @@ use replica::release::mask::masked;
 use replica::release::reading::Reading;
 use replica::telemetry::trace;
 use replica::wait::reach;
-use replication::evolve::unconverted;
+use replication::evolve::unconvertible_fields;
 use std::borrow::Cow;
 use tracing::Instrument as _;
 
@@ -346,7 +346,7 @@ pub(super) fn view(
         })
         .collect();
     let version = known.version();
-    let unconverted = unconverted(record, &known, target.evolved()).filter_map(name).cloned().collect();
+    let unconverted = unconvertible_fields(record, &known, target.evolved()).filter_map(name).cloned().collect();
     let etag = etag::of(version);
     let updated_ms = version.hlc.wall_ms();
     Some(RecordView { key: key.to_owned(), etag, updated_ms, fields, unconverted })

@@ -15,7 +15,7 @@ use machine::snapshots::{Ends, Positions, end_for};
 use model::codec::{decode, encode};
 use model::{Origin, PartitionId, RegionId, Tenant, VersionVector};
 use replica::Node;
-use replication::wire::Vectors;
+use replication::wire::PartitionVersions;
 use std::time::Duration;
 use transport::Service;
 
@@ -36,7 +36,7 @@ pub(super) async fn serve_end(node: &Node, links: &Links, requester: Origin, par
         return None;
     }
     // A no-op that is applied after everything that earlier streams have proposed.
-    let barrier = Command::Progress { region: requester.region, vectors: Vectors::new() };
+    let barrier = Command::Progress { region: requester.region, vectors: PartitionVersions::new() };
     node.propose_and_apply(group, &barrier).await.ok()?;
     let machine = &node.data[&group].machine;
     let end = machine.vector(partition);

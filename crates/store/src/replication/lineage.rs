@@ -15,7 +15,7 @@ use model::{GroupId, NodeId, Origin, PartitionId, RegionId};
 use replica::call::{Call, Calls};
 use replica::past::Divergence;
 use replica::{DataGroup, Node};
-use replication::Position;
+use replication::AppliedPosition;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -35,7 +35,7 @@ struct ReadHeads(BTreeSet<PartitionId>);
 
 #[derive(Default, Serialize, Deserialize)]
 struct Heads {
-    positions: Vec<(PartitionId, Origin, Position)>,
+    positions: Vec<(PartitionId, Origin, AppliedPosition)>,
     /// The partitions whose replicas on that node have caught up with a leader.
     current: Vec<PartitionId>,
     /// The number of that region's changes which the sender's region has confirmed to have.

@@ -2,7 +2,7 @@
 
 use model::{GroupId, RegionId};
 use parking_lot::Mutex;
-use replication::inbox::State;
+use replication::inbox::LinkState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -19,7 +19,7 @@ pub struct Links {
 /// The state of a link, for relays, status and metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkView {
-    pub state: State,
+    pub state: LinkState,
     /// Whether its stream is open.
     pub connected: bool,
     /// The number of the peer's changes that are missing here, once the peer has reported its versions.
@@ -34,13 +34,13 @@ pub struct LinkView {
 }
 
 /// Returns the name of a link's state in the API and in metrics.
-pub const fn link_state(state: State) -> &'static str {
+pub const fn link_state(state: LinkState) -> &'static str {
     match state {
-        State::Live => "live",
-        State::Lagging => "lagging",
-        State::NeedsSnapshot => "needs_snapshot",
-        State::Bootstrapping => "bootstrapping",
-        State::ClockQuarantine => "clock_quarantine",
-        State::Fenced => "fenced",
+        LinkState::Live => "live",
+        LinkState::Lagging => "lagging",
+        LinkState::NeedsSnapshot => "needs_snapshot",
+        LinkState::Bootstrapping => "bootstrapping",
+        LinkState::ClockQuarantine => "clock_quarantine",
+        LinkState::Fenced => "fenced",
     }
 }

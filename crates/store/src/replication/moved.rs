@@ -70,7 +70,7 @@ mod tests {
     use super::*;
     use model::TenantId;
     use model::topology::Residence;
-    use replication::Position;
+    use replication::AppliedPosition;
 
     #[test]
     fn a_snapshot_counts_only_for_the_tenants_that_its_source_has() {
@@ -85,7 +85,9 @@ mod tests {
         topology.residences.insert(id, Residence { epoch: 5, ..Residence::default() });
         assert!(!is_current(&topology, &tenants, &earlier));
 
-        let at = |sequence| Positions::from([(Origin::new(left, 0), Position { sequence, ..Position::default() })]);
+        let at = |sequence| {
+            Positions::from([(Origin::new(left, 0), AppliedPosition { sequence, ..AppliedPosition::default() })])
+        };
         let whole = |sequence| Transfer { positions: at(sequence), next: None, known: VersionVector::new() };
         let transfers = BTreeMap::from([(left, whole(9)), (other, whole(4))]);
         let mut positions = at(9);

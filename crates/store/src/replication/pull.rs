@@ -11,7 +11,7 @@ use super::puller::{Pending, Puller};
 use futures::future::select_all;
 use model::{GroupId, PartitionId, RegionId, Topology};
 use replica::Node;
-use replication::inbox::Config;
+use replication::inbox::InboxConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,7 +112,7 @@ struct Route {
     /// The incarnation of the peer.
     incarnation: u16,
     /// The stream from the peer's same group, then those from its other groups.
-    streams: Vec<Config>,
+    streams: Vec<InboxConfig>,
 }
 
 impl Route {
@@ -136,7 +136,10 @@ impl Route {
             if topology.running.is_none() && !voters.is_empty() {
                 nodes.truncate(voters.len());
             }
-            Config { absent: absent.clone(), ..Config::new(from, partitions, node.region.origin(), peer, nodes) }
+            InboxConfig {
+                absent_regions: absent.clone(),
+                ..InboxConfig::new(from, partitions, node.region.origin(), peer, nodes)
+            }
         };
         let all = (0..node.shape.partitions).map(PartitionId::new);
         let owned: BTreeSet<PartitionId> = all.filter(|one| node.data[&group].machine.owns(*one)).collect();

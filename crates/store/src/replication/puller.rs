@@ -15,9 +15,9 @@ use model::{GroupId, Origin, PartitionId, RegionId};
 use parking_lot::Mutex;
 use replica::Node;
 use replica::telemetry::trace;
-use replication::inbox::{Alarm, Config, Effect, Inbox, Input, Now, State};
-use replication::wire::{Answer, Ask};
-use replication::{Change, Position};
+use replication::inbox::{Inbox, InboxConfig, InboxEffect, InboxInput, LinkAlarm, LinkState, StepTime};
+use replication::wire::{ReceiverMessage, SourceMessage};
+use replication::{AppliedPosition, Change};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// ignored. A `response` of `None` ends a stream.
 enum Event {
     Opened { stream: u64, opened: Result<Box<dyn FrameStream>, LinkError> },
-    Received { stream: u64, response: Option<Answer> },
+    Received { stream: u64, response: Option<SourceMessage> },
     Settled { batch: u64 },
     Fetched,
 }
@@ -63,11 +63,11 @@ pub(super) struct Puller {
     pending: Pending,
     inbox: Inbox,
     /// The committed positions that the inbox has been given.
-    known: BTreeMap<(PartitionId, Origin), Position>,
+    known: BTreeMap<(PartitionId, Origin), AppliedPosition>,
     /// Whether this group has an open link to each third region.
     reachable: BTreeMap<RegionId, bool>,
     stream: u64,
-    requests: Option<mpsc::Sender<Ask>>,
+    requests: Option<mpsc::Sender<ReceiverMessage>>,
     events: mpsc::Sender<Event>,
     receiver: Option<mpsc::Receiver<Event>>,
     tasks: JoinSet<()>,
@@ -86,7 +86,7 @@ impl Puller {
         node: Arc<Node>,
         links: Arc<Links>,
         (group, incarnation): (GroupId, u16),
-        config: Config,
+        config: InboxConfig,
         pending: Pending,
     ) -> Self {
         let peer = config.peer;
@@ -120,9 +120,12 @@ impl Puller {
         }
     }
 
-    fn now(&self) -> Now {
+    fn now(&self) -> StepTime {
         let clock = &self.node.world.clock;
-        Now { wall_ms: clock.wall_ms(), monotonic_ms: u64::try_from(clock.monotonic().as_millis()).unwrap_or(u64::MAX) }
+        StepTime {
+            wall_ms: clock.wall_ms(),
+            monotonic_ms: u64::try_from(clock.monotonic().as_millis()).unwrap_or(u64::MAX),
+        }
     }
 
     /// Pulls until this node no longer leads the group, or the peer has a new incarnation.
@@ -131,7 +134,7 @@ impl Puller {
         let mut status = data.group.watch_leadership();
         let mut applied = data.machine.changes();
         let mut receiver = self.receiver.take().expect("the receiver is taken once");
-        self.step(Input::Tick);
+        self.step(InboxInput::Tick);
         // The link's view must exist before any of its pullers proposes.
         self.sync_links();
         while inherit::incarnation(&self.node, self.peer) == self.incarnation {
@@ -157,7 +160,7 @@ impl Puller {
                 Some(event) = receiver.recv() => self.handle_event(event),
                 () = tokio::time::sleep(pause) => {
                     self.detect_loss();
-                    self.step(Input::Tick);
+                    self.step(InboxInput::Tick);
                 }
             }
             self.sync_links();
@@ -176,31 +179,31 @@ impl Puller {
             Event::Opened { stream, opened } if stream == self.stream => match opened {
                 Ok(opened) => {
                     self.run_stream(opened);
-                    self.step(Input::Connected);
+                    self.step(InboxInput::Connected);
                 }
-                Err(_) => self.step(Input::Disconnected),
+                Err(_) => self.step(InboxInput::Disconnected),
             },
             Event::Received { stream, response } if stream == self.stream => match response {
                 Some(response) => {
-                    if let Answer::Heads(heads) = &response {
+                    if let SourceMessage::Heads(heads) = &response {
                         let own = self.node.region.origin();
                         self.peer_heads.extend(heads.iter().map(|(partition, head)| (*partition, head.get(own))));
                         self.detect_loss();
                     }
-                    self.step(Input::Answer(response));
+                    self.step(InboxInput::Message(response));
                 }
                 None => {
                     self.requests = None;
-                    self.step(Input::Disconnected);
+                    self.step(InboxInput::Disconnected);
                 }
             },
             Event::Settled { batch } => {
                 self.feed_committed();
-                self.step(Input::Settled { batch });
+                self.step(InboxInput::ProposalFinished { batch });
             }
             Event::Fetched => {
                 self.feed_committed();
-                self.step(Input::BootstrapEnded);
+                self.step(InboxInput::BootstrapFinished);
             }
             Event::Opened { .. } | Event::Received { .. } => {}
         }
@@ -216,7 +219,7 @@ impl Puller {
             .collect();
         self.known = now;
         if !moved.is_empty() {
-            self.step(Input::Committed(moved));
+            self.step(InboxInput::Committed(moved));
         }
     }
 
@@ -231,7 +234,7 @@ impl Puller {
         };
         for (region, up) in others {
             if self.reachable.insert(region, up) != Some(up) {
-                self.step(if up { Input::SourceUp(region) } else { Input::SourceDown(region) });
+                self.step(if up { InboxInput::SourceUp(region) } else { InboxInput::SourceDown(region) });
             }
         }
         let is_level = self.has_caught_up();
@@ -257,7 +260,7 @@ impl Puller {
         let mut pending = self.pending.lock();
         let is_level = self.inbox.has_caught_up();
         if is_level && !pending.is_empty() {
-            for partition in self.inbox.served() {
+            for partition in self.inbox.served_partitions() {
                 pending.remove(&partition);
             }
         }
@@ -281,7 +284,7 @@ impl Puller {
         }
     }
 
-    fn step(&mut self, input: Input) {
+    fn step(&mut self, input: InboxInput) {
         let mut effects = Vec::new();
         self.inbox.step(self.now(), input, &mut effects);
         for effect in effects {
@@ -289,9 +292,9 @@ impl Puller {
         }
     }
 
-    fn execute(&mut self, effect: Effect) {
+    fn execute(&mut self, effect: InboxEffect) {
         match effect {
-            Effect::Open(to) => {
+            InboxEffect::Open(to) => {
                 self.stream += 1;
                 self.requests = None;
                 self.streams.abort_all();
@@ -303,26 +306,26 @@ impl Puller {
                     let _ = events.send(Event::Opened { stream, opened }).await;
                 });
             }
-            Effect::Close => {
+            InboxEffect::Close => {
                 self.stream += 1;
                 self.requests = None;
                 self.streams.abort_all();
             }
-            Effect::Send(request) => {
+            InboxEffect::Send(request) => {
                 // If the queue is full, nothing has been sent for a long time. The stream then ends by itself.
                 if self.requests.as_ref().is_none_or(|requests| requests.try_send(request).is_err()) {
                     self.requests = None;
                 }
             }
-            Effect::Propose { batch, changes } => self.propose(batch, changes),
-            Effect::FetchSnapshot(partition) => self.fetch(partition),
-            Effect::Alarm(alarm) => self.alarm(alarm),
+            InboxEffect::Propose { batch, changes } => self.propose(batch, changes),
+            InboxEffect::FetchSnapshot(partition) => self.fetch(partition),
+            InboxEffect::Alarm(alarm) => self.alarm(alarm),
         }
     }
 
     /// Gets a snapshot of a partition whose missing changes the other region no longer has.
     fn fetch(&mut self, partition: PartitionId) {
-        self.step(Input::BootstrapBegan);
+        self.step(InboxInput::BootstrapStarted);
         let node = Arc::clone(&self.node);
         let group = self.group;
         let from = self.peer;
@@ -341,7 +344,7 @@ impl Puller {
         });
     }
 
-    fn alarm(&mut self, alarm: Alarm) {
+    fn alarm(&mut self, alarm: LinkAlarm) {
         let group = self.group.name();
         let from = self.node.region_name(self.peer);
         let Some((action, origin, reason)) = audit_fields(&alarm) else {
@@ -376,7 +379,7 @@ impl Puller {
         let control = self.node.control();
         let from = self.peer;
         let traces: Vec<_> = changes.iter().filter_map(|change| change.body()?.trace).collect();
-        let is_lagging = self.inbox.state() == State::Lagging;
+        let is_lagging = self.inbox.state() == LinkState::Lagging;
         let node = Arc::clone(&self.node);
         let group = self.group;
         let events = self.events.clone();
@@ -406,7 +409,7 @@ impl Puller {
     /// Reads and writes a stream until it ends.
     fn run_stream(&mut self, stream: Box<dyn FrameStream>) {
         let (mut sink, source) = stream.split();
-        let (requests, mut waiting) = mpsc::channel::<Ask>(REQUESTS_MAX);
+        let (requests, mut waiting) = mpsc::channel::<ReceiverMessage>(REQUESTS_MAX);
         self.requests = Some(requests);
         let events = self.events.clone();
         let number = self.stream;
@@ -429,25 +432,25 @@ impl Puller {
 }
 
 /// Returns the action, the origin and the reason for the audit log, or `None` if an alarm is not recorded.
-fn audit_fields(alarm: &Alarm) -> Option<(audit::Action, Origin, String)> {
+fn audit_fields(alarm: &LinkAlarm) -> Option<(audit::Action, Origin, String)> {
     match alarm {
-        Alarm::FromTheFuture { origin, ahead_ms, .. } => {
+        LinkAlarm::FutureTimestamp { origin, ahead_ms, .. } => {
             Some((audit::Action::ClockQuarantine, *origin, format!("{ahead_ms} ms ahead of this region")))
         }
-        Alarm::BrokenChain { origin, sequence } => {
+        LinkAlarm::BrokenChain { origin, sequence } => {
             Some((audit::Action::ReplicationRefused, *origin, format!("change {sequence} does not continue its chain")))
         }
-        Alarm::BadChange { origin, sequence } => {
+        LinkAlarm::InvalidChange { origin, sequence } => {
             Some((audit::Action::ReplicationRefused, *origin, format!("change {sequence} breaks the rules of changes")))
         }
         // Requesting the changes again resolves these.
-        Alarm::Hole { .. } | Alarm::CreditExceeded | Alarm::NotCommitted => None,
+        LinkAlarm::Gap { .. } | LinkAlarm::CreditExceeded | LinkAlarm::NotCommitted => None,
     }
 }
 
 async fn receive_all(mut source: Box<dyn FrameSource>, events: &mpsc::Sender<Event>, stream: u64) {
     while let Ok(Some(frame)) = source.receive().await {
-        let Ok(response) = Answer::decode(&frame) else {
+        let Ok(response) = SourceMessage::decode(&frame) else {
             tracing::warn!("a region sent an invalid response");
             return;
         };
@@ -457,10 +460,14 @@ async fn receive_all(mut source: Box<dyn FrameSource>, events: &mpsc::Sender<Eve
     }
 }
 
-fn positions(node: &Node, group: GroupId, only: &BTreeSet<PartitionId>) -> BTreeMap<(PartitionId, Origin), Position> {
+fn positions(
+    node: &Node,
+    group: GroupId,
+    only: &BTreeSet<PartitionId>,
+) -> BTreeMap<(PartitionId, Origin), AppliedPosition> {
     let mut all = node.data[&group].machine.positions();
     all.retain(|partition, _| only.contains(partition));
-    let flat = |(partition, origins): (PartitionId, BTreeMap<Origin, Position>)| {
+    let flat = |(partition, origins): (PartitionId, BTreeMap<Origin, AppliedPosition>)| {
         origins.into_iter().map(move |(origin, position)| ((partition, origin), position))
     };
     all.into_iter().flat_map(flat).collect()
@@ -473,11 +480,11 @@ mod tests {
     #[test]
     fn what_a_clock_or_a_broken_chain_does_is_recorded_and_what_heals_is_not() {
         let origin = Origin { region: RegionId::new(2), incarnation: 0 };
-        let action = |alarm: Alarm| audit_fields(&alarm).map(|(action, ..)| action);
-        let early = Alarm::FromTheFuture { origin, sequence: 7, ahead_ms: 90_000 };
+        let action = |alarm: LinkAlarm| audit_fields(&alarm).map(|(action, ..)| action);
+        let early = LinkAlarm::FutureTimestamp { origin, sequence: 7, ahead_ms: 90_000 };
         assert_eq!(audit_fields(&early).unwrap().2, "90000 ms ahead of this region");
         assert_eq!(action(early), Some(audit::Action::ClockQuarantine));
-        assert_eq!(action(Alarm::BrokenChain { origin, sequence: 7 }), Some(audit::Action::ReplicationRefused));
-        assert_eq!(action(Alarm::Hole { origin, expected: 1, found: 2 }), None);
+        assert_eq!(action(LinkAlarm::BrokenChain { origin, sequence: 7 }), Some(audit::Action::ReplicationRefused));
+        assert_eq!(action(LinkAlarm::Gap { origin, expected: 1, actual: 2 }), None);
     }
 }

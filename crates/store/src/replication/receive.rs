@@ -22,7 +22,7 @@ pub(super) async fn checked(
     }
     let paired = changes.into_iter().map(|change| match intake(node, &control, &change) {
         Intake::Content => (change, true),
-        Intake::Dropped => (change.withheld(), false),
+        Intake::Dropped => (change.without_content(), false),
         Intake::Header | Intake::Skipped => (change, false),
     });
     Some(paired.collect())

@@ -4,8 +4,8 @@
 //! Invariant: a region that does not receive a tenant is sent only the headers of its changes, and drops any content.
 
 use model::{RegionId, Tenant, TenantId, Topology};
-use replication::serve::Supply;
-use replication::{Change, Header};
+use replication::serve::DeliveryForm;
+use replication::{Change, ChangeHeader};
 
 /// The decision of a region about a change that has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ fn receives(topology: &Topology, tenant: &Tenant, region: RegionId) -> bool {
 }
 
 /// Returns whether a region may continue without a change's content, if the sender does not have it.
-fn does_without(topology: &Topology, tenant: &Tenant, header: &Header, region: RegionId) -> bool {
+fn does_without(topology: &Topology, tenant: &Tenant, header: &ChangeHeader, region: RegionId) -> bool {
     // The only region of a tenant has lost its disks: it became the only one when it had all changes of the others.
     tenant.allowed_regions == [region]
         || topology.is_change_lost(tenant, header.partition, header.origin, header.sequence)
@@ -35,20 +35,30 @@ fn does_without(topology: &Topology, tenant: &Tenant, header: &Header, region: R
 }
 
 /// Decides how `local_region` sends a change to `peer`.
-pub(super) fn supply(topology: &Topology, tenant: &Tenant, change: &Change, here: RegionId, peer: RegionId) -> Supply {
+pub(super) fn supply(
+    topology: &Topology,
+    tenant: &Tenant,
+    change: &Change,
+    here: RegionId,
+    peer: RegionId,
+) -> DeliveryForm {
     if !receives(topology, tenant, peer) {
-        return Supply::Header;
+        return DeliveryForm::HeaderOnly;
     }
     if change.body().is_some() {
-        return Supply::Content;
+        return DeliveryForm::WithContent;
     }
     if does_without(topology, tenant, &change.header, peer) {
-        return Supply::Header;
+        return DeliveryForm::HeaderOnly;
     }
     // This region has erased the content when it left the tenant, or has copied the tenant after the change.
     let was_expected_here = tenant.allows_region(here) || change.header.origin.region == here;
     let has_moved = topology.residences.contains_key(&tenant.id);
-    if has_moved && was_expected_here && tenant.allows_region(peer) { Supply::Snapshot } else { Supply::Content }
+    if has_moved && was_expected_here && tenant.allows_region(peer) {
+        DeliveryForm::Snapshot
+    } else {
+        DeliveryForm::WithContent
+    }
 }
 
 /// Decides how `local_region` takes a change. If it does not know the tenant yet, the sender's decision counts.
@@ -78,7 +88,7 @@ mod tests {
     use super::*;
     use model::topology::{Cuts, FormerRegion, Residence};
     use model::{Hlc, Origin, PartitionId, VersionVector};
-    use replication::{Body, Digest};
+    use replication::{ChangeBody, Digest};
     use std::collections::BTreeMap;
 
     const EU: RegionId = RegionId::new(1);
@@ -97,31 +107,31 @@ mod tests {
         let deps = VersionVector::new();
         let tenant = TenantId::new(7);
         let partition = PartitionId::new(0);
-        let header = Header { origin, sequence, hlc: Hlc::ZERO, deps, tenant, partition, schema_version: 1 };
-        Change::new(header, Body { request_id: None, trace: None, ops: Vec::new() }, Digest::ZERO)
+        let header = ChangeHeader { origin, sequence, hlc: Hlc::ZERO, deps, tenant, partition, schema_version: 1 };
+        Change::new(header, ChangeBody { request_id: None, trace: None, ops: Vec::new() }, Digest::ZERO)
     }
 
     #[test]
     fn content_follows_a_tenant_from_one_region_to_another() {
         let mut topology = Topology::default();
         let whole = change(EU, 1);
-        let bare = change(EU, 1).withheld();
+        let bare = change(EU, 1).without_content();
         let before = tenant(&[EU]);
         let after = tenant(&[US]);
-        assert_eq!(supply(&topology, &before, &whole, EU, US), Supply::Header);
+        assert_eq!(supply(&topology, &before, &whole, EU, US), DeliveryForm::HeaderOnly);
         assert_eq!(intake(&topology, Some(&before), &whole, US), Intake::Dropped);
 
         topology.residences.insert(before.id, Residence { filling: [US].into(), ..Residence::default() });
-        assert_eq!(supply(&topology, &before, &whole, EU, US), Supply::Content);
+        assert_eq!(supply(&topology, &before, &whole, EU, US), DeliveryForm::WithContent);
         assert_eq!(intake(&topology, Some(&before), &bare, US), Intake::Content);
-        assert_eq!(supply(&topology, &before, &bare, AP, US), Supply::Content);
+        assert_eq!(supply(&topology, &before, &bare, AP, US), DeliveryForm::WithContent);
 
         let cut: VersionVector = [(Origin::new(EU, 0), 1)].into_iter().collect();
         topology.residences.insert(before.id, Residence { cut, filling: [AP].into(), ..Residence::default() });
-        assert_eq!(supply(&topology, &after, &bare, EU, AP), Supply::Header);
+        assert_eq!(supply(&topology, &after, &bare, EU, AP), DeliveryForm::HeaderOnly);
         assert_eq!(intake(&topology, Some(&after), &bare, AP), Intake::Skipped);
-        assert_eq!(supply(&topology, &after, &change(US, 1), US, EU), Supply::Header);
-        assert_eq!(supply(&topology, &tenant(&[US, AP]), &bare, EU, US), Supply::Snapshot);
+        assert_eq!(supply(&topology, &after, &change(US, 1), US, EU), DeliveryForm::HeaderOnly);
+        assert_eq!(supply(&topology, &tenant(&[US, AP]), &bare, EU, US), DeliveryForm::Snapshot);
     }
 
     #[test]
@@ -134,8 +144,10 @@ mod tests {
         let owner = tenant(&[EU, US]);
         let cuts = Some(Cuts::from([(EU, cut(1)), (US, cut(2)), (AP, cut(3))]));
         topology.former_regions.insert(GONE, FormerRegion { name: "sa".into(), removed_ms: 0, cuts });
-        for (sequence, sent, taken) in [(2, Supply::Content, Intake::Content), (3, Supply::Header, Intake::Skipped)] {
-            let bare = change(GONE, sequence).withheld();
+        for (sequence, sent, taken) in
+            [(2, DeliveryForm::WithContent, Intake::Content), (3, DeliveryForm::HeaderOnly, Intake::Skipped)]
+        {
+            let bare = change(GONE, sequence).without_content();
             assert_eq!(supply(&topology, &owner, &bare, AP, EU), sent);
             assert_eq!(intake(&topology, Some(&owner), &bare, EU), taken);
         }

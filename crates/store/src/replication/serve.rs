@@ -7,8 +7,8 @@ use super::{lineage, residency};
 use machine::command::Command;
 use model::{GroupId, PartitionId};
 use replica::Node;
-use replication::serve::{Next, Serve, Supply};
-use replication::wire::{Answer, Ask, Vectors};
+use replication::serve::{DeliveryForm, PullSender, SendStep};
+use replication::wire::{PartitionVersions, ReceiverMessage, SourceMessage};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Serves one stream until it ends.
 pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
     let (sink, mut source) = stream.split();
-    let mut serving = Serve::new(node.region.id, peer.region);
+    let mut serving = PullSender::new(node.region.id, peer.region);
     // The pull names the group. Any message may carry `durable`: an acknowledgement of stored changes.
     let (group, durable) = loop {
         let Ok(Some(frame)) = source.receive().await else { return };
@@ -57,7 +57,7 @@ pub async fn serve(node: Arc<Node>, peer: Peer, stream: Box<dyn FrameStream>) {
 }
 
 /// Returns the wanted partitions that a group has.
-fn served(node: &Node, group: GroupId, serving: &Serve) -> BTreeSet<PartitionId> {
+fn served(node: &Node, group: GroupId, serving: &PullSender) -> BTreeSet<PartitionId> {
     let is_wanted = |one: &PartitionId| serving.partitions().is_none_or(|wanted| wanted.contains(one));
     let all = (0..node.shape.partitions).map(PartitionId::new);
     all.filter(|one| is_wanted(one) && node.data[&group].machine.owns(*one)).collect()
@@ -67,11 +67,11 @@ fn served(node: &Node, group: GroupId, serving: &Serve) -> BTreeSet<PartitionId>
 struct Sending<'a> {
     node: &'a Node,
     group: GroupId,
-    serving: Serve,
+    serving: PullSender,
     /// The partitions with which the stream began. It ends when they change: the next pull has the receiver's versions
     /// of new ones.
     served: BTreeSet<PartitionId>,
-    acks: mpsc::Sender<Vectors>,
+    acks: mpsc::Sender<PartitionVersions>,
 }
 
 impl Sending<'_> {
@@ -80,13 +80,13 @@ impl Sending<'_> {
         mut self,
         mut sink: Box<dyn FrameSink>,
         mut source: Box<dyn FrameSource>,
-        durable: Option<Vectors>,
+        durable: Option<PartitionVersions>,
     ) -> Option<()> {
         let node = self.node;
         let group = self.group;
         let mut applied = node.data[&group].machine.changes();
         let mut control = node.control.machine.changes();
-        let mut sent_heads: Option<Vectors> = None;
+        let mut sent_heads: Option<PartitionVersions> = None;
         // After `Truncated` the receiver fetches a snapshot. Nothing is sent until its next request.
         let mut is_truncated = false;
         let mut heads_due = tokio::time::Instant::now();
@@ -100,11 +100,11 @@ impl Sending<'_> {
             if !self.is_current() {
                 return None;
             }
-            is_truncated |= matches!(next, Some(Next::Truncated { .. }));
+            is_truncated |= matches!(next, Some(SendStep::Truncated { .. }));
             let response = match next {
-                Some(Next::Changes(changes)) => Some(Answer::Changes(changes)),
-                Some(Next::Truncated { partition, origin }) => Some(Answer::Truncated { partition, origin }),
-                Some(Next::Idle | Next::NoCredit) | None => None,
+                Some(SendStep::Changes(changes)) => Some(SourceMessage::Changes(changes)),
+                Some(SendStep::Truncated { partition, origin }) => Some(SourceMessage::Truncated { partition, origin }),
+                Some(SendStep::Idle | SendStep::NoCredit) | None => None,
             };
             let is_idle = response.is_none();
             if let Some(response) = response {
@@ -113,7 +113,7 @@ impl Sending<'_> {
             let are_heads_sent = sent_heads.as_ref() == Some(&heads);
             if !are_heads_sent && tokio::time::Instant::now() >= heads_due {
                 heads_due = tokio::time::Instant::now() + HEADS_INTERVAL;
-                sink.send(Answer::Heads(heads.clone()).encode().into()).await.ok()?;
+                sink.send(SourceMessage::Heads(heads.clone()).encode().into()).await.ok()?;
                 sent_heads = Some(heads);
                 continue;
             }
@@ -136,7 +136,7 @@ impl Sending<'_> {
     }
 
     /// Returns the versions of the served partitions. Those without changes are listed too.
-    fn heads(&self) -> Vectors {
+    fn heads(&self) -> PartitionVersions {
         let all = self.node.data[&self.group].machine.vectors();
         self.served.iter().map(|one| (*one, all.get(one).cloned().unwrap_or_default())).collect()
     }
@@ -150,7 +150,7 @@ impl Sending<'_> {
             && served(node, self.group, &self.serving) == self.served
     }
 
-    async fn acknowledge(&self, durable: Option<Vectors>) -> Option<()> {
+    async fn acknowledge(&self, durable: Option<PartitionVersions>) -> Option<()> {
         let Some(mut durable) = durable else { return Some(()) };
         durable.retain(|partition, _| self.served.contains(partition));
         self.acks.send(durable).await.ok()
@@ -161,19 +161,19 @@ impl Sending<'_> {
 struct BrokenStreamError;
 
 /// Handles a message. Returns the versions that are durable at the receiver, if the message contains any.
-fn handle_request(serving: &mut Serve, frame: &[u8]) -> Result<Option<Vectors>, BrokenStreamError> {
-    let request = Ask::decode(frame).map_err(|error| {
+fn handle_request(serving: &mut PullSender, frame: &[u8]) -> Result<Option<PartitionVersions>, BrokenStreamError> {
+    let request = ReceiverMessage::decode(frame).map_err(|error| {
         tracing::warn!(%error, "a region sent an invalid request");
         BrokenStreamError
     })?;
-    serving.ask(request).map_err(|error| {
+    serving.handle_message(request).map_err(|error| {
         tracing::warn!(%error, "a region broke the protocol");
         BrokenStreamError
     })
 }
 
 /// Returns the next response, or `None` while a tenant is unknown here: its allowed regions are then unknown too.
-fn next(node: &Node, group: GroupId, serving: &mut Serve, heads: &Vectors) -> Option<Next> {
+fn next(node: &Node, group: GroupId, serving: &mut PullSender, heads: &PartitionVersions) -> Option<SendStep> {
     let machine = &node.data[&group].machine;
     let control = node.control();
     let unknown = Cell::new(false);
@@ -181,7 +181,7 @@ fn next(node: &Node, group: GroupId, serving: &mut Serve, heads: &Vectors) -> Op
     let peer = serving.peer();
     // Works on a copy, which is discarded if it meets an unknown tenant.
     let mut attempt = serving.clone();
-    let next = attempt.next(
+    let next = attempt.next_step(
         heads,
         |partition, origin, sequence| match machine.changes_after(partition, origin, sequence - 1, 1) {
             Ok(changes) => changes.into_iter().next().filter(|change| change.header.sequence == sequence),
@@ -194,12 +194,12 @@ fn next(node: &Node, group: GroupId, serving: &mut Serve, heads: &Vectors) -> Op
             Some(_)
                 if machine.has(machine::defects::LEAVER_SUPPLIED) && residency::has_left(topology, change, peer) =>
             {
-                Supply::Content
+                DeliveryForm::WithContent
             }
             Some(tenant) => residency::supply(topology, tenant, change, node.region.id, peer),
             None => {
                 unknown.set(true);
-                Supply::Header
+                DeliveryForm::HeaderOnly
             }
         },
     );
@@ -217,7 +217,7 @@ async fn store_acks(
     peer: &Peer,
     served: &BTreeSet<PartitionId>,
     mut is_continued: bool,
-    mut acknowledged: mpsc::Receiver<Vectors>,
+    mut acknowledged: mpsc::Receiver<PartitionVersions>,
 ) {
     let region = peer.region;
     while let Some(mut vectors) = acknowledged.recv().await {

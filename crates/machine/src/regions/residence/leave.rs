@@ -75,7 +75,7 @@ impl Step<'_> {
         for (key, row) in rows {
             let change: Change = stored(&row)?;
             if change.header.tenant == tenant && change.body().is_some() {
-                self.view.put(keys::CHANGE, key, change.withheld().encode());
+                self.view.put(keys::CHANGE, key, change.without_content().encode());
             }
         }
         Ok(next.map_or(Role::Left, Role::Withholding))

@@ -8,7 +8,7 @@ use crate::types::Read;
 use api::ApiResult;
 use api::types::Who;
 use replica::auth::authorize::Target;
-use replication::{Header, Op};
+use replication::{ChangeHeader, Op};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,7 +32,7 @@ impl Records {
         (who, target): (&Who, &Target),
         token: Option<&str>,
         (wait, limit): (Duration, usize),
-        select: impl Fn(&Header, &[&Op]) -> Option<T> + Send,
+        select: impl Fn(&ChangeHeader, &[&Op]) -> Option<T> + Send,
     ) -> ApiResult<Read<News<T>>> {
         let tenant = target.tenant.id;
         let began = Instant::now();
