@@ -261,7 +261,7 @@ async fn list_reviews(remote: &Remote, client: &Client) -> Result<()> {
     let grants = requests(due.read()?);
     // Callers who may not list users get an empty list: they review grants only.
     let all = client.get(USERS).await.unwrap_or_else(|_| Response(json!({"people": []})));
-    let quarter_ago_ms = now_ms().saturating_sub(identity::access::REVIEW_MS);
+    let quarter_ago_ms = now_ms().saturating_sub(identity::access::REVIEW_INTERVAL_MS);
     // A user who was never reviewed is due too: `None` sorts before any time.
     let is_due = |one: &AccessPerson| one.reviewed_ms <= Some(quarter_ago_ms) && !one.direct_roles.is_empty();
     let direct = users(&select(&all, "people", is_due, &mut due)?);

@@ -89,7 +89,8 @@ pub(crate) fn established_regions(topology: &Topology) -> Vec<&Region> {
 
 /// Returns a tenant's enabled accounts, without service accounts.
 pub(crate) fn people(control: &Control, tenant: TenantId) -> impl Iterator<Item = &Account> {
-    let is_service = move |id: UserId| control.profiles.get(&id).is_some_and(|profile| profile.program.is_some());
+    let is_service =
+        move |id: UserId| control.profiles.get(&id).is_some_and(|profile| profile.service_account.is_some());
     let accounts = control.accounts_in(tenant).map(|account| &**account);
     accounts.filter(move |account| !account.disabled && !is_service(account.id))
 }

@@ -15,7 +15,7 @@ pub(crate) const READERS: [Action; 3] = [Action::AuditRead, Action::UserManage, 
 pub(crate) async fn permit_any(node: &Node, who: &Who, actions: &[Action], resource: &str) -> ApiResult<()> {
     let capability = node.capability(&who.session);
     let own = who.session.tenant();
-    let held = actions.iter().find(|action| capability.permits(**action, own).is_ok());
+    let held = actions.iter().find(|action| capability.check_tenant(**action, own).is_ok());
     let action = held.or(actions.first()).ok_or(Problem::Internal)?;
     node.permit(who, *action, own, resource).await.map(drop)
 }

@@ -3,7 +3,7 @@
 use crate::types::{Grant as GrantView, HeldRole, UserView};
 use api::ApiResult;
 use api::problem::Problem;
-use identity::rights::Held;
+use identity::rights::AssignedRole;
 use identity::{Account, Grant, Role};
 use machine::control::Control;
 use model::{FieldId, TableId, TenantId, UserId};
@@ -22,10 +22,10 @@ pub(crate) fn parse_grants(node: &Node, tenant: TenantId, grants: &[GrantView]) 
         let role = Role::parse(&grant.role)
             .ok_or_else(|| Problem::invalid(format!("{at}.role"), format!("no such role; there are {}", known())))?;
         let Some(narrowed) = &grant.tables else {
-            result.push(Grant::whole(role));
+            result.push(Grant::unrestricted(role));
             continue;
         };
-        if !role.takes_tables() {
+        if !role.can_be_limited_to_tables() {
             let message = format!("the role {role} cannot be limited to tables; agent, reader and auditor can");
             return Err(Problem::invalid(format!("{at}.tables"), message));
         }
@@ -70,7 +70,7 @@ pub(crate) fn user_view(node: &Node, account: &Account) -> UserView {
         mfa: profile.has_second_factor(account),
         disabled: account.disabled,
         password_expires_ms: control.password_expires_ms(account),
-        group_roles: roles.iter().filter(|role| role.access.is_some()).map(|role| role.name.to_owned()).collect(),
+        group_roles: roles.iter().filter(|role| role.access_grant.is_some()).map(|role| role.name.to_owned()).collect(),
         email: profile.email.clone(),
         sso_name: profile.sso_name.clone(),
         left: profile.has_left,
@@ -86,7 +86,7 @@ pub(crate) fn etag(account: &Account, profile: &identity::Profile) -> String {
 
 /// Refuses roles that would violate a separation of duties once `account` is stored.
 pub(crate) fn check_separation(node: &Node, account: &Account) -> ApiResult<()> {
-    let conflict = node.control().holder(account, node.world.clock.wall_ms()).conflict();
+    let conflict = node.control().holder(account, node.world.clock.wall_ms()).separation_violation();
     conflict.map_or(Ok(()), |conflict| Err(Problem::invalid("grants", conflict.to_string())))
 }
 
@@ -94,10 +94,10 @@ pub(crate) fn check_separation(node: &Node, account: &Account) -> ApiResult<()> 
 pub(crate) fn held_roles(node: &Node, user: UserId) -> Vec<HeldRole> {
     let control = node.control();
     let Some(account) = control.users.get(&user) else { return Vec::new() };
-    let view = |role: Held<'_>| HeldRole {
+    let view = |role: AssignedRole<'_>| HeldRole {
         role: role.name.to_owned(),
         tables: table_list(&control, account.tenant, &role.grant),
-        access: role.access.map(|access| access.id),
+        access: role.access_grant.map(|access| access.id),
         withheld: role.withheld.map(|reason| reason.to_string()),
     };
     control.roles(account, node.world.clock.wall_ms()).into_iter().map(view).collect()

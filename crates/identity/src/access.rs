@@ -10,10 +10,15 @@ mod policy;
 mod request;
 
 pub use logs::LogKind;
-pub use policy::{AccessPolicy, Attestation, Deputy, Document, Group, GroupRole, NamedRole, Office, Separation, Term};
-pub use request::{Access, AccessRequest, Act, Context, Refused, Stage, Step};
+pub use policy::{
+    AccessPolicy, Attestation, AttestationDocument, Deputy, Group, GroupRole, NamedRole, Office, OfficeTerm,
+    SeparationOfDuties,
+};
+pub use request::{
+    AccessGrant, AccessRequest, WorkflowAction, WorkflowContext, WorkflowError, WorkflowStage, WorkflowStep,
+};
 
 /// The time between two reviews of a grant: a quarter.
-pub const REVIEW_MS: u64 = 91 * model::duration::DAY_MS;
+pub const REVIEW_INTERVAL_MS: u64 = 91 * model::duration::DAY_MS;
 /// The time without a use after which reviews propose to end a grant.
-pub const UNUSED_MS: u64 = 30 * model::duration::DAY_MS;
+pub const UNUSED_AFTER_MS: u64 = 30 * model::duration::DAY_MS;

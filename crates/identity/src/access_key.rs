@@ -8,7 +8,7 @@
 //! It is in every presigned link, so the session's address in it is encrypted.
 
 use crate::session::{self, Claims};
-use crate::token::Kind;
+use crate::token::TokenKind;
 use crate::{Account, KeyId, Profile, Session, SessionError, SessionKeys, base32, service_account};
 use keyring::mac::MacKey;
 use model::{SessionId, UserId};
@@ -29,7 +29,7 @@ const SECRET_BYTES: usize = 25;
 
 /// The purpose of a secret. An id has a different secret for each purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum SecretPurpose {
     /// Requests of S3. The client gets the secret, so a person needs a second factor.
     S3,
     /// Tickets that the server signs and verifies. The secret must never leave it.
@@ -38,29 +38,29 @@ pub enum Purpose {
 
 /// The id of an access key. As text it has upper-case letters and digits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AccessKeyId(Origin);
+pub struct AccessKeyId(KeySource);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Origin {
-    /// A session, with its address passed through [`encipher`].
+enum KeySource {
+    /// A session, with its address passed through [`xor_address`].
     Session(KeyId, Claims),
-    Plain(KeyId, Claims),
+    PlainSession(KeyId, Claims),
     /// A secret of a service account, by the session id of its requests.
-    Secret(UserId, SessionId),
+    ServiceAccountSecret(UserId, SessionId),
 }
 
 impl AccessKeyId {
     /// Returns the id for a session, or `None` if the key that signed the session is retired.
-    pub fn of(session: &Session, keys: &SessionKeys) -> Option<Self> {
-        let Some(key) = session.key else { return Some(Self::plain(session)) };
-        Some(Self(Origin::Session(key, encipher(keys.key(Kind::AccessKey, key)?, &session.claims))))
+    pub fn from_session(session: &Session, keys: &SessionKeys) -> Option<Self> {
+        let Some(key) = session.key else { return Some(Self::from_session_unencrypted(session)) };
+        Some(Self(KeySource::Session(key, xor_address(keys.key(TokenKind::AccessKey, key)?, &session.claims))))
     }
 
     /// Returns the id with the address unencrypted, which nodes of earlier releases can read too.
-    pub fn plain(session: &Session) -> Self {
+    pub fn from_session_unencrypted(session: &Session) -> Self {
         Self(match session.key {
-            Some(key) => Origin::Plain(key, session.claims.clone()),
-            None => Origin::Secret(session.user(), session.id()),
+            Some(key) => KeySource::PlainSession(key, session.claims.clone()),
+            None => KeySource::ServiceAccountSecret(session.user(), session.id()),
         })
     }
 
@@ -69,34 +69,38 @@ impl AccessKeyId {
         if text.len() > ID_CHARACTERS_MAX {
             return None;
         }
-        let origin = match text.split_at_checked(PERSON_PREFIX.len())? {
-            (PERSON_PREFIX, rest) => decode(rest).map(|(key, claims)| Origin::Session(key, claims)),
-            (PLAIN_PREFIX, rest) => decode(rest).map(|(key, claims)| Origin::Plain(key, claims)),
-            (SERVICE_ACCOUNT_PREFIX, rest) => decode(rest).map(|(user, id)| Origin::Secret(user, id)),
+        let source = match text.split_at_checked(PERSON_PREFIX.len())? {
+            (PERSON_PREFIX, rest) => decode(rest).map(|(key, claims)| KeySource::Session(key, claims)),
+            (PLAIN_PREFIX, rest) => decode(rest).map(|(key, claims)| KeySource::PlainSession(key, claims)),
+            (SERVICE_ACCOUNT_PREFIX, rest) => decode(rest).map(|(user, id)| KeySource::ServiceAccountSecret(user, id)),
             _ => None,
         };
-        origin.map(Self).filter(|id| id.to_string() == text)
+        source.map(Self).filter(|id| id.to_string() == text)
     }
 
     /// Derives the secret, also of a key that has expired or was revoked. Returns `None` if the session key or the
     /// service account's secret is gone, and for S3 if a person has shown no second factor.
-    pub fn secret(
+    pub fn derive_secret(
         &self,
-        purpose: Purpose,
+        purpose: SecretPurpose,
         keys: &SessionKeys,
         profile: impl FnOnce(UserId) -> Arc<Profile>,
     ) -> Option<String> {
         let label = match purpose {
-            Purpose::S3 => "s3",
-            Purpose::Ticket => "ticket",
+            SecretPurpose::S3 => "s3",
+            SecretPurpose::Ticket => "ticket",
         };
         let message = format!("holdfast {label} secret 1 {self}");
         let tag = match &self.0 {
-            Origin::Session(key, claims) | Origin::Plain(key, claims) => {
-                let key = keys.key(Kind::AccessKey, *key).filter(|_| purpose != Purpose::S3 || claims.second_factor);
+            KeySource::Session(key, claims) | KeySource::PlainSession(key, claims) => {
+                let key = keys
+                    .key(TokenKind::AccessKey, *key)
+                    .filter(|_| purpose != SecretPurpose::S3 || claims.second_factor);
                 key?.sign(message.as_bytes())
             }
-            Origin::Secret(user, id) => profile(*user).program.as_ref()?.secret(*id)?.sign(message.as_bytes()),
+            KeySource::ServiceAccountSecret(user, id) => {
+                profile(*user).service_account.as_ref()?.find_secret(*id)?.sign(message.as_bytes())
+            }
         };
         Some(base32::encode(&tag.as_bytes()[..SECRET_BYTES]))
     }
@@ -109,23 +113,26 @@ impl AccessKeyId {
         keys: &SessionKeys,
         peer: IpAddr,
         now_ms: u64,
-        revoked: impl FnOnce(SessionId) -> bool,
+        is_revoked: impl FnOnce(SessionId) -> bool,
         lookup: impl FnOnce(UserId) -> Option<(Arc<Account>, Arc<Profile>)>,
     ) -> Result<Session, SessionError> {
         match &self.0 {
-            Origin::Session(key, claims) | Origin::Plain(key, claims) => {
+            KeySource::Session(key, claims) | KeySource::PlainSession(key, claims) => {
                 // A long request is checked again, and the key may have been retired meanwhile.
-                let cipher = keys.key(Kind::AccessKey, *key).ok_or(SessionError::UnknownKey)?;
-                let claims =
-                    if matches!(self.0, Origin::Plain(..)) { claims.clone() } else { encipher(cipher, claims) };
+                let cipher = keys.key(TokenKind::AccessKey, *key).ok_or(SessionError::UnknownKey)?;
+                let claims = if matches!(self.0, KeySource::PlainSession(..)) {
+                    claims.clone()
+                } else {
+                    xor_address(cipher, claims)
+                };
                 let account = |user| lookup(user).map(|(account, _)| account);
-                session::admit(*key, claims, peer, now_ms, revoked, account)
+                session::validate_claims(*key, claims, peer, now_ms, is_revoked, account)
             }
-            Origin::Secret(user, id) => {
+            KeySource::ServiceAccountSecret(user, id) => {
                 let (account, profile) = lookup(*user).ok_or(SessionError::Malformed)?;
-                let program = profile.program.as_ref().ok_or(SessionError::Malformed)?;
-                let secret = program.secret(*id).ok_or(SessionError::Malformed)?;
-                service_account::admit(account, program, secret, peer, now_ms, revoked)
+                let service_account = profile.service_account.as_ref().ok_or(SessionError::Malformed)?;
+                let secret = service_account.find_secret(*id).ok_or(SessionError::Malformed)?;
+                service_account::validate_secret(account, service_account, secret, peer, now_ms, is_revoked)
             }
         }
     }
@@ -134,23 +141,23 @@ impl AccessKeyId {
 impl fmt::Display for AccessKeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Origin::Session(key, claims) => write!(f, "{PERSON_PREFIX}{}", encode(&(key, claims))),
-            Origin::Plain(key, claims) => write!(f, "{PLAIN_PREFIX}{}", encode(&(key, claims))),
-            Origin::Secret(user, id) => write!(f, "{SERVICE_ACCOUNT_PREFIX}{}", encode(&(user, id))),
+            KeySource::Session(key, claims) => write!(f, "{PERSON_PREFIX}{}", encode(&(key, claims))),
+            KeySource::PlainSession(key, claims) => write!(f, "{PLAIN_PREFIX}{}", encode(&(key, claims))),
+            KeySource::ServiceAccountSecret(user, id) => write!(f, "{SERVICE_ACCOUNT_PREFIX}{}", encode(&(user, id))),
         }
     }
 }
 
 /// Encrypts or decrypts the address, with the session's random id as the nonce. There is no room for an authentication
 /// tag, and no need for one: a modified id has a different secret, so its signature fails.
-fn encipher(key: &MacKey, claims: &Claims) -> Claims {
-    fn xor<const N: usize>(octets: [u8; N], stream: &[u8]) -> [u8; N] {
-        std::array::from_fn(|index| octets[index] ^ stream[index])
+fn xor_address(key: &MacKey, claims: &Claims) -> Claims {
+    fn xor<const N: usize>(octets: [u8; N], keystream: &[u8]) -> [u8; N] {
+        std::array::from_fn(|index| octets[index] ^ keystream[index])
     }
-    let stream = key.sign(format!("holdfast address 1 {}", claims.session).as_bytes());
+    let keystream = key.sign(format!("holdfast address 1 {}", claims.session).as_bytes());
     let address = match claims.address {
-        IpAddr::V4(address) => IpAddr::from(xor(address.octets(), stream.as_bytes())),
-        IpAddr::V6(address) => IpAddr::from(xor(address.octets(), stream.as_bytes())),
+        IpAddr::V4(address) => IpAddr::from(xor(address.octets(), keystream.as_bytes())),
+        IpAddr::V6(address) => IpAddr::from(xor(address.octets(), keystream.as_bytes())),
     };
     Claims { address, ..claims.clone() }
 }
@@ -173,21 +180,23 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn the_longest_claims_fit() {
+    fn longest_claims_fit_in_id() {
         let session = SessionId::new([255; 16]);
         let user = UserId::new(u64::MAX);
-        let far_ms = 1 << 48;
+        let far_future_ms = 1 << 48;
         let claims = Claims {
             session,
             user,
             tenant: TenantId::new(u64::MAX),
             epoch: u32::MAX,
             address: "2001:db8::1".parse().unwrap(),
-            issued_ms: far_ms,
-            expires_ms: far_ms,
+            issued_ms: far_future_ms,
+            expires_ms: far_future_ms,
             second_factor: true,
         };
-        for id in [Origin::Session(KeyId::new(u32::MAX), claims), Origin::Secret(user, session)].map(AccessKeyId) {
+        for id in [KeySource::Session(KeyId::new(u32::MAX), claims), KeySource::ServiceAccountSecret(user, session)]
+            .map(AccessKeyId)
+        {
             let text = id.to_string();
             assert!(text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit()), "{text}");
             assert_eq!(AccessKeyId::parse(&text), Some(id));
@@ -195,11 +204,11 @@ mod tests {
     }
 
     #[test]
-    fn an_id_shows_no_address_and_links_no_two_sessions_by_it() {
+    fn id_encrypts_address_per_session() {
         let key = crate::SessionKey { id: KeyId::FIRST, secret: keyring::Secret::from_bytes([1; 32]) };
         let keys = SessionKeys::new([&key]).unwrap();
         for address in ["10.1.0.1", "2001:db8::1"].map(|text| text.parse::<IpAddr>().unwrap()) {
-            let [one, other] = [1, 2].map(|byte| {
+            let [first, second] = [1, 2].map(|byte| {
                 let session = SessionId::new([byte; 16]);
                 let user = UserId::new(1);
                 let tenant = TenantId::new(1);
@@ -213,15 +222,15 @@ mod tests {
                     expires_ms: 9,
                     second_factor: true,
                 };
-                encipher(keys.key(Kind::AccessKey, key.id).unwrap(), &claims).address
+                xor_address(keys.key(TokenKind::AccessKey, key.id).unwrap(), &claims).address
             });
-            assert!(one != address && other != address && one != other, "{one} {other}");
+            assert!(first != address && second != address && first != second, "{first} {second}");
         }
     }
 
     proptest! {
         #[test]
-        fn any_text_is_read_without_panic(text in "HF[SUP][A-Z2-7]{0,130}|\\PC{0,40}") {
+        fn parse_never_panics(text in "HF[SUP][A-Z2-7]{0,130}|\\PC{0,40}") {
             let _ = AccessKeyId::parse(&text);
         }
     }

@@ -12,7 +12,7 @@ use std::fmt;
 pub const PERSON_BYTES_MAX: usize = 128;
 
 /// Logins that name a function instead of a person. They are also refused with digits, `-` or `_` appended.
-const RESERVED: &[&str] = &[
+const RESERVED_LOGINS: &[&str] = &[
     "admin",
     "administrator",
     "adm",
@@ -77,7 +77,7 @@ pub struct Login(String);
 pub enum LoginError {
     /// The login is not a valid name.
     #[error(transparent)]
-    Name(#[from] model::schema::SchemaError),
+    InvalidName(#[from] model::schema::SchemaError),
     #[error("'{login}' names a function; an account belongs to one person")]
     Reserved { login: String },
 }
@@ -97,13 +97,13 @@ impl Login {
 
     /// Returns whether the login names a function after the tenant's name, as `acme-admin` does. Released versions
     /// accepted such logins, so only strict mode refuses them.
-    pub fn names_function_in(&self, tenant: &str) -> bool {
+    pub fn is_generic_for_tenant(&self, tenant: &str) -> bool {
         self.0.strip_prefix(tenant).is_some_and(|rest| is_reserved(rest.trim_start_matches(['-', '_'])))
     }
 }
 
 fn is_reserved(login: &str) -> bool {
-    RESERVED.contains(&login.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-' || c == '_'))
+    RESERVED_LOGINS.contains(&login.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-' || c == '_'))
 }
 
 impl TryFrom<String> for Login {
@@ -161,13 +161,13 @@ pub struct Account {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AccountError {
     #[error("a person's name has 1 to {PERSON_BYTES_MAX} bytes and no control characters")]
-    Person,
+    InvalidPersonName,
     #[error("an account has at most {GRANTS_MAX} grants, not {count}")]
-    GrantCount { count: usize },
+    TooManyGrants { count: usize },
     /// The role exists only in the platform's own tenant, so that operators of the platform cannot access customers'
     /// data.
     #[error("role '{role}' exists only in the platform's tenant")]
-    RoleOfPlatform { role: Role },
+    PlatformOnlyRole { role: Role },
 }
 
 impl Account {
@@ -175,9 +175,12 @@ impl Account {
         self.grants.iter().map(|grant| grant.role).collect()
     }
     /// Returns whether the person's name suggests that several people share the account.
-    pub fn names_several(&self) -> bool {
-        let several = ["shared", "shift", "agents", "everybody", "everyone", "helpdesk", "hotline"];
-        self.person.to_lowercase().split(|letter: char| !letter.is_alphabetic()).any(|word| several.contains(&word))
+    pub fn has_shared_name(&self) -> bool {
+        let shared_words = ["shared", "shift", "agents", "everybody", "everyone", "helpdesk", "hotline"];
+        self.person
+            .to_lowercase()
+            .split(|letter: char| !letter.is_alphabetic())
+            .any(|word| shared_words.contains(&word))
     }
 
     /// Whether strict mode or one of its roles needs a second factor.
@@ -186,7 +189,7 @@ impl Account {
     }
     /// Returns what is left of the account after its tenant was erased: the login, which nobody can have again.
     #[must_use]
-    pub fn erased(&self) -> Self {
+    pub fn to_erased(&self) -> Self {
         Self {
             person: String::new(),
             grants: Vec::new(),
@@ -199,18 +202,18 @@ impl Account {
         }
     }
     /// Checks the rules that involve several fields. Called when an account is created or changed.
-    pub fn check(&self) -> Result<(), AccountError> {
+    pub fn validate(&self) -> Result<(), AccountError> {
         if self.person.trim().is_empty()
             || self.person.len() > PERSON_BYTES_MAX
             || self.person.chars().any(char::is_control)
         {
-            return Err(AccountError::Person);
+            return Err(AccountError::InvalidPersonName);
         }
         if self.grants.len() > GRANTS_MAX {
-            return Err(AccountError::GrantCount { count: self.grants.len() });
+            return Err(AccountError::TooManyGrants { count: self.grants.len() });
         }
         if self.tenant != TenantId::PLATFORM && self.roles().contains(&Role::PlatformAdmin) {
-            return Err(AccountError::RoleOfPlatform { role: Role::PlatformAdmin });
+            return Err(AccountError::PlatformOnlyRole { role: Role::PlatformAdmin });
         }
         Ok(())
     }
@@ -221,21 +224,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logins_name_persons() {
-        for good in ["carol", "carol2", "mary-ann", "badminton", "rooty", "soccer"] {
-            assert_eq!(Login::parse(good).unwrap().as_str(), good);
+    fn login_rejects_reserved_and_malformed_names() {
+        for valid in ["carol", "carol2", "mary-ann", "badminton", "rooty", "soccer"] {
+            assert_eq!(Login::parse(valid).unwrap().as_str(), valid);
         }
         for reserved in ["admin", "admin1", "root", "root_0", "support-2", "system", "test99", "info"] {
             assert_eq!(Login::parse(reserved), Err(LoginError::Reserved { login: reserved.into() }));
         }
         for malformed in ["", "Carol", "1carol", "carol@example", "cärol", &"c".repeat(65)] {
-            assert!(matches!(Login::parse(malformed), Err(LoginError::Name(_))), "{malformed}");
+            assert!(matches!(Login::parse(malformed), Err(LoginError::InvalidName(_))), "{malformed}");
         }
         assert!(serde_json::from_str::<Login>("\"root\"").is_err(), "stored logins are checked too");
     }
 
     #[test]
-    fn an_account_has_a_person_and_grants_that_fit_its_tenant() {
+    fn account_validates_person_name_and_grants() {
         let account = |person: &str, tenant, grants: Vec<Grant>| Account {
             id: UserId::new(1),
             login: Login::parse("carol").unwrap(),
@@ -251,15 +254,15 @@ mod tests {
             epoch: 0,
         };
         let check = |person: &str, tenant, roles: &[Role]| {
-            account(person, tenant, roles.iter().copied().map(Grant::whole).collect()).check()
+            account(person, tenant, roles.iter().copied().map(Grant::unrestricted).collect()).validate()
         };
         assert_eq!(check("Carol Ng", 5, &[Role::TenantAdmin, Role::Agent]), Ok(()));
         assert_eq!(check("Carol Ng", 0, &[Role::PlatformAdmin]), Ok(()));
-        assert_eq!(check(" ", 5, &[Role::Agent]), Err(AccountError::Person));
-        assert_eq!(check("Carol\nNg", 5, &[Role::Agent]), Err(AccountError::Person));
+        assert_eq!(check(" ", 5, &[Role::Agent]), Err(AccountError::InvalidPersonName));
+        assert_eq!(check("Carol\nNg", 5, &[Role::Agent]), Err(AccountError::InvalidPersonName));
         assert_eq!(check("Carol Ng", 5, &[]), Ok(()), "an account may have no roles");
-        assert_eq!(check("Carol Ng", 5, &[Role::Agent; 17]), Err(AccountError::GrantCount { count: 17 }));
+        assert_eq!(check("Carol Ng", 5, &[Role::Agent; 17]), Err(AccountError::TooManyGrants { count: 17 }));
         let role = Role::PlatformAdmin;
-        assert_eq!(check("Carol Ng", 5, &[role]), Err(AccountError::RoleOfPlatform { role }));
+        assert_eq!(check("Carol Ng", 5, &[role]), Err(AccountError::PlatformOnlyRole { role }));
     }
 }

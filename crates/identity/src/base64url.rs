@@ -12,6 +12,6 @@ pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
 }
 
-pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
-    decode(&String::deserialize(from)?).ok_or_else(|| serde::de::Error::custom("expected base64url"))
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    decode(&String::deserialize(deserializer)?).ok_or_else(|| serde::de::Error::custom("expected base64url"))
 }

@@ -5,8 +5,8 @@
 //! first use: all of them at once would hold up the thread of a request for milliseconds. A capability is valid for one
 //! combination of account, epoch and second factor only: create it again when the account changes.
 
-use crate::policy::{Denied, Policy, Principal, Resource, Subject, Verdict};
-use crate::role::{Action, Cover, Grant};
+use crate::policy::{DeniedError, Policy, Principal, Resource, Subject, Verdict};
+use crate::role::{Action, Grant, TableCoverage};
 use crate::{Account, Decision, FieldMask};
 use model::{TableId, TenantId};
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 /// Cedar's decisions by action, kind of tenant and coverage (no, some or all fields of a table). Each slot has one
 /// verdict for each grant, in order: permitted, or the names of the deny policies (`fences`) that forbid it.
-type VerdictCache = [[[OnceLock<Vec<Verdict>>; Cover::ALL.len()]; TENANT_KINDS]; Action::ALL.len()];
+type VerdictCache = [[[OnceLock<Vec<Verdict>>; TableCoverage::ALL.len()]; TENANT_KINDS]; Action::ALL.len()];
 
 /// The permissions of a subject, in its own tenant and in others.
 #[derive(Clone, Debug)]
@@ -36,9 +36,9 @@ enum TenantKind {
 }
 
 impl TenantKind {
-    fn of(own: TenantId, tenant: TenantId) -> Self {
+    fn classify(own_tenant: TenantId, tenant: TenantId) -> Self {
         match tenant {
-            tenant if tenant == own => Self::Own,
+            tenant if tenant == own_tenant => Self::Own,
             TenantId::PLATFORM => Self::Platform,
             _ => Self::Customer,
         }
@@ -54,19 +54,20 @@ impl Capability {
 
     /// Returns a capability for another subject that shares this one's cache, or `None` if a policy could treat the two
     /// subjects differently.
-    pub fn for_alike(&self, subject: Subject<'_>) -> Option<Self> {
-        let own = &self.principal;
+    pub fn for_equivalent_subject(&self, subject: Subject<'_>) -> Option<Self> {
+        let principal = &self.principal;
         let account = subject.account;
         let roles = self.grants.iter().map(|grant| (grant.role, &grant.actions));
-        let is_alike = (own.second_factor, own.must_change) == (subject.second_factor, account.must_change)
-            && own.is_factor_required == account.is_factor_required
-            && (own.tenant == TenantId::PLATFORM) == (account.tenant == TenantId::PLATFORM)
+        let is_equivalent = (principal.second_factor, principal.must_change)
+            == (subject.second_factor, account.must_change)
+            && principal.is_factor_required == account.is_factor_required
+            && (principal.tenant == TenantId::PLATFORM) == (account.tenant == TenantId::PLATFORM)
             && roles.eq(account.grants.iter().map(|grant| (grant.role, &grant.actions)));
-        is_alike.then(|| Self { cache: Arc::clone(&self.cache), ..Self::new(&self.policy, subject) })
+        is_equivalent.then(|| Self { cache: Arc::clone(&self.cache), ..Self::new(&self.policy, subject) })
     }
 
     /// Returns whether the account still has the rights that this capability was made for.
-    pub fn is_of(&self, account: &Account) -> bool {
+    pub fn is_current_for(&self, account: &Account) -> bool {
         self.grants == account.grants && self.principal.is_factor_required == account.is_factor_required
     }
 
@@ -76,22 +77,22 @@ impl Capability {
     }
 
     /// Returns whether `action` is allowed on a table of the subject's tenant, and for which fields.
-    pub fn allows(&self, action: Action, table: TableId) -> Decision {
+    pub fn check_table(&self, action: Action, table: TableId) -> Decision {
         self.decide(action, Resource::Table(self.tenant(), table))
     }
 
     /// Returns whether `action` is allowed on a tenant or on the platform.
-    pub fn permits(&self, action: Action, tenant: TenantId) -> Result<(), Denied> {
+    pub fn check_tenant(&self, action: Action, tenant: TenantId) -> Result<(), DeniedError> {
         self.decide(action, Resource::Tenant(tenant)).map(|_| ())
     }
 
     /// Returns the grants that permit an action on a tenant. Their limits on tables and fields are the caller's to apply.
-    pub fn permitting(&self, action: Action, tenant: TenantId) -> impl Iterator<Item = &Grant> {
-        let cached =
-            &self.cache[action as usize][TenantKind::of(self.tenant(), tenant) as usize][Cover::Whole as usize];
-        let verdicts = match action.is_of_table() {
+    pub fn permitting_grants(&self, action: Action, tenant: TenantId) -> impl Iterator<Item = &Grant> {
+        let cached = &self.cache[action as usize][TenantKind::classify(self.tenant(), tenant) as usize]
+            [TableCoverage::Full as usize];
+        let verdicts = match action.is_table_action() {
             true => &[][..],
-            false => cached.get_or_init(|| self.evaluate_grants(action, Resource::Tenant(tenant), Cover::Whole)),
+            false => cached.get_or_init(|| self.evaluate_grants(action, Resource::Tenant(tenant), TableCoverage::Full)),
         };
         self.grants.iter().zip(verdicts).filter(|(_, verdict)| verdict.is_ok()).map(|(grant, _)| grant)
     }
@@ -102,20 +103,20 @@ impl Capability {
             Resource::Tenant(tenant) => (tenant, None),
             Resource::Table(tenant, table) => (tenant, Some(table)),
         };
-        let kind = TenantKind::of(self.tenant(), tenant);
+        let kind = TenantKind::classify(self.tenant(), tenant);
         let mut allowed: Option<FieldMask> = None;
-        let mut denied = Denied { action, fences: BTreeSet::new() };
-        if action.is_of_table() != table.is_some() {
+        let mut denied = DeniedError { action, fences: BTreeSet::new() };
+        if action.is_table_action() != table.is_some() {
             return Err(denied);
         }
         for (index, grant) in self.grants.iter().enumerate() {
-            let (cover, mask) = match table {
-                None => (Cover::Whole, FieldMask::whole()),
-                Some(table) => (grant.cover(table), grant.mask(table)),
+            let (coverage, mask) = match table {
+                None => (TableCoverage::Full, FieldMask::all()),
+                Some(table) => (grant.coverage(table), grant.mask(table)),
             };
             // A slot has every grant's verdict for one coverage; only this grant's is used. One permit is enough.
-            let cached = &self.cache[action as usize][kind as usize][cover as usize];
-            match cached.get_or_init(|| self.evaluate_grants(action, resource, cover)).get(index) {
+            let cached = &self.cache[action as usize][kind as usize][coverage as usize];
+            match cached.get_or_init(|| self.evaluate_grants(action, resource, coverage)).get(index) {
                 Some(Ok(())) => allowed = Some(allowed.map_or(mask.clone(), |allowed| allowed.union(mask))),
                 Some(Err(fences)) => denied.fences.extend(fences.iter().cloned()),
                 None => {}
@@ -125,9 +126,9 @@ impl Capability {
     }
 
     /// Evaluates each grant. Returns no verdicts if the request does not fit the schema; a missing verdict denies.
-    fn evaluate_grants(&self, action: Action, resource: Resource, cover: Cover) -> Vec<Verdict> {
+    fn evaluate_grants(&self, action: Action, resource: Resource, coverage: TableCoverage) -> Vec<Verdict> {
         let Some(base) = self.policy.request_base(&self.principal, resource) else { return Vec::new() };
-        self.grants.iter().map(|grant| self.policy.evaluate(&base, grant, cover, action)).collect()
+        self.grants.iter().map(|grant| self.policy.evaluate(&base, grant, coverage, action)).collect()
     }
 }
 
@@ -138,7 +139,7 @@ mod tests {
     use model::UserId;
 
     #[test]
-    fn cedar_is_asked_only_what_arises() {
+    fn verdicts_are_computed_lazily() {
         let tenant = TenantId::new(5);
         let roles = [Role::Agent, Role::Auditor];
         let principal = Principal {
@@ -149,10 +150,10 @@ mod tests {
             is_factor_required: false,
             must_change: false,
         };
-        let grants = roles.map(Grant::whole).into();
+        let grants = roles.map(Grant::unrestricted).into();
         let capability = Capability { policy: Arc::default(), principal, grants, cache: Arc::default() };
         for table in 0..3 {
-            assert_eq!(capability.allows(Action::RecordRead, TableId::new(table)), Ok(FieldMask::whole()));
+            assert_eq!(capability.check_table(Action::RecordRead, TableId::new(table)), Ok(FieldMask::all()));
         }
         let cache = capability.cache.as_flattened().as_flattened();
         assert_eq!(cache.iter().filter_map(OnceLock::get).count(), 1);

@@ -2,7 +2,7 @@
 //! unauthenticated clients cannot use up memory by requesting many.
 
 use crate::SessionKeys;
-use crate::token::Kind;
+use crate::token::TokenKind;
 use model::entropy::Entropy;
 use model::{RegionId, SessionId};
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ pub const LIFETIME_MS: u64 = 5 * 60 * 1000;
 
 /// The one purpose for which a challenge is valid. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Purpose {
+pub enum ChallengePurpose {
     /// A login with a passkey.
     Login,
     /// The enrolment of a passkey in this session.
@@ -28,7 +28,7 @@ pub enum Purpose {
 
 /// The region, client address and time of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Occasion {
+pub struct ChallengeContext {
     /// A challenge is valid only in its region, because other regions learn of its use with a delay.
     pub region: RegionId,
     pub address: IpAddr,
@@ -38,31 +38,36 @@ pub struct Occasion {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Challenge {
-    pub purpose: Purpose,
+    pub purpose: ChallengePurpose,
     /// The request that asked for it.
-    pub issued: Occasion,
-    random: [u8; 16],
+    pub issued: ChallengeContext,
+    nonce: [u8; 16],
 }
 
 impl SessionKeys {
     /// Returns a new challenge in base64url.
-    pub fn challenge(&self, purpose: Purpose, issued: Occasion, entropy: &dyn Entropy) -> String {
-        let mut random = [0; 16];
-        entropy.fill(&mut random);
-        self.seal(Kind::Challenge, &Challenge { purpose, issued, random })
+    pub fn issue_challenge(
+        &self,
+        purpose: ChallengePurpose,
+        issued: ChallengeContext,
+        entropy: &dyn Entropy,
+    ) -> String {
+        let mut nonce = [0; 16];
+        entropy.fill(&mut nonce);
+        self.seal(TokenKind::Challenge, &Challenge { purpose, issued, nonce })
     }
 
     /// Verifies a challenge that has come back.
     ///
     /// # Errors
     /// The reason why it is refused.
-    pub fn verify_challenge(&self, text: &str, now: Occasion) -> Result<Challenge, &'static str> {
+    pub fn verify_challenge(&self, text: &str, current: ChallengeContext) -> Result<Challenge, &'static str> {
         let challenge: Challenge =
-            self.open(Kind::Challenge, text).map_err(|_| "the challenge was not issued by this cluster")?;
-        if now.at_ms >= challenge.issued.at_ms.saturating_add(LIFETIME_MS) {
+            self.open(TokenKind::Challenge, text).map_err(|_| "the challenge was not issued by this cluster")?;
+        if current.at_ms >= challenge.issued.at_ms.saturating_add(LIFETIME_MS) {
             return Err("the challenge has expired: begin again");
         }
-        if (now.region, now.address) != (challenge.issued.region, challenge.issued.address) {
+        if (current.region, current.address) != (challenge.issued.region, challenge.issued.address) {
             return Err("the challenge was issued in another region or to another address: begin again");
         }
         Ok(challenge)

@@ -11,10 +11,10 @@ use serde_json::Value;
 /// The tolerated difference between the provider's clock and ours.
 const SKEW_SECONDS: f64 = 60.0;
 /// The values of `amr` that mean several factors: that of RFC 8176, and Entra ID's equivalent.
-const SEVERAL_FACTORS: [&str; 2] = ["mfa", "ngcmfa"];
+const MULTI_FACTOR_METHODS: [&str; 2] = ["mfa", "ngcmfa"];
 
 /// The values of one login. Every node derives the same ones from its ticket.
-pub struct Flow {
+pub struct LoginFlow {
     /// The value that comes back with the browser.
     pub state: String,
     /// The value that comes back in the ID token.
@@ -25,14 +25,14 @@ pub struct Flow {
 
 /// The conditions on an ID token.
 #[derive(Clone, Copy, Debug)]
-pub struct Expected<'a> {
+pub struct ExpectedClaims<'a> {
     pub issuer: &'a str,
     /// The cluster's id at the provider.
     pub client_id: &'a str,
     /// The nonce of the login.
     pub nonce: &'a str,
     /// The claim that names the person.
-    pub claim: &'a str,
+    pub name_claim: &'a str,
     /// The time, in Unix milliseconds.
     pub now_ms: u64,
 }
@@ -42,12 +42,12 @@ pub struct Expected<'a> {
 pub struct IdToken<'a> {
     claims: Value,
     /// The claim that names the person.
-    claim: &'a str,
+    name_claim: &'a str,
 }
 
 /// A person according to a provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identified {
+pub struct ProviderIdentity {
     /// The value of the claim that names the person.
     pub name: String,
     /// Whether the provider says that it has checked several factors (RFC 8176).
@@ -55,9 +55,9 @@ pub struct Identified {
     ignores_case: bool,
 }
 
-impl Flow {
+impl LoginFlow {
     /// Derives the values from a secret of the cluster.
-    pub fn of(secret: &Secret, ticket: &str) -> Self {
+    pub fn derive(secret: &Secret, ticket: &str) -> Self {
         let derive = |purpose| encode(MacKey::new(&secret.derive(purpose)).sign(ticket.as_bytes()).as_bytes());
         Self {
             state: derive("holdfast oidc state 1"),
@@ -76,36 +76,38 @@ impl IdToken<'_> {
     /// Returns whether the token lacks the name or the e-mail verification claim. Providers such as Okta return those
     /// only from their UserInfo endpoint.
     pub fn needs_user_info(&self) -> bool {
-        !self.claims[self.claim].is_string() || self.claim == "email" && is_email_verified(&self.claims).is_none()
+        !self.claims[self.name_claim].is_string()
+            || self.name_claim == "email" && is_email_verified(&self.claims).is_none()
     }
 
     /// Returns the person, who is named by the response of the UserInfo endpoint if there is one.
     ///
     /// # Errors
     /// The reason why the login is refused.
-    pub fn identify(&self, user_info: Option<&Value>) -> Result<Identified, &'static str> {
+    pub fn identify(&self, user_info: Option<&Value>) -> Result<ProviderIdentity, &'static str> {
         // That response is not signed, and only its subject ties it to this login (OpenID Connect Core, 5.3.2).
         if user_info.is_some_and(|info| !info["sub"].is_string() || info["sub"] != self.claims["sub"]) {
             return Err("the provider's UserInfo is about another person than the ID token");
         }
         let source = user_info.unwrap_or(&self.claims);
-        let name = source[self.claim].as_str().ok_or("the provider's answer lacks the claim that names the person")?;
+        let name =
+            source[self.name_claim].as_str().ok_or("the provider's answer lacks the claim that names the person")?;
         // Many providers let people type in any address.
-        if self.claim == "email" && is_email_verified(source) != Some(true) {
+        if self.name_claim == "email" && is_email_verified(source) != Some(true) {
             return Err("the e-mail address is not verified: the provider must send email_verified or xms_edov");
         }
         let mut methods = self.claims["amr"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        Ok(Identified {
+        Ok(ProviderIdentity {
             name: name.to_owned(),
-            has_second_factor: methods.any(|method| SEVERAL_FACTORS.contains(&method)),
-            ignores_case: matches!(self.claim, "email" | "preferred_username" | "upn"),
+            has_second_factor: methods.any(|method| MULTI_FACTOR_METHODS.contains(&method)),
+            ignores_case: matches!(self.name_claim, "email" | "preferred_username" | "upn"),
         })
     }
 }
 
-impl Identified {
+impl ProviderIdentity {
     /// Returns whether `name` is this person's name at the provider. Case is ignored for `email` and similar claims.
-    pub fn is(&self, name: &str) -> bool {
+    pub fn has_name(&self, name: &str) -> bool {
         if self.ignores_case { self.name.eq_ignore_ascii_case(name) } else { self.name == name }
     }
 }
@@ -114,35 +116,35 @@ impl Identified {
 ///
 /// # Errors
 /// The reason why it is refused.
-pub fn verify<'a>(token: &str, keys: &Value, expected: Expected<'a>) -> Result<IdToken<'a>, &'static str> {
-    let claims = signed_claims(token, keys)?;
-    let now = expected.now_ms as f64 / 1000.0;
+pub fn verify<'a>(token: &str, keys: &Value, expected: ExpectedClaims<'a>) -> Result<IdToken<'a>, &'static str> {
+    let claims = verify_signature(token, keys)?;
+    let now_seconds = expected.now_ms as f64 / 1000.0;
     let audiences = claims["aud"].as_array().map_or(std::slice::from_ref(&claims["aud"]), Vec::as_slice);
     // We must be an audience, and the authorised party (`azp`) if there is one; without it, the only audience.
-    let is_for_us = audiences.iter().any(|one| one == expected.client_id)
+    let is_for_us = audiences.iter().any(|audience| audience == expected.client_id)
         && claims.get("azp").map_or(audiences.len() == 1, |party| party == expected.client_id);
-    let is_current = claims["exp"].as_f64().is_some_and(|end| now < end + SKEW_SECONDS)
-        && claims["nbf"].as_f64().is_none_or(|begin| begin <= now + SKEW_SECONDS);
+    let is_current = claims["exp"].as_f64().is_some_and(|end| now_seconds < end + SKEW_SECONDS)
+        && claims["nbf"].as_f64().is_none_or(|start| start <= now_seconds + SKEW_SECONDS);
     let rules = [
         (claims["iss"] == expected.issuer, "the ID token has the wrong issuer"),
         (is_for_us, "the ID token is for another client"),
         (is_current, "the ID token has expired, or is not valid yet"),
         (claims["nonce"] == expected.nonce, "the ID token belongs to another login"),
     ];
-    if let Some((_, why)) = rules.into_iter().find(|(holds, _)| !holds) {
-        return Err(why);
+    if let Some((_, reason)) = rules.into_iter().find(|(holds, _)| !holds) {
+        return Err(reason);
     }
-    Ok(IdToken { claims, claim: expected.claim })
+    Ok(IdToken { claims, name_claim: expected.name_claim })
 }
 
 /// Returns whether the claim `email` is verified, if the claims say so. Entra ID has `xms_edov` for this.
 fn is_email_verified(claims: &Value) -> Option<bool> {
-    let said = [&claims["email_verified"], &claims["xms_edov"]].into_iter().find(|value| !value.is_null())?;
-    Some(said.as_bool().unwrap_or_else(|| matches!(said.as_str(), Some("true" | "1"))))
+    let claim = [&claims["email_verified"], &claims["xms_edov"]].into_iter().find(|value| !value.is_null())?;
+    Some(claim.as_bool().unwrap_or_else(|| matches!(claim.as_str(), Some("true" | "1"))))
 }
 
 /// Returns the claims of a token that one of the keys has signed.
-fn signed_claims(token: &str, keys: &Value) -> Result<Value, &'static str> {
+fn verify_signature(token: &str, keys: &Value) -> Result<Value, &'static str> {
     const MALFORMED: &str = "the ID token is not a valid JSON Web Token";
     let json = |part| decode(part).and_then(|bytes| serde_json::from_slice::<Value>(&bytes).ok()).ok_or(MALFORMED);
     let (signed, signature) = token.rsplit_once('.').ok_or(MALFORMED)?;
@@ -153,11 +155,11 @@ fn signed_claims(token: &str, keys: &Value) -> Result<Value, &'static str> {
         return Err("the ID token requires an unsupported extension (crit)");
     }
     // Try the keys with the token's key id, or all if it has none, unless they are for another use than signing.
-    let is_named = |key: &&Value| {
+    let is_candidate = |key: &&Value| {
         header.get("kid").is_none_or(|id| *id == key["kid"]) && key.get("use").is_none_or(|purpose| purpose == "sig")
     };
-    let named = keys["keys"].as_array().into_iter().flatten().filter(is_named);
-    let mut usable = named.filter_map(|key| public_key(header["alg"].as_str()?, key));
+    let candidates = keys["keys"].as_array().into_iter().flatten().filter(is_candidate);
+    let mut usable = candidates.filter_map(|key| parse_public_key(header["alg"].as_str()?, key));
     if !usable.any(|key| key.is_valid_signature(signed.as_bytes(), &signature)) {
         return Err("no key of the provider has signed the ID token with RS256, ES256 or EdDSA");
     }
@@ -165,7 +167,7 @@ fn signed_claims(token: &str, keys: &Value) -> Result<Value, &'static str> {
 }
 
 /// Reads a JSON Web Key, if it is one for the algorithm.
-fn public_key(algorithm: &str, key: &Value) -> Option<PublicKey> {
+fn parse_public_key(algorithm: &str, key: &Value) -> Option<PublicKey> {
     const UNCOMPRESSED: u8 = 4;
     let bytes = |name: &str| decode(key[name].as_str()?);
     match (algorithm, key["kty"].as_str()?, key["crv"].as_str()) {

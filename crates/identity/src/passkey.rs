@@ -83,7 +83,7 @@ pub struct Assertion {
 
 /// A credential that has passed all checks except that of its challenge, which is left to the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerifiedPasskey {
     pub passkey: Passkey,
     /// The challenge, in base64url.
     pub challenge: String,
@@ -118,17 +118,17 @@ impl Credential<Assertion> {
 
 impl RelyingParty {
     /// Returns the options for `navigator.credentials.create`.
-    pub fn creation_options(&self, challenge: &str, cluster: &str, account: &Account, known: &[Passkey]) -> Value {
+    pub fn creation_options(&self, challenge: &str, cluster: &str, account: &Account, enrolled: &[Passkey]) -> Value {
         // An authenticator keeps one passkey for each domain and handle, and clusters may share a domain.
         let handle = [&account.id.get().to_be_bytes()[..], &sha256(cluster.as_bytes())[..8]].concat();
-        let excluded = |one: &Passkey| json!({"type": "public-key", "id": base64url::encode(&one.credential)});
+        let to_descriptor = |enrolled_passkey: &Passkey| json!({"type": "public-key", "id": base64url::encode(&enrolled_passkey.credential)});
         json!({
             "rp": {"id": self.id, "name": format!("Holdfast {cluster}")},
             "user": {"id": base64url::encode(handle), "name": account.login, "displayName": account.person},
             "challenge": challenge,
             "pubKeyCredParams": ALGORITHMS.map(|(number, _)| json!({"type": "public-key", "alg": number})),
             "timeout": LIFETIME_MS,
-            "excludeCredentials": known.iter().map(excluded).collect::<Vec<_>>(),
+            "excludeCredentials": enrolled.iter().map(to_descriptor).collect::<Vec<_>>(),
             "authenticatorSelection":
                 {"residentKey": "required", "requireResidentKey": true, "userVerification": "required"},
             "attestation": "none",
@@ -144,43 +144,52 @@ impl RelyingParty {
     ///
     /// # Errors
     /// The reason why it is refused.
-    pub fn register(&self, new: Credential<Registration>, name: String, now_ms: u64) -> Result<Verified, &'static str> {
-        let Credential { id, response } = new;
-        let challenge = self.client_data(&response.client_data, "webauthn.create")?;
-        let (counter, created) = self.authenticator_data(&response.authenticator_data)?;
-        if created != Some(&id[..]) || !(1..=ID_BYTES_MAX).contains(&id.len()) {
+    pub fn register(
+        &self,
+        credential: Credential<Registration>,
+        name: String,
+        now_ms: u64,
+    ) -> Result<VerifiedPasskey, &'static str> {
+        let Credential { id, response } = credential;
+        let challenge = self.verify_client_data(&response.client_data, "webauthn.create")?;
+        let (counter, created_id) = self.verify_authenticator_data(&response.authenticator_data)?;
+        if created_id != Some(&id[..]) || !(1..=ID_BYTES_MAX).contains(&id.len()) {
             return Err("the authenticator data do not match the credential id");
         }
-        let known = ALGORITHMS.into_iter().find(|(number, _)| *number == response.public_key_algorithm);
-        let (_, algorithm) = known.ok_or("unsupported algorithm: use EdDSA, ES256 or RS256")?;
+        let supported = ALGORITHMS.into_iter().find(|(number, _)| *number == response.public_key_algorithm);
+        let (_, algorithm) = supported.ok_or("unsupported algorithm: use EdDSA, ES256 or RS256")?;
         let key = response.public_key;
         if key.len() > KEY_BYTES_MAX || PublicKey::parse(algorithm, &key).is_none() {
             return Err("the public key is invalid for its algorithm");
         }
         let passkey = Passkey { name, created_ms: now_ms, credential: id, algorithm, key };
-        Ok(Verified { passkey, challenge, counter })
+        Ok(VerifiedPasskey { passkey, challenge, counter })
     }
 
     /// Verifies that one of an account's passkeys has signed.
     ///
     /// # Errors
     /// The reason why it is refused. It does not tell which accounts or passkeys exist.
-    pub fn verify(&self, given: &Credential<Assertion>, known: &[Passkey]) -> Result<Verified, &'static str> {
-        let Credential { id, response } = given;
-        let challenge = self.client_data(&response.client_data, "webauthn.get")?;
-        let (counter, _) = self.authenticator_data(&response.authenticator_data)?;
+    pub fn verify(
+        &self,
+        credential: &Credential<Assertion>,
+        enrolled: &[Passkey],
+    ) -> Result<VerifiedPasskey, &'static str> {
+        let Credential { id, response } = credential;
+        let challenge = self.verify_client_data(&response.client_data, "webauthn.get")?;
+        let (counter, _) = self.verify_authenticator_data(&response.authenticator_data)?;
         let signed = [&response.authenticator_data[..], &sha256(&response.client_data)[..]].concat();
-        let has_signed = |one: &&Passkey| {
-            PublicKey::parse(one.algorithm, &one.key)
+        let has_signed = |enrolled_passkey: &&Passkey| {
+            PublicKey::parse(enrolled_passkey.algorithm, &enrolled_passkey.key)
                 .is_some_and(|key| key.is_valid_signature(&signed, &response.signature))
         };
-        let passkey = known.iter().find(|one| one.credential == *id).filter(has_signed);
+        let passkey = enrolled.iter().find(|enrolled_passkey| enrolled_passkey.credential == *id).filter(has_signed);
         let passkey = passkey.ok_or("the passkey is not enrolled, or its signature is wrong")?.clone();
-        Ok(Verified { passkey, challenge, counter })
+        Ok(VerifiedPasskey { passkey, challenge, counter })
     }
 
     /// Checks what the browser says about the page, and returns the challenge.
-    fn client_data(&self, bytes: &[u8], ceremony: &str) -> Result<String, &'static str> {
+    fn verify_client_data(&self, bytes: &[u8], ceremony: &str) -> Result<String, &'static str> {
         let data: ClientData = serde_json::from_slice(bytes).map_err(|_| "clientDataJSON cannot be read")?;
         if data.r#type != ceremony {
             return Err("clientDataJSON has the wrong type");
@@ -192,7 +201,7 @@ impl RelyingParty {
     }
 
     /// Checks domain and flags. Returns the counter, and the id of the credential if one was created.
-    fn authenticator_data<'a>(&self, bytes: &'a [u8]) -> Result<(u32, Option<&'a [u8]>), &'static str> {
+    fn verify_authenticator_data<'a>(&self, bytes: &'a [u8]) -> Result<(u32, Option<&'a [u8]>), &'static str> {
         // Layout: SHA-256 of the domain, flags, counter (4 bytes); after a creation also AAGUID, id size (2 bytes), id.
         let Some((domain, [flags, a, b, c, d, rest @ ..])) = bytes.split_first_chunk::<32>() else {
             return Err("the authenticator data are too short");
@@ -203,10 +212,10 @@ impl RelyingParty {
         if flags & USER_PRESENT == 0 || flags & USER_VERIFIED == 0 {
             return Err("the authenticator has not verified its user, by a PIN or a fingerprint for example");
         }
-        let created = rest.get(AAGUID_BYTES..).filter(|_| flags & HAS_CREDENTIAL != 0).and_then(|rest| {
+        let created_id = rest.get(AAGUID_BYTES..).filter(|_| flags & HAS_CREDENTIAL != 0).and_then(|rest| {
             let (size, rest) = rest.split_first_chunk()?;
             rest.get(..usize::from(u16::from_be_bytes(*size)))
         });
-        Ok((u32::from_be_bytes([*a, *b, *c, *d]), created))
+        Ok((u32::from_be_bytes([*a, *b, *c, *d]), created_id))
     }
 }

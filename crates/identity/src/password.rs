@@ -17,15 +17,15 @@ const SALT_BYTES: usize = 16;
 const UNCOMMON_CHARACTERS_MIN: usize = 6;
 /// The number of letters that must remain after a leaked password is removed.
 const UNLEAKED_LETTERS_MIN: usize = 4;
-/// Leaked passwords, as [`fold`] writes them.
-const LEAKED: &str = include_str!("../data/leaked.txt");
+/// Leaked passwords, as [`normalise`] writes them.
+const LEAKED_PASSWORDS: &str = include_str!("../data/leaked.txt");
 /// At least one in this many characters must differ between a password and the one before.
 const CHANGED_DIVISOR: usize = 3;
 /// The length from which a login is searched for in the password. Shorter ones occur by chance.
 const LOGIN_CHARACTERS_MIN: usize = 3;
 
 /// Words that attackers try first, in lower-case letters and digits.
-const COMMON: &[&str] = &[
+const COMMON_WORDS: &[&str] = &[
     "password",
     "passwort",
     "passphrase",
@@ -72,7 +72,7 @@ const COMMON: &[&str] = &[
 
 /// A violated password rule. A refusal lists all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub enum Violation {
+pub enum PasswordViolation {
     #[error("at least {CHARACTERS_MIN} characters are needed")]
     TooShort,
     #[error("at most {BYTES_MAX} bytes are allowed")]
@@ -103,23 +103,26 @@ pub enum Violation {
 }
 
 /// Checks a new password against the rules. The error lists every violated rule, in order.
-pub fn check_policy(password: &str, login: &str) -> Result<(), Vec<Violation>> {
-    let folded = fold(password);
-    let login = fold(login);
+pub fn check_policy(password: &str, login: &str) -> Result<(), Vec<PasswordViolation>> {
+    let normalised = normalise(password);
+    let login = normalise(login);
     let rules = [
-        (Violation::TooShort, password.chars().count() < CHARACTERS_MIN),
-        (Violation::TooLong, password.len() > BYTES_MAX),
-        (Violation::NoUpperCase, !password.chars().any(char::is_uppercase)),
-        (Violation::NoLowerCase, !password.chars().any(char::is_lowercase)),
-        (Violation::NoDigit, !password.chars().any(char::is_numeric)),
-        (Violation::NoSpecial, !password.chars().any(|c| !c.is_alphanumeric() && !c.is_control())),
-        (Violation::ControlCharacter, password.chars().any(char::is_control)),
-        (Violation::ContainsLogin, login.chars().count() >= LOGIN_CHARACTERS_MIN && folded.contains(&login)),
-        (Violation::Common, password.len() <= BYTES_MAX && is_common(password)),
-        (Violation::Leaked, password.len() <= BYTES_MAX && !is_common(password) && is_leaked(password)),
+        (PasswordViolation::TooShort, password.chars().count() < CHARACTERS_MIN),
+        (PasswordViolation::TooLong, password.len() > BYTES_MAX),
+        (PasswordViolation::NoUpperCase, !password.chars().any(char::is_uppercase)),
+        (PasswordViolation::NoLowerCase, !password.chars().any(char::is_lowercase)),
+        (PasswordViolation::NoDigit, !password.chars().any(char::is_numeric)),
+        (PasswordViolation::NoSpecial, !password.chars().any(|c| !c.is_alphanumeric() && !c.is_control())),
+        (PasswordViolation::ControlCharacter, password.chars().any(char::is_control)),
+        (
+            PasswordViolation::ContainsLogin,
+            login.chars().count() >= LOGIN_CHARACTERS_MIN && normalised.contains(&login),
+        ),
+        (PasswordViolation::Common, password.len() <= BYTES_MAX && is_common(password)),
+        (PasswordViolation::Leaked, password.len() <= BYTES_MAX && !is_common(password) && is_leaked(password)),
     ];
-    let broken: Vec<_> = rules.into_iter().filter(|(_, is_broken)| *is_broken).map(|(rule, _)| rule).collect();
-    if broken.is_empty() { Ok(()) } else { Err(broken) }
+    let violations: Vec<_> = rules.into_iter().filter(|(_, is_violated)| *is_violated).map(|(rule, _)| rule).collect();
+    if violations.is_empty() { Ok(()) } else { Err(violations) }
 }
 
 /// Returns whether a new password is so similar to the one before that whoever knows that one can guess it.
@@ -127,24 +130,24 @@ pub fn check_policy(password: &str, login: &str) -> Result<(), Vec<Violation>> {
 /// This is not a [`PasswordViolation`], for compatibility: the first release accepts such passwords, and scripts set
 /// them.
 pub fn is_similar(new: &str, current: &str) -> bool {
-    let plain = |text: &str| text.chars().take(BYTES_MAX).flat_map(char::to_lowercase).collect::<Vec<_>>();
-    let new = plain(new);
-    let current = plain(current);
-    distance(&new, &current) * CHANGED_DIVISOR < new.len().max(current.len())
+    let to_lowercase = |text: &str| text.chars().take(BYTES_MAX).flat_map(char::to_lowercase).collect::<Vec<_>>();
+    let new = to_lowercase(new);
+    let current = to_lowercase(current);
+    edit_distance(&new, &current) * CHANGED_DIVISOR < new.len().max(current.len())
 }
 
 /// Returns the smallest number of characters to insert, remove or replace (Levenshtein).
-fn distance(one: &[char], other: &[char]) -> usize {
-    let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (before, left) in one.iter().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], before + 1);
-        for (at, right) in other.iter().enumerate() {
+fn edit_distance(source: &[char], target: &[char]) -> usize {
+    let mut row: Vec<usize> = (0..=target.len()).collect();
+    for (source_index, left) in source.iter().enumerate() {
+        let mut diagonal = std::mem::replace(&mut row[0], source_index + 1);
+        for (target_index, right) in target.iter().enumerate() {
             let replaced = diagonal + usize::from(left != right);
-            diagonal = row[at + 1];
-            row[at + 1] = replaced.min(diagonal + 1).min(row[at] + 1);
+            diagonal = row[target_index + 1];
+            row[target_index + 1] = replaced.min(diagonal + 1).min(row[target_index] + 1);
         }
     }
-    row[other.len()]
+    row[target.len()]
 }
 
 /// Reverses a common substitution.
@@ -161,38 +164,40 @@ fn undo_substitution(character: char) -> char {
 }
 
 /// Converts text to lower case, reverses common substitutions, and drops everything but letters and digits.
-fn fold(text: &str) -> String {
+fn normalise(text: &str) -> String {
     text.chars().flat_map(char::to_lowercase).map(undo_substitution).filter(|c| c.is_alphanumeric()).collect()
 }
 
 /// Returns whether the password contains a leaked one and too few other letters.
 fn is_leaked(password: &str) -> bool {
-    let letters = |text: &str| text.chars().filter(|c| c.is_alphabetic()).count();
-    let folded = fold(password);
-    let all = letters(password);
-    let leaked = LEAKED.lines().filter(|line| !line.starts_with('#'));
+    let count_letters = |text: &str| text.chars().filter(|c| c.is_alphabetic()).count();
+    let normalised = normalise(password);
+    let letter_count = count_letters(password);
+    let leaked = LEAKED_PASSWORDS.lines().filter(|line| !line.starts_with('#'));
     // A substitution counts as a letter in the leaked password only, so that digits beside it do not help.
-    leaked.filter(|leaked| folded.contains(leaked)).any(|leaked| all < letters(leaked) + UNLEAKED_LETTERS_MIN)
+    leaked
+        .filter(|leaked| normalised.contains(leaked))
+        .any(|leaked| letter_count < count_letters(leaked) + UNLEAKED_LETTERS_MIN)
 }
 
 /// Returns whether too few characters are distinct, or remain without the common words, as typed or folded.
 fn is_common(password: &str) -> bool {
-    let plain: String = password.chars().flat_map(char::to_lowercase).filter(|c| c.is_alphanumeric()).collect();
+    let alphanumeric: String = password.chars().flat_map(char::to_lowercase).filter(|c| c.is_alphanumeric()).collect();
     let remaining = |mut text: String| {
-        for word in COMMON {
+        for word in COMMON_WORDS {
             text = text.replace(word, "");
         }
         text.chars().count()
     };
-    let distinct: std::collections::BTreeSet<char> = plain.chars().collect();
+    let distinct: std::collections::BTreeSet<char> = alphanumeric.chars().collect();
     distinct.len() < UNCOMMON_CHARACTERS_MIN
-        || remaining(plain) < UNCOMMON_CHARACTERS_MIN
-        || remaining(fold(password)) < UNCOMMON_CHARACTERS_MIN
+        || remaining(alphanumeric) < UNCOMMON_CHARACTERS_MIN
+        || remaining(normalise(password)) < UNCOMMON_CHARACTERS_MIN
 }
 
 /// The computational cost of hashing a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum Cost {
+pub enum HashCost {
     /// 19 MiB, two passes, one lane: the first choice of the OWASP password storage cheat sheet.
     #[default]
     Standard,
@@ -200,7 +205,7 @@ pub enum Cost {
     Cheap,
 }
 
-impl Cost {
+impl HashCost {
     fn argon2(self) -> Argon2<'static> {
         let (memory_kib, passes) = match self {
             Self::Standard => (19 * 1024, 2),
@@ -225,7 +230,7 @@ impl fmt::Debug for PasswordHash {
 impl PasswordHash {
     /// Hashes a password that has passed [`check_policy`]. This takes tens of milliseconds at standard cost: call it
     /// where blocking is allowed, and never in the state machine.
-    pub fn new(password: &str, cost: Cost, entropy: &dyn Entropy) -> Self {
+    pub fn new(password: &str, cost: HashCost, entropy: &dyn Entropy) -> Self {
         let mut salt = [0; SALT_BYTES];
         entropy.fill(&mut salt);
         let hash: phc::PasswordHash = cost
@@ -248,13 +253,13 @@ impl PasswordHash {
     fn verify(&self, password: &str) -> bool {
         // The cost is read from the stored string, so that old hashes stay valid when the constants are raised.
         phc::PasswordHash::new(&self.0)
-            .is_ok_and(|hash| Cost::Standard.argon2().verify_password(password.as_bytes(), &hash).is_ok())
+            .is_ok_and(|hash| HashCost::Standard.argon2().verify_password(password.as_bytes(), &hash).is_ok())
     }
 }
 
 /// Checks a password against an account's hash. Without an account, it does the same amount of work, so that the
 /// response time does not reveal which logins exist.
-pub fn verify(password: &str, hash: Option<&PasswordHash>, cost: Cost) -> bool {
+pub fn verify(password: &str, hash: Option<&PasswordHash>, cost: HashCost) -> bool {
     if password.len() > BYTES_MAX {
         return false;
     }
@@ -273,80 +278,82 @@ pub fn verify(password: &str, hash: Option<&PasswordHash>, cost: Cost) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use Violation::*;
+    use PasswordViolation::*;
 
-    struct Fixed;
-    impl Entropy for Fixed {
+    struct ConstantEntropy;
+    impl Entropy for ConstantEntropy {
         fn fill(&self, bytes: &mut [u8]) {
             bytes.fill(7);
         }
     }
 
-    fn check(password: &str, expect: &[Violation]) {
-        let found = check_policy(password, "carol").err().unwrap_or_default();
-        assert_eq!(found, expect, "{password:?}");
+    fn assert_violations(password: &str, expected: &[PasswordViolation]) {
+        let actual = check_policy(password, "carol").err().unwrap_or_default();
+        assert_eq!(actual, expected, "{password:?}");
     }
 
     #[test]
-    fn every_broken_rule_is_listed_and_good_passwords_pass() {
-        check("Tr4velling-Lamp", &[]);
-        check("Grün-12-Blätter", &[]);
-        check("My password is 9 blue Whales", &[]);
-        check("Tr4velling-", &[TooShort]);
-        check("velling-lamp", &[NoUpperCase, NoDigit]);
-        check("VELLINGLAMP9", &[NoLowerCase, NoSpecial]);
-        check("", &[TooShort, NoUpperCase, NoLowerCase, NoDigit, NoSpecial, Common]);
-        check("Tr4velling-\u{7}Lamp", &[ControlCharacter]);
-        check(&"Tr4velling-Lamp".repeat(20), &[TooLong]);
+    fn policy_lists_every_violation() {
+        assert_violations("Tr4velling-Lamp", &[]);
+        assert_violations("Grün-12-Blätter", &[]);
+        assert_violations("My password is 9 blue Whales", &[]);
+        assert_violations("Tr4velling-", &[TooShort]);
+        assert_violations("velling-lamp", &[NoUpperCase, NoDigit]);
+        assert_violations("VELLINGLAMP9", &[NoLowerCase, NoSpecial]);
+        assert_violations("", &[TooShort, NoUpperCase, NoLowerCase, NoDigit, NoSpecial, Common]);
+        assert_violations("Tr4velling-\u{7}Lamp", &[ControlCharacter]);
+        assert_violations(&"Tr4velling-Lamp".repeat(20), &[TooLong]);
     }
 
     #[test]
-    fn the_login_is_found_in_every_spelling() {
-        check("Hello-Carol-1848", &[ContainsLogin]);
-        check("Hello-c.A.r.0.l-1848", &[ContainsLogin]);
+    fn policy_detects_login_in_any_spelling() {
+        assert_violations("Hello-Carol-1848", &[ContainsLogin]);
+        assert_violations("Hello-c.A.r.0.l-1848", &[ContainsLogin]);
         assert_eq!(check_policy("Bo-velling-Lamp9", "bo"), Ok(()), "two letters occur by chance");
     }
 
     #[test]
-    fn words_that_are_guessed_first_are_refused() {
-        check("Password123!", &[Common]);
-        check("P@ssw0rd1234", &[Common]);
-        check("Welcome-2026!", &[Common]);
-        check("Aa1!Aa1!Aa1!", &[Common]);
-        check("Holdfast-Admin-1", &[Common]);
+    fn policy_rejects_common_words() {
+        assert_violations("Password123!", &[Common]);
+        assert_violations("P@ssw0rd1234", &[Common]);
+        assert_violations("Welcome-2026!", &[Common]);
+        assert_violations("Aa1!Aa1!Aa1!", &[Common]);
+        assert_violations("Holdfast-Admin-1", &[Common]);
     }
 
     #[test]
-    fn leaked_passwords_are_refused_however_they_are_decorated() {
-        check("Elizabeth1-99", &[Leaked]);
-        check("M3tallic@-1999", &[Leaked]);
-        check("!!Butterfly-77", &[Leaked]);
-        check("Butterfly-7-Harbour", &[]);
+    fn policy_rejects_variants_of_leaked_passwords() {
+        assert_violations("Elizabeth1-99", &[Leaked]);
+        assert_violations("M3tallic@-1999", &[Leaked]);
+        assert_violations("!!Butterfly-77", &[Leaked]);
+        assert_violations("Butterfly-7-Harbour", &[]);
     }
 
     #[test]
-    fn a_new_password_is_not_the_old_one_with_another_number() {
-        for like in ["Tr4velling-Lamp", "tR4VELLING-lAMP", "Tr4velling-Lamp-2", "Tr5velling-Lump", "7r4velling_Lamp!"] {
-            assert!(is_similar(like, "Tr4velling-Lamp"), "{like}");
+    fn small_edits_count_as_similar() {
+        for similar in
+            ["Tr4velling-Lamp", "tR4VELLING-lAMP", "Tr4velling-Lamp-2", "Tr5velling-Lump", "7r4velling_Lamp!"]
+        {
+            assert!(is_similar(similar, "Tr4velling-Lamp"), "{similar}");
         }
         assert!(!is_similar("Quiet-Harbour-71", "Tr4velling-Lamp"));
-        assert_eq!(distance(&['a', 'b', 'c'], &['b', 'c', 'd', 'e']), 3);
+        assert_eq!(edit_distance(&['a', 'b', 'c'], &['b', 'c', 'd', 'e']), 3);
     }
 
     #[test]
-    fn only_the_right_password_opens_and_nobodys_never_does() {
-        let hash = PasswordHash::new("Tr4velling-Lamp", Cost::Cheap, &Fixed);
-        assert!(verify("Tr4velling-Lamp", Some(&hash), Cost::Standard), "the cost is read from the hash");
-        assert!(!verify("Tr4velling-Lamq", Some(&hash), Cost::Cheap));
-        assert!(!verify("Tr4velling-Lamp", None, Cost::Cheap));
-        assert!(!verify(&"x".repeat(BYTES_MAX + 1), Some(&hash), Cost::Cheap));
-        assert!(!verify("", Some(&PasswordHash("no PHC string".into())), Cost::Cheap));
+    fn verify_accepts_only_correct_password() {
+        let hash = PasswordHash::new("Tr4velling-Lamp", HashCost::Cheap, &ConstantEntropy);
+        assert!(verify("Tr4velling-Lamp", Some(&hash), HashCost::Standard), "the cost is read from the hash");
+        assert!(!verify("Tr4velling-Lamq", Some(&hash), HashCost::Cheap));
+        assert!(!verify("Tr4velling-Lamp", None, HashCost::Cheap));
+        assert!(!verify(&"x".repeat(BYTES_MAX + 1), Some(&hash), HashCost::Cheap));
+        assert!(!verify("", Some(&PasswordHash("no PHC string".into())), HashCost::Cheap));
         assert_eq!(format!("{hash:?}"), "PasswordHash(..)");
     }
 
     #[test]
-    fn the_standard_cost_is_written_into_the_hash() {
-        let hash = PasswordHash::new("Tr4velling-Lamp", Cost::Standard, &Fixed);
+    fn hash_records_standard_cost() {
+        let hash = PasswordHash::new("Tr4velling-Lamp", HashCost::Standard, &ConstantEntropy);
         assert!(hash.0.starts_with("$argon2id$v=19$m=19456,t=2,p=1$"), "{}", hash.0);
     }
 
@@ -354,7 +361,7 @@ mod tests {
         #[test]
         fn arbitrary_text_never_panics(password in "\\PC{0,40}", login in "\\PC{0,10}", hash in "\\PC{0,60}") {
             let _ = check_policy(&password, &login);
-            proptest::prop_assert!(!verify(&password, Some(&PasswordHash(hash)), Cost::Cheap));
+            proptest::prop_assert!(!verify(&password, Some(&PasswordHash(hash)), HashCost::Cheap));
         }
     }
 }

@@ -4,7 +4,7 @@
 //! The policies are in `policy/`. They may name only roles and actions: a policy that names a person, a tenant or a
 //! table is refused. An error during evaluation denies.
 
-use crate::role::{Action, Cover, Grant, Role};
+use crate::role::{Action, Grant, Role, TableCoverage};
 use crate::{Account, FieldMask};
 use cedar_policy::{
     Authorizer, Context, Decision as CedarDecision, Effect, Entities, Entity, EntityId, EntityTypeName, EntityUid,
@@ -17,9 +17,9 @@ use std::sync::LazyLock;
 /// The schema, in Cedar's syntax.
 pub const SCHEMA: &str = include_str!("../policy/schema.cedarschema");
 /// The policies that permit actions to roles.
-pub const ROLES: &str = include_str!("../policy/roles.cedar");
+pub const ROLE_POLICIES: &str = include_str!("../policy/roles.cedar");
 /// The policies that forbid actions whatever the role.
-pub const FENCES: &str = include_str!("../policy/fences.cedar");
+pub const FENCE_POLICIES: &str = include_str!("../policy/fences.cedar");
 
 pub const FENCE_SECOND_FACTOR: &str = "fence-second-factor";
 /// The name of the fence that requires a password change.
@@ -103,13 +103,13 @@ pub(crate) struct Principal {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{action}' is not allowed")]
-pub struct Denied {
+pub struct DeniedError {
     pub action: Action,
     /// The names of the fences that forbid it. If there are none, no role permits it.
     pub fences: BTreeSet<String>,
 }
 
-impl Denied {
+impl DeniedError {
     /// Whether the action would be allowed with a second factor.
     pub fn needs_second_factor(&self) -> bool {
         self.fences.contains(FENCE_SECOND_FACTOR)
@@ -121,7 +121,7 @@ impl Denied {
 }
 
 /// The fields that the permitting grants cover (all, for a tenant), or a denial.
-pub type Decision = Result<FieldMask, Denied>;
+pub type Decision = Result<FieldMask, DeniedError>;
 
 /// Cedar's decision about one grant: permitted, or the fences that forbid it.
 pub(crate) type Verdict = Result<(), BTreeSet<String>>;
@@ -155,7 +155,7 @@ impl Default for Policy {
 }
 
 /// Returns the depth of nested brackets, ignoring strings and comments.
-fn nesting(text: &str) -> usize {
+fn nesting_depth(text: &str) -> usize {
     let mut depth = 0_usize;
     let mut deepest = 0;
     let mut bytes = text.bytes().peekable();
@@ -185,7 +185,7 @@ pub fn check_policy_text(text: &str) -> Result<(), PolicyError> {
 
 impl Policy {
     pub fn builtin() -> Self {
-        Self::parse(&[ROLES, FENCES].concat()).expect("the built-in policies are checked by tests")
+        Self::parse(&[ROLE_POLICIES, FENCE_POLICIES].concat()).expect("the built-in policies are checked by tests")
     }
 
     /// Parses and checks a complete set of policies. The caller decides which texts it consists of.
@@ -193,7 +193,7 @@ impl Policy {
         if text.len() > POLICY_BYTES_MAX {
             return Err(PolicyError::TooLarge);
         }
-        if nesting(text) > NESTING_MAX {
+        if nesting_depth(text) > NESTING_MAX {
             return Err(PolicyError::TooDeep);
         }
         let parsed: PolicySet = text.parse().map_err(|errors| syntax_error(text, &errors))?;
@@ -202,8 +202,8 @@ impl Policy {
         }
         let mut set = PolicySet::new();
         for policy in parsed.policies() {
-            let unnamed = || PolicyError::Unnamed { policy: policy.id().to_string() };
-            let name = policy.annotation("id").filter(|name| !name.is_empty()).ok_or_else(unnamed)?.to_owned();
+            let unnamed_error = || PolicyError::Unnamed { policy: policy.id().to_string() };
+            let name = policy.annotation("id").filter(|name| !name.is_empty()).ok_or_else(unnamed_error)?.to_owned();
             for literal in policy.entity_literals() {
                 if !matches!(literal.type_name().basename(), "Role" | "Action") {
                     return Err(PolicyError::Literal { policy: name, literal: literal.to_string() });
@@ -229,33 +229,39 @@ impl Policy {
         let mut fences = BTreeSet::new();
         let principal = subject.principal();
         let Some(base) = self.request_base(&principal, resource) else {
-            return Err(Denied { action, fences });
+            return Err(DeniedError { action, fences });
         };
         for grant in &subject.account.grants {
-            let (cover, mask) = match resource {
-                Resource::Tenant(_) => (Cover::Whole, FieldMask::whole()),
-                Resource::Table(_, table) => (grant.cover(table), grant.mask(table)),
+            let (coverage, mask) = match resource {
+                Resource::Tenant(_) => (TableCoverage::Full, FieldMask::all()),
+                Resource::Table(_, table) => (grant.coverage(table), grant.mask(table)),
             };
-            match self.evaluate(&base, grant, cover, action) {
+            match self.evaluate(&base, grant, coverage, action) {
                 Ok(()) => allowed = Some(allowed.map_or(mask.clone(), |allowed| allowed.union(mask))),
-                Err(by) => fences.extend(by),
+                Err(forbidding) => fences.extend(forbidding),
             }
         }
-        allowed.ok_or(Denied { action, fences })
+        allowed.ok_or(DeniedError { action, fences })
     }
 
     /// Evaluates one grant. An empty error means that no fence applies, but nothing permits the action either.
-    pub(crate) fn evaluate(&self, base: &RequestBase<'_>, grant: &Grant, cover: Cover, action: Action) -> Verdict {
+    pub(crate) fn evaluate(
+        &self,
+        base: &RequestBase<'_>,
+        grant: &Grant,
+        coverage: TableCoverage,
+        action: Action,
+    ) -> Verdict {
         // Deny an action on the wrong kind of resource, or one that the grant's custom role leaves out.
-        if action.is_of_table() != base.is_table || grant.omits(action) {
+        if action.is_table_action() != base.is_table || grant.omits(action) {
             return Err(BTreeSet::new());
         }
-        let Some(request) = self.request(base, grant.role, cover, action) else {
+        let Some(request) = self.build_request(base, grant.role, coverage, action) else {
             return Err(BTreeSet::new());
         };
         let response = self.authorizer.is_authorized(&request, &self.set, &base.entities);
-        let is_clean = response.diagnostics().errors().next().is_none();
-        if response.decision() == CedarDecision::Allow && is_clean {
+        let has_no_errors = response.diagnostics().errors().next().is_none();
+        if response.decision() == CedarDecision::Allow && has_no_errors {
             return Ok(());
         }
         let forbids = |id: &&PolicyId| self.set.policy(id).is_some_and(|policy| policy.effect() == Effect::Forbid);
@@ -267,14 +273,14 @@ impl Policy {
     pub(crate) fn request_base<'a>(&self, principal: &'a Principal, resource: Resource) -> Option<RequestBase<'a>> {
         let (tenant, target, is_table) = match resource {
             Resource::Tenant(tenant) => (tenant, tenant_uid(tenant), false),
-            Resource::Table(tenant, table) => (tenant, uid("Table", &format!("{tenant}/{table}")), true),
+            Resource::Table(tenant, table) => (tenant, entity_uid("Table", &format!("{tenant}/{table}")), true),
         };
-        let user = uid("User", &principal.id.to_string());
+        let user = entity_uid("User", &principal.id.to_string());
         let roles = principal.roles.iter().copied();
-        let home = RestrictedExpression::new_entity_uid(tenant_uid(principal.tenant));
-        let held = roles.clone().map(role_uid).collect();
+        let own_tenant = RestrictedExpression::new_entity_uid(tenant_uid(principal.tenant));
+        let role_uids = roles.clone().map(role_uid).collect();
         let mut entities = vec![
-            Entity::new(user.clone(), HashMap::from([("tenant".to_owned(), home)]), held).ok()?,
+            Entity::new(user.clone(), HashMap::from([("tenant".to_owned(), own_tenant)]), role_uids).ok()?,
             tenant_entity(principal.tenant)?,
         ];
         if tenant != principal.tenant {
@@ -289,38 +295,44 @@ impl Policy {
     }
 
     /// Builds a Cedar request. Returns `None`, which denies, if it does not fit the schema.
-    fn request(&self, base: &RequestBase<'_>, role: Role, cover: Cover, action: Action) -> Option<Request> {
-        let cover = match cover {
-            Cover::None => "none",
-            Cover::Masked => "masked",
-            Cover::Whole => "whole",
+    fn build_request(
+        &self,
+        base: &RequestBase<'_>,
+        role: Role,
+        coverage: TableCoverage,
+        action: Action,
+    ) -> Option<Request> {
+        let coverage = match coverage {
+            TableCoverage::None => "none",
+            TableCoverage::Masked => "masked",
+            TableCoverage::Full => "whole",
         };
         let context = Context::from_pairs([
             ("second_factor".to_owned(), RestrictedExpression::new_bool(base.principal.second_factor)),
             ("factor_required".to_owned(), RestrictedExpression::new_bool(base.principal.is_factor_required)),
             ("must_change".to_owned(), RestrictedExpression::new_bool(base.principal.must_change)),
             ("role".to_owned(), RestrictedExpression::new_entity_uid(role_uid(role))),
-            ("cover".to_owned(), RestrictedExpression::new_string(cover.to_owned())),
+            ("cover".to_owned(), RestrictedExpression::new_string(coverage.to_owned())),
         ])
         .ok()?;
-        let action = uid("Action", action.name());
+        let action = entity_uid("Action", action.name());
         Request::new(base.user.clone(), action, base.target.clone(), context, Some(&self.schema)).ok()
     }
 }
 
-fn uid(kind: &str, id: &str) -> EntityUid {
+fn entity_uid(kind: &str, id: &str) -> EntityUid {
     // Parsed once, because each request names several.
     static KINDS: LazyLock<[EntityTypeName; 5]> = LazyLock::new(|| {
         ["Action", "Role", "Table", "Tenant", "User"].map(|kind| kind.parse().expect("valid type name"))
     });
-    let kind = KINDS.iter().find(|known| known.basename() == kind).expect("the entity type is listed in KINDS");
+    let kind = KINDS.iter().find(|type_name| type_name.basename() == kind).expect("the entity type is listed in KINDS");
     EntityUid::from_type_name_and_id(kind.clone(), EntityId::new(id))
 }
 fn role_uid(role: Role) -> EntityUid {
-    uid("Role", role.name())
+    entity_uid("Role", role.name())
 }
 fn tenant_uid(tenant: TenantId) -> EntityUid {
-    uid("Tenant", &tenant.to_string())
+    entity_uid("Tenant", &tenant.to_string())
 }
 fn tenant_entity(tenant: TenantId) -> Option<Entity> {
     let platform = RestrictedExpression::new_bool(tenant == TenantId::PLATFORM);
@@ -333,9 +345,9 @@ fn syntax_error(text: &str, errors: &cedar_policy::ParseErrors) -> PolicyError {
         use miette::Diagnostic as _;
         error.labels().and_then(|mut labels| labels.next()).map(|label| label.offset())
     });
-    let before = offset.and_then(|offset| text.get(..offset)).unwrap_or(text);
+    let preceding_text = offset.and_then(|offset| text.get(..offset)).unwrap_or(text);
     let reason = error.map_or_else(|| errors.to_string(), ToString::to_string);
-    PolicyError::Syntax { line: before.matches('\n').count() + 1, reason }
+    PolicyError::Syntax { line: preceding_text.matches('\n').count() + 1, reason }
 }
 
 #[cfg(test)]
@@ -343,8 +355,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn built_in_policies_fit_the_schema() {
+    fn built_in_policies_match_schema() {
         assert!(Schema::from_cedarschema_str(SCHEMA).unwrap().1.next().is_none());
-        Policy::parse(&[ROLES, FENCES].concat()).unwrap();
+        Policy::parse(&[ROLE_POLICIES, FENCE_POLICIES].concat()).unwrap();
     }
 }

@@ -120,7 +120,7 @@ impl Role {
     }
 
     /// Whether a grant of the role can be limited to tables and fields.
-    pub const fn takes_tables(self) -> bool {
+    pub const fn can_be_limited_to_tables(self) -> bool {
         matches!(self, Self::Agent | Self::Reader | Self::Auditor)
     }
 
@@ -132,7 +132,7 @@ impl Role {
 
 impl Action {
     /// Whether the action applies to a table; all others apply to a tenant.
-    pub const fn is_of_table(self) -> bool {
+    pub const fn is_table_action(self) -> bool {
         matches!(self, Self::RecordRead | Self::RecordWrite | Self::RecordDelete | Self::TableRead)
     }
 }
@@ -158,22 +158,22 @@ pub struct Grant {
 
 /// The coverage of a table by a grant: the only property of a table that policies can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Cover {
+pub enum TableCoverage {
     /// No field.
     None,
     /// Some fields.
     Masked,
     /// Every field.
-    Whole,
+    Full,
 }
 
-impl Cover {
-    pub const ALL: [Self; 3] = [Self::None, Self::Masked, Self::Whole];
+impl TableCoverage {
+    pub const ALL: [Self; 3] = [Self::None, Self::Masked, Self::Full];
 }
 
 impl Grant {
     /// Grants a role without restriction inside its tenant.
-    pub const fn whole(role: Role) -> Self {
+    pub const fn unrestricted(role: Role) -> Self {
         Self { role, tables: None, actions: None }
     }
 
@@ -187,15 +187,15 @@ impl Grant {
         let narrower = |(wide, narrow): (Role, Role)| wide.includes(narrow).then_some(narrow);
         let role = narrower((self.role, other.role)).or_else(|| narrower((other.role, self.role)))?;
         let tables = match (&self.tables, &other.tables) {
-            (Some(own), Some(others)) => {
-                let shared = own
-                    .iter()
-                    .filter_map(|(id, fields)| Some((*id, common(fields.as_ref(), others.get(id)?.as_ref()))));
+            (Some(own_tables), Some(other_tables)) => {
+                let shared = own_tables.iter().filter_map(|(id, fields)| {
+                    Some((*id, intersect_limits(fields.as_ref(), other_tables.get(id)?.as_ref())))
+                });
                 Some(Some(shared.collect::<BTreeMap<_, _>>()).filter(|tables| !tables.is_empty())?)
             }
-            (own, others) => own.clone().or_else(|| others.clone()),
+            (own_tables, other_tables) => own_tables.clone().or_else(|| other_tables.clone()),
         };
-        Some(Self { role, tables, actions: common(self.actions.as_ref(), other.actions.as_ref()) })
+        Some(Self { role, tables, actions: intersect_limits(self.actions.as_ref(), other.actions.as_ref()) })
     }
 
     /// Returns whether this grant gives everything that another one gives.
@@ -204,18 +204,18 @@ impl Grant {
     }
 
     /// Returns how much of `table` the grant covers.
-    pub fn cover(&self, table: TableId) -> Cover {
+    pub fn coverage(&self, table: TableId) -> TableCoverage {
         match self.tables.as_ref().map(|tables| tables.get(&table)) {
-            None | Some(Some(None)) => Cover::Whole,
-            Some(None) => Cover::None,
-            Some(Some(Some(_))) => Cover::Masked,
+            None | Some(Some(None)) => TableCoverage::Full,
+            Some(None) => TableCoverage::None,
+            Some(Some(Some(_))) => TableCoverage::Masked,
         }
     }
 
     /// Returns the fields of `table` that the grant covers, for actions that a policy allows.
     pub fn mask(&self, table: TableId) -> FieldMask {
         match self.tables.as_ref().map(|tables| tables.get(&table)) {
-            None | Some(Some(None)) => FieldMask::whole(),
+            None | Some(Some(None)) => FieldMask::all(),
             Some(None) => FieldMask::only(BTreeSet::new()),
             Some(Some(Some(fields))) => FieldMask::only(fields.clone()),
         }
@@ -223,9 +223,9 @@ impl Grant {
 }
 
 /// Intersects two limits, of which `None` permits everything.
-fn common<T: Ord + Clone>(one: Option<&BTreeSet<T>>, other: Option<&BTreeSet<T>>) -> Option<BTreeSet<T>> {
-    match (one, other) {
-        (Some(one), Some(other)) => Some(one & other),
-        _ => one.or(other).cloned(),
+fn intersect_limits<T: Ord + Clone>(left: Option<&BTreeSet<T>>, right: Option<&BTreeSet<T>>) -> Option<BTreeSet<T>> {
+    match (left, right) {
+        (Some(left), Some(right)) => Some(left & right),
+        _ => left.or(right).cloned(),
     }
 }

@@ -3,7 +3,7 @@
 //! They can only be created by [`SessionKeys::verify`], [`crate::service_account::verify`], a signed request's
 //! [`crate::access_key`] and [`Session::scope`]: their fields are private, and they cannot be deserialised.
 
-use crate::token::{Kind, OpenError};
+use crate::token::{OpenError, TokenKind};
 use crate::{Account, KeyId, SessionKeys, Subject};
 use model::entropy::Entropy;
 use model::{RegionId, SessionId, TenantId, UserId};
@@ -30,7 +30,7 @@ pub(crate) struct Claims {
 
 /// A newly issued token, which is sent to the client once.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Issued {
+pub struct IssuedToken {
     /// The token that the client sends as `Authorization: Bearer`.
     pub token: String,
     /// The session's id, which logs, audit entries and revocations contain instead of the token.
@@ -39,7 +39,7 @@ pub struct Issued {
     pub expires_ms: u64,
 }
 
-impl std::fmt::Debug for Issued {
+impl std::fmt::Debug for IssuedToken {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "IssuedToken({}, until {})", self.session, self.expires_ms)
     }
@@ -47,7 +47,7 @@ impl std::fmt::Debug for Issued {
 
 /// The owner of a refused token with a valid signature, for the audit log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct TokenOwner {
     pub session: SessionId,
     pub user: UserId,
     /// The account's tenant at the time the token was issued.
@@ -63,27 +63,27 @@ pub enum SessionError {
     #[error("the session token was signed by an unknown key")]
     UnknownKey,
     #[error("the session has expired")]
-    Expired(Holder),
+    Expired(TokenOwner),
     /// The request came from another address than the login.
     #[error("the session belongs to another address")]
-    AddressMismatch(Holder),
+    AddressMismatch(TokenOwner),
     /// The session was logged out, or the account's credentials or grants have changed since.
     #[error("the session was revoked")]
-    Revoked(Holder),
+    Revoked(TokenOwner),
     /// The account is disabled, or does not exist.
     #[error("the account is disabled")]
-    AccountDisabled(Holder),
+    AccountDisabled(TokenOwner),
 }
 
 impl SessionError {
     /// The owner of the token, if its signature was valid.
-    pub const fn holder(&self) -> Option<Holder> {
+    pub const fn token_owner(&self) -> Option<TokenOwner> {
         match self {
             Self::Malformed | Self::UnknownKey => None,
-            Self::Expired(holder)
-            | Self::AddressMismatch(holder)
-            | Self::Revoked(holder)
-            | Self::AccountDisabled(holder) => Some(*holder),
+            Self::Expired(owner)
+            | Self::AddressMismatch(owner)
+            | Self::Revoked(owner)
+            | Self::AccountDisabled(owner) => Some(*owner),
         }
     }
     /// Returns a stable code for the audit log.
@@ -126,7 +126,7 @@ pub enum ScopeError {
     #[error("this account needs a second factor")]
     SecondFactorNeeded,
     #[error("the password must be changed first")]
-    MustChange,
+    PasswordChangeNeeded,
 }
 
 /// Generates a session id. Its first two bytes are the region, because the token format has no field for that.
@@ -148,7 +148,7 @@ impl SessionKeys {
         now_ms: u64,
         lifetime_ms: u64,
         session: SessionId,
-    ) -> Issued {
+    ) -> IssuedToken {
         let claims = Claims {
             session,
             user: account.id,
@@ -159,54 +159,58 @@ impl SessionKeys {
             expires_ms: now_ms.saturating_add(lifetime_ms.min(LIFETIME_MS_MAX)),
             second_factor,
         };
-        Issued { token: self.seal(Kind::Session, &claims), session: claims.session, expires_ms: claims.expires_ms }
+        IssuedToken {
+            token: self.seal(TokenKind::Session, &claims),
+            session: claims.session,
+            expires_ms: claims.expires_ms,
+        }
     }
 
     /// Verifies a token that was received from `peer`.
     ///
-    /// `peer` is the client's address, which only a trusted proxy may report. `revoked` tells whether the session
+    /// `peer` is the client's address, which only a trusted proxy may report. `is_revoked` tells whether the session
     /// was logged out; `account` returns the current account. Both are called only after the signature was verified.
     pub fn verify(
         &self,
         token: &str,
         peer: IpAddr,
         now_ms: u64,
-        revoked: impl FnOnce(SessionId) -> bool,
+        is_revoked: impl FnOnce(SessionId) -> bool,
         account: impl FnOnce(UserId) -> Option<Arc<Account>>,
     ) -> Result<Session, SessionError> {
-        let (key, claims) = self.open_with_key::<Claims>(Kind::Session, token).map_err(|error| match error {
+        let (key, claims) = self.open_with_key::<Claims>(TokenKind::Session, token).map_err(|error| match error {
             OpenError::Malformed => SessionError::Malformed,
             OpenError::UnknownKey => SessionError::UnknownKey,
         })?;
-        admit(key, claims, peer, now_ms, revoked, account)
+        validate_claims(key, claims, peer, now_ms, is_revoked, account)
     }
 }
 
 /// Checks authentic claims against the request and the current state of the account.
-pub(crate) fn admit(
+pub(crate) fn validate_claims(
     key: KeyId,
     claims: Claims,
     peer: IpAddr,
     now_ms: u64,
-    revoked: impl FnOnce(SessionId) -> bool,
+    is_revoked: impl FnOnce(SessionId) -> bool,
     account: impl FnOnce(UserId) -> Option<Arc<Account>>,
 ) -> Result<Session, SessionError> {
-    let holder = Holder { session: claims.session, user: claims.user, tenant: claims.tenant };
+    let owner = TokenOwner { session: claims.session, user: claims.user, tenant: claims.tenant };
     if now_ms >= claims.expires_ms {
-        return Err(SessionError::Expired(holder));
+        return Err(SessionError::Expired(owner));
     }
     if peer.to_canonical() != claims.address {
-        return Err(SessionError::AddressMismatch(holder));
+        return Err(SessionError::AddressMismatch(owner));
     }
-    if revoked(claims.session) {
-        return Err(SessionError::Revoked(holder));
+    if is_revoked(claims.session) {
+        return Err(SessionError::Revoked(owner));
     }
     let account = account(claims.user)
         .filter(|account| account.id == claims.user && !account.disabled)
-        .ok_or(SessionError::AccountDisabled(holder))?;
+        .ok_or(SessionError::AccountDisabled(owner))?;
     // The epoch rises when the account's credentials or grants change, which ends its older sessions.
     if account.epoch != claims.epoch || account.tenant != claims.tenant {
-        return Err(SessionError::Revoked(holder));
+        return Err(SessionError::Revoked(owner));
     }
     Ok(Session { claims, key: Some(key), account })
 }
@@ -220,7 +224,7 @@ impl Session {
         self.claims.session
     }
     /// Whether a person's session began in a region, according to [`generate_id`].
-    pub fn began_in(&self, region: RegionId) -> bool {
+    pub fn started_in(&self, region: RegionId) -> bool {
         self.claims.session.bytes().starts_with(&region.get().to_be_bytes())
     }
     pub const fn user(&self) -> UserId {
@@ -238,7 +242,7 @@ impl Session {
         self.claims.address
     }
     /// Whether the session began with a second factor.
-    pub const fn second_factor(&self) -> bool {
+    pub const fn has_second_factor(&self) -> bool {
         self.claims.second_factor
     }
     /// The time at which the session began, in Unix milliseconds.
@@ -259,7 +263,7 @@ impl Session {
             return Err(ScopeError::OtherTenant);
         }
         if self.account.must_change {
-            return Err(ScopeError::MustChange);
+            return Err(ScopeError::PasswordChangeNeeded);
         }
         if self.account.needs_second_factor() && !self.claims.second_factor {
             return Err(ScopeError::SecondFactorNeeded);

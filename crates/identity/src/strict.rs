@@ -5,7 +5,7 @@ use model::{TenantId, UserId};
 use serde::{Deserialize, Serialize};
 
 /// The time within which a proposal must be approved and carried out.
-pub const PROPOSAL_MS: u64 = 7 * DAY_MS;
+pub const PROPOSAL_LIFETIME_MS: u64 = 7 * DAY_MS;
 /// The longest time for which a tenant can delegate to the platform, in hours.
 pub const DELEGATION_HOURS_MAX: u32 = 366 * 24;
 
@@ -16,15 +16,15 @@ pub struct StrictMode {
     /// Whether the tenant has ever had two approvers in strict mode. It is never reset: otherwise an administrator
     /// could disable the others, and appoint new ones alone.
     pub is_set_up: bool,
-    /// The end of the delegation of [`Scope::Accounts`], in Unix milliseconds.
+    /// The end of the delegation of [`DelegationScope::Accounts`], in Unix milliseconds.
     pub accounts_until_ms: u64,
-    /// The end of the delegation of [`Scope::Values`], in Unix milliseconds.
+    /// The end of the delegation of [`DelegationScope::Values`], in Unix milliseconds.
     pub values_until_ms: u64,
 }
 
 /// A right that a strict tenant can delegate to the platform's staff for a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Scope {
+pub enum DelegationScope {
     /// Managing its accounts, under the same rules as its own administrators.
     Accounts,
     /// Seeing its events and the values in its audit log.
@@ -37,7 +37,7 @@ pub enum StrictChange {
     Enable,
     Disable,
     /// Delegates a right for a number of hours from now on; 0 ends the delegation.
-    Delegate(Scope, u32),
+    Delegate(DelegationScope, u32),
 }
 
 /// An action that waits for a second person. After the approval, its author repeats the request, which then succeeds
@@ -48,7 +48,7 @@ pub struct Proposal {
     pub id: u64,
     pub tenant: TenantId,
     /// The author.
-    pub by: UserId,
+    pub author: UserId,
     /// The effects that need approval, in words.
     pub effects: Vec<String>,
     /// The proposed access policy in JSON, while the proposal is open; empty for other actions.
@@ -56,7 +56,7 @@ pub struct Proposal {
     /// The hash of the effects, by which a repeated request is recognised.
     pub digest: [u8; 32],
     /// The time of the first request, in Unix milliseconds.
-    pub at_ms: u64,
+    pub created_ms: u64,
     pub stage: ProposalStage,
     /// The person who approved or refused it.
     pub decided_by: Option<UserId>,
@@ -74,7 +74,7 @@ pub enum ProposalStage {
     Done,
 }
 
-impl Scope {
+impl DelegationScope {
     /// Returns the name, as in the API and in the audit log.
     pub const fn name(self) -> &'static str {
         match self {
@@ -86,10 +86,10 @@ impl Scope {
 
 impl StrictMode {
     /// Returns the end of a delegation, unless it is over.
-    pub fn delegated_until(&self, scope: Scope, now_ms: u64) -> Option<u64> {
+    pub fn delegated_until(&self, scope: DelegationScope, now_ms: u64) -> Option<u64> {
         let until_ms = match scope {
-            Scope::Accounts => self.accounts_until_ms,
-            Scope::Values => self.values_until_ms,
+            DelegationScope::Accounts => self.accounts_until_ms,
+            DelegationScope::Values => self.values_until_ms,
         };
         (now_ms < until_ms).then_some(until_ms)
     }
@@ -97,7 +97,7 @@ impl StrictMode {
 
 impl Proposal {
     pub const fn expires_ms(&self) -> u64 {
-        self.at_ms.saturating_add(PROPOSAL_MS)
+        self.created_ms.saturating_add(PROPOSAL_LIFETIME_MS)
     }
 
     /// Returns whether it can still be decided or carried out.

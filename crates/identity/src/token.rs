@@ -60,40 +60,40 @@ impl SessionKey {
 
 /// The kinds of token, each with its own derived key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum TokenKind {
     Session,
-    Vector,
+    Consistency,
     Challenge,
     /// Not a token: the key derives the secrets of access keys.
     AccessKey,
 }
 
 #[derive(Clone)]
-struct Keys {
+struct DerivedKeys {
     session: MacKey,
-    vector: MacKey,
+    consistency: MacKey,
     challenge: MacKey,
     access_key: MacKey,
 }
 
-impl Keys {
+impl DerivedKeys {
     fn derive(key: &SessionKey) -> (KeyId, Self) {
         let derived = |purpose| MacKey::new(&key.secret.derive(purpose));
         let keys = Self {
             session: derived("holdfast session token 1"),
-            vector: derived("holdfast vector token 1"),
+            consistency: derived("holdfast vector token 1"),
             challenge: derived("holdfast challenge 1"),
             access_key: derived("holdfast access key 1"),
         };
         (key.id, keys)
     }
 
-    fn of(&self, kind: Kind) -> &MacKey {
+    fn for_kind(&self, kind: TokenKind) -> &MacKey {
         match kind {
-            Kind::Session => &self.session,
-            Kind::Vector => &self.vector,
-            Kind::Challenge => &self.challenge,
-            Kind::AccessKey => &self.access_key,
+            TokenKind::Session => &self.session,
+            TokenKind::Consistency => &self.consistency,
+            TokenKind::Challenge => &self.challenge,
+            TokenKind::AccessKey => &self.access_key,
         }
     }
 }
@@ -101,11 +101,11 @@ impl Keys {
 /// The derived keys of a cluster: the newest one signs, and all of them verify.
 #[derive(Clone)]
 pub struct SessionKeys {
-    keys: BTreeMap<KeyId, Keys>,
+    active: BTreeMap<KeyId, DerivedKeys>,
     /// The key that will sign soon. It verifies already, because other nodes begin to sign with it first.
-    announced: Option<(KeyId, Keys)>,
+    announced: Option<(KeyId, DerivedKeys)>,
     /// The keys that verify consistency tokens only. Those never expire, and a forged one gives no rights.
-    ended: BTreeMap<KeyId, Keys>,
+    retired: BTreeMap<KeyId, DerivedKeys>,
 }
 
 /// The keys are unusable: there are none, too many, or two with the same id.
@@ -121,59 +121,71 @@ pub(crate) enum OpenError {
 
 impl fmt::Debug for SessionKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.keys.keys()).finish()
+        f.debug_set().entries(self.active.keys()).finish()
     }
 }
 
 impl SessionKeys {
     /// Derives the keys from the control plane's session keys.
     pub fn new<'a>(keys: impl IntoIterator<Item = &'a SessionKey>) -> Result<Self, SessionKeysError> {
-        let mut prepared = BTreeMap::new();
-        for (id, entry) in keys.into_iter().map(Keys::derive) {
-            if prepared.len() == KEYS_MAX || prepared.insert(id, entry).is_some() {
+        let mut active = BTreeMap::new();
+        for (id, entry) in keys.into_iter().map(DerivedKeys::derive) {
+            if active.len() == KEYS_MAX || active.insert(id, entry).is_some() {
                 return Err(SessionKeysError);
             }
         }
-        if prepared.is_empty() {
+        if active.is_empty() {
             return Err(SessionKeysError);
         }
-        Ok(Self { keys: prepared, announced: None, ended: BTreeMap::new() })
+        Ok(Self { active, announced: None, retired: BTreeMap::new() })
     }
 
     /// Adds the key that will sign next, and the retired keys, whose sessions have all expired.
     #[must_use]
-    pub fn with_others(self, announced: Option<&SessionKey>, ended: &[SessionKey]) -> Self {
-        Self { announced: announced.map(Keys::derive), ended: ended.iter().map(Keys::derive).collect(), ..self }
+    pub fn with_announced_and_retired(self, announced: Option<&SessionKey>, retired: &[SessionKey]) -> Self {
+        Self {
+            announced: announced.map(DerivedKeys::derive),
+            retired: retired.iter().map(DerivedKeys::derive).collect(),
+            ..self
+        }
     }
 
     /// Returns the key of this id, if it still verifies tokens of this kind.
-    pub(crate) fn key(&self, kind: Kind, id: KeyId) -> Option<&MacKey> {
+    pub(crate) fn key(&self, kind: TokenKind, id: KeyId) -> Option<&MacKey> {
         let announced = self.announced.as_ref().filter(|(announced, _)| *announced == id).map(|(_, keys)| keys);
-        let keys = self.keys.get(&id).or(announced).or_else(|| self.ended.get(&id).filter(|_| kind == Kind::Vector));
-        keys.map(|keys| keys.of(kind))
+        let keys = self
+            .active
+            .get(&id)
+            .or(announced)
+            .or_else(|| self.retired.get(&id).filter(|_| kind == TokenKind::Consistency));
+        keys.map(|keys| keys.for_kind(kind))
     }
 
     /// Returns the id of the key that signs.
-    pub fn newest(&self) -> KeyId {
-        *self.keys.last_key_value().expect("there is at least one key since construction").0
+    pub fn signing_key_id(&self) -> KeyId {
+        *self.active.last_key_value().expect("there is at least one key since construction").0
     }
 
-    pub(crate) fn seal<T: Serialize>(&self, kind: Kind, body: &T) -> String {
-        let (id, keys) = self.keys.last_key_value().expect("there is at least one key since construction");
+    pub(crate) fn seal<T: Serialize>(&self, kind: TokenKind, body: &T) -> String {
+        let (id, keys) = self.active.last_key_value().expect("there is at least one key since construction");
         let encoded = model::codec::encode(body);
         let (version, body) = encoded.split_at(1);
         let mut bytes = [version, &id.0.to_be_bytes(), body].concat();
-        let tag = keys.of(kind).sign(&bytes);
+        let tag = keys.for_kind(kind).sign(&bytes);
         bytes.extend_from_slice(tag.as_bytes());
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    pub(crate) fn open<T: DeserializeOwned>(&self, kind: Kind, token: &str) -> Result<T, OpenError> {
+    pub(crate) fn open<T: DeserializeOwned>(&self, kind: TokenKind, token: &str) -> Result<T, OpenError> {
         self.open_with_key(kind, token).map(|(_, body)| body)
     }
 
     /// Like [`Self::open`], and also returns the id of the key that signed.
-    pub(crate) fn open_with_key<T: DeserializeOwned>(&self, kind: Kind, token: &str) -> Result<(KeyId, T), OpenError> {
+    pub(crate) fn open_with_key<T: DeserializeOwned>(
+        &self,
+        kind: TokenKind,
+        token: &str,
+    ) -> Result<(KeyId, T), OpenError> {
         if token.len() > TOKEN_CHARACTERS_MAX {
             return Err(OpenError::Malformed);
         }
@@ -197,14 +209,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_announced_key_verifies_without_signing_and_an_ended_one_verifies_only_consistency_tokens() {
+    fn announced_and_retired_keys_only_verify() {
         let [old, new] = [1, 2].map(|id| SessionKey { id: KeyId::new(id), secret: Secret::from_bytes([id as u8; 32]) });
-        let late = SessionKeys::new([&old]).unwrap().with_others(Some(&new), &[]);
-        let early = SessionKeys::new([&new]).unwrap().with_others(None, &[old]);
-        assert_eq!(late.open(Kind::Session, &early.seal(Kind::Session, &7_u8)), Ok(7_u8));
-        assert_eq!(early.open(Kind::Vector, &late.seal(Kind::Vector, &7_u8)), Ok(7_u8));
-        for kind in [Kind::Session, Kind::Challenge] {
-            assert_eq!(early.open::<u8>(kind, &late.seal(kind, &7_u8)), Err(OpenError::UnknownKey));
+        let before_rotation = SessionKeys::new([&old]).unwrap().with_announced_and_retired(Some(&new), &[]);
+        let after_rotation = SessionKeys::new([&new]).unwrap().with_announced_and_retired(None, &[old]);
+        assert_eq!(before_rotation.open(TokenKind::Session, &after_rotation.seal(TokenKind::Session, &7_u8)), Ok(7_u8));
+        assert_eq!(
+            after_rotation.open(TokenKind::Consistency, &before_rotation.seal(TokenKind::Consistency, &7_u8)),
+            Ok(7_u8)
+        );
+        for kind in [TokenKind::Session, TokenKind::Challenge] {
+            assert_eq!(after_rotation.open::<u8>(kind, &before_rotation.seal(kind, &7_u8)), Err(OpenError::UnknownKey));
         }
     }
 }

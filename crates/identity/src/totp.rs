@@ -46,7 +46,7 @@ impl TotpStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TotpError {
     #[error("the code is wrong")]
-    Wrong,
+    WrongCode,
     /// The code was valid a while ago. Codes of the future are not reported: an attacker who guessed one would only
     /// have to wait.
     #[error("the code is {seconds} seconds old")]
@@ -66,23 +66,25 @@ impl TotpSecret {
         Self(bytes)
     }
 
-    /// Parses a secret in base32, as [`TotpSecret::base32`] writes it.
+    /// Parses a secret in base32, as [`TotpSecret::to_base32`] writes it.
     pub fn from_base32(text: &str) -> Option<Self> {
         let secret = totp_rs::Secret::try_from_base32(text.trim()).ok()?;
         secret.as_bytes().try_into().ok().map(Self)
     }
 
     /// Returns the secret in base32 without padding, for typing it in.
-    pub fn base32(&self) -> String {
+    pub fn to_base32(&self) -> String {
         self.totp("", "").secret().to_base32()
     }
 
     /// Returns the `otpauth://` URI that authenticator apps scan.
     pub fn uri(&self, login: &str, issuer: &str) -> String {
         // A colon separates issuer and account in the URI.
-        let plain = |text: &str| text.replace(':', " ");
+        let without_colons = |text: &str| text.replace(':', " ");
         let login = if login.is_empty() { "account" } else { login };
-        self.totp(&plain(login), &plain(issuer)).to_url().expect("the account is named and has no colon")
+        self.totp(&without_colons(login), &without_colons(issuer))
+            .to_url()
+            .expect("the account is named and has no colon")
     }
 
     /// Returns the code for a time: for tests, demonstrations and command-line clients.
@@ -90,16 +92,16 @@ impl TotpSecret {
         self.totp("", "").generate(now_ms / 1000).to_string()
     }
 
-    /// Checks a code. `last` is the step of the last accepted code: codes of this and earlier steps are refused.
-    pub fn check(&self, code: &str, now_ms: u64, last: Option<TotpStep>) -> Result<TotpStep, TotpError> {
+    /// Checks a code. `last_step` is the step of the last accepted code: codes of this and earlier steps are refused.
+    pub fn check(&self, code: &str, now_ms: u64, last_step: Option<TotpStep>) -> Result<TotpStep, TotpError> {
         if code.len() != usize::from(DIGITS) || !code.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(TotpError::Wrong);
+            return Err(TotpError::WrongCode);
         }
         let totp = self.totp("", "");
         match totp.check(code, now_ms / 1000).map(TotpStep) {
-            Some(step) if last.is_some_and(|last| step <= last) => Err(TotpError::Replayed),
+            Some(step) if last_step.is_some_and(|last_step| step <= last_step) => Err(TotpError::Replayed),
             Some(step) => Ok(step),
-            None => Err(late(&totp, code, now_ms / 1000).unwrap_or(TotpError::Wrong)),
+            None => Err(late_code_error(&totp, code, now_ms / 1000).unwrap_or(TotpError::WrongCode)),
         }
     }
 
@@ -118,11 +120,11 @@ impl TotpSecret {
 }
 
 /// Returns how late a code is, if it was valid within the last ten minutes.
-fn late(totp: &Totp, code: &str, now: u64) -> Option<TotpError> {
-    let now_step = now / STEP_SECONDS;
+fn late_code_error(totp: &Totp, code: &str, now_seconds: u64) -> Option<TotpError> {
+    let now_step = now_seconds / STEP_SECONDS;
     let earlier = (now_step.saturating_sub(LATE_STEPS_MAX)..now_step).rev();
     let step = earlier.into_iter().find(|step| totp.generate(step * STEP_SECONDS).to_string() == code)?;
-    Some(TotpError::Late { seconds: now - (step + 1) * STEP_SECONDS })
+    Some(TotpError::Late { seconds: now_seconds - (step + 1) * STEP_SECONDS })
 }
 
 #[cfg(test)]
@@ -132,7 +134,7 @@ mod tests {
     const SECRET: TotpSecret = TotpSecret(*b"12345678901234567890");
 
     #[test]
-    fn codes_are_those_of_rfc_6238() {
+    fn codes_match_rfc_6238_vectors() {
         // Appendix B, SHA-1: the last six of the eight digits.
         for (seconds, code) in [(59, "287082"), (1_111_111_109, "081804"), (20_000_000_000, "353130")] {
             assert_eq!(SECRET.code(seconds * 1000), code);
@@ -142,7 +144,7 @@ mod tests {
 
     // Invariant (sessions): A one-time code works once.
     #[test]
-    fn a_code_opens_once_and_one_step_either_way() {
+    fn code_is_single_use_within_one_step() {
         let now_ms = 1_800_000_000_000;
         let step_ms = STEP_SECONDS * 1000;
         let code = SECRET.code(now_ms);
@@ -150,29 +152,29 @@ mod tests {
         assert_eq!(SECRET.check(&code, now_ms, Some(step)), Err(TotpError::Replayed));
         assert_eq!(SECRET.check(&code, now_ms + step_ms, None), Ok(step));
         assert_eq!(SECRET.check(&code, now_ms - step_ms, None), Ok(step));
-        assert_eq!(SECRET.check(&code, now_ms - 2 * step_ms, None), Err(TotpError::Wrong), "a future code");
+        assert_eq!(SECRET.check(&code, now_ms - 2 * step_ms, None), Err(TotpError::WrongCode), "a future code");
         let earlier = SECRET.code(now_ms - step_ms);
         assert_eq!(SECRET.check(&earlier, now_ms, Some(step)), Err(TotpError::Replayed), "an older code");
         assert!(SECRET.check(&SECRET.code(now_ms + step_ms), now_ms, Some(step)).unwrap() > step);
     }
 
     #[test]
-    fn a_code_of_a_clock_that_is_behind_is_told_by_how_much() {
+    fn late_code_reports_its_age() {
         let now_ms = 1_800_000_000_000;
         let check = |code_ms| SECRET.check(&SECRET.code(code_ms), now_ms, None);
         assert_eq!(check(now_ms - 60_000), Err(TotpError::Late { seconds: 30 }));
         assert_eq!(check(now_ms - 600_000), Err(TotpError::Late { seconds: 570 }));
-        assert_eq!(check(now_ms - 3_600_000), Err(TotpError::Wrong));
-        assert_eq!(check(now_ms + 60_000), Err(TotpError::Wrong));
+        assert_eq!(check(now_ms - 3_600_000), Err(TotpError::WrongCode));
+        assert_eq!(check(now_ms + 60_000), Err(TotpError::WrongCode));
     }
 
     #[test]
-    fn the_address_is_what_authenticators_scan() {
+    fn uri_uses_otpauth_format() {
         assert_eq!(
             SECRET.uri("carol", "Holdfast: demo"),
             "otpauth://totp/Holdfast%20%20demo:carol?secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ&issuer=Holdfast%20%20demo"
         );
-        assert_eq!(SECRET.base32(), "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ");
+        assert_eq!(SECRET.to_base32(), "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ");
         assert!(SECRET.uri("", "").starts_with("otpauth://totp/account?"));
     }
 

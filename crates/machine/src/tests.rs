@@ -212,7 +212,7 @@ pub(super) fn account(roles: &[Role]) -> Account {
         login: Login::parse("ann").unwrap(),
         person: "Ann".into(),
         tenant: TenantId::PLATFORM,
-        grants: roles.iter().map(|role| Grant::whole(*role)).collect(),
+        grants: roles.iter().map(|role| Grant::unrestricted(*role)).collect(),
         password: serde_json::from_str("\"\"").unwrap(),
         totp: None,
         totp_last: None,

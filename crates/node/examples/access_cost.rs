@@ -4,8 +4,10 @@ use anyhow::{Context as _, Result, ensure};
 use api::types::Caller;
 use futures::future::try_join_all;
 use iam::types::Login;
-use identity::access::{AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Term};
-use identity::password::{self, Cost, PasswordHash};
+use identity::access::{
+    AccessPolicy, AccessRequest, Attestation, Group, GroupRole, Office, OfficeTerm, WorkflowAction,
+};
+use identity::password::{self, HashCost, PasswordHash};
 use identity::strict::StrictChange;
 use identity::token::KeyId;
 use identity::{Account, Action, Capability, Grant, Policy, Profile, Role, SessionKey};
@@ -61,19 +63,19 @@ async fn main() -> Result<()> {
 
     let check = cost_us(1_000, async || Ok(node.authenticate(caller.clone()).await?)).await?;
     println!("session check: {check:.1} µs");
-    let decide = async || Ok(node.capability(&session).permits(Action::IncidentRead, TenantId::PLATFORM)?);
+    let decide = async || Ok(node.capability(&session).check_tenant(Action::IncidentRead, TenantId::PLATFORM)?);
     println!("decision: {:.1} µs", cost_us(1_000, decide).await?);
     let member = strict_member(node, session.account()).await?;
     let both = async || {
         let who = node.authenticate(member.clone()).await?;
-        anyhow::Ok(node.capability(&who.session).allows(Action::RecordRead, TABLE)?)
+        anyhow::Ok(node.capability(&who.session).check_table(Action::RecordRead, TABLE)?)
     };
     println!("session check and decision, strict tenant, two grants: {:.1} µs", cost_us(1_000, both).await?);
     let fresh = || Capability::new(&policy, session.subject());
-    let first = cost_us(100, async || Ok(fresh().permits(Action::IncidentRead, TenantId::PLATFORM)?)).await?;
+    let first = cost_us(100, async || Ok(fresh().check_tenant(Action::IncidentRead, TenantId::PLATFORM)?)).await?;
     println!("first decision about an action and a pair of roles: {first:.0} µs");
     let hash = Some(&session.account().password);
-    let hashing = cost_us(1_000, async || Ok(password::verify(PASSWORD, hash, Cost::Cheap))).await?;
+    let hashing = cost_us(1_000, async || Ok(password::verify(PASSWORD, hash, HashCost::Cheap))).await?;
     let note = Command::Audit(AuditDraft::new(audit::Action::Login));
     let commit = || node.propose(node.home_id(), &note);
     for count in [1, 4, 16] {
@@ -101,9 +103,10 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
     for name in ["sue", "carl", "olga", "mia"] {
         let login = identity::Login::parse(name)?;
         let account = Account { id: UserId::new(0), login, tenant, grants: Vec::new(), ..template.clone() };
-        let attest = |name: &str| (name.to_owned(), Attestation { how: "on file".into(), until_ms: Some(u64::MAX) });
+        let attest =
+            |name: &str| (name.to_owned(), Attestation { evidence: "on file".into(), until_ms: Some(u64::MAX) });
         let attested = BTreeMap::from([attest("identity"), attest("nda")]);
-        let profile = Profile { superior: people.first().copied(), attested, ..Profile::default() };
+        let profile = Profile { superior: people.first().copied(), attestations: attested, ..Profile::default() };
         node.propose_control(&ControlCommand::KeepUser { account, profile, draft: draft() }).await?;
         people.push(node.control().user(name).context("the user is missing")?.id);
     }
@@ -116,7 +119,12 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
             Some(AccessRequest { group: group.into(), purpose: "work".into(), why: "work".into(), until_ms });
         let mut id = None;
         let mut seen = None;
-        for (by, act) in [(member, Act::Request), (superior, Act::Approve), (cto, Act::Approve), (owner, Act::Grant)] {
+        for (by, act) in [
+            (member, WorkflowAction::Request),
+            (superior, WorkflowAction::Approve),
+            (cto, WorkflowAction::Approve),
+            (owner, WorkflowAction::Grant),
+        ] {
             let order =
                 AccessOrder { tenant, id, request: request.take(), act, by, is_manager: false, seen, why: None };
             let outcome = node.propose_control(&ControlCommand::Access { order, draft: draft() }).await?;
@@ -138,7 +146,7 @@ async fn strict_member(node: &Node, template: &Account) -> Result<Caller> {
 fn policy(cto: UserId, owner: UserId) -> AccessPolicy {
     let group = |role: Role, table: TableId| {
         let tables = BTreeMap::from([(table, Some((1..=3).map(FieldId::new).collect()))]);
-        let grant = Grant { tables: Some(tables), ..Grant::whole(role) };
+        let grant = Grant { tables: Some(tables), ..Grant::unrestricted(role) };
         let roles = vec![GroupRole { name: role.name().into(), grant, actions: None }];
         Group { owner, roles, purposes: [].into(), days_max: 90, is_automatic: false, emergency_hours: 0 }
     };
@@ -149,9 +157,9 @@ fn policy(cto: UserId, owner: UserId) -> AccessPolicy {
             ("billing".to_owned(), group(Role::Reader, TableId::new(2))),
             ("support".to_owned(), group(Role::Agent, TABLE)),
         ]),
-        apart: vec![names(["agent", "auditor"]), names(["agent", "tenant-admin"])],
-        offices: BTreeMap::from([(Office::Cto, vec![Term { holder: cto, from_ms: 0, until_ms: None }])]),
-        needs: names(["identity", "nda"]),
+        separation_of_duties: vec![names(["agent", "auditor"]), names(["agent", "tenant-admin"])],
+        offices: BTreeMap::from([(Office::Cto, vec![OfficeTerm { holder: cto, from_ms: 0, until_ms: None }])]),
+        required_attestations: names(["identity", "nda"]),
         ..AccessPolicy::default()
     }
 }
@@ -189,8 +197,8 @@ async fn start(folder: &Path) -> Result<Running> {
         login: identity::Login::parse("carol")?,
         person: "Carol".into(),
         tenant: TenantId::PLATFORM,
-        grants: [Role::Soc, Role::Auditor].map(Grant::whole).into(),
-        password: PasswordHash::new(PASSWORD, Cost::Cheap, &SystemEntropy),
+        grants: [Role::Soc, Role::Auditor].map(Grant::unrestricted).into(),
+        password: PasswordHash::new(PASSWORD, HashCost::Cheap, &SystemEntropy),
         totp: None,
         totp_last: None,
         is_factor_required: false,
@@ -207,7 +215,7 @@ async fn start(folder: &Path) -> Result<Running> {
         audit_key: keyring::SigningKey::generate(&SystemEntropy),
         settings: Settings {
             session_ms: 3_600_000,
-            password_cost: Cost::Cheap,
+            password_cost: HashCost::Cheap,
             rules: tokio::sync::watch::channel(RuleSnapshot::of(detection::rules::RuleSet::default())).1,
             addresses: None,
             sinks: Vec::new(),

@@ -30,7 +30,7 @@ async fn main() -> Result<()> {
     let client = Client::start("carol").await;
     compare_reads(&client, "bolt", "traffic").await?;
     compare_reads(&client, "colt", "payment").await?;
-    client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    client.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let alice = client.node.control().user("alice").cloned().context("alice is missing from the fixture")?;
     for first in (0..TENANTS).step_by(TENANTS_AT_ONCE) {
         try_join_all((first..first + TENANTS_AT_ONCE).map(|number| customer(&client.node, number, &alice))).await?;
@@ -49,10 +49,10 @@ async fn compare_reads(carol: &Client, tenant: &str, category: &str) -> Result<(
     ensure!(carol.post("/v1/tenants", json!({"name": tenant, "continuity_class": 3})).await.status == 201);
     let tables = format!("/v1/tenants/{tenant}/tables");
     let agent = format!("bea-{tenant}");
-    let admin = carol.add_user(&format!("bert-{tenant}"), tenant, Grant::whole(Role::TenantAdmin)).await;
+    let admin = carol.add_user(&format!("bert-{tenant}"), tenant, Grant::unrestricted(Role::TenantAdmin)).await;
     let fields = json!([{"name": "a", "kind": "int", "merge": "counter"}, {"name": "b", "kind": "text"}]);
     ensure!(admin.post(&tables, json!({"name": "calls", "fields": fields})).await.status == 201);
-    carol.add_user(&agent, tenant, Grant::whole(Role::Agent)).await;
+    carol.add_user(&agent, tenant, Grant::unrestricted(Role::Agent)).await;
     let tenant_id = carol.node.control().tenant(tenant).context("the tenant is missing")?.id;
     instruct(&carol.node, tenant_id, &agent, category).await?;
     let record = |tables: &str| format!("{tables}/calls/records/{tenant}");

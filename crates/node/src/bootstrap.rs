@@ -2,7 +2,7 @@
 
 use crate::settings::files::Files;
 use anyhow::Context;
-use identity::password::{Cost, PasswordHash};
+use identity::password::{HashCost, PasswordHash};
 use identity::strict::StrictChange;
 use identity::token::KeyId;
 use identity::totp::TotpSecret;
@@ -78,8 +78,8 @@ pub fn read(path: &Path) -> anyhow::Result<FirstState> {
         login: Login::parse(&bootstrap.login)?,
         person: bootstrap.login.clone(),
         tenant: TenantId::PLATFORM,
-        grants: [Role::PlatformAdmin, Role::Soc, Role::Auditor].map(Grant::whole).to_vec(),
-        password: PasswordHash::new(&bootstrap.password, Cost::Standard, &SystemEntropy),
+        grants: [Role::PlatformAdmin, Role::Soc, Role::Auditor].map(Grant::unrestricted).to_vec(),
+        password: PasswordHash::new(&bootstrap.password, HashCost::Standard, &SystemEntropy),
         totp: Some(totp),
         totp_last: None,
         is_factor_required: false,

@@ -51,7 +51,7 @@ use tokio::sync::watch;
 pub struct Settings {
     /// The lifetime of sessions in milliseconds.
     pub session_ms: u64,
-    pub password_cost: identity::password::Cost,
+    pub password_cost: identity::password::HashCost,
     /// The detection rules, updated when they change.
     pub rules: watch::Receiver<RuleSnapshot>,
     /// The list that locates addresses, if one is configured.

@@ -4,7 +4,7 @@
 
 use crate::plot;
 use crate::random::{Random, SeededEntropy};
-use identity::password::{Cost, PasswordHash};
+use identity::password::{HashCost, PasswordHash};
 use identity::token::KeyId;
 use identity::totp::TotpSecret;
 use identity::{Account, Grant, Login, Role, SessionKey};
@@ -136,7 +136,7 @@ pub fn bootstrap(seed: u64, is_administrator: bool) -> (SessionKey, Account) {
     let key = SessionKey::generate(KeyId::FIRST, &entropy);
     let mut account = account(ANALYST, TenantId::PLATFORM, &[Role::Soc, Role::Auditor], &entropy);
     if is_administrator {
-        account.grants.push(Grant::whole(Role::PlatformAdmin));
+        account.grants.push(Grant::unrestricted(Role::PlatformAdmin));
         account.totp = Some(TotpSecret::generate(&entropy));
     }
     (key, account)
@@ -148,8 +148,8 @@ pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role], entropy: &S
         login: Login::parse(login).expect("the simulator's logins are valid"),
         person: login.to_owned(),
         tenant,
-        grants: roles.iter().copied().map(Grant::whole).collect(),
-        password: PasswordHash::new(PASSWORD, Cost::Cheap, entropy),
+        grants: roles.iter().copied().map(Grant::unrestricted).collect(),
+        password: PasswordHash::new(PASSWORD, HashCost::Cheap, entropy),
         totp: None,
         totp_last: None,
         is_factor_required: false,

@@ -340,7 +340,7 @@ impl World {
             audit_key: audit_key(self.seed),
             settings: Settings {
                 session_ms: 3_600_000,
-                password_cost: identity::password::Cost::Cheap,
+                password_cost: identity::password::HashCost::Cheap,
                 rules: watch::channel(self.shape.rules.clone()).1,
                 addresses: None,
                 sinks: vec![Arc::clone(&self.outside) as _],

@@ -1,7 +1,7 @@
 //! Limits on the number of connections, in total and for each client address, so that no client can take all of them.
 
 use crate::limit::{CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX};
-use identity::lockout::subscriber;
+use identity::lockout::counting_address;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,7 +35,7 @@ impl ConnectionLimit {
 
     /// Counts a connection for an address (for IPv6, for its /64). Returns `None` if the address has reached its limit.
     pub(crate) fn permit(&self, address: IpAddr) -> Option<Permit> {
-        let address = subscriber(address);
+        let address = counting_address(address);
         let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
         let count = by_address.entry(address).or_default();
         if *count >= CONNECTIONS_PER_ADDRESS_MAX {

@@ -176,13 +176,13 @@ pub(super) async fn enrol(
 ) -> Result<(Response, String)> {
     let secret = TotpSecret::generate(&SystemEntropy);
     let uri = secret.uri(login, "Holdfast");
-    eprintln!("Add this to your authenticator:\n\n  {uri}\n\n  or type in: {}\n", secret.base32());
+    eprintln!("Add this to your authenticator:\n\n  {uri}\n\n  or type in: {}\n", secret.to_base32());
     let new_code = || -> Result<String> {
         let code = prompt::line("The code that it shows now:")?;
         ensure!(!code.is_empty(), "no code was entered; nothing was changed");
         Ok(code)
     };
-    let mut change = ChangeSecondFactor { current, secret: secret.base32(), code: new_code()?, totp: old_code()? };
+    let mut change = ChangeSecondFactor { current, secret: secret.to_base32(), code: new_code()?, totp: old_code()? };
     let mut retries = if secrets.can_prompt() { RETRIES_MAX } else { 0 };
     loop {
         match client.put("/v1/me/second-factor", &change).await {

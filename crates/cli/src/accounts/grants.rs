@@ -28,7 +28,7 @@ pub fn take_tenant(mut tenant: Option<String>, tables: &mut [String]) -> Result<
 /// Returns the grants of `--role` and `--table`. The tables limit every role that takes tables.
 pub fn parse(roles: Vec<String>, tables: &[String]) -> Result<Vec<Grant>> {
     // An unknown role is left to the node, which names the known ones.
-    let takes_tables = |role: &str| Role::parse(role).is_none_or(Role::takes_tables);
+    let takes_tables = |role: &str| Role::parse(role).is_none_or(Role::can_be_limited_to_tables);
     ensure!(
         tables.is_empty() || roles.iter().any(|role| takes_tables(role)),
         "--table limits only the roles agent, reader and auditor: name one of them with --role, or leave it out"

@@ -93,7 +93,7 @@ impl Continuity {
         owner: UserId,
     ) -> ApiResult<(String, u64)> {
         let stored = self.drill_account(tenant, WRITER)?;
-        let grants = vec![Grant { tables: Some(BTreeMap::from([(table, None)])), ..Grant::whole(Role::Agent) }];
+        let grants = vec![Grant { tables: Some(BTreeMap::from([(table, None)])), ..Grant::unrestricted(Role::Agent) }];
         let account = Account { grants, disabled: false, epoch: stored.epoch + 1, ..stored };
         let network: Network = who.caller.address.to_canonical().to_string().parse().map_err(|_| Problem::Internal)?;
         let now_ms = self.node.world.clock.wall_ms();
@@ -101,7 +101,8 @@ impl Continuity {
         let mut service = ServiceAccount { owner, expires_ms, networks: vec![network], secrets: Vec::new() };
         let secret = service.rotate(&account.login, now_ms, &*self.node.world.entropy);
         let version = self.node.control().profile(account.id).version + 1;
-        let profile = Profile { program: Some(service), reviewed_ms: Some(now_ms), version, ..Profile::default() };
+        let profile =
+            Profile { service_account: Some(service), reviewed_ms: Some(now_ms), version, ..Profile::default() };
         let draft = self.own_draft(who, audit::Action::ServiceAccountSecret, format!("programs/{}", account.login));
         self.keep_drill_account(account, profile, draft).await?;
         Ok((secret, expires_ms))

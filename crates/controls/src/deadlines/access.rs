@@ -5,9 +5,9 @@ use crate::registers::dates;
 use crate::registers::due::WARNING_MS;
 use crate::types::InboxAct;
 use iam::access::notifications::deciders;
-use identity::access::{Access, LogKind, REVIEW_MS, Stage};
+use identity::access::{AccessGrant, LogKind, REVIEW_INTERVAL_MS, WorkflowStage};
 use identity::service_account::{LIFETIME_MS_MAX, ServiceAccount};
-use identity::strict::{ProposalStage, Scope};
+use identity::strict::{DelegationScope, ProposalStage};
 use identity::{Account, Profile, Role};
 use model::duration::DAY_MS;
 use model::{TenantId, UserId};
@@ -32,7 +32,7 @@ pub(super) fn survey(survey: &mut Survey<'_>) {
                 grant(survey, account, access);
             }
         }
-        match &profile.program {
+        match &profile.service_account {
             _ if account.disabled => continue,
             Some(program) => service_account(survey, account, &profile, program),
             None => person(survey, account, &profile),
@@ -57,7 +57,9 @@ fn person(survey: &mut Survey<'_>, account: &Account, profile: &Profile) {
     }
     let Some(policy) = control.access.concepts.get(&account.tenant) else { return };
     let others = survey.administrators_but(id);
-    for (name, due_ms) in policy.needs.iter().filter_map(|name| Some((name, profile.attested.get(name)?.until_ms?))) {
+    for (name, due_ms) in
+        policy.required_attestations.iter().filter_map(|name| Some((name, profile.attestations.get(name)?.until_ms?)))
+    {
         let next = format!("holdfast access users change {login} --document {name}=FILE --dated DAY --until TIME");
         let one = survey.deadline("attestation", format!("attest '{name}' of {login} again"), due_ms).by(&others, next);
         // In strict mode a service account has its roles only while its owner is attested.
@@ -68,7 +70,7 @@ fn person(survey: &mut Survey<'_>, account: &Account, profile: &Profile) {
         survey.end(Deadline { concerned: vec![id], is_vital, ..one });
     }
     if !account.grants.is_empty() && !others.is_empty() {
-        let due_ms = profile.reviewed_ms.unwrap_or(policy.since_ms).saturating_add(REVIEW_MS);
+        let due_ms = profile.reviewed_ms.unwrap_or(policy.since_ms).saturating_add(REVIEW_INTERVAL_MS);
         let one = survey.deadline("review", format!("keep or revoke the direct roles of {login}"), due_ms);
         survey.duty(one.by(&others, format!("holdfast access reviews keep {login}")));
     }
@@ -84,7 +86,7 @@ fn service_account(survey: &mut Survey<'_>, account: &Account, profile: &Profile
     // The platform's administrators manage the service accounts that they have made for a tenant.
     let is_manager = |owner: &Account| holds(control, owner, now_ms, |grant| grant.role == Role::PlatformAdmin);
     if account.tenant != TenantId::PLATFORM
-        && control.admits_platform(account.tenant, Scope::Accounts, now_ms)
+        && control.admits_platform(account.tenant, DelegationScope::Accounts, now_ms)
         && control.account(program.owner).is_some_and(|owner| is_manager(owner))
     {
         actors.push(program.owner);
@@ -92,7 +94,7 @@ fn service_account(survey: &mut Survey<'_>, account: &Account, profile: &Profile
     let newest = program.secrets.first();
     let is_running = now_ms < program.expires_ms;
     let rotate = format!("holdfast service-accounts rotate {name}");
-    if is_running && newest.is_some_and(|secret| control.is_exposed(account.id, secret.session())) {
+    if is_running && newest.is_some_and(|secret| control.is_exposed(account.id, secret.session_id())) {
         let (task, next) = match control.is_orphaned(account.id) {
             true => ("owner", format!("holdfast service-accounts change {name} --owner LOGIN")),
             false => ("secret", rotate),
@@ -113,7 +115,7 @@ fn service_account(survey: &mut Survey<'_>, account: &Account, profile: &Profile
         };
         let one = survey.deadline("secret", format!("{task} the service account {name}"), due_ms).by(&actors, next);
         // A service account has no password, so `password_ms` is the time of its creation.
-        let one = one.every(program.expires_ms.saturating_sub(profile.password_ms));
+        let one = one.every(program.expires_ms.saturating_sub(profile.password_set_ms));
         let report = Some(Report::Secret(resource.clone()));
         survey.end(Deadline { concerned: concerned.clone(), is_vital: true, report, ..one });
     }
@@ -127,23 +129,24 @@ fn service_account(survey: &mut Survey<'_>, account: &Account, profile: &Profile
 }
 
 /// Returns the account's other requests and grants for the same group.
-fn alike<'a>(survey: &Survey<'a>, access: &'a Access) -> impl Iterator<Item = &'a Access> + use<'a> {
+fn alike<'a>(survey: &Survey<'a>, access: &'a AccessGrant) -> impl Iterator<Item = &'a AccessGrant> + use<'a> {
     let all = survey.control.access.of(access.user).map(|other| &**other);
     all.filter(|other| other.id != access.id && other.request.group == access.request.group)
 }
 
 /// Adds the expiry of a grant. Its renewal is a second, overlapping grant, so the roles count without a gap.
-fn grant(survey: &mut Survey<'_>, account: &Account, access: &Access) {
+fn grant(survey: &mut Survey<'_>, account: &Account, access: &AccessGrant) {
     let control = survey.control;
     let until_ms = access.request.until_ms;
     let policy = survey.control.access.concept(access.tenant);
-    let (Stage::Granted(_), false, Some(group)) =
+    let (WorkflowStage::Granted(_), false, Some(group)) =
         (access.stage, access.is_emergency, policy.groups.get(&access.request.group))
     else {
         return;
     };
-    let is_later = |other: &&Access| !other.is_emergency && (other.request.until_ms, other.id) > (until_ms, access.id);
-    let later: Vec<&Access> = alike(survey, access).filter(is_later).collect();
+    let is_later =
+        |other: &&AccessGrant| !other.is_emergency && (other.request.until_ms, other.id) > (until_ms, access.id);
+    let later: Vec<&AccessGrant> = alike(survey, access).filter(is_later).collect();
     if later.iter().any(|other| other.was_granted()) {
         return;
     }
@@ -167,7 +170,7 @@ fn grant(survey: &mut Survey<'_>, account: &Account, access: &Access) {
     survey.end(Deadline { concerned: vec![requester, account.id], is_vital, ..one.every(span_ms) });
 }
 
-fn request(survey: &mut Survey<'_>, account: &Account, access: &Access) {
+fn request(survey: &mut Survey<'_>, account: &Account, access: &AccessGrant) {
     let id = access.id;
     let now_ms = survey.now_ms;
     if !access.is_waiting() || access.request.until_ms <= now_ms {
@@ -176,7 +179,7 @@ fn request(survey: &mut Survey<'_>, account: &Account, access: &Access) {
     let renewed = alike(survey, access).filter(|other| other.is_active(now_ms)).map(|other| other.request.until_ms);
     let due_ms = renewed.max().unwrap_or(u64::MAX).min(access.request.until_ms);
     let (act, signed) = match access.stage {
-        Stage::Approved => ("grant", InboxAct::GrantRequest),
+        WorkflowStage::Approved => ("grant", InboxAct::GrantRequest),
         _ => ("approve", InboxAct::ApproveRequest),
     };
     let task = format!("{act} or refuse request {id} of {} to {}", account.login, access.request.group);
@@ -185,7 +188,7 @@ fn request(survey: &mut Survey<'_>, account: &Account, access: &Access) {
     survey.duty(Deadline { warning_ms: u64::MAX, ..one.signed(signed, &id, None) });
 }
 
-fn review(survey: &mut Survey<'_>, account: &Account, access: &Access) {
+fn review(survey: &mut Survey<'_>, account: &Account, access: &AccessGrant) {
     let control = survey.control;
     let id = access.id;
     let now_ms = survey.now_ms;
@@ -226,7 +229,7 @@ fn proposals(survey: &mut Survey<'_>) {
     let now_ms = survey.now_ms;
     for proposal in control.proposals.values().filter(|one| one.tenant == tenant && one.is_open(now_ms)) {
         let id = proposal.id;
-        let author = control.account(proposal.by).map_or("", |account| account.login.as_str());
+        let author = control.account(proposal.author).map_or("", |account| account.login.as_str());
         let one = if proposal.stage == ProposalStage::Waiting {
             let task = format!("have a second person approve or refuse proposal {id} of {author}");
             let actors = Vec::from_iter(control.deciders(proposal, now_ms));
@@ -239,7 +242,7 @@ fn proposals(survey: &mut Survey<'_>) {
             let task = format!("repeat, as {author}, the approved command of `holdfast proposals show {id}`");
             survey.deadline("proposal", task, proposal.expires_ms())
         };
-        survey.duty(Deadline { concerned: vec![proposal.by], ..one });
+        survey.duty(Deadline { concerned: vec![proposal.author], ..one });
     }
 }
 
@@ -251,12 +254,12 @@ fn logs(survey: &mut Survey<'_>) {
     for (kind, region) in regions.flat_map(|region| LogKind::ALL.map(|kind| (kind, *region))) {
         let log = kind.name();
         let place = control.topology.region_name(region);
-        let due_ms = control.access.reviewed_until(tenant.id, kind, region).saturating_add(kind.every_ms());
+        let due_ms = control.access.reviewed_until(tenant.id, kind, region).saturating_add(kind.review_interval_ms());
         let first = if survey.auditors.is_empty() { "find an auditor whose role is not withheld, to " } else { "" };
         let one = survey.deadline("log-review", format!("{first}review the log {log} of {place}"), due_ms);
         let one = one.by(&survey.auditors, format!("holdfast access logs {log} --region {place} --sign"));
         let report = Report::Review { resource: format!("logs/{log}/{region}"), grace_ms: LOGS_GRACE_MS };
-        let one = one.signed(InboxAct::ReviewLog, &log, Some(&place)).every(kind.every_ms());
+        let one = one.signed(InboxAct::ReviewLog, &log, Some(&place)).every(kind.review_interval_ms());
         let one = Deadline { report: Some(report), ..one };
         match control.access.reviewed.contains_key(&(tenant.id, kind, region)) {
             true => survey.duty(one),
@@ -279,9 +282,11 @@ fn terms(survey: &mut Survey<'_>) {
         }
     }
     for (deputy, due_ms) in policy.deputies.iter().filter_map(|deputy| Some((deputy, deputy.term.until_ms?))) {
-        let is_followed = policy.deputies.iter().any(|other| other.of == deputy.of && other.term.covers(due_ms));
+        let is_followed =
+            policy.deputies.iter().any(|other| other.person == deputy.person && other.term.covers(due_ms));
         if !is_followed && due_ms.saturating_sub(deputy.term.from_ms) > WARNING_MS {
-            let task = format!("extend or remove {} as the deputy of {}", login(deputy.term.holder), login(deputy.of));
+            let task =
+                format!("extend or remove {} as the deputy of {}", login(deputy.term.holder), login(deputy.person));
             survey.end(survey.deadline("deputy", task, due_ms).by(&survey.administrators, NEXT));
         }
     }
@@ -289,7 +294,7 @@ fn terms(survey: &mut Survey<'_>) {
 
 fn delegations(survey: &mut Survey<'_>) {
     let mode = survey.control.strict_mode(survey.tenant.id);
-    for scope in [Scope::Accounts, Scope::Values] {
+    for scope in [DelegationScope::Accounts, DelegationScope::Values] {
         // The start is not stored, so the last day is skipped: that omits delegations that were given for a few hours.
         if let Some(due_ms) = mode.delegated_until(scope, survey.now_ms + DAY_MS) {
             let task = format!("renew the delegation of {} to the platform, if it is still needed,", scope.name());

@@ -155,7 +155,7 @@ pub(super) fn manages(grant: &Grant) -> bool {
 }
 
 pub(super) fn is_person(control: &Control, account: &Account) -> bool {
-    !account.disabled && control.profile(account.id).program.is_none()
+    !account.disabled && control.profile(account.id).service_account.is_none()
 }
 
 /// Returns whether an account has a matching role at a time that is not withheld.

@@ -7,7 +7,7 @@ use crate::registers::kinds::{ANSWER, ENQUIRY, ENTRY_REVIEW, VULNERABILITY};
 use crate::types::InboxAct;
 use api::ApiResult;
 use identity::Role;
-use identity::access::REVIEW_MS;
+use identity::access::REVIEW_INTERVAL_MS;
 use machine::control::register::REQUEST;
 use model::register::{RegisterEntry, kind};
 use replica::Node;
@@ -38,7 +38,7 @@ pub(super) fn survey(survey: &mut Survey<'_>) {
     }
     for site in register.open_entries(kind::SITE) {
         if site.field("type") == "server" && site.latest_evidence(ENTRY_REVIEW).is_none() {
-            survey.first_duty(visits(survey, site, site.created_ms.saturating_add(REVIEW_MS)));
+            survey.first_duty(visits(survey, site, site.created_ms.saturating_add(REVIEW_INTERVAL_MS)));
         }
     }
     register.open_entries(kind::POLICY).for_each(|policy| acknowledgements(survey, policy));

@@ -37,7 +37,7 @@ pub fn sees_tenant(node: &Node, who: &Who) -> bool {
     let capability = node.capability(&who.session);
     [Action::UserManage, Action::AuditRead]
         .iter()
-        .any(|action| capability.permits(*action, who.session.tenant()).is_ok())
+        .any(|action| capability.check_tenant(*action, who.session.tenant()).is_ok())
 }
 
 /// Returns everything that waits for a session's user, and audits the read.
@@ -75,7 +75,7 @@ pub async fn lines(node: &Arc<Node>, who: &Who) -> ApiResult<Vec<Line>> {
     let sees_all = sees_tenant(node, who);
     let control = node.control();
     let reader = Arc::clone(node);
-    let only = (own != TenantId::PLATFORM || control.profile(user).program.is_some()).then_some(own);
+    let only = (own != TenantId::PLATFORM || control.profile(user).service_account.is_some()).then_some(own);
     let all = node.world.background.spawn_blocking(move || list::of(&reader, &control, only, now_ms)).await;
     let mut all = all.map_err(|error| internal("the deadlines could not be listed", &error))??;
     all.retain(|one| sees_all && one.tenant == own || one.actors.contains(&user) || one.concerned.contains(&user));

@@ -3,7 +3,7 @@
 //! Passwords and secrets are derived from the cluster's session key and the account's epoch. So every node knows them,
 //! none is stored, and each change of an account replaces them. No account outside the probes' tenant gets any.
 
-use identity::access::Stage;
+use identity::access::WorkflowStage;
 use identity::service_account::{LIFETIME_MS_MAX, ServiceAccount};
 use identity::{Account, Role};
 use keyring::Secret;
@@ -34,7 +34,7 @@ pub(super) enum Part {
     Administrator,
     Service,
     /// The request for access stays at this stage.
-    Waiting(Stage),
+    Waiting(WorkflowStage),
     /// Nobody has confirmed the identity, so the approved request is never granted.
     Unverified,
     /// The NDA expired after the grant.
@@ -62,8 +62,8 @@ pub(super) static ACTORS: [Actor; 21] = [
     Actor { name: "reader", part: Part::Plain, access: Some(("readers", "support")) },
     Actor { name: "auditor", part: Part::Plain, access: Some(("auditors", "audit")) },
     Actor { name: "newcomer", part: Part::Plain, access: None },
-    Actor { name: "applicant", part: Part::Waiting(Stage::Submitted), access: SUPPORT },
-    Actor { name: "candidate", part: Part::Waiting(Stage::Signed), access: SUPPORT },
+    Actor { name: "applicant", part: Part::Waiting(WorkflowStage::Submitted), access: SUPPORT },
+    Actor { name: "candidate", part: Part::Waiting(WorkflowStage::Signed), access: SUPPORT },
     Actor { name: "unverified", part: Part::Unverified, access: SUPPORT },
     Actor { name: "no-nda", part: Part::NoNda, access: SUPPORT },
     Actor { name: "unacknowledged", part: Part::Unacknowledged, access: SUPPORT },
@@ -89,10 +89,10 @@ impl Actor {
     }
 
     /// Returns the stage at which its request stays, so that probes can try to skip the next approver.
-    pub const fn waits_at(&self) -> Option<Stage> {
+    pub const fn waits_at(&self) -> Option<WorkflowStage> {
         match self.part {
             Part::Waiting(stage) => Some(stage),
-            Part::Unverified => Some(Stage::Approved),
+            Part::Unverified => Some(WorkflowStage::Approved),
             _ => None,
         }
     }

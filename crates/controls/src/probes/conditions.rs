@@ -5,7 +5,7 @@
 use crate::condition::{Condition, Facts, Finding, Test, established_regions, people};
 use identity::access::{Attestation, LogKind};
 use identity::profile::CRITICAL_PASSWORD_MS_MAX;
-use identity::service_account::is_wide;
+use identity::service_account::is_too_wide;
 use identity::{Account, Role};
 use machine::control::Control;
 use model::duration::DAY_MS;
@@ -146,8 +146,11 @@ fn logs_apart(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
 
 fn narrow_networks(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let enabled = facts.control.accounts_in(tenant.id).filter(|account| !account.disabled);
-    let services = enabled.filter_map(|account| facts.control.profiles.get(&account.id)?.program.as_ref());
-    none_of(services.filter(|one| one.networks.iter().any(is_wide)).count(), "service accounts with too wide a network")
+    let services = enabled.filter_map(|account| facts.control.profiles.get(&account.id)?.service_account.as_ref());
+    none_of(
+        services.filter(|one| one.networks.iter().any(is_too_wide)).count(),
+        "service accounts with too wide a network",
+    )
 }
 
 fn devices_required(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
@@ -179,11 +182,11 @@ fn needs(control: &Control, tenant: TenantId, attestation: &str, now_ms: u64) ->
     let Some(policy) = control.access.concepts.get(&tenant) else {
         return Finding::missing("there is no access policy");
     };
-    if !policy.needs.contains(attestation) {
+    if !policy.required_attestations.contains(attestation) {
         return Finding::failed(format!("the access policy does not need '{attestation}'"));
     }
     let is_text = |account: &Account| {
-        let given = control.profiles.get(&account.id).and_then(|profile| profile.attested.get(attestation));
+        let given = control.profiles.get(&account.id).and_then(|profile| profile.attestations.get(attestation));
         given.is_some_and(|one| one.document().is_none()) && is_granted(control, account, now_ms)
     };
     match people(control, tenant).filter(|account| is_text(account)).count() {
@@ -207,11 +210,11 @@ fn personal_accounts(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let mut unproved = 0;
     for account in people(facts.control, tenant.id) {
         let profile = facts.control.profile(account.id);
-        let record = profile.attested.get("identity").and_then(Attestation::document);
+        let record = profile.attestations.get("identity").and_then(Attestation::document);
         unproved += usize::from(record.is_none() && is_granted(facts.control, account, facts.now_ms));
         let is_second = record.is_some_and(|record| !records.insert(record.sha256))
-            || profile.identity(account).is_some_and(|name| !names.insert(name));
-        shared += usize::from(is_second || account.login.names_function_in(&tenant.name));
+            || profile.name_words(account).is_some_and(|name| !names.insert(name));
+        shared += usize::from(is_second || account.login.is_generic_for_tenant(&tenant.name));
     }
     match (shared, unproved) {
         (0, 1..) => Finding::missing(format!("accounts with a role that no record ties to one person: {unproved}")),
@@ -246,7 +249,7 @@ fn grants_reviewed(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
             Some(access.review_due_ms(now_ms)?.saturating_add(grace_ms))
         });
         let service = control.profiles.get(&account.id).filter(|profile| {
-            !account.disabled && profile.program.as_ref().is_some_and(|program| now_ms < program.expires_ms)
+            !account.disabled && profile.service_account.as_ref().is_some_and(|program| now_ms < program.expires_ms)
         });
         let service = service.map(|profile| profile.review_due_ms().saturating_add(GRANT_GRACE_MS));
         overdue += grants.chain(service).filter(|latest_ms| *latest_ms <= now_ms).count();
@@ -266,7 +269,9 @@ fn log_reviewed(control: &Control, kind: LogKind, regions: &[(RegionId, &str)], 
     for &(region, name) in regions {
         match control.access.reviewed.get(&(TenantId::PLATFORM, kind, region)) {
             None => never.push(name),
-            Some(until_ms) if until_ms.saturating_add(kind.every_ms() + LOG_GRACE_MS) <= now_ms => late.push(name),
+            Some(until_ms) if until_ms.saturating_add(kind.review_interval_ms() + LOG_GRACE_MS) <= now_ms => {
+                late.push(name)
+            }
             Some(_) => {}
         }
     }
@@ -285,7 +290,7 @@ fn password_ages(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
     let is_too_old = |account: &Account| {
         let profile = control.profile(account.id);
         // Computing an effective account costs more than the rest, so only old passwords get one.
-        profile.password_ms.saturating_add(CRITICAL_PASSWORD_MS_MAX) <= now_ms
+        profile.password_set_ms.saturating_add(CRITICAL_PASSWORD_MS_MAX) <= now_ms
             && control.effective_account(account.id, now_ms).is_some_and(|effective| {
                 !effective.must_change && control.password_expires_ms(&effective) <= Some(now_ms)
             })
@@ -343,7 +348,10 @@ mod tests {
         };
         let groups = [("calls".to_owned(), group)].into();
         let needed = ["identity".to_owned()].into();
-        control.access.concepts.insert(ACME, Arc::new(AccessPolicy { groups, needs: needed, ..Default::default() }));
+        control
+            .access
+            .concepts
+            .insert(ACME, Arc::new(AccessPolicy { groups, required_attestations: needed, ..Default::default() }));
         assert_eq!(access_policy(&control, ACME, 0), Finding::failed("nobody holds the office of CIO or CTO"));
         assert_eq!(["identity", "nda"].map(|name| needs(&control, ACME, name, 0).state), [Passed, Failed]);
     }

@@ -9,8 +9,11 @@ use super::entries;
 use api::problem::Unavailable;
 use api::{ApiResult, Problem};
 use audit::Action;
-use identity::access::{Access, AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Stage, Term};
-use identity::password::{self, Cost, PasswordHash};
+use identity::access::{
+    AccessGrant, AccessPolicy, AccessRequest, Attestation, Group, GroupRole, Office, OfficeTerm, WorkflowAction,
+    WorkflowStage,
+};
+use identity::password::{self, HashCost, PasswordHash};
 use identity::strict::StrictChange;
 use identity::{Account, Grant, Login, Profile, Role};
 use machine::control::access::AccessOrder;
@@ -154,7 +157,8 @@ impl Fixture<'_> {
         profile.version = self.cast.control.profile(id).version + 1;
         if actor.part != Part::Service {
             // The password has 256 bits that nobody can guess, so a costly hash would add nothing.
-            account.password = PasswordHash::new(&self.cast.password(&account), Cost::Cheap, &*self.node.world.entropy);
+            account.password =
+                PasswordHash::new(&self.cast.password(&account), HashCost::Cheap, &*self.node.world.entropy);
         }
         let action = if stored.is_some() { Action::UserUpdate } else { Action::UserCreate };
         let resource = format!("users/{}", account.login);
@@ -165,13 +169,13 @@ impl Fixture<'_> {
         let Some((account, profile)) = self.wanted(actor, stored.id, stored.epoch) else { return false };
         let known = self.cast.control.profile(stored.id);
         let secret = |profile: &Profile| {
-            let service = profile.program.as_ref()?;
-            Some((service.owner, service.networks.clone(), service.secrets.first()?.session()))
+            let service = profile.service_account.as_ref()?;
+            Some((service.owner, service.networks.clone(), service.secrets.first()?.session_id()))
         };
-        let has_password = || password::verify(&self.cast.password(stored), Some(&stored.password), Cost::Cheap);
+        let has_password = || password::verify(&self.cast.password(stored), Some(&stored.password), HashCost::Cheap);
         Account { password: stored.password.clone(), ..account } == *stored
             && known.superior == profile.superior
-            && NEEDS.into_iter().all(|name| known.attested.get(name) == profile.attested.get(name))
+            && NEEDS.into_iter().all(|name| known.attestations.get(name) == profile.attestations.get(name))
             && secret(&known) == secret(&profile)
             && known.reviewed_ms.is_some_and(|renewed_ms| self.cast.now_ms < renewed_ms + RENEWAL_MS)
             && (actor.part == Part::Service || has_password())
@@ -184,7 +188,7 @@ impl Fixture<'_> {
             login: Login::parse(&self.cast.login(actor.name)).ok()?,
             person: format!("Probe {}", actor.name),
             tenant: self.cast.tenant.id,
-            grants: actor.role().map(Grant::whole).into_iter().collect(),
+            grants: actor.role().map(Grant::unrestricted).into_iter().collect(),
             password: PasswordHash::none(),
             totp: None,
             totp_last: None,
@@ -195,7 +199,7 @@ impl Fixture<'_> {
         };
         let mut profile = Profile { reviewed_ms: Some(self.cast.now_ms), ..Profile::default() };
         if actor.part == Part::Service {
-            profile.program = Some(self.cast.service(&account)?.0);
+            profile.service_account = Some(self.cast.service(&account)?.0);
             return Some((account, profile));
         }
         profile.superior = self.cast.id("superior").filter(|superior| *superior != id);
@@ -204,7 +208,7 @@ impl Fixture<'_> {
             let has_expired = actor.part == Part::NoNda && name == "nda" && self.is_granted(actor);
             let how = "Made up for the probes.".to_owned();
             let until_ms = has_expired.then_some(DAY_MS);
-            profile.attested.insert(name.to_owned(), Attestation { how, until_ms });
+            profile.attestations.insert(name.to_owned(), Attestation { evidence: how, until_ms });
         }
         Some((account, profile))
     }
@@ -216,25 +220,25 @@ impl Fixture<'_> {
         let calls = tenant.table("calls")?;
         let number = BTreeMap::from([(calls.id, Some(BTreeSet::from([calls.field("number")?.id])))]);
         let groups = [
-            ("agents", Some(Grant::whole(Role::Agent)), json!([{"role": "agent"}])),
+            ("agents", Some(Grant::unrestricted(Role::Agent)), json!([{"role": "agent"}])),
             (
                 "readers",
-                Some(Grant { tables: Some(number), ..Grant::whole(Role::Reader) }),
+                Some(Grant { tables: Some(number), ..Grant::unrestricted(Role::Reader) }),
                 json!([{"role": "reader", "tables": ["calls:number"]}]),
             ),
-            ("auditors", Some(Grant::whole(Role::Auditor)), json!([{"role": "auditor"}])),
+            ("auditors", Some(Grant::unrestricted(Role::Auditor)), json!([{"role": "auditor"}])),
             ("signers", None, json!([])),
         ];
         let stored = control.access.concept(tenant.id);
         let mut concept = AccessPolicy {
             version: stored.version,
             since_ms: if stored.version == 0 { *now_ms } else { stored.since_ms },
-            apart: vec![BTreeSet::from(["agent", "auditor"].map(String::from))],
+            separation_of_duties: vec![BTreeSet::from(["agent", "auditor"].map(String::from))],
             offices: BTreeMap::from([
                 (Office::Cio, Vec::new()),
-                (Office::Cto, vec![Term { holder: cto, from_ms: 0, until_ms: None }]),
+                (Office::Cto, vec![OfficeTerm { holder: cto, from_ms: 0, until_ms: None }]),
             ]),
-            needs: BTreeSet::from(NEEDS.map(String::from)),
+            required_attestations: BTreeSet::from(NEEDS.map(String::from)),
             ..AccessPolicy::default()
         };
         let mut document = json!({"needs": NEEDS, "apart": [["agent", "auditor"]], "groups": {},
@@ -257,12 +261,12 @@ impl Fixture<'_> {
     }
 
     /// Returns the fixture's own requests for an actor, oldest first.
-    fn accesses(&self, actor: &Actor) -> Vec<&Access> {
+    fn accesses(&self, actor: &Actor) -> Vec<&AccessGrant> {
         let all = self.cast.id(actor.name).into_iter().flat_map(|user| self.cast.control.access.of(user));
         all.map(|access| &**access).filter(|access| access.request.why == WHY).collect()
     }
 
-    fn lasts(&self, access: &Access) -> bool {
+    fn lasts(&self, access: &AccessGrant) -> bool {
         self.cast.now_ms + RENEWAL_MS < access.request.until_ms
     }
 
@@ -270,8 +274,8 @@ impl Fixture<'_> {
         let book = &self.cast.control.access;
         let policy = book.concept(self.cast.tenant.id);
         self.accesses(actor).last().is_some_and(|access| match access.stage {
-            Stage::Revoked(_) => actor.part == Part::Revoked,
-            Stage::Granted(_) => {
+            WorkflowStage::Revoked(_) => actor.part == Part::Revoked,
+            WorkflowStage::Granted(_) => {
                 let group = policy.groups.get(&access.request.group);
                 self.lasts(access) && group.is_some_and(|group| group.roles.as_slice() == book.signed_roles(access))
             }
@@ -287,7 +291,7 @@ impl Fixture<'_> {
         let stage = actor.waits_at();
         let must_lack_grant = actor.part == Part::Revoked || stage.is_some();
         if let Some(access) = own.iter().find(|access| must_lack_grant && self.is_in_force(access)) {
-            return Some(self.act(access, Act::Revoke, self.cast.id("owner")?));
+            return Some(self.act(access, WorkflowAction::Revoke, self.cast.id("owner")?));
         }
         // The probes take the newest request, so that is the one that counts.
         let waiting = own.last().filter(|access| Some(access.stage) == stage && self.lasts(access)).map(|one| one.id);
@@ -296,33 +300,33 @@ impl Fixture<'_> {
             // A day less than the group allows, because the leader's clock may be behind.
             let until_ms = self.cast.now_ms + u64::from(GRANT_DAYS - 1) * DAY_MS;
             let request = AccessRequest { group: group.into(), purpose: purpose.into(), why: WHY.into(), until_ms };
-            let new = Access::new(0, self.cast.tenant.id, user, request);
-            return (!is_done).then(|| self.act(&new, Act::Request, user));
+            let new = AccessGrant::new(0, self.cast.tenant.id, user, request);
+            return (!is_done).then(|| self.act(&new, WorkflowAction::Request, user));
         };
         let (act, by) = match access.stage {
             // Two regions have each made a request, or one was left half-way long ago.
-            _ if is_done || !self.lasts(access) || own.last() != Some(access) => (Act::Refuse, actor.name),
-            Stage::Submitted => (Act::Approve, "superior"),
-            Stage::Signed => (Act::Approve, "cto"),
-            _ => (Act::Grant, "owner"),
+            _ if is_done || !self.lasts(access) || own.last() != Some(access) => (WorkflowAction::Refuse, actor.name),
+            WorkflowStage::Submitted => (WorkflowAction::Approve, "superior"),
+            WorkflowStage::Signed => (WorkflowAction::Approve, "cto"),
+            _ => (WorkflowAction::Grant, "owner"),
         };
         Some(self.act(access, act, self.cast.id(by)?))
     }
 
     /// Unlike [`Access::is_active`], this holds at once, also if the leader's clock is ahead of this node's.
-    fn is_in_force(&self, access: &Access) -> bool {
-        matches!(access.stage, Stage::Granted(_)) && !access.is_over(self.cast.now_ms)
+    fn is_in_force(&self, access: &AccessGrant) -> bool {
+        matches!(access.stage, WorkflowStage::Granted(_)) && !access.has_ended(self.cast.now_ms)
     }
 
-    fn act(&self, access: &Access, act: Act, by: UserId) -> Mend {
+    fn act(&self, access: &AccessGrant, act: WorkflowAction, by: UserId) -> Mend {
         let action = match act {
-            Act::Request => Action::AccessRequest,
-            Act::Approve => Action::AccessApprove,
-            Act::Grant => Action::AccessGrant,
-            Act::Revoke => Action::AccessRevoke,
+            WorkflowAction::Request => Action::AccessRequest,
+            WorkflowAction::Approve => Action::AccessApprove,
+            WorkflowAction::Grant => Action::AccessGrant,
+            WorkflowAction::Revoke => Action::AccessRevoke,
             _ => Action::AccessRefuse,
         };
-        let is_new = act == Act::Request;
+        let is_new = act == WorkflowAction::Request;
         let order = AccessOrder {
             tenant: access.tenant,
             id: (!is_new).then_some(access.id),
@@ -362,12 +366,12 @@ impl Fixture<'_> {
         let Cast { control, now_ms, .. } = &self.cast;
         let of_probes: Vec<_> = control.access.of(user).filter(|access| access.request.why != WHY).collect();
         if let Some(access) = of_probes.iter().find(|access| self.is_in_force(access)) {
-            return Some(self.act(access, Act::Revoke, user));
+            return Some(self.act(access, WorkflowAction::Revoke, user));
         }
         if let Some(access) = of_probes.iter().rev().filter(|access| access.is_open()).nth(REQUESTS_KEPT) {
-            return Some(self.act(access, Act::Refuse, user));
+            return Some(self.act(access, WorkflowAction::Refuse, user));
         }
-        let mut open = control.proposals.values().rev().filter(|one| one.by == user && one.is_open(*now_ms));
+        let mut open = control.proposals.values().rev().filter(|one| one.author == user && one.is_open(*now_ms));
         let proposal = open.nth(PROPOSALS_KEPT)?.id;
         let command = |draft| ControlCommand::Decide { proposal, by: user, is_approved: false, draft };
         Some(self.mend(Action::ProposalRefuse, format!("proposals/{proposal}"), command))

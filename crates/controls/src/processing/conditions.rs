@@ -171,7 +171,8 @@ fn applications_declared(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
             .iter()
             .any(|role| role.withheld.is_none() && role.grant.role.includes(Role::Reader))
     };
-    let is_service = |account: &Account| control.profiles.get(&account.id).is_some_and(|one| one.program.is_some());
+    let is_service =
+        |account: &Account| control.profiles.get(&account.id).is_some_and(|one| one.service_account.is_some());
     match control
         .accounts_in(tenant.id)
         .filter(|one| !one.disabled && is_service(one) && !is_declared(one) && reads(one))

@@ -103,7 +103,8 @@ fn owner(ctx: &Context<'_>, named: Option<&str>, stored: Option<&EntryContent>) 
         return if is_present(&named.as_str()) { Ok(named) } else { Err(reason) };
     }
     let author = ctx.account(ctx.author);
-    let keeper = author.and_then(|author| ctx.control.profile(author.id).program.as_ref().map(|program| program.owner));
+    let keeper =
+        author.and_then(|author| ctx.control.profile(author.id).service_account.as_ref().map(|program| program.owner));
     let keeper = keeper.and_then(|id| ctx.control.account(id)).map(|account| account.login.as_str());
     let candidates = [stored.map(|stored| stored.owner.as_str()), Some(ctx.author), keeper];
     let found = candidates.into_iter().flatten().find(is_present);

@@ -139,7 +139,7 @@ impl Registers {
     ) -> ApiResult<RegisterEntryView> {
         let (tenant, sight) = self.sight(who, kind, None, Some(id)).await?;
         let user = who.session.user();
-        let is_service = self.node.control().profile(user).program.is_some();
+        let is_service = self.node.control().profile(user).service_account.is_some();
         if is_service || sight == Sight::Published {
             return Err(self.refuse(who, kind, "only the people of its tenant acknowledge an entry").await);
         }

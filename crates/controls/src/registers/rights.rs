@@ -36,7 +36,7 @@ impl Sight {
 
 impl Registers {
     pub(super) fn may(&self, who: &Who, action: Action) -> bool {
-        self.node.capability(&who.session).permits(action, who.session.tenant()).is_ok()
+        self.node.capability(&who.session).check_tenant(action, who.session.tenant()).is_ok()
     }
 
     /// Returns whether the caller reads all registers of its tenant. A refusal is not audited.
@@ -179,7 +179,7 @@ impl Registers {
 pub fn require_complete_login(who: &Who) -> ApiResult<()> {
     match who.session.scope(who.session.tenant()) {
         Ok(_) => Ok(()),
-        Err(ScopeError::MustChange) => Err(Problem::MustChangePassword),
+        Err(ScopeError::PasswordChangeNeeded) => Err(Problem::MustChangePassword),
         Err(_) => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
     }
 }

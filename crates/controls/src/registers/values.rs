@@ -47,7 +47,7 @@ impl<'a> Context<'a> {
 
     /// Returns a person of the tenant, who may have left.
     pub fn person(&self, login: &str) -> Option<&'a Account> {
-        self.account(login).filter(|account| self.control.profile(account.id).program.is_none())
+        self.account(login).filter(|account| self.control.profile(account.id).service_account.is_none())
     }
 }
 

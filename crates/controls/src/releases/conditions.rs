@@ -43,7 +43,7 @@ fn signers(facts: &Facts<'_>) -> Finding {
     let Some(group) = policy.groups.get(name) else { return Finding::failed("the group of signers does not exist") };
     match facts.control.members(TenantId::PLATFORM, name, facts.now_ms).len() {
         _ if group.purposes.is_empty() => Finding::failed(ANY_PURPOSE),
-        _ if !policy.needs.contains("identity") => Finding::failed(NO_IDENTITY),
+        _ if !policy.required_attestations.contains("identity") => Finding::failed(NO_IDENTITY),
         0 => Finding::missing(NO_SIGNER),
         count => Finding::passed(format!("{count} people may sign, each for at most {} days", group.days_max)),
     }

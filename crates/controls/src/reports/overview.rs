@@ -6,7 +6,7 @@ use super::html::Html;
 use super::words::span;
 use crate::periods::Period;
 use identity::Role;
-use identity::strict::Scope;
+use identity::strict::DelegationScope;
 use machine::control::Control;
 use machine::control::transfer::is_in_eea;
 use machine::inventory::Place;
@@ -105,14 +105,18 @@ fn readers(control: &Control, tenant: &Tenant, now_ms: u64) -> Vec<[String; 2]> 
         let roles = control.roles(account, now_ms);
         let has = |role| usize::from(roles.iter().any(|one| one.withheld.is_none() && one.grant.role.includes(role)));
         auditors += has(Role::Auditor);
-        match control.profile(account.id).program {
+        match control.profile(account.id).service_account {
             _ if control.recipient_of(account).is_some() => recipients += has(Role::Reader),
             Some(_) => services += has(Role::Reader),
             None => people += has(Role::Reader),
         }
     }
     let is_delegated = |scope| control.strict_mode(tenant.id).delegated_until(scope, now_ms).is_some();
-    let provider = match (control.is_strict(tenant.id), is_delegated(Scope::Accounts), is_delegated(Scope::Values)) {
+    let provider = match (
+        control.is_strict(tenant.id),
+        is_delegated(DelegationScope::Accounts),
+        is_delegated(DelegationScope::Values),
+    ) {
         (false, ..) => "events and values in the audit log, and records through accounts that they can create",
         (_, true, _) => "the customer has delegated the management of its accounts to them",
         (_, _, true) => "events and values in the audit log, while the customer delegates that",

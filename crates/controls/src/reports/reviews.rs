@@ -7,7 +7,7 @@ use crate::registers::kinds::ENTRY_REVIEW;
 use api::ApiResult;
 use audit::AuditEvent;
 use iam::audit::reader::{LogReader, at_once};
-use identity::access::REVIEW_MS;
+use identity::access::REVIEW_INTERVAL_MS;
 use machine::control::Control;
 use model::duration::{DAY_MS, MINUTE_MS};
 use model::register::{EVIDENCE_PER_TOPIC_MAX, RegisterEntry};
@@ -117,7 +117,8 @@ fn of_site(site: &RegisterEntry, now_ms: u64) -> Vec<MissedReview> {
     let mut reviews: Vec<(u64, u64)> = reviews.map(|review| (review.arrived_ms, review.expires_ms)).collect();
     reviews.sort_unstable();
     // Before the oldest review that is kept there may have been others.
-    let mut due_ms = if reviews.len() < EVIDENCE_PER_TOPIC_MAX { site.created_ms + REVIEW_MS } else { reviews[0].0 };
+    let mut due_ms =
+        if reviews.len() < EVIDENCE_PER_TOPIC_MAX { site.created_ms + REVIEW_INTERVAL_MS } else { reviews[0].0 };
     let end_ms = site.closed_ms.unwrap_or(now_ms);
     let mut missed = Vec::new();
     for (done_ms, next_ms) in reviews.into_iter().filter(|(done, next)| done < next).chain([(end_ms, u64::MAX)]) {
@@ -151,7 +152,7 @@ mod tests {
             topic: ENTRY_REVIEW.into(),
             dated_ms: dated * DAY_MS,
             arrived_ms: arrived * DAY_MS,
-            expires_ms: dated * DAY_MS + REVIEW_MS,
+            expires_ms: dated * DAY_MS + REVIEW_INTERVAL_MS,
             ..Evidence::default()
         };
         let site = RegisterEntry { evidence: vec![review(80, 80), review(170, 200)], ..RegisterEntry::default() };

@@ -10,7 +10,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
-use identity::access::REVIEW_MS;
+use identity::access::REVIEW_INTERVAL_MS;
 use keyring::mac::sha256;
 use machine::control::ControlCommand;
 use machine::control::platform::VISITS;
@@ -80,7 +80,7 @@ impl Sites {
         let resource = format!("sites/{id}/reviews");
         self.require_platform(who, &resource).await?;
         permit_any(node, who, &[Action::AuditRead, Action::UserManage], &resource).await?;
-        if node.control().profile(who.session.user()).program.is_some() {
+        if node.control().profile(who.session.user()).service_account.is_some() {
             let why = "a service account signs no review: ask an auditor or an administrator";
             return Err(node.deny(who, resource, why, Problem::forbidden(why)).await);
         }
@@ -140,7 +140,7 @@ fn evidence(seen: &SiteReconciliation, request: &SignSiteReview, by: &str) -> Ap
         sha256: Some(seen.hash.clone()),
         is_passed: !request.objects,
         dated_ms: seen.until_ms,
-        expires_ms: seen.until_ms + REVIEW_MS,
+        expires_ms: seen.until_ms + REVIEW_INTERVAL_MS,
         arrived_ms: 0,
         by: by.to_owned(),
     })

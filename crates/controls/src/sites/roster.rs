@@ -4,7 +4,7 @@ use super::absence::Absences;
 use super::signal::Swipe;
 use crate::types::{BadgeRevocation, VisitVerdict};
 use identity::Account;
-use identity::access::Access;
+use identity::access::AccessGrant;
 use machine::control::Control;
 use model::TenantId;
 use model::duration::HOUR_MS;
@@ -41,12 +41,12 @@ pub(super) fn is_server(site: &RegisterEntry) -> bool {
 }
 
 /// Returns whether the purpose of a grant opens a site.
-pub(super) fn is_for(site: &RegisterEntry, access: &Access) -> bool {
+pub(super) fn is_for(site: &RegisterEntry, access: &AccessGrant) -> bool {
     !is_server(site) || SERVER_PURPOSES.contains(&access.request.purpose.as_str())
 }
 
 /// Returns the grants of a site's group that are active now, whatever their purpose.
-pub(super) fn active<'a>(control: &'a Control, site: &RegisterEntry, now_ms: u64) -> Vec<&'a Arc<Access>> {
+pub(super) fn active<'a>(control: &'a Control, site: &RegisterEntry, now_ms: u64) -> Vec<&'a Arc<AccessGrant>> {
     let own = control.access.accesses.values().filter(|access| access.tenant == TenantId::PLATFORM);
     own.filter(|access| access.request.group == site.field("group") && access.is_active(now_ms)).collect()
 }
@@ -59,9 +59,9 @@ pub(super) fn find<'a>(register: &'a Register, kind: &str, id: &str) -> Option<&
 }
 
 /// Replays the steps of a request, since its stage says nothing of earlier times.
-fn grant_state(access: &Access, at_ms: u64) -> GrantState {
+fn grant_state(access: &AccessGrant, at_ms: u64) -> GrantState {
     let steps = access.steps.iter().filter(|step| step.at_ms <= at_ms);
-    let replayed = steps.fold(GrantState::NotYet, |state, step| match (step.act.as_str(), state) {
+    let replayed = steps.fold(GrantState::NotYet, |state, step| match (step.action.as_str(), state) {
         ("grant" | "take" | "resume", _) => GrantState::Held,
         ("suspend" | "revoke", GrantState::Held) => GrantState::Ended(step.at_ms),
         _ => state,
@@ -91,7 +91,7 @@ impl<'a> Roster<'a> {
     }
 
     /// Returns the state of a grant, which counts only while its holder has the attestations that the policy needs.
-    fn state(self, access: &Access, at_ms: u64) -> GrantState {
+    fn state(self, access: &AccessGrant, at_ms: u64) -> GrantState {
         match grant_state(access, at_ms) {
             GrantState::Held => {
                 self.control.unattested_since(access.user, at_ms).map_or(GrantState::Held, GrantState::Ended)
@@ -184,33 +184,39 @@ impl<'a> Roster<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use identity::access::{AccessRequest, Act, Step};
+    use identity::access::{AccessRequest, WorkflowAction, WorkflowStep};
     use model::UserId;
 
-    fn access(steps: &[(Act, u64)]) -> Access {
+    fn access(steps: &[(WorkflowAction, u64)]) -> AccessGrant {
         let request =
             AccessRequest { group: "g".into(), purpose: "maintenance".into(), why: String::new(), until_ms: 100 };
-        let step = |(act, at_ms): &(Act, u64)| Step {
-            act: act.name().into(),
-            by: None,
+        let step = |(act, at_ms): &(WorkflowAction, u64)| WorkflowStep {
+            action: act.name().into(),
+            actor: None,
             position: None,
             at_ms: *at_ms,
             hash: [0; 32],
-            why: None,
+            reason: None,
         };
-        Access {
+        AccessGrant {
             steps: steps.iter().map(step).collect(),
-            ..Access::new(1, TenantId::PLATFORM, UserId::new(1), request)
+            ..AccessGrant::new(1, TenantId::PLATFORM, UserId::new(1), request)
         }
     }
 
     #[test]
     fn a_grant_is_held_only_between_its_steps_and_until_its_end() {
         use GrantState::{Ended, Held, NotYet};
-        let resumed = access(&[(Act::Request, 1), (Act::Grant, 10), (Act::Suspend, 20), (Act::Resume, 30)]);
+        let resumed = access(&[
+            (WorkflowAction::Request, 1),
+            (WorkflowAction::Grant, 10),
+            (WorkflowAction::Suspend, 20),
+            (WorkflowAction::Resume, 30),
+        ]);
         let states = [9, 10, 25, 99, 100].map(|at_ms| grant_state(&resumed, at_ms));
         assert_eq!(states, [NotYet, Held, Ended(20), Held, Ended(100)]);
-        let revoked = access(&[(Act::Take, 10), (Act::Suspend, 20), (Act::Revoke, 30)]);
+        let revoked =
+            access(&[(WorkflowAction::Take, 10), (WorkflowAction::Suspend, 20), (WorkflowAction::Revoke, 30)]);
         assert_eq!([15, 200].map(|at_ms| grant_state(&revoked, at_ms)), [Held, Ended(20)]);
     }
 }

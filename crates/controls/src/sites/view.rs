@@ -8,7 +8,7 @@ use crate::permission::permit_reading;
 use crate::types::{SiteAttestation, SiteGrant, SiteList, SiteView};
 use api::ApiResult;
 use api::types::Who;
-use identity::access::REVIEW_MS;
+use identity::access::REVIEW_INTERVAL_MS;
 use machine::control::platform::VISITS;
 use model::TenantId;
 use model::register::{Evidence, RegisterEntry};
@@ -70,7 +70,7 @@ fn view(node: &Node, roster: Roster<'_>, site: &RegisterEntry, now_ms: u64) -> A
         sensors: watch::sensors(node, roster.register(), site, now_ms)?,
         revocations: badges.filter_map(|badge| roster.revocation(badge, now_ms)).collect(),
         last_event_ms: heard.iter().map(|(_, _, latest)| latest.at_ms).max(),
-        review_due_ms: reviewed_until(site) + REVIEW_MS,
+        review_due_ms: reviewed_until(site) + REVIEW_INTERVAL_MS,
     })
 }
 

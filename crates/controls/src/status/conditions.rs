@@ -130,7 +130,7 @@ fn access_log_review(facts: &Facts<'_>, tenant: &Tenant) -> Finding {
         };
         oldest_ms = oldest_ms.min(until_ms);
     }
-    match facts.now_ms < oldest_ms.saturating_add(LogKind::AccessLog.every_ms()) {
+    match facts.now_ms < oldest_ms.saturating_add(LogKind::AccessLog.review_interval_ms()) {
         true => Finding::passed(format!("reviewed until {}", day(oldest_ms))),
         false => Finding::failed(format!("not reviewed since {}", day(oldest_ms))),
     }

@@ -113,7 +113,7 @@ impl<'a> Round<'a> {
         let all = self.people.get_or_init(|| {
             let mut all: BTreeMap<TenantId, Vec<&'a Account>> = BTreeMap::new();
             for account in control.users.values() {
-                if !account.disabled && control.profile(account.id).program.is_none() {
+                if !account.disabled && control.profile(account.id).service_account.is_none() {
                     all.entry(account.tenant).or_default().push(&**account);
                 }
             }

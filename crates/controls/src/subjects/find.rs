@@ -130,7 +130,7 @@ impl Subjects {
     }
 
     pub(super) fn may_read(&self, who: &Who, table: TableId) -> bool {
-        self.node.capability(&who.session).allows(Action::RecordRead, table).is_ok()
+        self.node.capability(&who.session).check_table(Action::RecordRead, table).is_ok()
     }
 
     /// Returns a predicate for the matches whose keys the session may not see, because they would reveal whose value
@@ -152,8 +152,8 @@ impl Subjects {
     }
 
     fn may_read_whole(&self, who: &Who, tenant: TenantId, table: TableId) -> bool {
-        let mask = self.node.capability(&who.session).allows(Action::RecordRead, table);
-        mask.is_ok_and(|mask| mask.is_whole() || self.node.control().is_bucket(tenant, table))
+        let mask = self.node.capability(&who.session).check_table(Action::RecordRead, table);
+        mask.is_ok_and(|mask| mask.allows_all() || self.node.control().is_bucket(tenant, table))
     }
 
     /// Returns the records that a step names, and the ids of the versions that it names or has the subjects of.

@@ -292,7 +292,7 @@ impl Subjects {
                 exported.insert(table, found.into_iter().map(recording_view).collect());
                 continue;
             }
-            if !self.node.target(who, Action::RecordRead, &tenant.name, &table).await?.mask.is_whole() {
+            if !self.node.target(who, Action::RecordRead, &tenant.name, &table).await?.mask.allows_all() {
                 return Err(Problem::forbidden(format!("the export needs all fields of the table {table}")));
             }
             for key in keys {
@@ -374,7 +374,7 @@ impl Subjects {
     }
 
     fn is_administrator(&self, who: &Who) -> bool {
-        self.node.capability(&who.session).permits(Action::TableManage, who.session.tenant()).is_ok()
+        self.node.capability(&who.session).check_tenant(Action::TableManage, who.session.tenant()).is_ok()
     }
 
     fn tenant(&self, who: &Who) -> ApiResult<Arc<Tenant>> {

@@ -78,7 +78,7 @@ impl Workflow {
         // Without an access policy or a review no period has begun, so the review begins with the log.
         let (from_ms, due_ms) = match last_ms {
             0 => (items.iter().map(|item| item.first_ms).min().unwrap_or(until_ms), now_ms),
-            _ => (last_ms, last_ms.saturating_add(kind_of(kind).every_ms())),
+            _ => (last_ms, last_ms.saturating_add(kind_of(kind).review_interval_ms())),
         };
         let review = LogReview {
             kind,

@@ -6,7 +6,7 @@
 
 use api::ApiResult;
 use detection::Severity;
-use identity::access::{Access, Stage};
+use identity::access::{AccessGrant, WorkflowStage};
 use identity::strict::{Proposal, ProposalStage};
 use machine::command::Condition;
 use machine::control::{Control, platform};
@@ -73,12 +73,12 @@ pub async fn store(node: &Node, sinks: &[Arc<dyn Sink>], all: Vec<Notification>)
 }
 
 /// Returns a notification for each person who can take the next step: of the request, or else a review that is due.
-fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notification> {
+fn due(control: &Control, access: &AccessGrant, now_ms: u64) -> Vec<Notification> {
     let last_ms = access.steps.last().map(|step| step.at_ms);
     let (act, command, since_ms) = match access.stage {
-        Stage::Submitted => ("sign", "approve", last_ms),
-        Stage::Signed => ("approve", "approve", last_ms),
-        Stage::Approved => ("grant", "grant", last_ms),
+        WorkflowStage::Submitted => ("sign", "approve", last_ms),
+        WorkflowStage::Signed => ("approve", "approve", last_ms),
+        WorkflowStage::Approved => ("grant", "grant", last_ms),
         _ => ("review", "reviews keep", access.review_due_ms(now_ms).filter(|due_ms| *due_ms <= now_ms)),
     };
     let (Some(at_ms), Some(requester)) = (since_ms, control.account(access.user)) else { return Vec::new() };
@@ -104,14 +104,14 @@ fn due(control: &Control, access: &Access, now_ms: u64) -> Vec<Notification> {
 /// Returns a notification for each person who can approve a proposal that is waiting.
 fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notification> {
     let is_waiting = proposal.stage == ProposalStage::Waiting && proposal.is_open(now_ms);
-    let Some(author) = control.account(proposal.by).filter(|_| is_waiting) else { return Vec::new() };
+    let Some(author) = control.account(proposal.author).filter(|_| is_waiting) else { return Vec::new() };
     let id = proposal.id;
     let login = &author.login;
     let notice = |to: &str| Notification {
-        key: format!("proposals/{id}/approve-{}/{to}", proposal.at_ms),
+        key: format!("proposals/{id}/approve-{}/{to}", proposal.created_ms),
         topic: Topic::Access,
         tenant: control.tenants.get(&proposal.tenant).map(|tenant| tenant.name.clone()).unwrap_or_default(),
-        at_ms: proposal.at_ms,
+        at_ms: proposal.created_ms,
         severity: Severity::Informational,
         subject: format!("Please approve proposal {id} by {login}"),
         to: vec![to.to_owned()],
@@ -125,7 +125,7 @@ fn to_approve(control: &Control, proposal: &Proposal, now_ms: u64) -> Vec<Notifi
 
 /// Returns the people who can take the next step. The candidates are holders of an office (CIO, CTO), deputies, the
 /// superior and the group's owner. Of these, a waiting request needs its next approver, and a grant its reviewer.
-pub fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<UserId> {
+pub fn deciders(control: &Control, access: &AccessGrant, now_ms: u64) -> BTreeSet<UserId> {
     let policy = control.access.concept(access.tenant);
     let requester = control.requester(access.user);
     let superior = control.profile(requester).superior;
@@ -135,7 +135,7 @@ pub fn deciders(control: &Control, access: &Access, now_ms: u64) -> BTreeSet<Use
     let terms = policy.offices.values().flatten().chain(policy.deputies.iter().map(|deputy| &deputy.term));
     let is_decider = |by: &UserId| match access.is_waiting() {
         true => {
-            control.with_decision_context(access, (*by, false), now_ms, |context| access.waits_for(&context))
+            control.with_decision_context(access, (*by, false), now_ms, |context| access.is_waiting_for(&context))
                 == Some(true)
         }
         false => *by != requester && reviewer.is_some_and(|of| policy.acts_for(*by, of, now_ms)),

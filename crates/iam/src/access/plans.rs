@@ -40,7 +40,7 @@ async fn propose_plan(topic: State<Workflow>, who: Who, _: NoQuery, plan: Json<N
     let node = &*topic.node;
     let NewPlan { tenant: name, steps, always } = plan.value;
     node.permit(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
-    let is_managed = |id: &_| node.capability(&who.session).permits(Action::UserManage, *id).is_ok();
+    let is_managed = |id: &_| node.capability(&who.session).check_tenant(Action::UserManage, *id).is_ok();
     let tenant =
         node.control().tenant(&name).map(|one| one.id).filter(is_managed).ok_or(Problem::not_found("tenant"))?;
     let steps = steps.into_iter().map(step_text).collect::<ApiResult<Vec<String>>>()?;

@@ -8,7 +8,7 @@ use crate::types::{
 use crate::view::{parse_grants, table_list};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use identity::access::{AccessPolicy, Deputy, Group, GroupRole, Office, Term};
+use identity::access::{AccessPolicy, Deputy, Group, GroupRole, Office, OfficeTerm};
 use identity::role::GRANTS_MAX;
 use identity::{Action, Grant, Role};
 use machine::control::Control;
@@ -89,7 +89,7 @@ impl Workflow {
             let term =
                 self.term(&mut faults, tenant, format!("deputies[{index}].deputy"), deputy, (*from_ms, *until_ms));
             let of = self.find_person(&mut faults, tenant, format!("deputies[{index}].of"), of);
-            deputies.extend(of.zip(term).map(|(of, term)| Deputy { of, term }));
+            deputies.extend(of.zip(term).map(|(of, term)| Deputy { person: of, term }));
         }
         let before = self.node.control().access.concept(tenant);
         let policy = AccessPolicy {
@@ -97,13 +97,14 @@ impl Workflow {
             version: view.version.saturating_add(1),
             document: serde_json::to_string(view).expect("names and numbers have a JSON form"),
             groups,
-            apart: view.apart.iter().map(|apart| apart.iter().cloned().collect()).collect(),
+            separation_of_duties: view.apart.iter().map(|apart| apart.iter().cloned().collect()).collect(),
             offices: BTreeMap::from([(Office::Cio, cio), (Office::Cto, cto)]),
             deputies,
-            needs: view.needs.iter().cloned().collect(),
+            required_attestations: view.needs.iter().cloned().collect(),
         };
         for (name, group) in &policy.groups {
-            if policy.conflicting_roles(&group.roles.iter().map(GroupRole::named).collect::<Vec<_>>()).is_some() {
+            if policy.conflicting_roles(&group.roles.iter().map(GroupRole::to_named_role).collect::<Vec<_>>()).is_some()
+            {
                 faults.add(format!("groups.{name}.roles"), "the group's roles violate separation of duties");
             }
         }
@@ -159,7 +160,7 @@ impl Workflow {
         let actions = custom.and_then(|custom| custom.actions.as_ref()).map(|actions| {
             let mut named: BTreeSet<Action> = actions.iter().filter_map(|action| Action::parse(action)).collect();
             // Roles that work with records have to know their table.
-            if named.iter().any(|action| action.is_of_table()) {
+            if named.iter().any(|action| action.is_table_action()) {
                 named.insert(Action::TableRead);
             }
             named
@@ -192,9 +193,9 @@ impl Workflow {
         at: String,
         login: &str,
         (from_ms, until_ms): (Option<u64>, Option<u64>),
-    ) -> Option<Term> {
+    ) -> Option<OfficeTerm> {
         let holder = self.find_person(faults, tenant, at, login)?;
-        Some(Term { holder, from_ms: from_ms.unwrap_or_default(), until_ms })
+        Some(OfficeTerm { holder, from_ms: from_ms.unwrap_or_default(), until_ms })
     }
 
     fn find_person(&self, faults: &mut Faults, tenant: TenantId, at: String, login: &str) -> Option<UserId> {

@@ -80,7 +80,9 @@ impl Workflow {
         let now_ms = self.node.world.clock.wall_ms();
         let sees_all = self.may_see_all(session) || control.approvers(tenant, Some(now_ms)).contains(&user);
         move |proposal| {
-            proposal.by == user || sees_all && proposal.tenant == tenant || control.may_approve(proposal, user, now_ms)
+            proposal.author == user
+                || sees_all && proposal.tenant == tenant
+                || control.may_approve(proposal, user, now_ms)
         }
     }
 }
@@ -97,14 +99,14 @@ fn view(control: &Control, proposal: &Proposal, reader: UserId, now_ms: u64) -> 
     ProposalView {
         id: proposal.id,
         tenant: control.tenants.get(&proposal.tenant).map(|tenant| tenant.name.clone()).unwrap_or_default(),
-        author: login(proposal.by).unwrap_or_default(),
+        author: login(proposal.author).unwrap_or_default(),
         effects: proposal.effects.clone(),
         hash: hex::encode(proposal.digest),
         policy: serde_json::from_str(&proposal.document).ok(),
         diff: proposal.document.starts_with("--- ").then(|| proposal.document.clone()),
         stage: stage.into(),
         decided_by: proposal.decided_by.and_then(login),
-        at_ms: proposal.at_ms,
+        at_ms: proposal.created_ms,
         expires_ms: proposal.expires_ms(),
         waits_for_you: control.may_approve(proposal, reader, now_ms),
     }

@@ -15,7 +15,9 @@ use crate::view::user_view;
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated};
 use api::types::Who;
-use identity::access::{Access, AccessRequest, Act, Attestation, Document, Refused, Stage};
+use identity::access::{
+    AccessGrant, AccessRequest, Attestation, AttestationDocument, WorkflowAction, WorkflowError, WorkflowStage,
+};
 use identity::{Account, Action, Profile, ScopeError, Session};
 use machine::control::access::AccessOrder;
 use machine::control::{Control, ControlCommand, ControlOutcome};
@@ -58,9 +60,9 @@ impl Workflow {
     pub async fn request_access(&self, who: &Who, request: AccessWish) -> ApiResult<AccessView> {
         let (act, action) = match (request.emergency, request.draft) {
             (true, true) => return Err(Problem::invalid("draft", "an emergency request cannot be a draft")),
-            (true, false) => (Act::Take, audit::Action::AccessEmergency),
-            (false, true) => (Act::Draft, audit::Action::AccessDraft),
-            (false, false) => (Act::Request, audit::Action::AccessRequest),
+            (true, false) => (WorkflowAction::Take, audit::Action::AccessEmergency),
+            (false, true) => (WorkflowAction::Draft, audit::Action::AccessDraft),
+            (false, false) => (WorkflowAction::Request, audit::Action::AccessRequest),
         };
         let control = self.node.control();
         let mut by = who.session.user();
@@ -85,13 +87,14 @@ impl Workflow {
         {
             self.node.permit(who, Action::AuditRead, who.session.tenant(), "access").await?;
         }
-        let is_listed = |access: &&Arc<Access>| {
+        let is_listed = |access: &&Arc<AccessGrant>| {
             let is_due = || access.review_due_ms(now_ms).is_some_and(|due_ms| due_ms <= now_ms);
             let is_unused = || access.is_unused(used_ms(&self.node, access), now_ms);
             match of {
                 AccessOf::Mine => control.requester(access.user) == who.session.user(),
                 AccessOf::All => {
-                    access.stage != Stage::Draft && (sees_all || self.is_approver(&control, access, &who.session))
+                    access.stage != WorkflowStage::Draft
+                        && (sees_all || self.is_approver(&control, access, &who.session))
                 }
                 AccessOf::Waiting => self.waits_for(&control, access, &who.session),
                 AccessOf::Review => (is_due() || is_unused()) && self.is_approver(&control, access, &who.session),
@@ -118,20 +121,21 @@ impl Workflow {
         if request.emergency {
             return Err(Problem::invalid("emergency", "a request cannot become an emergency: make a new one"));
         }
-        let order = AccessOrder { id: Some(id), ..self.new_order(&who.session, Act::Edit(parse_request(request)?)) };
+        let order =
+            AccessOrder { id: Some(id), ..self.new_order(&who.session, WorkflowAction::Edit(parse_request(request)?)) };
         self.execute(who, audit::Action::AccessEdit, order).await
     }
 
     pub async fn act_on_access(&self, who: &Who, id: u64, request: AccessAct) -> ApiResult<AccessView> {
         let (act, action) = match request.act {
-            AccessDecision::Approve => (Act::Approve, audit::Action::AccessApprove),
-            AccessDecision::Grant => (Act::Grant, audit::Action::AccessGrant),
-            AccessDecision::Refuse => (Act::Refuse, audit::Action::AccessRefuse),
-            AccessDecision::Revoke => (Act::Revoke, audit::Action::AccessRevoke),
-            AccessDecision::Keep => (Act::Keep, audit::Action::AccessKeep),
-            AccessDecision::Submit => (Act::Submit, audit::Action::AccessRequest),
-            AccessDecision::Suspend => (Act::Suspend, audit::Action::AccessSuspend),
-            AccessDecision::Resume => (Act::Resume, audit::Action::AccessResume),
+            AccessDecision::Approve => (WorkflowAction::Approve, audit::Action::AccessApprove),
+            AccessDecision::Grant => (WorkflowAction::Grant, audit::Action::AccessGrant),
+            AccessDecision::Refuse => (WorkflowAction::Refuse, audit::Action::AccessRefuse),
+            AccessDecision::Revoke => (WorkflowAction::Revoke, audit::Action::AccessRevoke),
+            AccessDecision::Keep => (WorkflowAction::Keep, audit::Action::AccessKeep),
+            AccessDecision::Submit => (WorkflowAction::Submit, audit::Action::AccessRequest),
+            AccessDecision::Suspend => (WorkflowAction::Suspend, audit::Action::AccessSuspend),
+            AccessDecision::Resume => (WorkflowAction::Resume, audit::Action::AccessResume),
         };
         let read = |hash: &String| hex::decode(hash).ok().and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
         let seen = match &request.hash {
@@ -190,7 +194,7 @@ impl Workflow {
             let document = changes.documents.get(name).map(|one| document(name, one, self.node.world.clock.wall_ms()));
             attest(&mut profile, name, attestation, document.transpose()?.as_ref())?;
         }
-        profile.attested.retain(|name, _| !changes.withdrawn.contains(name));
+        profile.attestations.retain(|name, _| !changes.withdrawn.contains(name));
         let mut account = Account::clone(known);
         if let Some(keeps) = changes.keep_direct_roles {
             profile.reviewed_ms = Some(self.node.world.clock.wall_ms());
@@ -216,17 +220,17 @@ impl Workflow {
                 Err(Problem::forbidden("access requests do not apply to service accounts"))
             }
             Ok(_) => Ok(()),
-            Err(ScopeError::MustChange) => Err(Problem::MustChangePassword),
+            Err(ScopeError::PasswordChangeNeeded) => Err(Problem::MustChangePassword),
             Err(_) => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
         }
     }
 
     /// Returns whether a session manages the accounts of its tenant.
     fn is_manager(&self, session: &Session) -> bool {
-        self.node.capability(session).permits(Action::UserManage, session.tenant()).is_ok()
+        self.node.capability(session).check_tenant(Action::UserManage, session.tenant()).is_ok()
     }
 
-    fn new_order(&self, session: &Session, act: Act) -> AccessOrder {
+    fn new_order(&self, session: &Session, act: WorkflowAction) -> AccessOrder {
         let tenant = session.tenant();
         let by = session.user();
         let is_manager = self.is_manager(session);
@@ -245,8 +249,10 @@ impl Workflow {
         if let Err(refused) = control.decide_access(&order, self.node.world.clock.wall_ms()) {
             let resource = order.id.map_or_else(|| "access".to_owned(), |id| format!("access/{id}"));
             return Err(match refused {
-                Some(Refused::NotYours(why)) => self.node.deny(who, resource, why, Problem::forbidden(why)).await,
-                Some(Refused::Policy { at, message }) => Problem::invalid(at, message),
+                Some(WorkflowError::WrongActor(why)) => {
+                    self.node.deny(who, resource, why, Problem::forbidden(why)).await
+                }
+                Some(WorkflowError::PolicyViolation { field: at, message }) => Problem::invalid(at, message),
                 Some(refused) => Problem::conflict(refused.to_string()),
                 None => Problem::not_found("access"),
             });
@@ -262,32 +268,34 @@ impl Workflow {
 
     /// Returns whether a session may see all requests and grants of its tenant.
     pub(super) fn may_see_all(&self, session: &Session) -> bool {
-        self.is_manager(session) || self.node.capability(session).permits(Action::AuditRead, session.tenant()).is_ok()
+        self.is_manager(session)
+            || self.node.capability(session).check_tenant(Action::AuditRead, session.tenant()).is_ok()
     }
 
     /// Returns whether a grant is the user's own, or is no draft and the user decides on it or may see all.
-    fn may_see(&self, control: &Control, access: &Access, session: &Session) -> bool {
+    fn may_see(&self, control: &Control, access: &AccessGrant, session: &Session) -> bool {
         let is_concerned = || self.is_approver(control, access, session) || self.may_see_all(session);
         access.tenant == session.tenant()
-            && (control.requester(access.user) == session.user() || access.stage != Stage::Draft && is_concerned())
+            && (control.requester(access.user) == session.user()
+                || access.stage != WorkflowStage::Draft && is_concerned())
     }
 
     /// Returns whether the user may decide on a grant at some stage; `is_waiting_for` checks only the current stage.
-    fn is_approver(&self, control: &Control, access: &Access, session: &Session) -> bool {
+    fn is_approver(&self, control: &Control, access: &AccessGrant, session: &Session) -> bool {
         let by = (session.user(), self.is_manager(session));
         let now_ms = self.node.world.clock.wall_ms();
         control
-            .with_decision_context(access, by, now_ms, |context| access.position(&context).is_some())
+            .with_decision_context(access, by, now_ms, |context| access.actor_position(&context).is_some())
             .unwrap_or(false)
     }
 
-    fn waits_for(&self, control: &Control, access: &Access, session: &Session) -> bool {
+    fn waits_for(&self, control: &Control, access: &AccessGrant, session: &Session) -> bool {
         if !access.is_waiting() {
             return false;
         }
         let by = (session.user(), false);
         let now_ms = self.node.world.clock.wall_ms();
-        control.with_decision_context(access, by, now_ms, |context| access.waits_for(&context)).unwrap_or(false)
+        control.with_decision_context(access, by, now_ms, |context| access.is_waiting_for(&context)).unwrap_or(false)
     }
 
     /// Returns the number of requests that wait for a person.
@@ -297,16 +305,16 @@ impl Workflow {
         own.filter(|access| self.waits_for(&control, access, session)).count() as u64
     }
 
-    fn access_view(&self, control: &Control, access: &Access, session: &Session) -> AccessView {
+    fn access_view(&self, control: &Control, access: &AccessGrant, session: &Session) -> AccessView {
         let now_ms = self.node.world.clock.wall_ms();
         let login = |id: &UserId| control.users.get(id).map(|account| account.login.as_str().to_owned());
-        let step = |step: &identity::access::Step| AccessStep {
-            act: step.act.clone(),
-            by: step.by.as_ref().and_then(login),
+        let step = |step: &identity::access::WorkflowStep| AccessStep {
+            act: step.action.clone(),
+            by: step.actor.as_ref().and_then(login),
             position: step.position.clone(),
             at_ms: step.at_ms,
             hash: hex::encode(step.hash),
-            why: step.why.clone(),
+            why: step.reason.clone(),
         };
         let AccessRequest { group, purpose, why, until_ms } = access.request.clone();
         let policy = control.access.policy_of(access);
@@ -341,11 +349,11 @@ impl Workflow {
     fn access_person(&self, control: &Control, account: &Account) -> AccessPerson {
         let profile = control.profile(account.id);
         let attested = profile
-            .attested
+            .attestations
             .iter()
             .map(|(name, one)| (name.clone(), AttestationView { how: one.text().to_owned(), until_ms: one.until_ms }));
-        let documents = profile.attested.iter().filter_map(|(name, one)| {
-            let Document { sha256, dated_ms } = one.document()?;
+        let documents = profile.attestations.iter().filter_map(|(name, one)| {
+            let AttestationDocument { sha256, dated_ms } = one.document()?;
             Some((name.clone(), AttestedDocument { sha256, dated_ms }))
         });
         let superior = profile.superior.and_then(|id| control.users.get(&id));
@@ -362,7 +370,11 @@ impl Workflow {
     }
 }
 
-fn document(name: &str, AttestedDocument { sha256, dated_ms }: &AttestedDocument, now_ms: u64) -> ApiResult<Document> {
+fn document(
+    name: &str,
+    AttestedDocument { sha256, dated_ms }: &AttestedDocument,
+    now_ms: u64,
+) -> ApiResult<AttestationDocument> {
     if !hex::decode(sha256).is_ok_and(|hash| hash.len() == 32) {
         return Err(Problem::invalid(format!("documents.{name}.sha256"), "64 hexadecimal digits"));
     }
@@ -370,22 +382,22 @@ fn document(name: &str, AttestedDocument { sha256, dated_ms }: &AttestedDocument
     if *dated_ms > now_ms.saturating_add(model::duration::DAY_MS) {
         return Err(Problem::invalid(format!("documents.{name}.dated_ms"), "the date is in the future"));
     }
-    Ok(Document { sha256: sha256.to_lowercase(), dated_ms: *dated_ms })
+    Ok(AttestationDocument { sha256: sha256.to_lowercase(), dated_ms: *dated_ms })
 }
 
 fn attest(
     profile: &mut Profile,
     name: &str,
     AttestationView { how, until_ms }: &AttestationView,
-    document: Option<&Document>,
+    document: Option<&AttestationDocument>,
 ) -> ApiResult<()> {
     let at = format!("attested.{name}");
     model::schema::check_name(name).map_err(|error| Problem::invalid(&at, error.to_string()))?;
     if how.trim().is_empty() || how.len() > HOW_BYTES_MAX {
         return Err(Problem::invalid(format!("{at}.how"), format!("1 to {HOW_BYTES_MAX} bytes")));
     }
-    profile.attested.insert(name.to_owned(), Attestation::new(how, document, *until_ms));
-    if profile.attested.len() > ATTESTED_MAX {
+    profile.attestations.insert(name.to_owned(), Attestation::new(how, document, *until_ms));
+    if profile.attestations.len() > ATTESTED_MAX {
         return Err(Problem::invalid("attested", format!("at most {ATTESTED_MAX} attestations for each person")));
     }
     Ok(())
@@ -405,19 +417,21 @@ fn parse_request(request: AccessWish) -> ApiResult<AccessRequest> {
 }
 
 /// Returns the reasons why a request waits for nobody, or why a grant gives less than was signed.
-fn warnings(control: &Control, access: &Access, now_ms: u64) -> Vec<String> {
+fn warnings(control: &Control, access: &AccessGrant, now_ms: u64) -> Vec<String> {
     let is_enabled = |user: &UserId| control.account(*user).is_some_and(|account| !account.disabled);
     if access.is_waiting() && !deciders(control, access, now_ms).iter().any(is_enabled) {
         let missing = match access.stage {
-            Stage::Submitted => "a superior, set with `holdfast access users change --superior`",
-            Stage::Signed => "a CIO, a CTO or a deputy who has not asked for it or, in strict mode, signed it",
+            WorkflowStage::Submitted => "a superior, set with `holdfast access users change --superior`",
+            WorkflowStage::Signed => "a CIO, a CTO or a deputy who has not asked for it or, in strict mode, signed it",
             _ => "another owner of the group, or a deputy, in the access policy",
         };
         return vec![format!("nobody can take the next step: it needs {missing}")];
     }
     let Some(account) = control.users.get(&access.user).filter(|_| access.is_active(now_ms)) else { return Vec::new() };
-    let own =
-        control.roles(account, now_ms).into_iter().filter(|role| role.access.is_some_and(|of| of.id == access.id));
+    let own = control
+        .roles(account, now_ms)
+        .into_iter()
+        .filter(|role| role.access_grant.is_some_and(|of| of.id == access.id));
     let mut warnings: Vec<_> =
         own.filter_map(|role| Some(format!("{} is withheld: {}", role.name, role.withheld?))).collect();
     let policy = control.access.concept(access.tenant);
@@ -430,17 +444,17 @@ fn warnings(control: &Control, access: &Access, now_ms: u64) -> Vec<String> {
     warnings
 }
 
-fn stage(access: &Access, now_ms: u64) -> &'static str {
+fn stage(access: &AccessGrant, now_ms: u64) -> &'static str {
     match access.stage {
-        Stage::Draft => "draft",
-        Stage::Submitted => "submitted",
-        Stage::Signed => "signed",
-        Stage::Approved => "approved",
-        Stage::Granted(_) | Stage::Suspended(_) if access.is_over(now_ms) => "over",
-        Stage::Suspended(_) => "suspended",
-        Stage::Granted(_) => "active",
-        Stage::Refused => "refused",
-        Stage::Withdrawn => "withdrawn",
-        Stage::Revoked(_) => "revoked",
+        WorkflowStage::Draft => "draft",
+        WorkflowStage::Submitted => "submitted",
+        WorkflowStage::Signed => "signed",
+        WorkflowStage::Approved => "approved",
+        WorkflowStage::Granted(_) | WorkflowStage::Suspended(_) if access.has_ended(now_ms) => "over",
+        WorkflowStage::Suspended(_) => "suspended",
+        WorkflowStage::Granted(_) => "active",
+        WorkflowStage::Refused => "refused",
+        WorkflowStage::Withdrawn => "withdrawn",
+        WorkflowStage::Revoked(_) => "revoked",
     }
 }

@@ -5,8 +5,8 @@ use crate::types::{StrictChanges, StrictRefusal, StrictView};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
-use identity::rights::{Held, Holder, Withheld};
-use identity::strict::{DELEGATION_HOURS_MAX, Scope, StrictChange};
+use identity::rights::{AssignedRole, RightsContext, WithheldReason};
+use identity::strict::{DELEGATION_HOURS_MAX, DelegationScope, StrictChange};
 use identity::{Account, Action, Role};
 use machine::control::{Control, ControlCommand};
 use machine::draft::AuditDraft;
@@ -17,7 +17,8 @@ use std::sync::Arc;
 
 impl Workflow {
     pub async fn strict_mode(&self, who: &Who, tenant: &str) -> ApiResult<StrictView> {
-        let is_auditor = self.node.capability(&who.session).permits(Action::AuditRead, who.session.tenant()).is_ok();
+        let is_auditor =
+            self.node.capability(&who.session).check_tenant(Action::AuditRead, who.session.tenant()).is_ok();
         let is_own = self.node.tenant_name(who.session.tenant()).is_some_and(|own| own == tenant);
         let action = if is_auditor && is_own { Action::AuditRead } else { Action::UserManage };
         let tenant = self.permitted_tenant(who, action, tenant).await?;
@@ -75,8 +76,8 @@ impl Workflow {
             enabled: mode.is_enabled,
             set_up: control.is_set_up(tenant.id),
             approvers: approvers.map(|account| account.login.as_str().to_owned()).collect(),
-            accounts_delegated_until_ms: mode.delegated_until(Scope::Accounts, now_ms),
-            values_delegated_until_ms: mode.delegated_until(Scope::Values, now_ms),
+            accounts_delegated_until_ms: mode.delegated_until(DelegationScope::Accounts, now_ms),
+            values_delegated_until_ms: mode.delegated_until(DelegationScope::Values, now_ms),
             refusals,
         })
     }
@@ -87,7 +88,7 @@ fn resource(tenant: &str) -> String {
 }
 
 fn parse(changes: StrictChanges) -> ApiResult<StrictChange> {
-    let delegate = |scope: Scope, hours: u32| match hours <= DELEGATION_HOURS_MAX {
+    let delegate = |scope: DelegationScope, hours: u32| match hours <= DELEGATION_HOURS_MAX {
         true => Ok(StrictChange::Delegate(scope, hours)),
         false => {
             Err(Problem::invalid(format!("delegate_{}_hours", scope.name()), format!("at most {DELEGATION_HOURS_MAX}")))
@@ -96,8 +97,8 @@ fn parse(changes: StrictChanges) -> ApiResult<StrictChange> {
     match (changes.enabled, changes.delegate_accounts_hours, changes.delegate_values_hours) {
         (Some(true), None, None) => Ok(StrictChange::Enable),
         (Some(false), None, None) => Ok(StrictChange::Disable),
-        (None, Some(hours), None) => delegate(Scope::Accounts, hours),
-        (None, None, Some(hours)) => delegate(Scope::Values, hours),
+        (None, Some(hours), None) => delegate(DelegationScope::Accounts, hours),
+        (None, None, Some(hours)) => delegate(DelegationScope::Values, hours),
         _ => Err(Problem::invalid("body", "set one of enabled, delegate_accounts_hours and delegate_values_hours")),
     }
 }
@@ -133,18 +134,20 @@ fn refusals(control: &Control, of: TenantId, now_ms: u64) -> Vec<StrictRefusal> 
 /// Returns what an account loses by strict mode.
 fn refusals_of(control: &Control, account: &Account, now_ms: u64) -> Vec<String> {
     let profile = control.profile(account.id);
-    let roles = Holder { is_strict: true, ..control.holder(account, now_ms) }.roles();
-    let is_of_strict_mode = |reason: &&Withheld| matches!(reason, Withheld::Unapproved | Withheld::OwnerUnattested(_));
+    let roles = RightsContext { is_strict: true, ..control.holder(account, now_ms) }.roles();
+    let is_of_strict_mode = |reason: &&WithheldReason| {
+        matches!(reason, WithheldReason::Unapproved | WithheldReason::OwnerMissingAttestation(_))
+    };
     let withheld = roles.iter().filter_map(|role| Some((role.name, role.withheld.as_ref().filter(is_of_strict_mode)?)));
     let mut reasons: Vec<String> =
         withheld.map(|(name, reason)| format!("the role {name} is withheld: {reason}")).collect();
-    if let Some(program) = &profile.program {
+    if let Some(program) = &profile.service_account {
         // A role has only one reason for being withheld. Both are listed here, so that the user can fix all in one
         // pass.
-        let unbound = (!program.is_bound()).then_some(Withheld::Unbound);
-        let orphaned = control.holder(account, now_ms).owner.is_none().then_some(Withheld::Orphaned);
+        let unbound = (!program.is_bound_to_networks()).then_some(WithheldReason::NotBoundToNetworks);
+        let orphaned = control.holder(account, now_ms).owner.is_none().then_some(WithheldReason::MissingOwner);
         reasons.extend(unbound.into_iter().chain(orphaned).map(|reason| format!("its roles are withheld: {reason}")));
-        if program.secrets.first().is_some_and(|secret| control.is_exposed(account.id, secret.session())) {
+        if program.secrets.first().is_some_and(|secret| control.is_exposed(account.id, secret.session_id())) {
             reasons.push("its secret is refused, because a former owner may know it".into());
         }
         return reasons;
@@ -156,7 +159,7 @@ fn refusals_of(control: &Control, account: &Account, now_ms: u64) -> Vec<String>
     if control.has_generated_password(account) {
         reasons.push("nothing is allowed before the generated password is changed".into());
     }
-    let reads_others = |role: &Held<'_>| matches!(role.grant.role, Role::Soc | Role::Auditor);
+    let reads_others = |role: &AssignedRole<'_>| matches!(role.grant.role, Role::Soc | Role::Auditor);
     let is_operator = account.roles().contains(&Role::PlatformAdmin);
     if account.tenant == TenantId::PLATFORM
         && !is_operator

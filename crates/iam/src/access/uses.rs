@@ -4,7 +4,7 @@
 //! at most one timestamp a day for each, which replicates to all regions.
 
 use api::ApiResult;
-use identity::access::Access;
+use identity::access::AccessGrant;
 use identity::{Account, Subject};
 use machine::command::Condition;
 use machine::control::{Control, platform};
@@ -21,7 +21,7 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(60);
 const PRECISION_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Returns the time of the last use of a grant in any region, to the day, in Unix milliseconds.
-pub(crate) fn used_ms(node: &Node, access: &Access) -> Option<u64> {
+pub(crate) fn used_ms(node: &Node, access: &AccessGrant) -> Option<u64> {
     node.json_record(platform::USES, &access.id.to_string()).ok()?.map(|(_, at_ms)| at_ms)
 }
 
@@ -44,11 +44,12 @@ pub async fn run(node: Arc<Node>) {
 async fn store(node: &Node, used: Use) -> ApiResult<()> {
     let control = node.control();
     let now_ms = node.now_ms();
-    let needs_update = |access: &Access| {
+    let needs_update = |access: &AccessGrant| {
         let is_stale = || used_ms(node, access).is_none_or(|at_ms| at_ms + PRECISION_MS <= now_ms);
         access.is_active(now_ms) && is_stale() && permits(&control, access, used, now_ms)
     };
-    let accesses: Vec<Arc<Access>> = control.access.of(used.0).filter(|access| needs_update(access)).cloned().collect();
+    let accesses: Vec<Arc<AccessGrant>> =
+        control.access.of(used.0).filter(|access| needs_update(access)).cloned().collect();
     for access in accesses {
         let draft = draft(node, audit::Action::AccessUse, format!("access/{}", access.id));
         let draft = AuditDraft { tenant: node.tenant_name(access.tenant), user: None, ..draft };
@@ -58,10 +59,11 @@ async fn store(node: &Node, used: Use) -> ApiResult<()> {
 }
 
 /// Returns whether the roles of this grant alone permit a use, assuming a session with a second factor.
-fn permits(control: &Control, access: &Access, (user, action, resource): Use, now_ms: u64) -> bool {
+fn permits(control: &Control, access: &AccessGrant, (user, action, resource): Use, now_ms: u64) -> bool {
     control.account(user).is_some_and(|account| {
         let roles = control.roles(account, now_ms).into_iter();
-        let own = roles.filter(|role| role.withheld.is_none() && role.access.is_some_and(|of| of.id == access.id));
+        let own =
+            roles.filter(|role| role.withheld.is_none() && role.access_grant.is_some_and(|of| of.id == access.id));
         let alone =
             Account { grants: own.map(|role| role.grant).collect(), must_change: false, ..Account::clone(account) };
         POLICY.decide(Subject::new(&alone, true), action, resource).is_ok()

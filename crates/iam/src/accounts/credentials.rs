@@ -9,7 +9,7 @@ use super::Accounts;
 use super::hashing::Slot;
 use api::ApiResult;
 use api::problem::{Problem, Unauthenticated, Violation};
-use identity::lockout::{Count, Failures, Locked, LockoutPolicy, subscriber};
+use identity::lockout::{FailureCount, LockedOutError, LockoutPolicy, LoginFailures, counting_address};
 use identity::password::{self, PasswordHash};
 use identity::totp::{TotpError, TotpSecret, TotpStep};
 use identity::{Account, Profile, RecoveryCode, Session};
@@ -143,7 +143,7 @@ impl Accounts {
         Err(self.refuse_locked(attempt, lock).await)
     }
 
-    fn lock_of(&self, attempt: &Attempt) -> ApiResult<Option<(&'static str, Locked)>> {
+    fn lock_of(&self, attempt: &Attempt) -> ApiResult<Option<(&'static str, LockedOutError)>> {
         let now_ms = self.node.world.clock.wall_ms();
         for lockout in &attempt.lockouts {
             if let Err(locked) = self.failures(&lockout.key, lockout.owner)?.check(now_ms, &lockout.policy) {
@@ -153,7 +153,7 @@ impl Accounts {
         Ok(None)
     }
 
-    async fn refuse_locked(&self, attempt: &Attempt, (why, locked): (&str, Locked)) -> Problem {
+    async fn refuse_locked(&self, attempt: &Attempt, (why, locked): (&str, LockedOutError)) -> Problem {
         match self.record_uncounted(attempt, why).await {
             Ok(()) => Problem::TooMany { retry_after: Duration::from_millis(locked.retry_after_ms) },
             Err(unrecorded) => unrecorded,
@@ -195,11 +195,11 @@ impl Accounts {
     async fn count_failure(&self, lockout: &LockoutKey, address: Option<i64>, draft: AuditDraft) -> ApiResult<()> {
         let key = row_of(&lockout.key, self.node.region.id);
         let (known, owner) = self.count(&key)?.unwrap_or_default();
-        let own = if is_of_another(owner, lockout.owner) { known.restarted() } else { known };
+        let own = if is_of_another(owner, lockout.owner) { known.reset() } else { known };
         let next = own.after_failure(self.node.world.clock.wall_ms(), &lockout.policy);
         let changes = [
             (CLEARED, MergeRule::Max, known.cleared, next.cleared),
-            (SINCE_MS, MergeRule::Lww, known.since_ms, next.since_ms),
+            (SINCE_MS, MergeRule::Lww, known.window_start_ms, next.window_start_ms),
             (LAST_MS, MergeRule::Max, known.last_ms, next.last_ms),
         ];
         let changed = changes.into_iter().filter(|(_, _, old, new)| old != new);
@@ -235,7 +235,7 @@ impl Accounts {
         let known = self.failures(&key, from.and_then(|address| address_row(&secret, address).1))?;
         let uncleared: Vec<_> = known.counts().filter(|(_, count)| count.uncleared() > 0).collect();
         for (region, count) in uncleared {
-            let set = vec![(CLEARED, MergeRule::Max, Value::Int(count.restarted().cleared.cast_signed()))];
+            let set = vec![(CLEARED, MergeRule::Max, Value::Int(count.reset().cleared.cast_signed()))];
             let draft = AuditDraft { action: audit::Action::LoginCounted, ..cause.clone() };
             self.node
                 .keep(platform::FAILURES, row_of(&key, region), Condition::Nothing, set, Vec::new(), draft)
@@ -245,7 +245,7 @@ impl Accounts {
     }
 
     /// Returns the failures of `owner` that are counted under a key in all regions, as far as they are known here.
-    fn failures(&self, key: &str, owner: Option<i64>) -> ApiResult<Failures> {
+    fn failures(&self, key: &str, owner: Option<i64>) -> ApiResult<LoginFailures> {
         let mut counts = Vec::new();
         for region in &self.node.cluster().regions {
             let own = self.count(&row_of(key, region.id))?.filter(|(_, stored)| !is_of_another(*stored, owner));
@@ -255,12 +255,12 @@ impl Accounts {
     }
 
     /// Returns the count in a row, and its owner.
-    fn count(&self, row: &str) -> ApiResult<Option<(Count, Option<i64>)>> {
+    fn count(&self, row: &str) -> ApiResult<Option<(FailureCount, Option<i64>)>> {
         let Found { records, .. } = self.node.platform_records(platform::FAILURES, &Select::Key(row.to_owned()))?;
         Ok(records.first().map(|(_, record)| {
             let [failed, cleared, since_ms, last_ms] =
                 [FAILED, CLEARED, SINCE_MS, LAST_MS].map(|id| number(record, id).unwrap_or(0).max(0).cast_unsigned());
-            (Count { failed, cleared, since_ms, last_ms }, number(record, OWNER))
+            (FailureCount { failed, cleared, window_start_ms: since_ms, last_ms }, number(record, OWNER))
         }))
     }
 
@@ -304,7 +304,7 @@ impl Accounts {
         session: &Session,
         code: Option<&str>,
     ) -> ApiResult<()> {
-        if session.account().totp.is_none() && session.second_factor() {
+        if session.account().totp.is_none() && session.has_second_factor() {
             return Ok(());
         }
         self.second_factor(attempt, session.account(), code).await.map(drop)
@@ -313,13 +313,13 @@ impl Accounts {
     /// Accepts a recovery code in place of a one-time code, and removes it from the profile.
     async fn use_recovery_code(&self, attempt: &Attempt, account: &Account, code: &str) -> ApiResult<bool> {
         let known = self.node.control().profile(account.id);
-        let Some(index) = known.recovery.iter().position(|one| one.is(code)) else {
+        let Some(index) = known.recovery_codes.iter().position(|one| one.matches(code)) else {
             let now_ms = self.node.world.clock.wall_ms();
             return Err(self.refuse(attempt, "recovery code", Unauthenticated::CodeWrong { now_ms }).await);
         };
         let mut profile = Profile { version: known.version + 1, ..Profile::clone(&known) };
-        profile.recovery.remove(index);
-        let left = profile.recovery.len();
+        profile.recovery_codes.remove(index);
+        let left = profile.recovery_codes.len();
         let draft = AuditDraft {
             resource: Some(format!("users/{}/recovery-codes", account.login)),
             fields: vec![format!("{left} left")],
@@ -345,7 +345,7 @@ impl Accounts {
         let now_ms = self.node.world.clock.wall_ms();
         let step = secret.check(code, now_ms, last).map_err(|error| {
             Problem::Unauthenticated(match error {
-                TotpError::Wrong => Unauthenticated::CodeWrong { now_ms },
+                TotpError::WrongCode => Unauthenticated::CodeWrong { now_ms },
                 TotpError::Late { seconds } => Unauthenticated::CodeLate { seconds },
                 TotpError::Replayed => Unauthenticated::CodeUsed,
             })
@@ -365,9 +365,9 @@ impl Accounts {
         let NewPassword { given, login, at, current, earlier } = new;
         let mut broken = password::check_policy(&given, login).err().unwrap_or_default();
         if current == Some(given.as_str()) {
-            broken.push(password::Violation::Reused);
+            broken.push(password::PasswordViolation::Reused);
         }
-        let refuse = |broken: &[password::Violation]| {
+        let refuse = |broken: &[password::PasswordViolation]| {
             let violations = broken.iter().map(|rule| Violation { at: at.into(), message: rule.to_string() }).collect();
             Problem::Invalid { violations }
         };
@@ -378,10 +378,10 @@ impl Accounts {
         let entropy = Arc::clone(&self.node.world.entropy);
         let work = move |cost| {
             if leaked.is_some_and(|leaked| leaked.has(&given)) {
-                return Err(password::Violation::Leaked);
+                return Err(password::PasswordViolation::Leaked);
             }
             if earlier.iter().any(|hash| password::verify(&given, Some(hash), cost)) {
-                return Err(password::Violation::Reused);
+                return Err(password::PasswordViolation::Reused);
             }
             Ok(PasswordHash::new(&given, cost, &*entropy))
         };
@@ -402,7 +402,7 @@ fn shared_row(secret: &Secret, kind: &str, chosen: &str) -> (String, Option<i64>
 }
 
 fn address_row(secret: &Secret, address: IpAddr) -> (String, Option<i64>) {
-    shared_row(secret, "address", &subscriber(address).to_string())
+    shared_row(secret, "address", &counting_address(address).to_string())
 }
 
 fn is_of_another(stored: Option<i64>, owner: Option<i64>) -> bool {

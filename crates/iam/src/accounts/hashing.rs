@@ -3,7 +3,7 @@
 
 use api::ApiResult;
 use api::problem::Problem;
-use identity::password::Cost;
+use identity::password::HashCost;
 use replica::problems::internal;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const WAITING_PER_SLOT: usize = 32;
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 pub struct Hashing {
-    cost: Cost,
+    cost: HashCost,
     slots: Arc<Semaphore>,
     /// A permit for each slot and for each request that may wait.
     admissions: Arc<Semaphore>,
@@ -23,18 +23,18 @@ pub struct Hashing {
 
 /// A slot, occupied until its work is done.
 pub(super) struct Slot {
-    cost: Cost,
+    cost: HashCost,
     held: [OwnedSemaphorePermit; 2],
 }
 
 impl Hashing {
     /// Uses at most half of the processors, because elections and health checks need the others.
-    pub fn new(cost: Cost) -> Self {
+    pub fn new(cost: HashCost) -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self::with_slots(cost, processors.div_ceil(2))
     }
 
-    fn with_slots(cost: Cost, slots: usize) -> Self {
+    fn with_slots(cost: HashCost, slots: usize) -> Self {
         let admissions = slots * (1 + WAITING_PER_SLOT);
         Self { cost, slots: Arc::new(Semaphore::new(slots)), admissions: Arc::new(Semaphore::new(admissions)) }
     }
@@ -51,7 +51,7 @@ impl Hashing {
 
 impl Slot {
     /// Runs the work. The slot stays occupied until the work ends, even if the request is cancelled.
-    pub async fn run<T: Send + 'static>(self, work: impl FnOnce(Cost) -> T + Send + 'static) -> ApiResult<T> {
+    pub async fn run<T: Send + 'static>(self, work: impl FnOnce(HashCost) -> T + Send + 'static) -> ApiResult<T> {
         let Self { cost, held } = self;
         let work = move || {
             let done = work(cost);
@@ -60,10 +60,10 @@ impl Slot {
         };
         match cost {
             // The work takes tens of milliseconds, too long for a thread that serves other requests.
-            Cost::Standard => tokio::task::spawn_blocking(work)
+            HashCost::Standard => tokio::task::spawn_blocking(work)
                 .await
                 .map_err(|error| internal("a password could not be hashed", &error)),
-            Cost::Cheap => Ok(work()),
+            HashCost::Cheap => Ok(work()),
         }
     }
 }
@@ -77,7 +77,7 @@ mod tests {
     #[tokio::test]
     async fn so_many_hash_at_once_so_many_wait_and_more_are_told_to_come_again() {
         let slots = 2;
-        let hashing = Arc::new(Hashing::with_slots(Cost::Standard, 2));
+        let hashing = Arc::new(Hashing::with_slots(HashCost::Standard, 2));
         let now = Arc::new(AtomicUsize::new(0));
         let most = Arc::new(AtomicUsize::new(0));
         let (release, wait) = mpsc::channel::<()>();
@@ -111,7 +111,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_goes_away_gives_the_place_back_when_the_work_is_done() {
-        let hashing = Hashing::with_slots(Cost::Standard, 1);
+        let hashing = Hashing::with_slots(HashCost::Standard, 1);
         let (release, wait) = mpsc::channel::<()>();
         let (begin, begun) = tokio::sync::oneshot::channel();
         let slot = hashing.slot().await.unwrap();

@@ -22,7 +22,7 @@ mod users;
 use crate::access::Workflow;
 use api::ApiResult;
 use hashing::Hashing;
-use identity::password::Cost;
+use identity::password::HashCost;
 use leaked::Leaked;
 use logins::Logins;
 use replica::Node;
@@ -49,7 +49,7 @@ impl Accounts {
         self.logins.get().ok_or_else(starting)
     }
 
-    pub fn new(node: Arc<Node>, workflow: Arc<Workflow>, session_ms: u64, cost: Cost) -> Self {
+    pub fn new(node: Arc<Node>, workflow: Arc<Workflow>, session_ms: u64, cost: HashCost) -> Self {
         Self {
             node,
             workflow,

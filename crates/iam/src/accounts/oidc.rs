@@ -8,8 +8,8 @@ use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Caller;
 use identity::Account;
-use identity::challenge::Purpose;
-use identity::oidc::{self, Expected, Flow, Identified};
+use identity::challenge::ChallengePurpose;
+use identity::oidc::{self, ExpectedClaims, LoginFlow, ProviderIdentity};
 use replica::problems::{RETRY_AFTER, starting};
 use std::sync::Arc;
 
@@ -28,7 +28,8 @@ impl Accounts {
         let rule = "one of the provider's redirect_uris, or http://127.0.0.1:PORT/callback, also with localhost";
         let known = provider.config.redirect_uri(&redirect_uri);
         let redirect_uri = known.ok_or_else(|| Problem::invalid("redirect_uri", rule))?;
-        let ticket = self.challenge(caller, Purpose::Oidc { provider: name, redirect_uri: redirect_uri.clone() })?;
+        let ticket =
+            self.challenge(caller, ChallengePurpose::Oidc { provider: name, redirect_uri: redirect_uri.clone() })?;
         let flow = self.flow(&ticket)?;
         let url = provider.login_page(&flow, &redirect_uri).await.map_err(|error| provider_failed(provider, &error))?;
         Ok(OidcOptions { url, state: flow.state, ticket })
@@ -39,7 +40,7 @@ impl Accounts {
         let ticket =
             self.node.session_keys().ok_or_else(starting)?.verify_challenge(&request.ticket, self.occasion(caller));
         let (name, redirect_uri) = match ticket.map(|ticket| ticket.purpose) {
-            Ok(Purpose::Oidc { provider, redirect_uri }) => (provider, redirect_uri),
+            Ok(ChallengePurpose::Oidc { provider, redirect_uri }) => (provider, redirect_uri),
             other => {
                 let why = other.err().unwrap_or("the ticket was issued for another purpose");
                 return Err(self.refuse_proof(caller, None, "oidc", why).await);
@@ -76,8 +77,8 @@ impl Accounts {
     }
 
     /// Derives the login's state, nonce and PKCE verifier from its ticket, so that no node has to store them.
-    fn flow(&self, ticket: &str) -> ApiResult<Flow> {
-        Ok(Flow::of(&self.node.control().keys.first().ok_or_else(starting)?.secret, ticket))
+    fn flow(&self, ticket: &str) -> ApiResult<LoginFlow> {
+        Ok(LoginFlow::derive(&self.node.control().keys.first().ok_or_else(starting)?.secret, ticket))
     }
 
     /// Exchanges the code at the provider, and returns the person who has logged in.
@@ -86,7 +87,7 @@ impl Accounts {
         provider: &Provider,
         redirect_uri: &str,
         request: &OidcLogin,
-    ) -> Result<Identified, LoginProofError> {
+    ) -> Result<ProviderIdentity, LoginProofError> {
         let config = &provider.config;
         let flow = self.flow(&request.ticket)?;
         // One provider must never get the code of another.
@@ -98,11 +99,11 @@ impl Accounts {
             let why = "the provider refuses the code: it was used, has expired, or belongs to another login";
             return Err(LoginProofError::Refused(why));
         };
-        let expected = Expected {
+        let expected = ExpectedClaims {
             issuer: &config.issuer,
             client_id: &config.client_id,
             nonce: &flow.nonce,
-            claim: &config.claim,
+            name_claim: &config.claim,
             now_ms: self.node.world.clock.wall_ms(),
         };
         let token = oidc::verify(&redeemed.id_token, &redeemed.keys, expected).map_err(LoginProofError::Refused)?;
@@ -115,12 +116,12 @@ impl Accounts {
     }
 
     /// Returns the account of a person in the provider's tenant.
-    fn linked_account(&self, provider: &Provider, person: &Identified) -> Result<Arc<Account>, &'static str> {
+    fn linked_account(&self, provider: &Provider, person: &ProviderIdentity) -> Result<Arc<Account>, &'static str> {
         let control = self.node.control();
         let tenant = control.tenant(&provider.config.tenant).ok_or("the provider's tenant does not exist")?;
         let found = match provider.config.match_by {
             MatchBy::SsoName => {
-                let found = control.linked(tenant.id).find(|(_, name)| person.is(name));
+                let found = control.linked(tenant.id).find(|(_, name)| person.has_name(name));
                 found.ok_or("no account has this person's sso_name: ask an administrator")?.0.id
             }
             MatchBy::ExternalId => match control.with_external_id(tenant.id, &person.name)[..] {

@@ -5,7 +5,7 @@
 //! writes no entry, so retries and two leaders do no harm. Requests never read the list: tokens are checked without it.
 
 use api::ApiResult;
-use identity::{Account, Issued};
+use identity::{Account, IssuedToken};
 use machine::command::{Command, Condition, Select};
 use machine::control::{Control, platform};
 use machine::draft::AuditDraft;
@@ -63,7 +63,7 @@ impl OpenSession {
 }
 
 /// Writes the audit log entry of a login, and lists its session in the same commit. `account` is the effective one.
-pub(super) async fn begin(node: &Node, account: &Account, issued: &Issued, draft: AuditDraft) -> ApiResult<()> {
+pub(super) async fn begin(node: &Node, account: &Account, issued: &IssuedToken, draft: AuditDraft) -> ApiResult<()> {
     let control = node.control();
     let open = OpenSession {
         id: issued.session,

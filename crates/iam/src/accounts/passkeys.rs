@@ -9,8 +9,8 @@ use crate::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLo
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Caller, Who};
-use identity::challenge::{Occasion, Purpose};
-use identity::passkey::{PASSKEYS_MAX, Passkey, Verified};
+use identity::challenge::{ChallengeContext, ChallengePurpose};
+use identity::passkey::{PASSKEYS_MAX, Passkey, VerifiedPasskey};
 use identity::{Account, RecoveryCode};
 use machine::command::{Condition, Select};
 use machine::control::{ControlCommand, platform};
@@ -28,7 +28,7 @@ const OTHER_PURPOSE: &str = "the challenge was issued for something else";
 
 impl Accounts {
     pub async fn passkey_login_options(&self, caller: &Caller) -> ApiResult<PasskeyOptions> {
-        let challenge = self.challenge(caller, Purpose::Login)?;
+        let challenge = self.challenge(caller, ChallengePurpose::Login)?;
         Ok(PasskeyOptions { public_key: self.logins()?.party.request_options(&challenge) })
     }
 
@@ -49,7 +49,7 @@ impl Accounts {
         let draft = self.login_draft(caller, Some(&account), &method);
         let used = match keys.verify_challenge(&verified.challenge, now) {
             Ok(_) if account.disabled => Err(LoginProofError::Refused("the account is disabled")),
-            Ok(challenge) if challenge.purpose == Purpose::Login => {
+            Ok(challenge) if challenge.purpose == ChallengePurpose::Login => {
                 self.use_passkey(account.id, &verified, challenge.issued.at_ms, &draft).await
             }
             Ok(_) => Err(LoginProofError::Refused(OTHER_PURPOSE)),
@@ -64,7 +64,7 @@ impl Accounts {
 
     pub async fn passkey_options(&self, who: &Who) -> ApiResult<PasskeyOptions> {
         self.may_change_factors(who).await?;
-        let challenge = self.challenge(&who.caller, Purpose::Enrolment(who.session.id()))?;
+        let challenge = self.challenge(&who.caller, ChallengePurpose::Enrolment(who.session.id()))?;
         let party = &self.logins()?.party;
         let profile = self.node.control().profile(who.session.user());
         let public_key =
@@ -81,9 +81,11 @@ impl Accounts {
         let keys = self.node.session_keys().ok_or_else(starting)?;
         let now = self.occasion(&who.caller);
         let invalid = |why: &str| Problem::invalid("credential", why);
-        let Verified { passkey, challenge, .. } =
+        let VerifiedPasskey { passkey, challenge, .. } =
             self.logins()?.party.register(credential, name, now.at_ms).map_err(invalid)?;
-        if keys.verify_challenge(&challenge, now).map_err(invalid)?.purpose != Purpose::Enrolment(who.session.id()) {
+        if keys.verify_challenge(&challenge, now).map_err(invalid)?.purpose
+            != ChallengePurpose::Enrolment(who.session.id())
+        {
             return Err(invalid(OTHER_PURPOSE));
         }
         let mut profile = next_profile(&self.node.control(), who.session.user());
@@ -96,8 +98,8 @@ impl Accounts {
         }
         profile.passkeys.push(passkey);
         let mut recovery_codes = Vec::new();
-        if profile.recovery.is_empty() {
-            (recovery_codes, profile.recovery) = RecoveryCode::draw(&*self.node.world.entropy);
+        if profile.recovery_codes.is_empty() {
+            (recovery_codes, profile.recovery_codes) = RecoveryCode::generate_set(&*self.node.world.entropy);
         }
         let draft = self.passkey_draft(who, &shown.id, "added");
         self.update_own(&ControlCommand::KeepUser { account: self.stored_account(&who.session)?, profile, draft })
@@ -119,22 +121,22 @@ impl Accounts {
         let index = profile.passkeys.iter().position(|known| known.id() == id);
         profile.passkeys.remove(index.ok_or(Problem::not_found("passkey"))?);
         if !profile.has_second_factor(who.session.account()) {
-            profile.recovery.clear();
+            profile.recovery_codes.clear();
         }
         let draft = self.passkey_draft(who, id, "removed");
         self.update_own(&ControlCommand::KeepUser { account: self.next_account(&who.session)?, profile, draft }).await
     }
 
-    pub(super) fn occasion(&self, caller: &Caller) -> Occasion {
-        Occasion {
+    pub(super) fn occasion(&self, caller: &Caller) -> ChallengeContext {
+        ChallengeContext {
             region: self.node.region.id,
             address: caller.address.to_canonical(),
             at_ms: self.node.world.clock.wall_ms(),
         }
     }
 
-    pub(super) fn challenge(&self, caller: &Caller, purpose: Purpose) -> ApiResult<String> {
-        Ok(self.node.session_keys().ok_or_else(starting)?.challenge(
+    pub(super) fn challenge(&self, caller: &Caller, purpose: ChallengePurpose) -> ApiResult<String> {
+        Ok(self.node.session_keys().ok_or_else(starting)?.issue_challenge(
             purpose,
             self.occasion(caller),
             &*self.node.world.entropy,
@@ -151,7 +153,7 @@ impl Accounts {
             "service accounts have no second factor"
         } else if !self.is_recent(&who.session) {
             "a login within the last ten minutes is required: log in again"
-        } else if control.profile(account.id).has_second_factor(account) && !who.session.second_factor() {
+        } else if control.profile(account.id).has_second_factor(account) && !who.session.has_second_factor() {
             "this needs a login with a second factor: log in again"
         } else {
             return Ok(());
@@ -163,7 +165,7 @@ impl Accounts {
     async fn use_passkey(
         &self,
         user: UserId,
-        verified: &Verified,
+        verified: &VerifiedPasskey,
         challenge_ms: u64,
         draft: &AuditDraft,
     ) -> Result<(), LoginProofError> {

@@ -3,7 +3,7 @@
 //! It calls only the configured issuer and the endpoints that the issuer names, and follows no redirect.
 
 use anyhow::{Context as _, bail, ensure};
-use identity::oidc::Flow;
+use identity::oidc::LoginFlow;
 use pipeline::sink::webhook::open_proxy;
 use pipeline::tls::ClientTls;
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
@@ -149,7 +149,7 @@ impl Provider {
         })
     }
 
-    pub async fn login_page(&self, flow: &Flow, redirect_uri: &str) -> anyhow::Result<String> {
+    pub async fn login_page(&self, flow: &LoginFlow, redirect_uri: &str) -> anyhow::Result<String> {
         let scope = match self.config.claim.as_str() {
             "sub" => "openid",
             "email" => "openid email",
@@ -170,7 +170,7 @@ impl Provider {
 
     /// Exchanges a code for an ID token, and returns it with the provider's keys; `None` if the code is refused. The
     /// keys are fetched each time, so that a withdrawn one never counts.
-    pub async fn redeem(&self, flow: &Flow, redirect_uri: &str, code: &str) -> anyhow::Result<Option<Redeemed>> {
+    pub async fn redeem(&self, flow: &LoginFlow, redirect_uri: &str, code: &str) -> anyhow::Result<Option<Redeemed>> {
         let Endpoints { token, keys, .. } = self.endpoints().await?;
         let escaped = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
         let form = form_urlencoded::Serializer::new(String::new())

@@ -12,7 +12,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use identity::password::PasswordHash;
-use identity::scim::User;
+use identity::scim::DirectoryUser;
 use identity::{Account, Action, Profile};
 use machine::control::{Control, ControlCommand, ControlOutcome};
 use model::{TenantId, UserId};
@@ -40,7 +40,7 @@ impl Reach {
             return view(account, profile);
         }
         let scim = Some(json!({"externalId": profile.external_id()}).to_string());
-        view(account, &Profile { scim, sso_name: profile.sso_name.clone(), ..Profile::default() })
+        view(account, &Profile { scim_attributes: scim, sso_name: profile.sso_name.clone(), ..Profile::default() })
     }
 }
 
@@ -61,7 +61,7 @@ impl Accounts {
     }
 
     /// Creates an account without roles and without a password.
-    pub async fn scim_create(&self, who: &Who, user: User) -> ApiResult<ScimUser> {
+    pub async fn scim_create(&self, who: &Who, user: DirectoryUser) -> ApiResult<ScimUser> {
         let (control, reach) = self.require_provisioner(who).await?;
         if reach == Reach::Leavers {
             return Err(self.beyond_reach(who, "users".into()).await);
@@ -69,8 +69,8 @@ impl Accounts {
         let tenant = self.node.tenant_name(who.session.tenant()).unwrap_or_default();
         let account = Account {
             id: UserId::new(0),
-            login: user.login(&tenant, |login| control.user_ids.contains_key(login))?,
-            person: user.person(),
+            login: user.generate_login(&tenant, |login| control.user_ids.contains_key(login))?,
+            person: user.person_name(),
             tenant: who.session.tenant(),
             grants: Vec::new(),
             password: PasswordHash::none(),
@@ -96,7 +96,7 @@ impl Accounts {
         let before = view(&known, &control.profile(known.id))?.user;
         let user = match change {
             ScimChange::Replace(user) => user,
-            ScimChange::Patch(patch) => before.patched(&patch)?,
+            ScimChange::Patch(patch) => before.apply_patch(&patch)?,
         };
         let disabled = user.is_active().map_or(known.disabled, |is_active| !is_active);
         let is_relinked = user.external_id() != before.external_id() || user.user_name() != before.user_name();
@@ -120,7 +120,7 @@ impl Accounts {
             let why = "an administrator has disabled this account, or may have: ask one to run `holdfast users enable`";
             return Err(self.node.deny(who, format!("users/{login}"), why, Problem::forbidden(why)).await);
         }
-        let mut account = Account { person: user.person(), disabled, ..Account::clone(&known) };
+        let mut account = Account { person: user.person_name(), disabled, ..Account::clone(&known) };
         // A new epoch ends all sessions, so it must not follow when a directory sends the same attributes again.
         account.epoch += u32::from(account != *known || is_relinked);
         let mut profile = with_attributes(next_profile(&control, known.id), &user);
@@ -150,7 +150,7 @@ impl Accounts {
             }
             return Err(self.beyond_reach(who, format!("users/{login}")).await);
         }
-        let left = control.profile(known.id).left(&known);
+        let left = control.profile(known.id).after_leaving(&known);
         self.provision(who, audit::Action::UserDelete, left, &json!({})).await
     }
 
@@ -158,7 +158,7 @@ impl Accounts {
     async fn disable_leaver(&self, who: &Who, control: &Control, known: &Account) -> ApiResult<()> {
         let scim = Some(view(known, &control.profile(known.id))?.user.attributes().to_string());
         let account = Account { disabled: true, epoch: known.epoch + 1, ..known.clone() };
-        let mut profile = Profile { scim, ..next_profile(control, known.id) };
+        let mut profile = Profile { scim_attributes: scim, ..next_profile(control, known.id) };
         let_directory_enable(&account, &mut profile, true);
         self.provision(who, audit::Action::UserDisable, (account, profile), &json!({"active": false})).await
     }
@@ -223,12 +223,12 @@ pub(super) fn let_directory_enable(account: &Account, profile: &mut Profile, may
     profile.set_disabled_by_directory(may_enable);
     if may_enable && let Some(mut attributes) = written(profile) {
         attributes[DISABLED_EPOCH] = json!(account.epoch);
-        profile.scim = Some(attributes.to_string());
+        profile.scim_attributes = Some(attributes.to_string());
     }
 }
 
 fn written(profile: &Profile) -> Option<Value> {
-    serde_json::from_str(profile.scim.as_deref()?).ok()
+    serde_json::from_str(profile.scim_attributes.as_deref()?).ok()
 }
 
 fn find<'a>(control: &'a Control, tenant: TenantId, login: &str) -> Option<&'a Arc<Account>> {
@@ -236,15 +236,15 @@ fn find<'a>(control: &'a Control, tenant: TenantId, login: &str) -> Option<&'a A
 }
 
 /// Returns the account of a user's manager. A manager without an account is ignored, so that the user is still created.
-fn superior(control: &Control, account: &Account, user: &User) -> Option<UserId> {
+fn superior(control: &Control, account: &Account, user: &DirectoryUser) -> Option<UserId> {
     find(control, account.tenant, user.manager()?).map(|superior| superior.id).filter(|id| *id != account.id)
 }
 
-fn with_attributes(profile: Profile, user: &User) -> Profile {
+fn with_attributes(profile: Profile, user: &DirectoryUser) -> Profile {
     Profile {
         sso_name: Some(user.user_name().to_owned()),
         email: user.email().map(str::to_owned),
-        scim: Some(user.attributes().to_string()),
+        scim_attributes: Some(user.attributes().to_string()),
         ..profile
     }
 }
@@ -255,6 +255,7 @@ fn view(account: &Account, profile: &Profile) -> ApiResult<ScimUser> {
         .unwrap_or_else(|| json!({"displayName": account.person, "emails": [{"value": profile.email}]}));
     attributes["userName"] = json!(profile.sso_name);
     attributes["active"] = json!(!account.disabled);
-    let user = User::parse(&attributes).map_err(|error| internal("stored SCIM attributes are invalid", &error))?;
+    let user =
+        DirectoryUser::parse(&attributes).map_err(|error| internal("stored SCIM attributes are invalid", &error))?;
     Ok(ScimUser { login: account.login.as_str().to_owned(), user })
 }

@@ -64,7 +64,7 @@ impl Accounts {
         let values = serde_json::json!({"owner": owner, "tenant": request.tenant, "grants": request.grants,
             "expires_ms": program.expires_ms, "networks": request.networks});
         let draft = described(self.node.draft(who, audit::Action::ServiceAccountCreate), resource, &values);
-        let profile = Profile { program: Some(program), ..Profile::default() };
+        let profile = Profile { service_account: Some(program), ..Profile::default() };
         self.node.command(&ControlCommand::KeepUser { account, profile, draft }, "user or program").await?;
         self.secret_view(&request.name, secret)
     }
@@ -76,7 +76,7 @@ impl Accounts {
         let is_visible = |account: &&Arc<Account>| {
             [Action::UserManage, Action::AuditRead]
                 .iter()
-                .any(|action| capability.permits(*action, account.tenant).is_ok())
+                .any(|action| capability.check_tenant(*action, account.tenant).is_ok())
                 || owner_of(&control, account) == Some(who.session.user())
         };
         let mut programs: Vec<_> = control
@@ -106,7 +106,7 @@ impl Accounts {
         let known = found.ok_or(Problem::not_found("program"))?;
         conditions.require(Some(&crate::view::etag(known, &control.profile(known.id))))?;
         let mut profile = next_profile(&control, known.id);
-        let program = profile.program.as_mut().ok_or(Problem::not_found("program"))?;
+        let program = profile.service_account.as_mut().ok_or(Problem::not_found("program"))?;
         let values = serde_json::json!(changes);
         if let Some(owner) = &changes.owner {
             program.owner = self.owner(&who.session, tenant, owner)?;
@@ -148,7 +148,7 @@ impl Accounts {
             return Err(Problem::conflict(replica::control::OLD_NODES));
         }
         let ended = || Problem::conflict("the secret has ended, and cannot be extended: rotate it");
-        let secret = program.extend_secret(self.node.world.clock.wall_ms()).ok_or_else(ended)?.session();
+        let secret = program.extend_secret(self.node.world.clock.wall_ms()).ok_or_else(ended)?.session_id();
         if control.is_exposed(user, secret) {
             return Err(Problem::conflict("a former owner may know this secret: name a new owner, and rotate it"));
         }
@@ -190,7 +190,7 @@ impl Accounts {
         let control = self.node.control();
         let account = control.user(name).ok_or(Problem::not_found("program"))?;
         let mut profile = next_profile(&control, account.id);
-        let program = profile.program.as_mut().ok_or(Problem::not_found("program"))?;
+        let program = profile.service_account.as_mut().ok_or(Problem::not_found("program"))?;
         let now_ms = self.node.world.clock.wall_ms();
         if program.expires_ms <= now_ms {
             return Err(Problem::conflict("the service account has expired: change expires_ms first"));
@@ -221,7 +221,7 @@ impl Accounts {
         let control = self.node.control();
         let is_person = |account: &&Arc<Account>| {
             let is_eligible = account.tenant == tenant || account.id == session.user();
-            is_eligible && !account.disabled && control.profile(account.id).program.is_none()
+            is_eligible && !account.disabled && control.profile(account.id).service_account.is_none()
         };
         let found = control.user(login).filter(is_person);
         found.map(|account| account.id).ok_or_else(|| Problem::invalid("owner", "no such person in the tenant"))
@@ -260,7 +260,7 @@ impl Accounts {
 
     fn service_account_view(&self, control: &Control, account: &Account) -> Option<ProgramView> {
         let profile = control.profile(account.id);
-        let program = profile.program.as_ref()?;
+        let program = profile.service_account.as_ref()?;
         let UserView { login, tenant, grants, disabled, withheld, etag, .. } = user_view(&self.node, account);
         let owner = control.users.get(&program.owner);
         Some(ProgramView {
@@ -276,7 +276,7 @@ impl Accounts {
             needs_new_secret: program
                 .secrets
                 .first()
-                .is_some_and(|secret| control.is_exposed(account.id, secret.session())),
+                .is_some_and(|secret| control.is_exposed(account.id, secret.session_id())),
             review_due_ms: (!disabled).then(|| profile.review_due_ms()),
             withheld,
             etag,

@@ -59,7 +59,7 @@ impl Accounts {
     /// Ends the session: on this node immediately, elsewhere after replication.
     pub async fn logout(&self, who: &Who) -> ApiResult<()> {
         // Another region may be extending a service account's secret concurrently, so the revocation must outlast that.
-        let is_secret = self.node.control().profile(who.session.user()).program.is_some();
+        let is_secret = self.node.control().profile(who.session.user()).service_account.is_some();
         let until_ms =
             who.session.expires_ms() + if is_secret { identity::service_account::LIFETIME_MS_MAX } else { 0 };
         let set = vec![(UNTIL_MS, MergeRule::Max, Value::Int(until_ms.cast_signed()))];
@@ -80,7 +80,7 @@ impl Accounts {
             return Err(self.refuse(&attempt, "credentials", Unauthenticated::CredentialsRefused).await);
         }
         // Check the new password before the one-time code, which can be used only once.
-        let earlier = self.node.control().profile(account.id).earlier.clone();
+        let earlier = self.node.control().profile(account.id).password_history.clone();
         let warnings = Vec::from_iter(is_similar(&request.new, &request.current).then(|| SIMILAR.to_owned()));
         if !warnings.is_empty() && self.node.control().is_strict(account.tenant) {
             return Err(Problem::invalid("new", format!("{SIMILAR}: change at least a third of its characters")));
@@ -89,7 +89,7 @@ impl Accounts {
         let new = NewPassword { given: request.new, login, at: "new", current, earlier };
         let password = self.hash_password(new).await?;
         // A forced change completes the login, so the login's code counts for it, and another one is ignored.
-        if !(account.must_change && who.session.second_factor() && self.is_recent(&who.session)) {
+        if !(account.must_change && who.session.has_second_factor() && self.is_recent(&who.session)) {
             self.second_factor_again(&attempt, &who.session, request.totp.as_deref()).await?;
         }
         let changed = Account { password, must_change: false, ..self.next_account(&who.session)? };
@@ -106,7 +106,7 @@ impl Accounts {
         let account = account.filter(|account| account.epoch == old.account().epoch + 1)?;
         let draft = self.login_draft(&who.caller, Some(&*account), "password-change");
         let lifetime_ms = old.issued_ms()..old.expires_ms();
-        let issued = self.issue(&who.caller, &account, old.second_factor(), lifetime_ms, draft).await;
+        let issued = self.issue(&who.caller, &account, old.has_second_factor(), lifetime_ms, draft).await;
         issued.inspect_err(|error| tracing::warn!(%error, "no session was issued after a change of a password")).ok()
     }
 
@@ -128,9 +128,9 @@ impl Accounts {
         let confirmed = secret.check(&request.code, self.node.world.clock.wall_ms(), None);
         confirmed.map_err(|error| Problem::invalid("code", format!("{error}; it must be one of the new secret")))?;
         self.second_factor_again(&attempt, &who.session, request.totp.as_deref()).await?;
-        let (recovery_codes, recovery) = RecoveryCode::draw(&*self.node.world.entropy);
+        let (recovery_codes, recovery) = RecoveryCode::generate_set(&*self.node.world.entropy);
         let known = self.node.control().profile(account.id);
-        let profile = Profile { version: known.version + 1, recovery, ..Profile::clone(&known) };
+        let profile = Profile { version: known.version + 1, recovery_codes: recovery, ..Profile::clone(&known) };
         let changed = Account { totp: Some(secret), ..self.next_account(&who.session)? };
         self.update_own(&ControlCommand::KeepUser { account: changed, profile, draft }).await?;
         Ok(RecoveryCodes { recovery_codes })
@@ -151,7 +151,7 @@ impl Accounts {
             roles: held_roles(&self.node, who.session.user()),
             proposals_waiting: self.workflow.proposals_waiting_for(&who.session),
             subject_requests,
-            needs_second_factor: who.session.account().needs_second_factor() && !who.session.second_factor(),
+            needs_second_factor: who.session.account().needs_second_factor() && !who.session.has_second_factor(),
         })
     }
 

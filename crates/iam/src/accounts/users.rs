@@ -15,7 +15,7 @@ use api::problem::Problem;
 use api::types::Who;
 use identity::account::PERSON_BYTES_MAX;
 use identity::password::{self, PasswordHash};
-use identity::profile::{NAME_BYTES_MAX, is_email, is_name};
+use identity::profile::{NAME_BYTES_MAX, is_email, is_valid_name};
 use identity::role::GRANTS_MAX;
 use identity::totp::TotpSecret;
 use identity::{Account, AccountError, Action, Login, Profile};
@@ -82,8 +82,11 @@ impl Accounts {
             values: None,
             ..draft.clone()
         };
-        let (account, mut profile) =
-            if changes.left { before.left(&known) } else { self.changed_user(&known, &before, &changes).await? };
+        let (account, mut profile) = if changes.left {
+            before.after_leaving(&known)
+        } else {
+            self.changed_user(&known, &before, &changes).await?
+        };
         let was_with_directory = may_directory_enable(&known, &before);
         if was_with_directory {
             let_directory_enable(&account, &mut profile, changes.disabled.is_none() && !changes.left);
@@ -143,7 +146,11 @@ impl Accounts {
             account.totp = Some(TotpSecret::generate(&*self.node.world.entropy));
         }
         validate_account(&account)?;
-        let profile = Profile { email, sso_name, ..before.after(known, &account, self.node.world.clock.wall_ms()) };
+        let profile = Profile {
+            email,
+            sso_name,
+            ..before.after_account_change(known, &account, self.node.world.clock.wall_ms())
+        };
         Ok((account, profile))
     }
 
@@ -196,7 +203,7 @@ impl Accounts {
         let control = self.node.control();
         let is_visible = |account: &&Arc<Account>| {
             !control.is_deleted(account.tenant)
-                && capability.permits(Action::UserManage, account.tenant).is_ok()
+                && capability.check_tenant(Action::UserManage, account.tenant).is_ok()
                 && owner_of(&control, account).is_none()
         };
         let mut users: Vec<_> =
@@ -208,8 +215,8 @@ impl Accounts {
 }
 
 fn validate_account(account: &Account) -> ApiResult<()> {
-    account.check().map_err(|error| {
-        let at = if error == AccountError::Person { "person" } else { "grants" };
+    account.validate().map_err(|error| {
+        let at = if error == AccountError::InvalidPersonName { "person" } else { "grants" };
         Problem::invalid(at, error.to_string())
     })
 }
@@ -225,7 +232,7 @@ fn check(login: &str, changes: &UserChanges) -> ApiResult<()> {
     if changes.email.as_ref().is_some_and(|email| !email.is_empty() && !is_email(email)) {
         return Err(Problem::invalid("email", "an address such as carol@example.org, or nothing"));
     }
-    if changes.sso_name.as_ref().is_some_and(|name| !name.is_empty() && (name.trim() != name || !is_name(name))) {
+    if changes.sso_name.as_ref().is_some_and(|name| !name.is_empty() && (name.trim() != name || !is_valid_name(name))) {
         return Err(Problem::invalid(
             "sso_name",
             format!("at most {NAME_BYTES_MAX} bytes on one line, without spaces around"),

@@ -23,7 +23,7 @@ impl LogKind {
     }
 
     /// The time between two reviews: a week, or a quarter.
-    pub const fn every_ms(self) -> u64 {
+    pub const fn review_interval_ms(self) -> u64 {
         match self {
             Self::FailedLogins => 7 * DAY_MS,
             Self::AccessLog => 91 * DAY_MS,

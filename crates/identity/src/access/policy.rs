@@ -16,17 +16,17 @@ pub struct AccessPolicy {
     /// The groups, by name.
     pub groups: BTreeMap<String, Group>,
     /// The roles that nobody may hold together.
-    pub apart: Vec<Separation>,
+    pub separation_of_duties: Vec<SeparationOfDuties>,
     /// The holders of offices.
-    pub offices: BTreeMap<Office, Vec<Term>>,
+    pub offices: BTreeMap<Office, Vec<OfficeTerm>>,
     /// Those who act for others.
     pub deputies: Vec<Deputy>,
     /// The attestations that everybody needs, such as `identity` and `nda`. Roles are withheld while one is missing.
-    pub needs: BTreeSet<String>,
+    pub required_attestations: BTreeSet<String>,
 }
 
 /// A separation of duties: roles that nobody may hold together, by name.
-pub type Separation = BTreeSet<String>;
+pub type SeparationOfDuties = BTreeSet<String>;
 
 /// The name of a built-in or custom role, with the built-in role on which it is based.
 pub type NamedRole<'a> = (&'a str, Role);
@@ -42,7 +42,7 @@ pub enum Office {
 
 /// The time for which somebody holds an office, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Term {
+pub struct OfficeTerm {
     pub holder: UserId,
     /// The start, inclusive.
     pub from_ms: u64,
@@ -54,9 +54,9 @@ pub struct Term {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deputy {
     /// The person who is away.
-    pub of: UserId,
+    pub person: UserId,
     /// The deputy, and the time.
-    pub term: Term,
+    pub term: OfficeTerm,
 }
 
 /// People with the same work. Membership, and with it the roles, is granted only by an access request.
@@ -88,15 +88,15 @@ pub struct GroupRole {
 /// A verified fact about a person, such as a checked passport or a signed agreement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attestation {
-    /// The description by the person who recorded it, and then its [`Document`] if it has one.
-    pub how: String,
+    /// The description by the person who recorded it, and then its [`AttestationDocument`] if it has one.
+    pub evidence: String,
     /// The time at which it expires, in Unix milliseconds; `None` for never.
     pub until_ms: Option<u64>,
 }
 
 /// The paper behind an attestation, such as a signed NDA or the record of an identity check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Document {
+pub struct AttestationDocument {
     /// The SHA-256, in hexadecimal.
     pub sha256: String,
     /// The time at which it was signed or made, in Unix milliseconds.
@@ -105,30 +105,35 @@ pub struct Document {
 
 /// Separates the document from the description in [`Attestation::evidence`]. Both share one string, so that profiles
 /// keep the format that all releases read.
-const DOCUMENT: &str = "\ndocument ";
+const DOCUMENT_MARKER: &str = "\ndocument ";
 
 impl Attestation {
-    pub fn new(text: &str, document: Option<&Document>, until_ms: Option<u64>) -> Self {
-        let text = text.replace(DOCUMENT, " document ");
-        let suffix = document.map(|one| format!("{DOCUMENT}{} {}", one.sha256, one.dated_ms)).unwrap_or_default();
-        Self { how: text + &suffix, until_ms }
+    pub fn new(text: &str, document: Option<&AttestationDocument>, until_ms: Option<u64>) -> Self {
+        let text = text.replace(DOCUMENT_MARKER, " document ");
+        let suffix =
+            document.map(|paper| format!("{DOCUMENT_MARKER}{} {}", paper.sha256, paper.dated_ms)).unwrap_or_default();
+        Self { evidence: text + &suffix, until_ms }
     }
 
     /// Returns the description without the document.
     pub fn text(&self) -> &str {
-        self.how.split_once(DOCUMENT).filter(|_| self.document().is_some()).map_or(&self.how, |(text, _)| text)
+        self.evidence
+            .split_once(DOCUMENT_MARKER)
+            .filter(|_| self.document().is_some())
+            .map_or(&self.evidence, |(text, _)| text)
     }
 
-    pub fn document(&self) -> Option<Document> {
-        let (sha256, dated_ms) = self.how.split_once(DOCUMENT)?.1.split_once(' ')?;
-        Some(Document { sha256: sha256.to_owned(), dated_ms: dated_ms.parse().ok()? })
+    pub fn document(&self) -> Option<AttestationDocument> {
+        let (sha256, dated_ms) = self.evidence.split_once(DOCUMENT_MARKER)?.1.split_once(' ')?;
+        Some(AttestationDocument { sha256: sha256.to_owned(), dated_ms: dated_ms.parse().ok()? })
     }
 
     /// Returns whether its text begins by saying that the fact does not hold.
     pub fn is_denial(&self) -> bool {
-        let first = self.how.split_whitespace().next().unwrap_or_default().trim_end_matches([',', ':', ';', '!']);
+        let first_word =
+            self.evidence.split_whitespace().next().unwrap_or_default().trim_end_matches([',', ':', ';', '!']);
         let denials = "no none not never false n/a - ? missing pending unknown unsigned unverified refused todo tbd";
-        denials.split(' ').any(|word| first.eq_ignore_ascii_case(word))
+        denials.split(' ').any(|word| first_word.eq_ignore_ascii_case(word))
     }
 }
 
@@ -142,28 +147,29 @@ impl Office {
     }
 }
 
-impl Term {
+impl OfficeTerm {
     pub fn covers(&self, now_ms: u64) -> bool {
         self.from_ms <= now_ms && self.until_ms.is_none_or(|until_ms| now_ms < until_ms)
     }
 }
 
 impl GroupRole {
-    pub fn named(&self) -> NamedRole<'_> {
+    pub fn to_named_role(&self) -> NamedRole<'_> {
         (&self.name, self.grant.role)
     }
 
     /// Returns the grant with the actions of the custom role.
-    pub fn narrowed(&self) -> Grant {
+    pub fn effective_grant(&self) -> Grant {
         Grant { actions: self.actions.clone(), ..self.grant.clone() }
     }
 }
 
 impl AccessPolicy {
     /// Returns whether `actor` is `person`, or their deputy at this time.
-    pub fn acts_for(&self, by: UserId, of: UserId, now_ms: u64) -> bool {
-        let is_deputy = |deputy: &Deputy| deputy.of == of && deputy.term.holder == by && deputy.term.covers(now_ms);
-        by == of || self.deputies.iter().any(is_deputy)
+    pub fn acts_for(&self, actor: UserId, person: UserId, now_ms: u64) -> bool {
+        let is_deputy =
+            |deputy: &Deputy| deputy.person == person && deputy.term.holder == actor && deputy.term.covers(now_ms);
+        actor == person || self.deputies.iter().any(is_deputy)
     }
 
     /// Returns the group owners, office holders and deputies. With `now_ms`, only those whose term covers that time.
@@ -174,31 +180,38 @@ impl AccessPolicy {
     }
 
     /// Returns two roles that violate a separation of duties.
-    pub fn conflicting_roles<'a>(&self, held: &[NamedRole<'a>]) -> Option<(&'a str, &'a str)> {
-        self.apart.iter().find_map(|apart| {
-            let mut members = held.iter().filter_map(|role| Some((role.0, self.member_of(apart, *role)?)));
-            let (one, member) = members.next()?;
-            members.find(|(_, other)| *other != member).map(|(other, _)| (one, other))
+    pub fn conflicting_roles<'a>(&self, held_roles: &[NamedRole<'a>]) -> Option<(&'a str, &'a str)> {
+        self.separation_of_duties.iter().find_map(|separation| {
+            let mut members =
+                held_roles.iter().filter_map(|role| Some((role.0, self.separation_member(separation, *role)?)));
+            let (first, member) = members.next()?;
+            members.find(|(_, second)| *second != member).map(|(second, _)| (first, second))
         })
     }
 
     /// Returns the entry of a separation of duties that a role counts as: the role itself, else the built-in role that
     /// it narrows, else a role that it includes. So neither a custom role nor a wider one gets around the separation.
-    fn member_of<'a>(&self, apart: &'a Separation, (name, role): NamedRole<'_>) -> Option<&'a String> {
+    fn separation_member<'a>(
+        &self,
+        separation: &'a SeparationOfDuties,
+        (name, role): NamedRole<'_>,
+    ) -> Option<&'a String> {
         let is_part = |member: &&String| match Role::parse(member) {
             Some(other) => role.includes(other),
             None => {
-                let mut all = self.groups.values().flat_map(|group| &group.roles);
-                name == role.name() && all.any(|custom| custom.name == **member && role.includes(custom.grant.role))
+                let mut group_roles = self.groups.values().flat_map(|group| &group.roles);
+                name == role.name()
+                    && group_roles.any(|custom| custom.name == **member && role.includes(custom.grant.role))
             }
         };
-        apart.get(name).or_else(|| apart.get(role.name())).or_else(|| apart.iter().find(is_part))
+        separation.get(name).or_else(|| separation.get(role.name())).or_else(|| separation.iter().find(is_part))
     }
 
     /// Returns the office that somebody holds at a time, or acts for.
-    pub fn office_of(&self, by: UserId, now_ms: u64) -> Option<Office> {
-        let holds =
-            |terms: &[Term]| terms.iter().any(|term| term.covers(now_ms) && self.acts_for(by, term.holder, now_ms));
+    pub fn office_held_by(&self, actor: UserId, now_ms: u64) -> Option<Office> {
+        let holds = |terms: &[OfficeTerm]| {
+            terms.iter().any(|term| term.covers(now_ms) && self.acts_for(actor, term.holder, now_ms))
+        };
         self.offices.iter().find(|(_, terms)| holds(terms)).map(|(office, _)| *office)
     }
 }

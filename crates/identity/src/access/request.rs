@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// A request for membership of a group, and the grant that follows from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Access {
+pub struct AccessGrant {
     /// The number, never reused.
     pub id: u64,
     pub tenant: TenantId,
@@ -19,9 +19,9 @@ pub struct Access {
     pub request: AccessRequest,
     /// Increased by every edit of `request`.
     pub revision: u32,
-    pub stage: Stage,
+    pub stage: WorkflowStage,
     /// Everything that was done with it, oldest first.
-    pub steps: Vec<Step>,
+    pub steps: Vec<WorkflowStep>,
     /// Whether the person took it in an emergency.
     pub is_emergency: bool,
     /// The time of the last review, in Unix milliseconds.
@@ -44,7 +44,7 @@ pub struct AccessRequest {
 /// skip the approvals. Before the grant, an edit voids the approvals, and the request can end as `Refused` or
 /// `Withdrawn`. A grant can be `Suspended` and resumed, and ends as `Revoked`, or expires without a change of state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stage {
+pub enum WorkflowStage {
     /// It waits for the superior.
     Submitted,
     /// The superior has signed it; it waits for the CIO or CTO.
@@ -66,7 +66,7 @@ pub enum Stage {
 
 /// An action on a request. New variants go last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Act {
+pub enum WorkflowAction {
     Request,
     /// Takes access in an emergency.
     Take,
@@ -92,10 +92,10 @@ pub enum Act {
 
 /// An entry in the history of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step {
-    pub act: String,
+pub struct WorkflowStep {
+    pub action: String,
     /// The person; `None` for the system.
-    pub by: Option<UserId>,
+    pub actor: Option<UserId>,
     /// The position in which the person acted: `superior`, `cio`, `cto`, `owner`.
     pub position: Option<String>,
     /// The time, in Unix milliseconds.
@@ -103,24 +103,24 @@ pub struct Step {
     /// The hash of the request that the person saw.
     pub hash: [u8; 32],
     /// The reason, if one was given.
-    pub why: Option<String>,
+    pub reason: Option<String>,
 }
 
 /// Everything besides the request that a decision depends on.
 #[derive(Clone, Copy, Debug)]
-pub struct Context<'a> {
+pub struct WorkflowContext<'a> {
     /// The tenant's access policy.
-    pub concept: &'a AccessPolicy,
+    pub access_policy: &'a AccessPolicy,
     /// The requester's superior.
     pub superior: Option<UserId>,
     /// The requester's attestations that are valid now.
-    pub attested: &'a BTreeSet<&'a str>,
+    pub attestations: &'a BTreeSet<&'a str>,
     /// The roles that the requester holds now.
-    pub held: &'a [NamedRole<'a>],
+    pub held_roles: &'a [NamedRole<'a>],
     /// Whether the tenant is in strict mode: nothing is granted automatically, and nobody gives two approvals.
     pub is_strict: bool,
     /// The person who acts.
-    pub by: UserId,
+    pub actor: UserId,
     /// Whether that person manages the accounts of the tenant.
     pub is_manager: bool,
     /// The time, in Unix milliseconds.
@@ -129,27 +129,27 @@ pub struct Context<'a> {
 
 /// The reason why an action is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum WorkflowError {
     /// Somebody else has to do this.
     #[error("{0}")]
-    NotYours(&'static str),
+    WrongActor(&'static str),
     /// The action is not allowed in the request's stage.
     #[error("{0}")]
-    Stage(&'static str),
+    WrongStage(&'static str),
     /// The request has changed since it was looked at.
     #[error("the request has changed since you read it: read it again, then retry")]
-    Changed,
+    RequestChanged,
     /// The request is against the access policy.
     #[error("{message}")]
-    Policy {
+    PolicyViolation {
         /// The offending field of the request.
-        at: &'static str,
+        field: &'static str,
         /// The violated rule.
         message: String,
     },
 }
 
-impl Act {
+impl WorkflowAction {
     /// Returns the name, as in the API and in the audit log.
     pub const fn name(&self) -> &'static str {
         match self {
@@ -169,8 +169,8 @@ impl Act {
     }
 }
 
-impl Access {
-    /// Creates a request without any step. [`Access::act`] decides about it.
+impl AccessGrant {
+    /// Creates a request without any step. [`AccessGrant::perform`] decides about it.
     pub const fn new(id: u64, tenant: TenantId, user: UserId, request: AccessRequest) -> Self {
         Self {
             id,
@@ -178,7 +178,7 @@ impl Access {
             user,
             request,
             revision: 1,
-            stage: Stage::Submitted,
+            stage: WorkflowStage::Submitted,
             steps: Vec::new(),
             is_emergency: false,
             reviewed_ms: None,
@@ -186,61 +186,61 @@ impl Access {
     }
 
     /// Returns the hash that approvals sign. It covers the request and the current roles of its group.
-    pub fn hash(&self, concept: &AccessPolicy) -> [u8; 32] {
-        let roles = concept.groups.get(&self.request.group).map(|group| &group.roles);
+    pub fn hash(&self, access_policy: &AccessPolicy) -> [u8; 32] {
+        let roles = access_policy.groups.get(&self.request.group).map(|group| &group.roles);
         let signed = (self.id, self.tenant, self.user, &self.request, self.revision, self.is_emergency, roles);
         sha256(&model::codec::encode(&signed))
     }
 
     /// Returns whether the system granted it, without any approver.
     pub fn is_automatic(&self) -> bool {
-        self.steps.iter().any(|step| step.by.is_none() && step.act == Act::Grant.name())
+        self.steps.iter().any(|step| step.actor.is_none() && step.action == WorkflowAction::Grant.name())
     }
 
     /// Returns whether it was granted, whether or not it has ended since.
     pub const fn was_granted(&self) -> bool {
-        matches!(self.stage, Stage::Granted(_) | Stage::Suspended(_) | Stage::Revoked(_))
+        matches!(self.stage, WorkflowStage::Granted(_) | WorkflowStage::Suspended(_) | WorkflowStage::Revoked(_))
     }
 
     /// Returns whether somebody has to decide about the request.
     pub const fn is_waiting(&self) -> bool {
-        matches!(self.stage, Stage::Submitted | Stage::Signed | Stage::Approved)
+        matches!(self.stage, WorkflowStage::Submitted | WorkflowStage::Signed | WorkflowStage::Approved)
     }
 
     /// Returns whether it is a draft, or somebody has to decide about it.
     pub const fn is_open(&self) -> bool {
-        self.is_waiting() || matches!(self.stage, Stage::Draft)
+        self.is_waiting() || matches!(self.stage, WorkflowStage::Draft)
     }
 
     /// Returns whether access is suspended at a time, and can be resumed.
     pub const fn is_suspended(&self, now_ms: u64) -> bool {
-        matches!(self.stage, Stage::Suspended(_)) && now_ms < self.request.until_ms
+        matches!(self.stage, WorkflowStage::Suspended(_)) && now_ms < self.request.until_ms
     }
 
     /// Counts the suspensions and the end of this grant. The count never falls, so sessions that it ended stay ended.
-    pub fn losses(&self, now_ms: u64) -> u32 {
-        let suspensions = self.steps.iter().filter(|step| step.act == Act::Suspend.name()).count();
-        suspensions as u32 + u32::from(self.is_over(now_ms))
+    pub fn interruption_count(&self, now_ms: u64) -> u32 {
+        let suspensions = self.steps.iter().filter(|step| step.action == WorkflowAction::Suspend.name()).count();
+        suspensions as u32 + u32::from(self.has_ended(now_ms))
     }
 
     /// Returns whether the person has access at a time.
     pub const fn is_active(&self, now_ms: u64) -> bool {
-        matches!(self.stage, Stage::Granted(from_ms) if from_ms <= now_ms) && now_ms < self.request.until_ms
+        matches!(self.stage, WorkflowStage::Granted(from_ms) if from_ms <= now_ms) && now_ms < self.request.until_ms
     }
 
     /// Returns whether the person had access and has it no more.
-    pub const fn is_over(&self, now_ms: u64) -> bool {
+    pub const fn has_ended(&self, now_ms: u64) -> bool {
         match self.stage {
-            Stage::Granted(_) | Stage::Suspended(_) => self.request.until_ms <= now_ms,
-            Stage::Revoked(_) => true,
+            WorkflowStage::Granted(_) | WorkflowStage::Suspended(_) => self.request.until_ms <= now_ms,
+            WorkflowStage::Revoked(_) => true,
             _ => false,
         }
     }
 
     /// Returns whether an active grant has had neither a use nor a workflow step for [`super::UNUSED_AFTER_MS`].
-    pub fn is_unused(&self, used_ms: Option<u64>, now_ms: u64) -> bool {
-        let last_ms = self.steps.last().map(|step| step.at_ms).max(used_ms).unwrap_or(0);
-        self.is_active(now_ms) && last_ms.saturating_add(super::UNUSED_MS) <= now_ms
+    pub fn is_unused(&self, last_used_ms: Option<u64>, now_ms: u64) -> bool {
+        let last_activity_ms = self.steps.last().map(|step| step.at_ms).max(last_used_ms).unwrap_or(0);
+        self.is_active(now_ms) && last_activity_ms.saturating_add(super::UNUSED_AFTER_MS) <= now_ms
     }
 
     /// Returns the time at which it has to be reviewed, in Unix milliseconds. An emergency is reviewed at once.
@@ -248,9 +248,13 @@ impl Access {
         let is_unreviewed = self.is_emergency && self.reviewed_ms.is_none();
         match self.stage {
             // Emergency access is reviewed even if it was revoked.
-            Stage::Granted(at_ms) | Stage::Suspended(at_ms) | Stage::Revoked(at_ms) if is_unreviewed => Some(at_ms),
-            Stage::Granted(from_ms) | Stage::Suspended(from_ms) if now_ms < self.request.until_ms => {
-                Some(self.reviewed_ms.unwrap_or(from_ms).saturating_add(super::REVIEW_MS))
+            WorkflowStage::Granted(at_ms) | WorkflowStage::Suspended(at_ms) | WorkflowStage::Revoked(at_ms)
+                if is_unreviewed =>
+            {
+                Some(at_ms)
+            }
+            WorkflowStage::Granted(from_ms) | WorkflowStage::Suspended(from_ms) if now_ms < self.request.until_ms => {
+                Some(self.reviewed_ms.unwrap_or(from_ms).saturating_add(super::REVIEW_INTERVAL_MS))
             }
             _ => None,
         }

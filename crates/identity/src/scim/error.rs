@@ -10,6 +10,6 @@ pub struct ScimError {
     pub detail: String,
 }
 
-pub(super) fn refuse(kind: &'static str, detail: impl Into<String>) -> ScimError {
+pub(super) fn scim_error(kind: &'static str, detail: impl Into<String>) -> ScimError {
     ScimError { kind, detail: detail.into() }
 }

@@ -1,120 +1,123 @@
 //! Attribute paths, as used by patches and by the selection of attributes in responses.
 
-use super::error::{ScimError, refuse};
+use super::error::{ScimError, scim_error};
 use super::filter::Filter;
-use super::schema::{Attribute, Kind, USER, member, names};
+use super::schema::{Attribute, AttributeKind, USER, get_member, split_path};
 use serde_json::Value;
 
 /// The change that an operation makes at its path. Removing is replacing by null.
 #[derive(Clone, Copy)]
-struct Change<'a> {
+struct PatchChange<'a> {
     /// Whether the operation is `add`, which appends to a list instead of replacing it.
-    adds: bool,
+    is_add: bool,
     /// The filter in the path that selects items of a list, as in `emails[type eq "work"]`.
     filter: Option<&'a Filter>,
     value: &'a Value,
 }
 
 /// Applies one operation of a patch to checked attributes.
-pub(super) fn apply(user: &mut Value, operation: &Value) -> Result<(), ScimError> {
-    let name = member(operation, "op").as_str().unwrap_or_default().to_ascii_lowercase();
-    let path = member(operation, "path").as_str().filter(|path| !path.is_empty());
-    match (name.as_str(), path, member(operation, "value")) {
-        ("remove", Some(path), _) => change_at(user, path, false, &Value::Null),
-        ("remove", None, _) => Err(refuse("noTarget", "remove needs a path")),
-        ("add" | "replace", Some(path), value) => change_at(user, path, name == "add", value),
+pub(super) fn apply_operation(user: &mut Value, operation: &Value) -> Result<(), ScimError> {
+    let name = get_member(operation, "op").as_str().unwrap_or_default().to_ascii_lowercase();
+    let path = get_member(operation, "path").as_str().filter(|path| !path.is_empty());
+    match (name.as_str(), path, get_member(operation, "value")) {
+        ("remove", Some(path), _) => apply_at_path(user, path, false, &Value::Null),
+        ("remove", None, _) => Err(scim_error("noTarget", "remove needs a path")),
+        ("add" | "replace", Some(path), value) => apply_at_path(user, path, name == "add", value),
         ("add" | "replace", None, Value::Object(members)) => {
-            members.iter().try_for_each(|(path, value)| change_at(user, path, name == "add", value))
+            members.iter().try_for_each(|(path, value)| apply_at_path(user, path, name == "add", value))
         }
-        ("add" | "replace", None, _) => Err(refuse("invalidValue", "without a path, value must be an object")),
-        _ => Err(refuse("invalidSyntax", "op must be add, replace or remove")),
+        ("add" | "replace", None, _) => Err(scim_error("invalidValue", "without a path, value must be an object")),
+        _ => Err(scim_error("invalidSyntax", "op must be add, replace or remove")),
     }
 }
 
-fn change_at(user: &mut Value, path: &str, adds: bool, value: &Value) -> Result<(), ScimError> {
+fn apply_at_path(user: &mut Value, path: &str, is_add: bool, value: &Value) -> Result<(), ScimError> {
     let Some((list, rest)) = path.split_once('[') else {
-        return Change { adds, filter: None, value }.apply_to(&USER, user, &names(path));
+        return PatchChange { is_add, filter: None, value }.apply_to(&USER, user, &split_path(path));
     };
-    let (filter, part) = rest.rsplit_once(']').ok_or_else(|| refuse("invalidPath", "a [ in a path is not closed"))?;
-    Change { adds, filter: Some(&Filter::parse(filter)?), value }.apply_to(
+    let (filter, part) =
+        rest.rsplit_once(']').ok_or_else(|| scim_error("invalidPath", "a [ in a path is not closed"))?;
+    PatchChange { is_add, filter: Some(&Filter::parse(filter)?), value }.apply_to(
         &USER,
         user,
-        &[names(list), names(part)].concat(),
+        &[split_path(list), split_path(part)].concat(),
     )
 }
 
-impl Change<'_> {
-    /// Changes `target`, or the sub-attribute that `names` lead to. `target` is null or has the type of `attribute`.
-    fn apply_to(self, attribute: &Attribute, target: &mut Value, names: &[String]) -> Result<(), ScimError> {
-        match (&attribute.1, names, self.value) {
+impl PatchChange<'_> {
+    /// Changes `target`, or the sub-attribute that `path` lead to. `target` is null or has the type of `attribute`.
+    fn apply_to(self, attribute: &Attribute, target: &mut Value, path: &[String]) -> Result<(), ScimError> {
+        match (&attribute.1, path, self.value) {
             // A path into a list: change the items that the filter selects, or all. `read` checks and drops nulls.
-            (Kind::List(parts), ..) if self.filter.is_some() || !names.is_empty() => {
-                let item = Attribute(attribute.0, Kind::Object(parts));
+            (AttributeKind::List(parts), ..) if self.filter.is_some() || !path.is_empty() => {
+                let item = Attribute(attribute.0, AttributeKind::Object(parts));
                 let mut values = target.as_array().cloned().unwrap_or_default();
-                let is_chosen = |value: &Value| self.filter.is_none_or(|filter| filter.matches(value));
+                let is_selected = |value: &Value| self.filter.is_none_or(|filter| filter.matches(value));
                 // Directories set emails[type eq "work"].value also before there is such an address.
-                if !self.value.is_null() && !values.iter().any(is_chosen) {
-                    values.push(item.read(&self.filter.map(Filter::item).unwrap_or_default())?);
+                if !self.value.is_null() && !values.iter().any(is_selected) {
+                    values.push(item.parse_value(&self.filter.map(Filter::to_item).unwrap_or_default())?);
                 }
-                for value in values.iter_mut().filter(|value| is_chosen(value)) {
-                    self.apply_to(&item, value, names)?;
+                for value in values.iter_mut().filter(|value| is_selected(value)) {
+                    self.apply_to(&item, value, path)?;
                 }
-                *target = attribute.read(&values.into())?;
+                *target = attribute.parse_value(&values.into())?;
             }
             // `add` to a whole list: append without duplicates. A new primary item demotes the old one.
-            (Kind::List(_), ..) if self.adds => {
-                let new = attribute.read(self.value)?.as_array().cloned().unwrap_or_default();
+            (AttributeKind::List(_), ..) if self.is_add => {
+                let added = attribute.parse_value(self.value)?.as_array().cloned().unwrap_or_default();
                 let mut values = target.as_array().cloned().unwrap_or_default();
-                values.retain(|value| !new.contains(value));
-                if new.iter().any(|value| value["primary"] == true) {
+                values.retain(|value| !added.contains(value));
+                if added.iter().any(|value| value["primary"] == true) {
                     values.iter_mut().for_each(|value| value["primary"] = Value::Null);
                 }
-                *target = attribute.read(&[values, new].concat().into())?;
+                *target = attribute.parse_value(&[values, added].concat().into())?;
             }
             // The path goes on: descend. An unsupported attribute is ignored.
             (_, [name, rest @ ..], _) => {
-                if let Some(part) = attribute.part(name) {
+                if let Some(part) = attribute.sub_attribute(name) {
                     self.apply_to(part, &mut target[part.0], rest)?;
                 }
             }
             // The path ends at an object: change the given members, and leave the others.
-            (Kind::Object(_), [], Value::Object(members)) => {
+            (AttributeKind::Object(_), [], Value::Object(members)) => {
                 for (name, value) in members {
-                    Change { value, ..self }.apply_to(attribute, target, std::slice::from_ref(name))?;
+                    PatchChange { value, ..self }.apply_to(attribute, target, std::slice::from_ref(name))?;
                 }
             }
-            _ => *target = attribute.read(self.value)?,
+            _ => *target = attribute.parse_value(self.value)?,
         }
         Ok(())
     }
 }
 
-/// Keeps the attributes in `only`, if there are any, and removes those in `without`. `id` and `schemas` always stay.
-pub fn project(resource: &mut Value, only: &[String], without: &[String]) {
-    let always = ["id", "schemas"].map(|name| (name, resource[name].clone()));
-    for (paths, keeps) in [(only, true), (without, false)].into_iter().filter(|(paths, _)| !paths.is_empty()) {
-        let paths: Vec<Vec<String>> = paths.iter().map(|path| names(path)).collect();
-        select(resource, &paths.iter().map(Vec::as_slice).collect::<Vec<_>>(), keeps);
+/// Keeps the attributes in `included`, if there are any, and removes those in `excluded`. `id` and `schemas` always stay.
+pub fn project(resource: &mut Value, included: &[String], excluded: &[String]) {
+    let mandatory = ["id", "schemas"].map(|name| (name, resource[name].clone()));
+    for (paths, is_inclusion) in
+        [(included, true), (excluded, false)].into_iter().filter(|(paths, _)| !paths.is_empty())
+    {
+        let paths: Vec<Vec<String>> = paths.iter().map(|path| split_path(path)).collect();
+        select_members(resource, &paths.iter().map(Vec::as_slice).collect::<Vec<_>>(), is_inclusion);
     }
-    always.into_iter().for_each(|(name, value)| resource[name] = value);
+    mandatory.into_iter().for_each(|(name, value)| resource[name] = value);
 }
 
-/// Keeps only the members that the paths name, or removes them if `keeps` is false.
-fn select(value: &mut Value, paths: &[&[String]], keeps: bool) {
+/// Keeps only the members that the paths name, or removes them if `is_inclusion` is false.
+fn select_members(value: &mut Value, paths: &[&[String]], is_inclusion: bool) {
     match value {
-        Value::Array(values) => values.iter_mut().for_each(|value| select(value, paths, keeps)),
+        Value::Array(values) => values.iter_mut().for_each(|value| select_members(value, paths, is_inclusion)),
         Value::Object(members) => members.retain(|name, value| {
-            let named = paths
+            let matching = paths
                 .iter()
                 .filter_map(|path| path.split_first())
                 .filter(|(first, _)| first.eq_ignore_ascii_case(name));
-            let below: Vec<&[String]> = named.map(|(_, rest)| rest).collect();
-            let is_named = below.iter().any(|rest| rest.is_empty());
+            let subpaths: Vec<&[String]> = matching.map(|(_, rest)| rest).collect();
+            let ends_here = subpaths.iter().any(|rest| rest.is_empty());
             // Decide here if a path ends at this member or none enters it; otherwise decide among its members.
-            if is_named || below.is_empty() {
-                return is_named == keeps;
+            if ends_here || subpaths.is_empty() {
+                return ends_here == is_inclusion;
             }
-            select(value, &below, keeps);
+            select_members(value, &subpaths, is_inclusion);
             true
         }),
         _ => {}

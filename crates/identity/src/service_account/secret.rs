@@ -15,7 +15,7 @@ use std::fmt;
 pub const PREFIX: &str = "hfp_";
 
 /// The time for which a secret is valid unless people extend it: a quarter.
-pub const SECRET_MS: u64 = 90 * DAY_MS;
+pub const SECRET_LIFETIME_MS: u64 = 90 * DAY_MS;
 /// The time for which the previous secret stays valid, so that all instances of the application can get the new one.
 pub const OVERLAP_MS: u64 = DAY_MS;
 
@@ -50,7 +50,7 @@ impl fmt::Debug for ServiceAccountSecret {
 
 impl ServiceAccountSecret {
     /// Returns the id under which the audit log has the requests that carry this secret.
-    pub fn session(&self) -> SessionId {
+    pub fn session_id(&self) -> SessionId {
         let mut id = [0; 16];
         id.copy_from_slice(&sha256(&self.hash)[..16]);
         SessionId::new(id)
@@ -64,12 +64,12 @@ impl ServiceAccountSecret {
 
 impl ServiceAccount {
     /// Returns the secret whose requests have this session id.
-    pub(crate) fn secret(&self, session: SessionId) -> Option<&ServiceAccountSecret> {
-        self.secrets.iter().find(|secret| secret.session() == session)
+    pub(crate) fn find_secret(&self, session: SessionId) -> Option<&ServiceAccountSecret> {
+        self.secrets.iter().find(|secret| secret.session_id() == session)
     }
 
     /// Returns whether its secrets work from some networks only.
-    pub fn is_bound(&self) -> bool {
+    pub fn is_bound_to_networks(&self) -> bool {
         !self.networks.is_empty() && self.networks.iter().all(|network| network.parts().1 > 0)
     }
 
@@ -91,7 +91,7 @@ impl ServiceAccount {
         for secret in &mut self.secrets {
             secret.expires_ms = secret.expires_ms.min(now_ms.saturating_add(OVERLAP_MS));
         }
-        let expires_ms = now_ms.saturating_add(SECRET_MS).min(self.expires_ms);
+        let expires_ms = now_ms.saturating_add(SECRET_LIFETIME_MS).min(self.expires_ms);
         self.secrets.insert(0, ServiceAccountSecret { hash: sha256(token.as_bytes()), expires_ms });
         token
     }

@@ -12,35 +12,35 @@ mod scim;
 mod service_account;
 mod session;
 
-use identity::password::{Cost, PasswordHash};
+use identity::password::{HashCost, PasswordHash};
 use identity::{Account, Grant, KeyId, Login, SessionKey, SessionKeys};
 use model::entropy::Entropy;
 use model::{SessionId, TenantId, UserId};
 
-const SESSION: SessionId = SessionId::new([9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24]);
+const SESSION_ID: SessionId = SessionId::new([9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24]);
 
 /// Fills bytes from a number.
-struct Seed(u8);
-impl Entropy for Seed {
+struct SeededEntropy(u8);
+impl Entropy for SeededEntropy {
     fn fill(&self, bytes: &mut [u8]) {
-        bytes.iter_mut().enumerate().for_each(|(at, byte)| *byte = self.0.wrapping_add(at as u8));
+        bytes.iter_mut().enumerate().for_each(|(index, byte)| *byte = self.0.wrapping_add(index as u8));
     }
 }
 
-fn keys(seeds: &[u8]) -> SessionKeys {
+fn session_keys(seeds: &[u8]) -> SessionKeys {
     let keys: Vec<_> =
-        seeds.iter().map(|seed| SessionKey::generate(KeyId::new(u32::from(*seed)), &Seed(*seed))).collect();
+        seeds.iter().map(|seed| SessionKey::generate(KeyId::new(u32::from(*seed)), &SeededEntropy(*seed))).collect();
     SessionKeys::new(&keys).unwrap()
 }
 
-fn account(tenant: u64, grants: Vec<Grant>) -> Account {
+fn test_account(tenant: u64, grants: Vec<Grant>) -> Account {
     Account {
         id: UserId::new(7),
         login: Login::parse("carol").unwrap(),
         person: "Carol Ng".into(),
         tenant: TenantId::new(tenant),
         grants,
-        password: PasswordHash::new("Tr4velling-Lamp", Cost::Cheap, &Seed(1)),
+        password: PasswordHash::new("Tr4velling-Lamp", HashCost::Cheap, &SeededEntropy(1)),
         totp: None,
         totp_last: None,
         is_factor_required: false,

@@ -1,35 +1,40 @@
 //! Tests of ID tokens: those of Entra ID and Okta, and those that no honest provider would issue.
 
-use super::Seed;
+use super::SeededEntropy;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use identity::oidc::{Expected, IdToken, Identified, verify};
+use identity::oidc::{ExpectedClaims, IdToken, ProviderIdentity, verify};
 use keyring::SigningKey;
 use serde_json::{Value, json};
 
 /// Verifies a token with other claims, which the key from `seed` has signed. The provider has the key from 1.
-fn token<'a>(algorithm: &str, seed: u8, claim: &'a str, other: &Value) -> Result<IdToken<'a>, &'static str> {
+fn sign_and_verify<'a>(
+    algorithm: &str,
+    seed: u8,
+    name_claim: &'a str,
+    overrides: &Value,
+) -> Result<IdToken<'a>, &'static str> {
     let mut claims = json!({"iss": "https://id", "aud": "us", "exp": 2000, "nonce": "n", "sub": "Ab",
         "email": "Carol@acme.example", "email_verified": true});
-    claims.as_object_mut().unwrap().extend(other.as_object().unwrap().clone());
+    claims.as_object_mut().unwrap().extend(overrides.as_object().unwrap().clone());
     let signed = [json!({"alg": algorithm}), claims].map(|part| BASE64.encode(part.to_string())).join(".");
-    let signature = BASE64.encode(SigningKey::generate(&Seed(seed)).sign(signed.as_bytes()).as_bytes());
-    let public = BASE64.encode(SigningKey::generate(&Seed(1)).verifying_key().as_bytes());
-    let keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": public}]});
-    let expected = Expected { issuer: "https://id", client_id: "us", nonce: "n", claim, now_ms: 1_000_000 };
+    let signature = BASE64.encode(SigningKey::generate(&SeededEntropy(seed)).sign(signed.as_bytes()).as_bytes());
+    let public_key = BASE64.encode(SigningKey::generate(&SeededEntropy(1)).verifying_key().as_bytes());
+    let keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": public_key}]});
+    let expected = ExpectedClaims { issuer: "https://id", client_id: "us", nonce: "n", name_claim, now_ms: 1_000_000 };
     verify(&format!("{signed}.{signature}"), &keys, expected)
 }
 
-fn verified(algorithm: &str, seed: u8, claim: &str, other: &Value) -> Result<Identified, &'static str> {
-    token(algorithm, seed, claim, other)?.identify(None)
+fn identify(algorithm: &str, seed: u8, name_claim: &str, overrides: &Value) -> Result<ProviderIdentity, &'static str> {
+    sign_and_verify(algorithm, seed, name_claim, overrides)?.identify(None)
 }
 
 #[test]
-fn an_id_token_counts_only_from_its_issuer_for_this_client_and_login() {
-    assert!(verified("EdDSA", 1, "email", &json!({})).unwrap().is("carol@acme.example"));
-    let person = verified("EdDSA", 1, "sub", &json!({"aud": ["us", "them"], "azp": "us", "amr": ["pwd"]})).unwrap();
-    assert!(person.is("Ab") && !person.is("ab") && !person.has_second_factor);
-    for (other, why) in [
+fn id_token_needs_valid_claims_and_signature() {
+    assert!(identify("EdDSA", 1, "email", &json!({})).unwrap().has_name("carol@acme.example"));
+    let person = identify("EdDSA", 1, "sub", &json!({"aud": ["us", "them"], "azp": "us", "amr": ["pwd"]})).unwrap();
+    assert!(person.has_name("Ab") && !person.has_name("ab") && !person.has_second_factor);
+    for (overrides, reason) in [
         (json!({"iss": "https://other"}), "issuer"),
         (json!({"aud": "them"}), "client"),
         (json!({"aud": ["us", "them"]}), "client"),
@@ -41,45 +46,47 @@ fn an_id_token_counts_only_from_its_issuer_for_this_client_and_login() {
         (json!({"email_verified": false}), "verified"),
         (json!({"email": null}), "lacks"),
     ] {
-        assert!(verified("EdDSA", 1, "email", &other).unwrap_err().contains(why), "{other}");
+        assert!(identify("EdDSA", 1, "email", &overrides).unwrap_err().contains(reason), "{overrides}");
     }
     for (algorithm, seed) in [("none", 1), ("HS256", 1), ("RS256", 1), ("EdDSA", 2)] {
-        assert!(verified(algorithm, seed, "sub", &json!({})).unwrap_err().contains("no key"), "{algorithm}");
+        assert!(identify(algorithm, seed, "sub", &json!({})).unwrap_err().contains("no key"), "{algorithm}");
     }
 }
 
 #[test]
-fn entra_id_verifies_an_address_by_its_domain() {
-    let by_domain =
-        |said: Value| token("EdDSA", 1, "email", &json!({"email_verified": null, "xms_edov": said})).unwrap();
-    assert!(!by_domain(json!(true)).needs_user_info());
-    assert!(by_domain(json!(true)).identify(None).unwrap().is("carol@acme.example"));
-    for said in [json!(false), json!("0"), json!(null)] {
-        assert!(by_domain(said).identify(None).unwrap_err().contains("xms_edov"));
+fn entra_id_domain_claim_verifies_email() {
+    let token_with_edov = |claim_value: Value| {
+        sign_and_verify("EdDSA", 1, "email", &json!({"email_verified": null, "xms_edov": claim_value})).unwrap()
+    };
+    assert!(!token_with_edov(json!(true)).needs_user_info());
+    assert!(token_with_edov(json!(true)).identify(None).unwrap().has_name("carol@acme.example"));
+    for claim_value in [json!(false), json!("0"), json!(null)] {
+        assert!(token_with_edov(claim_value).identify(None).unwrap_err().contains("xms_edov"));
     }
-    assert!(verified("EdDSA", 1, "email", &json!({"email_verified": false, "xms_edov": true})).is_err());
+    assert!(identify("EdDSA", 1, "email", &json!({"email_verified": false, "xms_edov": true})).is_err());
 }
 
 #[test]
-fn user_info_counts_only_for_the_subject_of_the_token() {
-    let thin = token("EdDSA", 1, "email", &json!({"email_verified": null})).unwrap();
-    assert!(thin.needs_user_info());
+fn user_info_must_match_token_subject() {
+    let minimal_token = sign_and_verify("EdDSA", 1, "email", &json!({"email_verified": null})).unwrap();
+    assert!(minimal_token.needs_user_info());
     let info = json!({"sub": "Ab", "email": "ng@acme.example", "email_verified": true, "amr": ["mfa"]});
-    let person = thin.identify(Some(&info)).unwrap();
+    let person = minimal_token.identify(Some(&info)).unwrap();
     assert_eq!((person.name.as_str(), person.has_second_factor), ("ng@acme.example", false));
-    for (info, why) in [
+    for (info, reason) in [
         (json!({"sub": "ab", "email": "ng@acme.example", "email_verified": true}), "another person"),
         (json!({"email": "ng@acme.example", "email_verified": true}), "another person"),
         (json!({"sub": "Ab", "email": "ng@acme.example"}), "not verified"),
         (json!({"sub": "Ab", "email_verified": true}), "lacks"),
     ] {
-        assert!(thin.identify(Some(&info)).unwrap_err().contains(why), "{info}");
+        assert!(minimal_token.identify(Some(&info)).unwrap_err().contains(reason), "{info}");
     }
 }
 
 #[test]
-fn a_second_factor_counts_only_if_the_provider_says_that_there_were_several() {
-    let has = |methods: &[&str]| verified("EdDSA", 1, "sub", &json!({"amr": methods})).unwrap().has_second_factor;
-    assert!(has(&["sms", "mfa", "pwd"]) && has(&["fido", "mfa"]) && has(&["rsa", "ngcmfa"]));
-    assert!(!has(&[]) && !has(&["otp"]) && !has(&["x509"]) && !has(&["wia", "wiaormfa"]));
+fn second_factor_needs_mfa_claim() {
+    let has_factor =
+        |methods: &[&str]| identify("EdDSA", 1, "sub", &json!({"amr": methods})).unwrap().has_second_factor;
+    assert!(has_factor(&["sms", "mfa", "pwd"]) && has_factor(&["fido", "mfa"]) && has_factor(&["rsa", "ngcmfa"]));
+    assert!(!has_factor(&[]) && !has_factor(&["otp"]) && !has_factor(&["x509"]) && !has_factor(&["wia", "wiaormfa"]));
 }

@@ -1,8 +1,10 @@
 //! Tests of the roles that count for an account: signed ones, direct ones, and those of service accounts.
 
-use super::account;
-use identity::access::{Access, AccessPolicy, AccessRequest, Attestation, Group, GroupRole, Stage, Step};
-use identity::rights::{Holder, Withheld};
+use super::test_account;
+use identity::access::{
+    AccessGrant, AccessPolicy, AccessRequest, Attestation, Group, GroupRole, WorkflowStage, WorkflowStep,
+};
+use identity::rights::{RightsContext, WithheldReason};
 use identity::service_account::ServiceAccount;
 use identity::{Account, Action, Grant, Profile, Role};
 use model::{FieldId, TableId, TenantId, UserId};
@@ -15,19 +17,19 @@ const NOW_MS: u64 = 1_000;
 const ACTIONS: [Action; 3] = [Action::RecordRead, Action::RecordWrite, Action::AuditValues];
 
 /// An account with everything that its rights depend on. It has one grant, for the group `staff`.
-struct Case {
+struct RightsFixture {
     account: Account,
     profile: Profile,
     owner: Option<Profile>,
     policy: AccessPolicy,
-    access: Access,
+    access_grant: AccessGrant,
     signed: Vec<GroupRole>,
     is_strict: bool,
 }
 
-impl Case {
+impl RightsFixture {
     fn new(direct: &[Role], signed: Vec<GroupRole>) -> Self {
-        let account = account(5, direct.iter().copied().map(Grant::whole).collect());
+        let account = test_account(5, direct.iter().copied().map(Grant::unrestricted).collect());
         let group = Group {
             owner: UserId::new(1),
             roles: signed.clone(),
@@ -37,18 +39,21 @@ impl Case {
             emergency_hours: 0,
         };
         let request = AccessRequest { group: "staff".into(), purpose: "p".into(), why: "w".into(), until_ms: u64::MAX };
-        let access = Access { stage: Stage::Granted(0), ..Access::new(1, TenantId::new(5), account.id, request) };
+        let access_grant = AccessGrant {
+            stage: WorkflowStage::Granted(0),
+            ..AccessGrant::new(1, TenantId::new(5), account.id, request)
+        };
         let policy = AccessPolicy { groups: BTreeMap::from([("staff".into(), group)]), ..AccessPolicy::default() };
-        Self { account, profile: Profile::default(), owner: None, policy, access, signed, is_strict: false }
+        Self { account, profile: Profile::default(), owner: None, policy, access_grant, signed, is_strict: false }
     }
 
-    fn holder(&self) -> Holder<'_> {
-        Holder {
+    fn rights_context(&self) -> RightsContext<'_> {
+        RightsContext {
             account: &self.account,
             profile: &self.profile,
             owner: self.owner.as_ref(),
             policy: &self.policy,
-            accesses: vec![(&self.access, &self.signed[..])],
+            access_grants: vec![(&self.access_grant, &self.signed[..])],
             is_strict: self.is_strict,
             is_grandfathered: false,
             now_ms: NOW_MS,
@@ -59,42 +64,47 @@ impl Case {
         self.policy.groups.get_mut("staff").unwrap().roles = roles;
     }
 
-    fn separate(&mut self, one: &str, other: &str) {
-        self.policy.apart = vec![[one, other].map(str::to_owned).into()];
+    fn set_separation(&mut self, first: &str, second: &str) {
+        self.policy.separation_of_duties = vec![[first, second].map(str::to_owned).into()];
     }
 
     /// Returns the grants that count.
-    fn grants(&self) -> Vec<Grant> {
-        self.holder().roles().into_iter().filter(|role| role.withheld.is_none()).map(|role| role.grant).collect()
+    fn effective_grants(&self) -> Vec<Grant> {
+        self.rights_context()
+            .roles()
+            .into_iter()
+            .filter(|role| role.withheld.is_none())
+            .map(|role| role.grant)
+            .collect()
     }
 
     /// Returns for each role the reason why it is withheld.
-    fn withheld(&self) -> Vec<Option<Withheld>> {
-        self.holder().roles().into_iter().map(|role| role.withheld).collect()
+    fn withheld_reasons(&self) -> Vec<Option<WithheldReason>> {
+        self.rights_context().roles().into_iter().map(|role| role.withheld).collect()
     }
 }
 
-fn whole(role: Role) -> GroupRole {
-    GroupRole { name: role.name().into(), grant: Grant::whole(role), actions: None }
+fn unrestricted_role(role: Role) -> GroupRole {
+    GroupRole { name: role.name().into(), grant: Grant::unrestricted(role), actions: None }
 }
 
 /// Returns a role for some fields of the first table.
-fn limited(role: Role, fields: &[u16]) -> GroupRole {
+fn limited_role(role: Role, fields: &[u16]) -> GroupRole {
     let tables = BTreeMap::from([(TableId::new(1), Some(fields.iter().copied().map(FieldId::new).collect()))]);
-    GroupRole { grant: Grant { tables: Some(tables), ..Grant::whole(role) }, ..whole(role) }
+    GroupRole { grant: Grant { tables: Some(tables), ..Grant::unrestricted(role) }, ..unrestricted_role(role) }
 }
 
 fn clerk() -> GroupRole {
-    GroupRole { name: "clerk".into(), actions: Some([Action::RecordRead].into()), ..whole(Role::Agent) }
+    GroupRole { name: "clerk".into(), actions: Some([Action::RecordRead].into()), ..unrestricted_role(Role::Agent) }
 }
 
-fn attested(until_ms: Option<u64>) -> Profile {
-    let attested = BTreeMap::from([("nda".into(), Attestation { how: "on file".into(), until_ms })]);
-    Profile { attested, ..Profile::default() }
+fn attested_profile(until_ms: Option<u64>) -> Profile {
+    let attestations = BTreeMap::from([("nda".into(), Attestation { evidence: "on file".into(), until_ms })]);
+    Profile { attestations, ..Profile::default() }
 }
 
-fn separation(one: &str, other: &str) -> Option<Withheld> {
-    Some(Withheld::Separation(one.into(), other.into()))
+fn separation_reason(first: &str, second: &str) -> Option<WithheldReason> {
+    Some(WithheldReason::SeparationOfDuties(first.into(), second.into()))
 }
 
 fn any_role() -> impl Strategy<Value = GroupRole> {
@@ -103,9 +113,9 @@ fn any_role() -> impl Strategy<Value = GroupRole> {
     let actions = option::of(collection::btree_set(sample::select(ACTIONS.to_vec()), 0..3));
     let role = sample::select(vec![Role::Agent, Role::Reader, Role::Auditor]);
     (role, tables, actions).prop_map(|(role, tables, actions)| GroupRole {
-        grant: Grant { tables, ..Grant::whole(role) },
+        grant: Grant { tables, ..Grant::unrestricted(role) },
         actions,
-        ..whole(role)
+        ..unrestricted_role(role)
     })
 }
 
@@ -126,18 +136,22 @@ fn allows(grants: &[Grant], action: Action, table: TableId, field: FieldId) -> b
 
 // Invariant (access): A member has the rights that were signed and are still in the group, and no others.
 #[test]
-fn a_member_may_do_exactly_what_was_signed_and_is_still_in_the_group() {
+fn member_rights_intersect_signed_and_current_roles() {
     let roles = || collection::vec(any_role(), 1..4);
     let outcome = TestRunner::deterministic().run(&(roles(), roles()), |(signed, current)| {
-        let [of_signed, of_group] =
-            [&signed, &current].map(|roles| roles.iter().map(GroupRole::narrowed).collect::<Vec<_>>());
-        let mut case = Case::new(&[], signed);
-        case.edit_group(current);
-        let effective = case.grants();
+        let [signed_grants, group_grants] =
+            [&signed, &current].map(|roles| roles.iter().map(GroupRole::effective_grant).collect::<Vec<_>>());
+        let mut fixture = RightsFixture::new(&[], signed);
+        fixture.edit_group(current);
+        let effective = fixture.effective_grants();
         for action in ACTIONS {
             for (table, field) in (1..5_u32).flat_map(|table| (1..5_u16).map(move |field| (table, field))) {
-                let by = |grants: &[Grant]| allows(grants, action, TableId::new(table), FieldId::new(field));
-                assert_eq!(by(&effective), by(&of_signed) && by(&of_group), "{action} of {table}:{field}");
+                let is_allowed_by = |grants: &[Grant]| allows(grants, action, TableId::new(table), FieldId::new(field));
+                assert_eq!(
+                    is_allowed_by(&effective),
+                    is_allowed_by(&signed_grants) && is_allowed_by(&group_grants),
+                    "{action} of {table}:{field}"
+                );
             }
         }
         Ok(())
@@ -146,94 +160,104 @@ fn a_member_may_do_exactly_what_was_signed_and_is_still_in_the_group() {
 }
 
 #[test]
-fn an_edit_of_the_group_narrows_a_signed_role_and_never_widens_it() {
-    let mut case = Case::new(&[], vec![limited(Role::Agent, &[1, 2])]);
-    case.edit_group(vec![whole(Role::Agent), whole(Role::Auditor)]);
-    assert_eq!(case.grants(), [limited(Role::Agent, &[1, 2]).grant]);
-    case.edit_group(vec![limited(Role::Reader, &[2, 3])]);
-    assert_eq!(case.grants(), [limited(Role::Reader, &[2]).grant]);
-    case.edit_group(vec![whole(Role::Auditor)]);
-    assert_eq!(case.withheld(), [Some(Withheld::Removed)]);
-    case.policy.groups.clear();
-    assert_eq!(case.withheld(), [Some(Withheld::Removed)]);
+fn group_edit_never_widens_signed_role() {
+    let mut fixture = RightsFixture::new(&[], vec![limited_role(Role::Agent, &[1, 2])]);
+    fixture.edit_group(vec![unrestricted_role(Role::Agent), unrestricted_role(Role::Auditor)]);
+    assert_eq!(fixture.effective_grants(), [limited_role(Role::Agent, &[1, 2]).grant]);
+    fixture.edit_group(vec![limited_role(Role::Reader, &[2, 3])]);
+    assert_eq!(fixture.effective_grants(), [limited_role(Role::Reader, &[2]).grant]);
+    fixture.edit_group(vec![unrestricted_role(Role::Auditor)]);
+    assert_eq!(fixture.withheld_reasons(), [Some(WithheldReason::RemovedFromGroup)]);
+    fixture.policy.groups.clear();
+    assert_eq!(fixture.withheld_reasons(), [Some(WithheldReason::RemovedFromGroup)]);
 }
 
 #[test]
-fn every_role_but_an_administrator_s_needs_the_attestations() {
-    let mut case = Case::new(&[Role::TenantAdmin, Role::Reader], vec![whole(Role::Auditor)]);
-    case.policy.needs = ["nda".to_owned()].into();
-    let missing = Some(Withheld::Unattested("nda".into()));
-    for profile in [Profile::default(), attested(Some(NOW_MS))] {
-        case.profile = profile;
-        assert_eq!(case.withheld(), [None, missing.clone(), missing.clone()]);
+fn non_administrator_roles_need_attestations() {
+    let mut fixture = RightsFixture::new(&[Role::TenantAdmin, Role::Reader], vec![unrestricted_role(Role::Auditor)]);
+    fixture.policy.required_attestations = ["nda".to_owned()].into();
+    let missing = Some(WithheldReason::MissingAttestation("nda".into()));
+    for profile in [Profile::default(), attested_profile(Some(NOW_MS))] {
+        fixture.profile = profile;
+        assert_eq!(fixture.withheld_reasons(), [None, missing.clone(), missing.clone()]);
     }
-    case.profile = attested(Some(NOW_MS + 1));
-    assert_eq!(case.withheld(), [None, None, None]);
+    fixture.profile = attested_profile(Some(NOW_MS + 1));
+    assert_eq!(fixture.withheld_reasons(), [None, None, None]);
 }
 
 #[test]
-fn neither_a_custom_role_nor_a_wider_one_gets_around_a_separation() {
-    let mut case = Case::new(&[Role::Auditor], vec![clerk()]);
-    for apart in ["agent", "clerk", "reader"] {
-        case.separate(apart, "auditor");
-        assert_eq!(case.withheld(), [None, separation("auditor", "clerk")], "{apart}");
+fn separation_covers_custom_and_wider_roles() {
+    let mut fixture = RightsFixture::new(&[Role::Auditor], vec![clerk()]);
+    for separated_role in ["agent", "clerk", "reader"] {
+        fixture.set_separation(separated_role, "auditor");
+        assert_eq!(fixture.withheld_reasons(), [None, separation_reason("auditor", "clerk")], "{separated_role}");
     }
-    case.separate("clerk", "auditor");
-    case.signed.clear();
-    case.account.grants.push(Grant::whole(Role::Agent));
-    assert_eq!(case.withheld(), [None, separation("auditor", "agent")]);
-    case.separate("agent", "auditor");
-    case.account.grants = vec![Grant::whole(Role::Auditor), Grant::whole(Role::Reader)];
-    assert_eq!(case.withheld(), [None, None], "a reader is no agent");
+    fixture.set_separation("clerk", "auditor");
+    fixture.signed.clear();
+    fixture.account.grants.push(Grant::unrestricted(Role::Agent));
+    assert_eq!(fixture.withheld_reasons(), [None, separation_reason("auditor", "agent")]);
+    fixture.set_separation("agent", "auditor");
+    fixture.account.grants = vec![Grant::unrestricted(Role::Auditor), Grant::unrestricted(Role::Reader)];
+    assert_eq!(fixture.withheld_reasons(), [None, None], "a reader is no agent");
 }
 
 #[test]
-fn a_separation_keeps_the_administrator_s_role_and_counts_withheld_ones_as_conflicts() {
-    let mut case = Case::new(&[Role::Agent, Role::TenantAdmin], Vec::new());
-    case.separate("agent", "tenant-admin");
-    assert_eq!(case.grants(), [Grant::whole(Role::TenantAdmin)]);
-    case.policy.needs = ["nda".to_owned()].into();
-    assert_eq!(case.holder().conflict(), separation("tenant-admin", "agent"));
+fn separation_prefers_administrator_and_counts_withheld_roles() {
+    let mut fixture = RightsFixture::new(&[Role::Agent, Role::TenantAdmin], Vec::new());
+    fixture.set_separation("agent", "tenant-admin");
+    assert_eq!(fixture.effective_grants(), [Grant::unrestricted(Role::TenantAdmin)]);
+    fixture.policy.required_attestations = ["nda".to_owned()].into();
+    assert_eq!(fixture.rights_context().separation_violation(), separation_reason("tenant-admin", "agent"));
 }
 
 #[test]
-fn in_strict_mode_only_administrators_have_roles_that_nobody_approved() {
-    let mut case =
-        Case { is_strict: true, ..Case::new(&[Role::TenantAdmin, Role::Auditor], vec![whole(Role::Reader)]) };
-    assert_eq!(case.withheld(), [None, Some(Withheld::Unapproved), None]);
-    case.access.steps.push(Step { act: "grant".into(), by: None, position: None, at_ms: 0, hash: [0; 32], why: None });
-    assert_eq!(case.grants(), [Grant::whole(Role::TenantAdmin)], "the system has granted it");
-    let operator = Case { is_strict: true, ..Case::new(&[Role::PlatformAdmin, Role::Soc], Vec::new()) };
-    assert_eq!(operator.withheld(), [None, None]);
+fn strict_mode_withholds_unapproved_non_administrator_roles() {
+    let mut fixture = RightsFixture {
+        is_strict: true,
+        ..RightsFixture::new(&[Role::TenantAdmin, Role::Auditor], vec![unrestricted_role(Role::Reader)])
+    };
+    assert_eq!(fixture.withheld_reasons(), [None, Some(WithheldReason::Unapproved), None]);
+    fixture.access_grant.steps.push(WorkflowStep {
+        action: "grant".into(),
+        actor: None,
+        position: None,
+        at_ms: 0,
+        hash: [0; 32],
+        reason: None,
+    });
+    assert_eq!(fixture.effective_grants(), [Grant::unrestricted(Role::TenantAdmin)], "the system has granted it");
+    let operator =
+        RightsFixture { is_strict: true, ..RightsFixture::new(&[Role::PlatformAdmin, Role::Soc], Vec::new()) };
+    assert_eq!(operator.withheld_reasons(), [None, None]);
 }
 
 #[test]
-fn in_strict_mode_a_service_account_needs_networks_and_an_attested_owner() {
+fn strict_service_account_needs_networks_and_attested_owner() {
     let bound_to = |networks: &[&str]| {
         let networks = networks.iter().map(|network| network.parse().unwrap()).collect();
         Some(ServiceAccount { owner: UserId::new(1), expires_ms: u64::MAX, networks, secrets: Vec::new() })
     };
-    let mut case = Case::new(&[Role::Reader], Vec::new());
-    case.policy.needs = ["nda".to_owned()].into();
-    case.profile.program = bound_to(&[]);
-    assert_eq!(case.withheld(), [None]);
-    case.is_strict = true;
-    assert_eq!(case.withheld(), [Some(Withheld::Unbound)]);
-    case.profile.program = bound_to(&["10.1.0.0/16", "::/0"]);
-    assert_eq!(case.withheld(), [Some(Withheld::Unbound)]);
-    case.profile.program = bound_to(&["10.1.0.0/16"]);
-    assert_eq!(case.withheld(), [Some(Withheld::Orphaned)]);
-    case.owner = Some(Profile::default());
-    assert_eq!(case.withheld(), [Some(Withheld::OwnerUnattested("nda".into()))]);
-    case.owner = Some(attested(None));
-    assert_eq!(case.withheld(), [None]);
+    let mut fixture = RightsFixture::new(&[Role::Reader], Vec::new());
+    fixture.policy.required_attestations = ["nda".to_owned()].into();
+    fixture.profile.service_account = bound_to(&[]);
+    assert_eq!(fixture.withheld_reasons(), [None]);
+    fixture.is_strict = true;
+    assert_eq!(fixture.withheld_reasons(), [Some(WithheldReason::NotBoundToNetworks)]);
+    fixture.profile.service_account = bound_to(&["10.1.0.0/16", "::/0"]);
+    assert_eq!(fixture.withheld_reasons(), [Some(WithheldReason::NotBoundToNetworks)]);
+    fixture.profile.service_account = bound_to(&["10.1.0.0/16"]);
+    assert_eq!(fixture.withheld_reasons(), [Some(WithheldReason::MissingOwner)]);
+    fixture.owner = Some(Profile::default());
+    assert_eq!(fixture.withheld_reasons(), [Some(WithheldReason::OwnerMissingAttestation("nda".into()))]);
+    fixture.owner = Some(attested_profile(None));
+    assert_eq!(fixture.withheld_reasons(), [None]);
 }
 
 #[test]
-fn an_administrator_who_is_limited_to_tables_manages_no_tables() {
-    let mut case = Case::new(&[], Vec::new());
-    case.account.grants = vec![limited(Role::TenantAdmin, &[1]).grant];
-    let grants = case.grants();
+fn table_limited_administrator_cannot_manage_tables() {
+    let mut fixture = RightsFixture::new(&[], Vec::new());
+    fixture.account.grants = vec![limited_role(Role::TenantAdmin, &[1]).grant];
+    let grants = fixture.effective_grants();
     assert!(grants[0].omits(Action::TableManage) && !grants[0].omits(Action::UserManage));
     assert!(grants[0].omits(Action::BucketManage));
 }

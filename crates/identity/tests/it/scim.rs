@@ -1,19 +1,19 @@
 //! Tests of SCIM's users, filters and patches.
 
-use identity::scim::{Filter, User};
+use identity::scim::{DirectoryUser, Filter};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 const MANAGER: &str = "urn:ietf:params:scim:schemas:extension:enterprise:2.0:User:manager";
 
-fn carol() -> User {
+fn carol() -> DirectoryUser {
     let document = json!({"USERNAME": "Carol.Ng@acme.example", "name": {"givenName": "Carol", "familyName": "Ng"},
         "externalId": "X7", "password": "secret", "roles": [{"value": "tenant-admin"}]});
-    User::parse(&document).unwrap()
+    DirectoryUser::parse(&document).unwrap()
 }
 
 #[test]
-fn patches_work_in_the_dialects_of_directories() {
+fn patch_accepts_vendor_dialects() {
     let patch = json!({"Operations": [
         {"op": "Replace", "path": "active", "value": "False"},
         {"op": "Add", "path": "emails[type eq \"work\"].value", "value": "old@acme.example"},
@@ -22,8 +22,8 @@ fn patches_work_in_the_dialects_of_directories() {
         {"op": "replace", "value": {"name.familyName": "Ott", "title": "not kept"}},
         {"op": "remove", "path": "externalId"},
     ]});
-    let user = carol().patched(&patch).unwrap();
-    assert_eq!((user.is_active(), user.manager(), &*user.person()), (Some(false), Some("acme-sue"), "Carol Ott"));
+    let user = carol().apply_patch(&patch).unwrap();
+    assert_eq!((user.is_active(), user.manager(), &*user.person_name()), (Some(false), Some("acme-sue"), "Carol Ott"));
     assert_eq!(user.attributes()["emails"], json!([{"type": "work", "value": "carol@acme.example"}]));
     assert!(["externalId", "title", "password", "roles"].iter().all(|name| user.attributes().get(name).is_none()));
     for (operation, kind) in [
@@ -33,29 +33,29 @@ fn patches_work_in_the_dialects_of_directories() {
         (json!({"op": "add", "path": "emails[type", "value": "x"}), "invalidPath"),
         (json!({"op": "move"}), "invalidSyntax"),
     ] {
-        assert_eq!(carol().patched(&json!({"Operations": [operation]})).unwrap_err().kind, kind);
+        assert_eq!(carol().apply_patch(&json!({"Operations": [operation]})).unwrap_err().kind, kind);
     }
 }
 
 #[test]
-fn a_manager_is_set_with_a_list_and_without_the_urn() {
-    let patched = |user: &User, operation: Value| user.patched(&json!({"Operations": [operation]}));
+fn manager_patch_accepts_list_and_short_path() {
+    let apply = |user: &DirectoryUser, operation: Value| user.apply_patch(&json!({"Operations": [operation]}));
     let sue = json!({"$ref": "https://node/scim/v2/Users/acme-sue", "value": "acme-sue"});
     for path in ["manager", MANAGER] {
-        let user = patched(&carol(), json!({"op": "Add", "path": path, "value": [sue]})).unwrap();
+        let user = apply(&carol(), json!({"op": "Add", "path": path, "value": [sue]})).unwrap();
         assert_eq!(user.manager(), Some("acme-sue"));
-        assert_eq!(patched(&user, json!({"op": "Remove", "path": path})), Ok(carol()));
-        let two = json!({"op": "Add", "path": path, "value": [sue, sue]});
-        assert_eq!(patched(&user, two).unwrap_err().kind, "invalidValue");
+        assert_eq!(apply(&user, json!({"op": "Remove", "path": path})), Ok(carol()));
+        let two_managers = json!({"op": "Add", "path": path, "value": [sue, sue]});
+        assert_eq!(apply(&user, two_managers).unwrap_err().kind, "invalidValue");
     }
 }
 
 #[test]
-fn filters_compare_and_others_are_refused() {
+fn filter_supports_only_eq_and_conjunction() {
     let emails = json!([{"type": "home", "value": "c@home.example"}, {"type": "work", "value": "c@acme.example"}]);
-    let more = json!({"emails": emails, "manager": "acme-sue", "active": true, "displayName": "Ng and \"Co]"});
-    let user = carol().patched(&json!({"Operations": [{"op": "add", "value": more}]})).unwrap();
-    let resource = user.resource("acme-carol", "");
+    let attributes = json!({"emails": emails, "manager": "acme-sue", "active": true, "displayName": "Ng and \"Co]"});
+    let user = carol().apply_patch(&json!({"Operations": [{"op": "add", "value": attributes}]})).unwrap();
+    let resource = user.to_resource("acme-carol", "");
     for (text, expected) in [
         (r#"username EQ "carol.ng@ACME.example""#, Some(true)),
         (r#"externalId eq "x7""#, Some(false)),
@@ -80,9 +80,14 @@ fn filters_compare_and_others_are_refused() {
 }
 
 #[test]
-fn a_login_is_new_and_names_a_person() {
-    assert_eq!(carol().login("acme", |login| login == "acme-carol-ng").unwrap().as_str(), "acme-carol-ng-2");
-    assert!(User::parse(&json!({"userName": "Support@acme.example"})).unwrap().login("acme", |_| false).is_err());
+fn generated_login_is_unique_and_not_reserved() {
+    assert_eq!(carol().generate_login("acme", |login| login == "acme-carol-ng").unwrap().as_str(), "acme-carol-ng-2");
+    assert!(
+        DirectoryUser::parse(&json!({"userName": "Support@acme.example"}))
+            .unwrap()
+            .generate_login("acme", |_| false)
+            .is_err()
+    );
 }
 
 fn any_operation() -> impl Strategy<Value = Value> {
@@ -95,9 +100,9 @@ fn any_operation() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn any_patch_is_refused_or_leaves_a_user(operations in prop::collection::vec(any_operation(), 1..4)) {
-        if let Ok(user) = carol().patched(&json!({"Operations": operations})) {
-            prop_assert_eq!(User::parse(&user.resource("id", "")), Ok(user));
+    fn arbitrary_patch_fails_or_yields_valid_user(operations in prop::collection::vec(any_operation(), 1..4)) {
+        if let Ok(user) = carol().apply_patch(&json!({"Operations": operations})) {
+            prop_assert_eq!(DirectoryUser::parse(&user.to_resource("id", "")), Ok(user));
         }
     }
 }

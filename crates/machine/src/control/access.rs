@@ -10,8 +10,10 @@ use crate::compat::since;
 use crate::draft::AuditDraft;
 use crate::keys;
 use crate::view::View;
-use identity::access::{Access, AccessPolicy, AccessRequest, Act, Context, Group, GroupRole, LogKind, Refused};
-use identity::rights::Held;
+use identity::access::{
+    AccessGrant, AccessPolicy, AccessRequest, Group, GroupRole, LogKind, WorkflowAction, WorkflowContext, WorkflowError,
+};
+use identity::rights::AssignedRole;
 use identity::{Account, Grant};
 use model::codec::encode;
 use model::register::safeguard;
@@ -31,7 +33,7 @@ pub struct AccessOrder {
     pub id: Option<u64>,
     /// The request, if it is a new request.
     pub request: Option<AccessRequest>,
-    pub act: Act,
+    pub act: WorkflowAction,
     /// The person who acts.
     pub by: UserId,
     /// Whether that person manages the accounts of the tenant.
@@ -53,14 +55,14 @@ impl AccessBook {
     }
 
     /// Returns the roles that the approvers of a grant signed, or have to sign.
-    pub fn signed_roles(&self, access: &Access) -> &[GroupRole] {
+    pub fn signed_roles(&self, access: &AccessGrant) -> &[GroupRole] {
         let current =
             || self.concepts.get(&access.tenant)?.groups.get(&access.request.group).map(|group| &group.roles[..]);
         self.signed.get(&access.id).map(|roles| &roles[..]).or_else(current).unwrap_or_default()
     }
 
     /// Returns the access policy for decisions about a grant: its group has the roles that were signed.
-    pub fn policy_of(&self, access: &Access) -> Arc<AccessPolicy> {
+    pub fn policy_of(&self, access: &AccessGrant) -> Arc<AccessPolicy> {
         let mut policy = self.concept(access.tenant);
         if let Some(roles) = self.signed.get(&access.id) {
             let removed = || Group {
@@ -82,10 +84,10 @@ impl AccessBook {
         self.reviewed.get(&(tenant, kind, region)).copied().unwrap_or_else(|| self.concept(tenant).since_ms)
     }
     /// Returns a person's grants, oldest first.
-    pub fn of(&self, user: UserId) -> impl Iterator<Item = &Arc<Access>> {
+    pub fn of(&self, user: UserId) -> impl Iterator<Item = &Arc<AccessGrant>> {
         self.of_user.get(&user).into_iter().flatten().filter_map(|id| self.accesses.get(id))
     }
-    pub(super) fn insert(&mut self, access: Access) {
+    pub(super) fn insert(&mut self, access: AccessGrant) {
         self.of_user.entry(access.user).or_default().insert(access.id);
         self.accesses.insert(access.id, Arc::new(access));
     }
@@ -95,10 +97,10 @@ impl Control {
     /// Calls `work` with the context of a decision about a grant. Returns `None` if its user does not exist.
     pub fn with_decision_context<T>(
         &self,
-        access: &Access,
+        access: &AccessGrant,
         (by, is_manager): (UserId, bool),
         now_ms: u64,
-        work: impl FnOnce(Context<'_>) -> T,
+        work: impl FnOnce(WorkflowContext<'_>) -> T,
     ) -> Option<T> {
         let concept = self.access.policy_of(access);
         let account = self.users.get(&access.user)?;
@@ -106,17 +108,22 @@ impl Control {
         let requester = self.requester(access.user);
         let profile = self.profile(requester);
         let by = if by == requester { access.user } else { by };
-        let attested = profile.attested_at(now_ms);
-        let held: Vec<_> = self.roles(account, now_ms).iter().filter(|role| role.is_given()).map(Held::named).collect();
+        let attested = profile.valid_attestations(now_ms);
+        let held: Vec<_> = self
+            .roles(account, now_ms)
+            .iter()
+            .filter(|role| role.is_effective_or_pending())
+            .map(AssignedRole::to_named_role)
+            .collect();
         let superior = profile.superior;
         let is_strict = self.is_strict(access.tenant);
-        let context = Context {
-            concept: &concept,
+        let context = WorkflowContext {
+            access_policy: &concept,
             superior,
-            attested: &attested,
-            held: &held,
+            attestations: &attested,
+            held_roles: &held,
             is_strict,
-            by,
+            actor: by,
             is_manager,
             now_ms,
         };
@@ -127,46 +134,49 @@ impl Control {
     ///
     /// # Errors
     /// The reason why it is refused; `None` if there is no such grant.
-    pub fn decide_access(&self, order: &AccessOrder, now_ms: u64) -> Result<Access, Option<Refused>> {
+    pub fn decide_access(&self, order: &AccessOrder, now_ms: u64) -> Result<AccessGrant, Option<WorkflowError>> {
         let access = match (order.id, &order.request) {
-            (Some(id), _) => self.access.accesses.get(&id).map(|access| Access::clone(access)),
+            (Some(id), _) => self.access.accesses.get(&id).map(|access| AccessGrant::clone(access)),
             (None, Some(request)) => {
                 let next = self.access.accesses.last_key_value().map_or(1, |(id, _)| id + 1);
-                Some(Access::new(next, order.tenant, order.by, request.clone()))
+                Some(AccessGrant::new(next, order.tenant, order.by, request.clone()))
             }
             (None, None) => None,
         };
         let access = access.as_ref().filter(|access| access.tenant == order.tenant).ok_or(None)?;
         // Nobody can approve a request whose time is over.
-        let has_lapsed = |one: &Access| self.edition >= since::PURGED_ACCESSES && one.request.until_ms <= now_ms;
+        let has_lapsed = |one: &AccessGrant| self.edition >= since::PURGED_ACCESSES && one.request.until_ms <= now_ms;
         let waiting = self.access.of(order.by).filter(|one| one.is_open() && !has_lapsed(one));
         if order.id.is_none() && waiting.count() >= WAITING_MAX {
-            return Err(Some(Refused::Stage("too many of your requests wait already")));
+            return Err(Some(WorkflowError::WrongStage("too many of your requests wait already")));
         }
         let mut changed = access.clone();
-        let act = |context: Context<'_>| changed.act(order.act.clone(), order.seen, order.why.clone(), context);
+        let act =
+            |context: WorkflowContext<'_>| changed.perform(order.act.clone(), order.seen, order.why.clone(), context);
         let done = self.with_decision_context(access, (order.by, order.is_manager), now_ms, act);
         done.ok_or(None)?.map_err(Some)?;
         if self.requester(changed.user) != changed.user {
             if let Some(step) = changed.steps.get_mut(access.steps.len()) {
-                step.by = Some(self.requester(order.by));
+                step.actor = Some(self.requester(order.by));
             }
             let roles = self.access.signed_roles(&changed);
             let is_for_people = roles.is_empty() || roles.iter().any(|role| !role.grant.role.is_for_service_accounts());
             if changed.is_emergency || is_for_people && (changed.is_open() || changed.is_active(now_ms)) {
                 let message = "emergencies, administrators' roles and groups without roles are for people".to_owned();
-                return Err(Some(Refused::Policy { at: "group", message }));
+                return Err(Some(WorkflowError::PolicyViolation { field: "group", message }));
             }
         }
         // A new request for a group that needs no approval would bypass a suspension.
-        let is_suspended = |other: &Arc<Access>| {
+        let is_suspended = |other: &Arc<AccessGrant>| {
             other.id != changed.id && other.request.group == changed.request.group && other.is_suspended(now_ms)
         };
         if self.requester(order.by) == self.requester(changed.user)
             && changed.is_active(now_ms)
             && self.access.of(changed.user).any(is_suspended)
         {
-            return Err(Some(Refused::Stage("your access to this group is suspended: its owner can resume it")));
+            return Err(Some(WorkflowError::WrongStage(
+                "your access to this group is suspended: its owner can resume it",
+            )));
         }
         Ok(changed)
     }
@@ -216,7 +226,7 @@ pub(super) fn keep_signed(
     }
     // Earlier releases ended no grant with its group, and a new group of that name must not revive one.
     let has_group =
-        |access: &Access| [before, &*after].iter().all(|policy| policy.groups.contains_key(&access.request.group));
+        |access: &AccessGrant| [before, &*after].iter().all(|policy| policy.groups.contains_key(&access.request.group));
     let homeless = own.into_iter().filter(|access| !has_group(access)).collect();
     end(control, view, homeless, ("the group was removed", now_ms), cause)
 }
@@ -256,7 +266,7 @@ pub(super) fn clear(control: &mut Control, view: &mut View, tenant: TenantId) {
     }
     let own = control.access.accesses.values().filter(|access| access.tenant == tenant);
     let empty = || AccessRequest { group: String::new(), purpose: String::new(), why: String::new(), until_ms: 0 };
-    let own: Vec<Access> = own.map(|access| Access::new(access.id, tenant, access.user, empty())).collect();
+    let own: Vec<AccessGrant> = own.map(|access| AccessGrant::new(access.id, tenant, access.user, empty())).collect();
     for access in own {
         put(control, view, access);
     }
@@ -280,7 +290,7 @@ pub(super) fn end_all(
 fn end(
     control: &mut Control,
     view: &mut View,
-    accesses: Vec<Arc<Access>>,
+    accesses: Vec<Arc<AccessGrant>>,
     (why, now_ms): (&str, u64),
     cause: &AuditDraft,
 ) -> Vec<AuditDraft> {
@@ -289,7 +299,11 @@ fn end(
         let concept = control.access.policy_of(&access);
         let Some(act) = access.end(&concept, why, now_ms) else { continue };
         drafts.push(AuditDraft {
-            action: if act == Act::Revoke { audit::Action::AccessRevoke } else { audit::Action::AccessRefuse },
+            action: if act == WorkflowAction::Revoke {
+                audit::Action::AccessRevoke
+            } else {
+                audit::Action::AccessRefuse
+            },
             tenant: control.tenants.get(&access.tenant).map(|tenant| tenant.name.clone()),
             resource: Some(format!("access/{}", access.id)),
             fields: vec![format!("sha256:{}", hex::encode(access.hash(&concept)))],
@@ -301,12 +315,12 @@ fn end(
     drafts
 }
 
-pub(super) fn put(control: &mut Control, view: &mut View, access: Access) {
+pub(super) fn put(control: &mut Control, view: &mut View, access: AccessGrant) {
     view.put(keys::DATA, [b"x".as_slice(), &access.id.to_be_bytes()].concat(), encode(&access));
     control.access.insert(access);
 }
 
-pub(super) fn delete(control: &mut Control, view: &mut View, access: &Access) {
+pub(super) fn delete(control: &mut Control, view: &mut View, access: &AccessGrant) {
     let book = &mut control.access;
     view.delete(keys::DATA, [b"x".as_slice(), &access.id.to_be_bytes()].concat());
     book.accesses.remove(&access.id);
@@ -370,14 +384,14 @@ pub(super) fn order(
         ..draft.clone()
     };
     let mut more: Vec<_> = action.map(draft_of).into_iter().collect();
-    if order.act == Act::Grant
+    if order.act == WorkflowAction::Grant
         && control.binds(access.tenant, safeguard::GRANTS)
         && let Some(old) = control.users.get(&access.user).cloned()
     {
         // The grant replaces the direct roles that it includes, which would outlast it.
         let mut account = Account::clone(&old);
         let roles = control.access.signed_roles(&access);
-        account.grants.retain(|direct| !roles.iter().any(|role| role.narrowed().includes(direct)));
+        account.grants.retain(|direct| !roles.iter().any(|role| role.effective_grant().includes(direct)));
         more.extend(crate::draft::grant::drafts(Some(&old), &account, draft));
         super::user::put(control, view, account);
     }

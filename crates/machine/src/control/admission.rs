@@ -163,7 +163,18 @@ fn proposed(Change { tenant, effects, plan, signers }: Change, by: UserId, at_ms
     let digest = blake3::hash(&encode(&(&effects, plan, &signers))).into();
     let stage = ProposalStage::Waiting;
     let document = String::new();
-    Proposal { id: 0, tenant, by, effects, document, digest, at_ms, stage, decided_by: None, signers }
+    Proposal {
+        id: 0,
+        tenant,
+        author: by,
+        effects,
+        document,
+        digest,
+        created_ms: at_ms,
+        stage,
+        decided_by: None,
+        signers,
+    }
 }
 
 fn denied(why: String, draft: &AuditDraft) -> Refusal {
@@ -186,7 +197,7 @@ fn seek_approval(
     {
         let fields = vec![format!("blake3:{}", hex::encode(used.digest))];
         let done = AuditDraft { fields, values: None, ..entry(audit::Action::ProposalDone, used.id) };
-        let signatures = Signatures { by: Some(used.by), approved_by: used.decided_by };
+        let signatures = Signatures { by: Some(used.author), approved_by: used.decided_by };
         return Ok(Admitted { approval: Some(used), drafts: vec![done], signatures });
     }
     let outcome = match known {

@@ -9,7 +9,7 @@ use super::rotation::RotationChange;
 use super::state::Control;
 use super::table::TableChange;
 use crate::draft::AuditDraft;
-use identity::access::Stage;
+use identity::access::WorkflowStage;
 use model::codec::encode;
 use model::register::{EntryContent, RegisterChange, RegisterEntry, kind, safeguard};
 use model::{TableId, TenantId, UserId};
@@ -37,7 +37,7 @@ impl Control {
 
     /// Returns the enabled people who have an active grant of a group, and all attestations that the policy needs.
     pub fn members(&self, tenant: TenantId, group: &str, now_ms: u64) -> BTreeSet<UserId> {
-        let needs = &self.access.concept(tenant).needs;
+        let needs = &self.access.concept(tenant).required_attestations;
         let grants = self.access.accesses.values().filter(|one| one.tenant == tenant && one.request.group == group);
         let grants = grants.filter(|one| one.is_active(now_ms) && !one.is_automatic() && !one.is_emergency);
         let is_eligible = |user: &UserId| {
@@ -56,7 +56,7 @@ impl Control {
         let mut grants =
             self.access.of(signer).filter(|one| one.request.group == group && signed_ms < one.request.until_ms);
         release.is_valid(now_ms)
-            && grants.any(|one| matches!(one.stage, Stage::Granted(from_ms) if from_ms <= signed_ms))
+            && grants.any(|one| matches!(one.stage, WorkflowStage::Granted(from_ms) if from_ms <= signed_ms))
     }
 }
 

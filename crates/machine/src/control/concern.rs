@@ -6,8 +6,8 @@ use super::command::ControlCommand;
 use super::state::Control;
 use crate::compat::since;
 use identity::access::AccessPolicy;
-use identity::service_account::{Network, ServiceAccount, is_wide};
-use identity::strict::{Scope, StrictChange};
+use identity::service_account::{Network, ServiceAccount, is_too_wide};
+use identity::strict::{DelegationScope, StrictChange};
 use identity::{Account, Grant, Profile};
 use model::codec::encode;
 use model::register::safeguard;
@@ -91,11 +91,12 @@ impl<'a> Review<'a> {
         if self.control.binds(self.tenant, safeguard::GRANTS) {
             self.workflow(old, (new, profile), &gained);
         }
-        if let Some(program) = &profile.program {
-            return self.service_account(old.zip(before.program.as_ref()), (new, program), &gained);
+        if let Some(program) = &profile.service_account {
+            return self.service_account(old.zip(before.service_account.as_ref()), (new, program), &gained);
         }
         let login = &new.login;
-        if old.is_none() && self.control.tenants.get(&self.tenant).is_some_and(|own| login.names_function_in(&own.name))
+        if old.is_none()
+            && self.control.tenants.get(&self.tenant).is_some_and(|own| login.is_generic_for_tenant(&own.name))
         {
             self.add(
                 "shared-login",
@@ -129,7 +130,7 @@ impl<'a> Review<'a> {
             }
         }
         // A directory is the authority on superiors, and was approved as such when its service account was created.
-        let is_directory = self.control.profile(self.actor.id).program.is_some();
+        let is_directory = self.control.profile(self.actor.id).service_account.is_some();
         let superior = profile.superior.filter(|_| profile.superior != before.superior && !is_directory);
         if let Some(superior) = superior.and_then(|id| self.control.users.get(&id)).filter(|one| !self.is_approver(one))
         {
@@ -150,14 +151,17 @@ impl<'a> Review<'a> {
         let is_working = control.access.concepts.contains_key(&self.tenant)
             && control.administrators(self.tenant, self.now_ms).next().is_some();
         if let Some(Grant { role, .. }) = gained.first().filter(|_| is_working) {
-            let option = if profile.program.is_some() { format!(" --service-account {login}") } else { String::new() };
+            let option =
+                if profile.service_account.is_some() { format!(" --service-account {login}") } else { String::new() };
             let text = format!(
                 "the role {role} needs a grant: leave it out, then run `holdfast access request GROUP{option}`"
             );
             self.add("direct-role", Demand::Never, text);
         }
-        let is_new = |network: &Network| before.program.as_ref().is_none_or(|old| !old.networks.contains(network));
-        if let Some(wide) = profile.program.iter().flat_map(|one| &one.networks).find(|one| is_wide(one) && is_new(one))
+        let is_new =
+            |network: &Network| before.service_account.as_ref().is_none_or(|old| !old.networks.contains(network));
+        if let Some(wide) =
+            profile.service_account.iter().flat_map(|one| &one.networks).find(|one| is_too_wide(one) && is_new(one))
         {
             self.add(
                 "unbound-secret",
@@ -165,20 +169,22 @@ impl<'a> Review<'a> {
                 format!("the network {wide} is too wide: at most /8, or /16 of IPv6"),
             );
         }
-        if let Some((name, _)) =
-            profile.attested.iter().find(|(name, one)| one.is_denial() && before.attested.get(*name) != Some(one))
+        if let Some((name, _)) = profile
+            .attestations
+            .iter()
+            .find(|(name, one)| one.is_denial() && before.attestations.get(*name) != Some(one))
         {
             let text =
                 format!("this text denies '{name}', and would count as its proof: name the document, or withdraw it");
             self.add("attestation", Demand::Never, text);
         }
         if old.is_none_or(|old| old.person != new.person || old.disabled)
-            && let Some(name) = profile.identity(new)
+            && let Some(name) = profile.name_words(new)
         {
             let is_twin = |other: &Account| {
-                other.id != new.id && control.profile(other.id).identity(other).as_ref() == Some(&name)
+                other.id != new.id && control.profile(other.id).name_words(other).as_ref() == Some(&name)
             };
-            if new.names_several() {
+            if new.has_shared_name() {
                 self.add(
                     "shared-login",
                     Demand::Never,
@@ -198,7 +204,7 @@ impl<'a> Review<'a> {
 
     /// Reviews an action of the platform on a tenant's account.
     fn platform(&mut self, old: Option<&Account>, new: &Account, is_only_reset: bool) {
-        if self.control.strict_mode(self.tenant).delegated_until(Scope::Accounts, self.now_ms).is_some() {
+        if self.control.strict_mode(self.tenant).delegated_until(DelegationScope::Accounts, self.now_ms).is_some() {
             // The platform's administrators stand in once all approvers are gone, so they must not remove them alone.
             let is_removed = |old: &&Account| new.disabled || self.is_administrator(old) && !self.is_administrator(new);
             if let Some(old) = old.filter(is_removed).filter(|old| !old.disabled && self.is_approver(old)) {
@@ -211,7 +217,7 @@ impl<'a> Review<'a> {
             None if administrators.is_empty() && self.is_administrator(new) => {}
             Some(old) if is_only_reset && administrators == [old.id] && !new.disabled => {
                 // The platform has issued the first password, so it gains nothing by replacing one that was never used.
-                let is_unused = old.must_change && self.control.profile(old.id).earlier.is_empty();
+                let is_unused = old.must_change && self.control.profile(old.id).password_history.is_empty();
                 if !is_unused || self.control.is_set_up(self.tenant) {
                     let text = format!("let the platform restore the login of the only administrator, {}", old.login);
                     self.add("platform", Demand::SecondPerson, text);
@@ -235,11 +241,11 @@ impl<'a> Review<'a> {
         let before = old.map(|(_, before)| before);
         let newest = before.and_then(|before| before.secrets.first()).zip(program.secrets.first());
         let is_extended = self.control.edition >= since::EXTENDED_SECRETS
-            && newest.is_some_and(|(old, new)| old.session() == new.session() && old.expires_ms < new.expires_ms);
+            && newest.is_some_and(|(old, new)| old.session_id() == new.session_id() && old.expires_ms < new.expires_ms);
         let has_new_secret =
             !is_extended && before.is_none_or(|before| before.secrets.first() != program.secrets.first());
         let has_new_networks = before.is_none_or(|before| before.networks != program.networks);
-        if (has_new_secret || has_new_networks) && !program.is_bound() {
+        if (has_new_secret || has_new_networks) && !program.is_bound_to_networks() {
             self.add(
                 "unbound-secret",
                 Demand::Never,
@@ -261,7 +267,7 @@ impl<'a> Review<'a> {
             self.add("service-account", Demand::SecondPerson, text);
         }
         // Binding a secret narrows it, but in strict mode also makes it work again for whoever has kept it.
-        let is_first_binding = before.is_some_and(|before| !before.is_bound());
+        let is_first_binding = before.is_some_and(|before| !before.is_bound_to_networks());
         let demand = if is_first_binding { Demand::SecondPersonOnceSetUp } else { Demand::SecondPerson };
         for network in program.networks.iter().filter(|one| before.is_none_or(|old| !old.networks.contains(one))) {
             self.add("service-account", demand, format!("let {login} connect from {network}"));
@@ -316,10 +322,10 @@ impl<'a> Review<'a> {
         let text = match change {
             StrictChange::Enable | StrictChange::Delegate(_, 0) => return,
             StrictChange::Disable => "turn strict mode off".to_owned(),
-            StrictChange::Delegate(Scope::Accounts, hours) => {
+            StrictChange::Delegate(DelegationScope::Accounts, hours) => {
                 format!("let the platform manage accounts for {hours} h")
             }
-            StrictChange::Delegate(Scope::Values, hours) => {
+            StrictChange::Delegate(DelegationScope::Values, hours) => {
                 format!("let the platform see events and audit values for {hours} h")
             }
         };
@@ -339,10 +345,10 @@ impl<'a> Review<'a> {
 
     /// Returns whether logging in as this person would give rights: to approve, to values, or to a secret.
     fn is_trusted(&self, account: &Account) -> bool {
-        let is_live = |access: &std::sync::Arc<identity::access::Access>| {
-            access.is_waiting() || access.was_granted() && !access.is_over(self.now_ms)
+        let is_live = |access: &std::sync::Arc<identity::access::AccessGrant>| {
+            access.is_waiting() || access.was_granted() && !access.has_ended(self.now_ms)
         };
-        let mut programs = self.control.profiles.values().filter_map(|profile| profile.program.as_ref());
+        let mut programs = self.control.profiles.values().filter_map(|profile| profile.service_account.as_ref());
         !account.grants.is_empty()
             || self.control.access.of(account.id).any(is_live)
             || self.is_approver(account)

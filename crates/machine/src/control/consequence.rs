@@ -65,11 +65,11 @@ impl Consequences {
         }
         let before = control.profile(account.id);
         found.is_bound = account.grants.iter().any(|grant| old.is_none_or(|old| !old.grants.contains(grant)))
-            || next.is_some_and(|next| next.attested != before.attested);
+            || next.is_some_and(|next| next.attestations != before.attestations);
         if account.disabled && old.is_some_and(|old| !old.disabled) {
             found.orphan(control, account.id);
         }
-        let [former, owner] = [Some(&*before), next].map(|profile| Some(profile?.program.as_ref()?.owner));
+        let [former, owner] = [Some(&*before), next].map(|profile| Some(profile?.service_account.as_ref()?.owner));
         if let Some(former) =
             former.filter(|_| owner.is_some() && owner != former).and_then(|id| control.users.get(&id))
         {
@@ -83,7 +83,8 @@ impl Consequences {
 
     /// Notes the service accounts of an owner who is being disabled.
     fn orphan(&mut self, control: &Control, owner: UserId) {
-        let is_owned = |profile: &Profile| profile.program.as_ref().is_some_and(|program| program.owner == owner);
+        let is_owned =
+            |profile: &Profile| profile.service_account.as_ref().is_some_and(|program| program.owner == owner);
         let owned = control.profiles.iter().filter(|(_, profile)| is_owned(profile));
         for orphan in owned.filter_map(|(id, _)| control.users.get(id)) {
             self.exposed.push(orphan.id);
@@ -101,8 +102,8 @@ impl Consequences {
     pub fn apply(mut self, control: &mut Control, view: &mut View, user: UserId, now_ms: u64) -> Vec<AuditDraft> {
         for id in self.exposed {
             let profile = control.profile(id);
-            let secrets = profile.program.iter().flat_map(|program| &program.secrets);
-            let secrets: Vec<SessionId> = secrets.map(ServiceAccountSecret::session).collect();
+            let secrets = profile.service_account.iter().flat_map(|program| &program.secrets);
+            let secrets: Vec<SessionId> = secrets.map(ServiceAccountSecret::session_id).collect();
             view.put(keys::DATA, [b"h".as_slice(), &id.get().to_be_bytes()].concat(), encode(&(id, &secrets)));
             control.access.exposed.insert(id, secrets);
         }

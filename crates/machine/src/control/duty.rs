@@ -6,7 +6,7 @@
 
 use super::state::Control;
 use identity::Account;
-use identity::rights::Withheld;
+use identity::rights::WithheldReason;
 use model::register::{RegisterEntry, kind, safeguard};
 use std::sync::Arc;
 
@@ -15,28 +15,29 @@ pub const DEVICE_TOPICS: [&str; 2] = ["encryption", "malware-protection"];
 
 impl Control {
     /// Returns the obligations that a person has not met, as one reason. Service accounts have none.
-    pub fn unmet_duty(&self, account: &Account, now_ms: u64) -> Option<Withheld> {
-        Withheld::all(self.unmet_duties(account, now_ms))
+    pub fn unmet_duty(&self, account: &Account, now_ms: u64) -> Option<WithheldReason> {
+        WithheldReason::combine(self.unmet_duties(account, now_ms))
     }
 
-    pub(super) fn unmet_duties(&self, account: &Account, now_ms: u64) -> Vec<Withheld> {
-        if !self.registers.contains_key(&account.tenant) || self.profile(account.id).program.is_some() {
+    pub(super) fn unmet_duties(&self, account: &Account, now_ms: u64) -> Vec<WithheldReason> {
+        if !self.registers.contains_key(&account.tenant) || self.profile(account.id).service_account.is_some() {
             return Vec::new();
         }
         let unread = self.required_policies(account).filter(|one| one.acknowledged_until(account.id) <= now_ms);
-        let mut unmet: Vec<Withheld> = unread.map(|one| Withheld::Unacknowledged(one.content.id.clone())).collect();
+        let mut unmet: Vec<WithheldReason> =
+            unread.map(|one| WithheldReason::Unacknowledged(one.content.id.clone())).collect();
         if self.safeguard(account.tenant, safeguard::DEVICES).is_none() {
             return unmet;
         }
         if self.devices(account).next().is_none() {
-            unmet.push(Withheld::Device("no device of the person is registered: ask an administrator".into()));
+            unmet.push(WithheldReason::Device("no device of the person is registered: ask an administrator".into()));
         }
         for device in self.devices(account) {
             let topics: Vec<&str> = DEVICE_TOPICS.into_iter().filter(|one| !device.is_attested(one, now_ms)).collect();
             if !topics.is_empty() {
                 let id = &device.content.id;
                 let topics = topics.join(" and ");
-                unmet.push(Withheld::Device(format!(
+                unmet.push(WithheldReason::Device(format!(
                     "the device {id} lacks recent evidence of {topics}: ask an administrator"
                 )));
             }

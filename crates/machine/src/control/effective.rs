@@ -2,8 +2,8 @@
 
 use super::state::Control;
 use super::user::FALLBACK;
-use identity::access::{AccessPolicy, Stage};
-use identity::rights::{Held, Holder, Withheld};
+use identity::access::{AccessPolicy, WorkflowStage};
+use identity::rights::{AssignedRole, RightsContext, WithheldReason};
 use identity::{Account, Action, Grant, Profile, Role};
 use model::{SessionId, UserId};
 use std::sync::{Arc, LazyLock};
@@ -20,13 +20,13 @@ impl Control {
     pub fn effective_account(&self, user: UserId, now_ms: u64) -> Option<Arc<Account>> {
         let stored = self.account(user)?;
         let mut grants: Vec<Grant> = Vec::with_capacity(stored.grants.len());
-        for Held { grant, access, withheld, .. } in self.roles(stored, now_ms) {
+        for AssignedRole { grant, access_grant: access, withheld, .. } in self.roles(stored, now_ms) {
             if withheld.is_none() && (access.is_none() || !grants.contains(&grant)) && grants.len() < GRANTS_MAX {
                 grants.push(grant);
             }
         }
-        let losses: u32 = self.access.of(user).map(|access| access.losses(now_ms)).sum();
-        let is_factor_required = self.is_strict(stored.tenant) && self.profile_of(user).program.is_none();
+        let losses: u32 = self.access.of(user).map(|access| access.interruption_count(now_ms)).sum();
+        let is_factor_required = self.is_strict(stored.tenant) && self.profile_of(user).service_account.is_none();
         let mut effective = Arc::clone(stored);
         if losses > 0 || is_factor_required || grants != stored.grants {
             let epoch = stored.epoch + losses;
@@ -46,10 +46,10 @@ impl Control {
     /// milliseconds.
     pub fn effective_until_ms(&self, effective: &Account, now_ms: u64) -> u64 {
         let profile = self.profile_of(effective.id);
-        let owner = profile.program.as_ref().map(|program| self.profile_of(program.owner));
-        let attestations = [profile].into_iter().chain(owner).flat_map(|person| person.attested.values());
+        let owner = profile.service_account.as_ref().map(|program| self.profile_of(program.owner));
+        let attestations = [profile].into_iter().chain(owner).flat_map(|person| person.attestations.values());
         let accesses = self.access.of(effective.id).flat_map(|access| match access.stage {
-            Stage::Granted(from_ms) => [from_ms, access.request.until_ms],
+            WorkflowStage::Granted(from_ms) => [from_ms, access.request.until_ms],
             _ => [access.request.until_ms; 2],
         });
         let times =
@@ -59,17 +59,20 @@ impl Control {
 
     /// Returns the roles that a stored account was given, also those that are withheld, as its tenant's instructions
     /// narrow them.
-    pub fn roles<'a>(&'a self, account: &'a Account, now_ms: u64) -> Vec<Held<'a>> {
+    pub fn roles<'a>(&'a self, account: &'a Account, now_ms: u64) -> Vec<AssignedRole<'a>> {
         let mut roles = self.instruct(account, self.holder(account, now_ms).roles(), now_ms);
         let duties = self.unmet_duties(account, now_ms);
         for role in roles.iter_mut().filter(|role| !role.grant.role.is_administrator()) {
             match role.withheld {
-                None => role.withheld = Withheld::all(duties.clone()),
-                Some(Withheld::Unattested(_)) => {
+                None => role.withheld = WithheldReason::combine(duties.clone()),
+                Some(WithheldReason::MissingAttestation(_)) => {
                     let profile = self.profile_of(account.id);
                     let policy = self.access.concept(account.tenant);
-                    let missing = policy.needs.iter().filter(|name| !profile.is_attested(name, now_ms)).cloned();
-                    let all = Withheld::all(missing.map(Withheld::Unattested).chain(duties.clone()).collect());
+                    let missing =
+                        policy.required_attestations.iter().filter(|name| !profile.is_attested(name, now_ms)).cloned();
+                    let all = WithheldReason::combine(
+                        missing.map(WithheldReason::MissingAttestation).chain(duties.clone()).collect(),
+                    );
                     role.withheld = all.or(role.withheld.take());
                 }
                 Some(_) => {}
@@ -79,17 +82,17 @@ impl Control {
     }
 
     /// Returns everything that the rights of a stored account depend on.
-    pub fn holder<'a>(&'a self, account: &'a Account, now_ms: u64) -> Holder<'a> {
+    pub fn holder<'a>(&'a self, account: &'a Account, now_ms: u64) -> RightsContext<'a> {
         let profile = self.profile_of(account.id);
-        let owner = profile.program.as_ref().and_then(|program| self.users.get(&program.owner));
+        let owner = profile.service_account.as_ref().and_then(|program| self.users.get(&program.owner));
         let owner = owner.filter(|owner| !owner.disabled && owner.tenant == account.tenant);
         let active = self.access.of(account.id).filter(|access| access.is_active(now_ms));
-        Holder {
+        RightsContext {
             account,
             profile,
             owner: owner.map(|owner| self.profile_of(owner.id)),
             policy: self.access.concepts.get(&account.tenant).map_or(&*NO_POLICY, |policy| &**policy),
-            accesses: active.map(|access| (&**access, self.access.signed_roles(access))).collect(),
+            access_grants: active.map(|access| (&**access, self.access.signed_roles(access))).collect(),
             is_strict: self.is_strict(account.tenant),
             is_grandfathered: self.access.is_grandfathered(account.tenant, account.id),
             now_ms,
@@ -100,12 +103,12 @@ impl Control {
     /// other generated password has `must_change` stored.
     pub fn has_generated_password(&self, account: &Account) -> bool {
         let is_first = self.users.first_key_value().is_some_and(|(id, _)| *id == account.id);
-        is_first && !account.password.is_none() && self.profile_of(account.id).earlier.is_empty()
+        is_first && !account.password.is_none() && self.profile_of(account.id).password_history.is_empty()
     }
 
     /// Returns whether the owner of a service account is disabled or has left.
     pub fn is_orphaned(&self, user: UserId) -> bool {
-        let program = self.profile_of(user).program.as_ref();
+        let program = self.profile_of(user).service_account.as_ref();
         program.is_some_and(|program| self.users.get(&program.owner).is_none_or(|owner| owner.disabled))
     }
 
@@ -117,8 +120,8 @@ impl Control {
     /// Returns whether a secret is that of a directory which strict mode would refuse. It may still disable accounts,
     /// since otherwise no later leaver would lose access.
     pub fn may_only_disable(&self, user: UserId, secret: SessionId, now_ms: u64) -> bool {
-        use Withheld::{Orphaned, OwnerUnattested, Unapproved, Unbound};
-        let is_service = self.profile_of(user).program.is_some();
+        use WithheldReason::{MissingOwner, NotBoundToNetworks, OwnerMissingAttestation, Unapproved};
+        let is_service = self.profile_of(user).service_account.is_some();
         let Some(account) = self.account(user).filter(|one| is_service && self.is_strict(one.tenant)) else {
             return false;
         };
@@ -126,9 +129,12 @@ impl Control {
         roles.retain(|role| role.grant.role == Role::Provisioner && !role.grant.omits(Action::UserProvision));
         match roles.iter().any(|role| role.withheld.is_none()) {
             true => self.is_exposed(user, secret),
-            false => roles
-                .iter()
-                .any(|role| matches!(role.withheld, Some(Orphaned | OwnerUnattested(_) | Unapproved | Unbound))),
+            false => roles.iter().any(|role| {
+                matches!(
+                    role.withheld,
+                    Some(MissingOwner | OwnerMissingAttestation(_) | Unapproved | NotBoundToNetworks)
+                )
+            }),
         }
     }
 

@@ -5,7 +5,7 @@ use super::state::{Control, ControlOutcome};
 use super::{access, user};
 use crate::draft::AuditDraft;
 use crate::view::View;
-use identity::access::{Access, Stage};
+use identity::access::{AccessGrant, WorkflowStage};
 use identity::{Account, Profile};
 use model::duration::DAY_MS;
 use model::register::kind;
@@ -21,7 +21,7 @@ const PURGED_MAX: usize = 256;
 
 impl Control {
     /// Returns the grants that nothing needs any more, newest first.
-    pub fn purgeable_accesses(&self, now_ms: u64) -> impl Iterator<Item = &Arc<Access>> {
+    pub fn purgeable_accesses(&self, now_ms: u64) -> impl Iterator<Item = &Arc<AccessGrant>> {
         let newest = self.access.accesses.keys().next_back();
         let mut latest = BTreeSet::new();
         self.access.accesses.values().rev().filter(move |&access| {
@@ -40,7 +40,7 @@ impl Control {
 
     /// Returns the key under which a person's latest grant stays too: a former administrator is recovered by it, and
     /// the badge of a person of the platform is overdue since its end.
-    fn personal<'a>(&self, access: &'a Access) -> Option<(UserId, &'a str, bool)> {
+    fn personal<'a>(&self, access: &'a AccessGrant) -> Option<(UserId, &'a str, bool)> {
         let is_needed = access.tenant == TenantId::PLATFORM
             || self.access.signed_roles(access).iter().any(|role| role.grant.role.is_administrator());
         let holder = self.account(access.user).filter(|account| is_needed && !account.disabled)?;
@@ -48,21 +48,21 @@ impl Control {
     }
 
     /// Returns whether [`Control::is_signed_off`] may need a grant.
-    fn may_have_signed_off(&self, access: &Access) -> bool {
+    fn may_have_signed_off(&self, access: &AccessGrant) -> bool {
         let mut releases = self.register(TenantId::PLATFORM).open_entries(kind::RELEASE);
         releases.any(|one| {
             one.approved_by == Some(access.user)
                 && one.changed_ms < access.request.until_ms
-                && matches!(access.stage, Stage::Granted(from_ms) if from_ms <= one.changed_ms)
+                && matches!(access.stage, WorkflowStage::Granted(from_ms) if from_ms <= one.changed_ms)
         })
     }
 }
 
 /// Returns the time of a grant's end or of its last step. An undecided request ends with the time that it asks for.
-fn ended_ms(access: &Access) -> u64 {
+fn ended_ms(access: &AccessGrant) -> u64 {
     let last_ms = access.steps.last().map_or(0, |step| step.at_ms);
     match access.stage {
-        Stage::Refused | Stage::Withdrawn | Stage::Revoked(_) => last_ms,
+        WorkflowStage::Refused | WorkflowStage::Withdrawn | WorkflowStage::Revoked(_) => last_ms,
         _ => last_ms.max(access.request.until_ms),
     }
 }
@@ -76,13 +76,13 @@ pub(super) fn purge(
     draft: &mut AuditDraft,
 ) -> ControlOutcome {
     let own = control.purgeable_accesses(now_ms).filter(|access| access.tenant == tenant);
-    let purged: Vec<Arc<Access>> = own.take(PURGED_MAX).cloned().collect();
+    let purged: Vec<Arc<AccessGrant>> = own.take(PURGED_MAX).cloned().collect();
     if purged.is_empty() {
         return ControlOutcome::Missing;
     }
     for access in &purged {
         access::delete(control, view, access);
-        keep_losses(control, view, access.user, access.losses(now_ms));
+        keep_losses(control, view, access.user, access.interruption_count(now_ms));
     }
     let ids: Vec<u64> = purged.iter().map(|access| access.id).collect();
     draft.values = Some((Some(serde_json::json!({ "accesses": ids }).to_string()), None));

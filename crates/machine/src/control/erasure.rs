@@ -298,7 +298,7 @@ fn clear(control: &mut Control, view: &mut View, owner: &Tenant) {
     retention::change(control, view, timed);
     put_tenant(control, view, Tenant { tables: Vec::new(), ..owner.clone() });
     let users = control.users.values().filter(|account| account.tenant == owner.id);
-    let users: Vec<_> = users.map(|account| account.erased()).collect();
+    let users: Vec<_> = users.map(|account| account.to_erased()).collect();
     for account in users {
         user::put_profile(control, view, account.id, Profile::default());
         user::put(control, view, account);

@@ -6,7 +6,7 @@ pub use super::categories::UNCLASSIFIED;
 
 use super::categories::Categories;
 use super::state::Control;
-use identity::rights::{Held, Withheld};
+use identity::rights::{AssignedRole, WithheldReason};
 use identity::{Account, Action, Grant, Role};
 use model::register::{RegisterEntry, kind, safeguard, split_list};
 use model::{FieldId, Table, TableId, TenantId};
@@ -45,10 +45,10 @@ impl Control {
     }
 
     /// Returns the purpose of a role: that of its grant, or for a direct role that of the account's application entry.
-    pub fn purpose<'a>(&'a self, account: &Account, role: &Held<'a>, now_ms: u64) -> Option<&'a str> {
+    pub fn purpose<'a>(&'a self, account: &Account, role: &AssignedRole<'a>, now_ms: u64) -> Option<&'a str> {
         let application = self.register(account.tenant).get(kind::APPLICATION, account.login.as_str());
         let direct = application.filter(|entry| entry.is_valid(now_ms)).map(|entry| entry.field("purpose"));
-        role.access.map(|access| access.request.purpose.as_str()).or(direct)
+        role.access_grant.map(|access| access.request.purpose.as_str()).or(direct)
     }
 
     /// Returns whether a tenant's instructions admit the platform's staff to its events, and to all its values.
@@ -64,13 +64,14 @@ impl Control {
     /// Returns the reason if the instructions keep an account from an action on a table that its roles would allow.
     pub fn why_not_instructed(&self, account: &Account, action: Action, table: &Table, now_ms: u64) -> Option<String> {
         let allows = |grant: &Grant| {
-            let is_whole = action != Action::RecordDelete || grant.cover(table.id) == identity::role::Cover::Whole;
+            let is_whole =
+                action != Action::RecordDelete || grant.coverage(table.id) == identity::role::TableCoverage::Full;
             let role =
                 if matches!(action, Action::RecordRead | Action::TableRead) { Role::Reader } else { Role::Agent };
             grant.role.includes(role)
                 && !grant.omits(action)
                 && is_whole
-                && grant.cover(table.id) != identity::role::Cover::None
+                && grant.coverage(table.id) != identity::role::TableCoverage::None
         };
         let roles = self.holder(account, now_ms).roles();
         let role = roles.into_iter().find(|role| role.withheld.is_none() && allows(&role.grant))?;
@@ -92,12 +93,12 @@ impl Control {
 
     /// Returns whether a role with which an account reads a table has a purpose that may use all these categories.
     pub fn may_use(&self, account: &Account, table: TableId, categories: &[&str], now_ms: u64) -> bool {
-        let is_fit = |role: &Held<'_>| {
+        let is_fit = |role: &AssignedRole<'_>| {
             let reads = role.grant.role.includes(Role::Reader) && !role.grant.omits(Action::RecordRead);
             let is_instructed = |allowed: BTreeSet<&str>| categories.iter().all(|one| allowed.contains(one));
             reads
                 && role.withheld.is_none()
-                && role.grant.cover(table) != identity::role::Cover::None
+                && role.grant.coverage(table) != identity::role::TableCoverage::None
                 && self.allowed(account, role, now_ms).is_ok_and(is_instructed)
         };
         !self.needs_instructions(account.tenant) || self.roles(account, now_ms).iter().any(is_fit)
@@ -111,13 +112,18 @@ impl Control {
     }
 
     /// Narrows roles to what is instructed, and withholds those of which nothing is.
-    pub(super) fn instruct<'a>(&'a self, account: &Account, roles: Vec<Held<'a>>, now_ms: u64) -> Vec<Held<'a>> {
+    pub(super) fn instruct<'a>(
+        &'a self,
+        account: &Account,
+        roles: Vec<AssignedRole<'a>>,
+        now_ms: u64,
+    ) -> Vec<AssignedRole<'a>> {
         if !self.needs_instructions(account.tenant) {
             return roles;
         }
         let mut instructed = Vec::with_capacity(roles.len());
         for role in roles {
-            if role.withheld.is_some() || !role.grant.role.takes_tables() {
+            if role.withheld.is_some() || !role.grant.role.can_be_limited_to_tables() {
                 instructed.push(role);
                 continue;
             }
@@ -130,17 +136,22 @@ impl Control {
                 let kept =
                     Action::ALL.iter().copied().filter(|one| *one != Action::AuditValues && !role.grant.omits(*one));
                 let grant = Grant { actions: Some(kept.collect()), ..role.grant.clone() };
-                instructed.push(Held { grant, ..role.clone() });
+                instructed.push(AssignedRole { grant, ..role.clone() });
             }
             instructed.push(match narrowed {
-                Ok(grant) => Held { grant, ..role },
-                Err(reason) => Held { withheld: Some(Withheld::NotInstructed(reason)), ..role },
+                Ok(grant) => AssignedRole { grant, ..role },
+                Err(reason) => AssignedRole { withheld: Some(WithheldReason::NotInstructed(reason)), ..role },
             });
         }
         instructed
     }
 
-    fn allowed<'a>(&'a self, account: &Account, role: &Held<'a>, now_ms: u64) -> Result<BTreeSet<&'a str>, String> {
+    fn allowed<'a>(
+        &'a self,
+        account: &Account,
+        role: &AssignedRole<'a>,
+        now_ms: u64,
+    ) -> Result<BTreeSet<&'a str>, String> {
         match self.purpose(account, role, now_ms) {
             None if self.agreement(account.tenant).is_some() => Err(format!(
                 "the role has no purpose: an administrator runs `holdfast registers put application {} purpose=...`",
@@ -177,7 +188,7 @@ impl Control {
         if !is_narrowed {
             return Some(grant.clone());
         }
-        let mut narrowed = grant.intersection(&Grant { tables: Some(tables), ..Grant::whole(grant.role) })?;
+        let mut narrowed = grant.intersection(&Grant { tables: Some(tables), ..Grant::unrestricted(grant.role) })?;
         let limits = narrowed.tables.as_mut()?;
         limits.retain(|_, fields| fields.as_ref().is_none_or(|fields| !fields.is_empty()));
         (!limits.is_empty()).then_some(narrowed)

@@ -35,7 +35,7 @@ struct Progress {
 
 impl Progress {
     fn of(plan: &Proposal, by: UserId, now_ms: u64) -> Option<Self> {
-        (plan.by == by && plan.is_open(now_ms)).then(|| serde_json::from_str(&plan.document).ok())?
+        (plan.author == by && plan.is_open(now_ms)).then(|| serde_json::from_str(&plan.document).ok())?
     }
 
     fn unused(&self, plan: &Proposal, step: &String) -> Option<usize> {
@@ -110,7 +110,18 @@ fn propose(
     proposal::open(
         control,
         view,
-        Proposal { id: 0, tenant, by, effects, document, digest, at_ms, stage, decided_by: None, signers: None },
+        Proposal {
+            id: 0,
+            tenant,
+            author: by,
+            effects,
+            document,
+            digest,
+            created_ms: at_ms,
+            stage,
+            decided_by: None,
+            signers: None,
+        },
     )
 }
 
@@ -119,9 +130,9 @@ pub(super) fn covering(control: &Control, act: &Proposal, request: &str) -> Opti
     let mut approved =
         control.proposals.values().filter(|plan| plan.stage == ProposalStage::Approved && plan.tenant == act.tenant);
     approved.find_map(|plan| {
-        let mut progress = Progress::of(plan, act.by, act.at_ms)?;
+        let mut progress = Progress::of(plan, act.author, act.created_ms)?;
         progress.used.insert(*progress.requests.iter().find(|(_, known)| *known == request)?.0);
-        let is_backed = control.deciders(act, act.at_ms).contains(&plan.decided_by?);
+        let is_backed = control.deciders(act, act.created_ms).contains(&plan.decided_by?);
         is_backed.then(|| Proposal { document: progress.text(), ..Proposal::clone(plan) })
     })
 }

@@ -27,8 +27,8 @@ impl Control {
     /// Returns the people who can decide on a proposal. Its author is never among them.
     pub fn deciders(&self, proposal: &Proposal, now_ms: u64) -> BTreeSet<UserId> {
         match &proposal.signers {
-            Some(group) => &self.members(proposal.tenant, group, now_ms) - &BTreeSet::from([proposal.by]),
-            None => self.second_people(proposal.tenant, proposal.by, now_ms),
+            Some(group) => &self.members(proposal.tenant, group, now_ms) - &BTreeSet::from([proposal.author]),
+            None => self.second_people(proposal.tenant, proposal.author, now_ms),
         }
     }
 }
@@ -36,20 +36,23 @@ impl Control {
 /// Returns the open proposal for the same action by the same author. An approval counts only while the person who gave
 /// it is still an approver.
 pub(super) fn find(control: &Control, act: &Proposal) -> Option<Proposal> {
-    let is_same = |known: &&Arc<Proposal>| (known.tenant, known.by, known.digest) == (act.tenant, act.by, act.digest);
-    let is_backed = |by| control.deciders(act, act.at_ms).contains(&by);
+    let is_same =
+        |known: &&Arc<Proposal>| (known.tenant, known.author, known.digest) == (act.tenant, act.author, act.digest);
+    let is_backed = |by| control.deciders(act, act.created_ms).contains(&by);
     let mut same = control.proposals.values().rev().filter(is_same);
-    same.find(|known| known.is_open(act.at_ms) && known.decided_by.is_none_or(is_backed))
+    same.find(|known| known.is_open(act.created_ms) && known.decided_by.is_none_or(is_backed))
         .map(|known| Proposal::clone(known))
 }
 
 /// Stores a new proposal under the next number.
 pub(super) fn open(control: &mut Control, view: &mut View, act: Proposal) -> ControlOutcome {
-    if control.proposals.values().filter(|known| known.by == act.by && known.is_open(act.at_ms)).count() >= OPEN_MAX {
+    if control.proposals.values().filter(|known| known.author == act.author && known.is_open(act.created_ms)).count()
+        >= OPEN_MAX
+    {
         return ControlOutcome::Forbidden(format!("you have {OPEN_MAX} open proposals: withdraw some first"));
     }
     let proposal = Proposal { id: control.proposals.last_key_value().map_or(1, |(id, _)| id + 1), ..act };
-    purge(control, view, proposal.tenant, proposal.at_ms);
+    purge(control, view, proposal.tenant, proposal.created_ms);
     put(control, view, proposal.clone());
     ControlOutcome::Proposed(Box::new(proposal))
 }
@@ -84,7 +87,7 @@ pub(super) fn decide(
     if !known.is_open(now_ms) || is_approved && known.stage == ProposalStage::Approved {
         return ControlOutcome::Invalid("the proposal is decided already, or has expired".into());
     }
-    let is_withdrawn = by == known.by && !is_approved;
+    let is_withdrawn = by == known.author && !is_approved;
     if !is_withdrawn && !control.deciders(&known, now_ms).contains(&by) {
         let people = known.signers.map_or("an approver of the tenant".into(), |group| format!("a member of {group}"));
         return ControlOutcome::Forbidden(format!("{people} other than its author has to decide on it"));

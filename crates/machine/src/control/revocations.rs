@@ -5,7 +5,7 @@
 use super::state::Control;
 use super::{access, user};
 use crate::view::View;
-use identity::access::{Access, Stage};
+use identity::access::{AccessGrant, WorkflowStage};
 use identity::{Account, Grant, Profile};
 
 /// Narrows a restored control plane by that of the last backup. Nobody gains a role that was given later.
@@ -21,7 +21,7 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
         let before = control.profile(id);
         let mut profile = Profile::clone(&latest.profile(id));
         profile.superior = before.superior;
-        if let Some((program, earlier)) = profile.program.as_mut().zip(before.program.as_ref()) {
+        if let Some((program, earlier)) = profile.service_account.as_mut().zip(before.service_account.as_ref()) {
             program.owner = earlier.owner;
         }
         if profile.version != before.version {
@@ -30,8 +30,10 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
     }
     for (id, then) in control.access.accesses.clone() {
         let last = latest.access.accesses.get(&id).filter(|last| last.request == then.request);
-        if let Some(last) = last.filter(|last| matches!(last.stage, Stage::Revoked(_) | Stage::Suspended(_))) {
-            access::put(control, view, Access::clone(last));
+        if let Some(last) =
+            last.filter(|last| matches!(last.stage, WorkflowStage::Revoked(_) | WorkflowStage::Suspended(_)))
+        {
+            access::put(control, view, AccessGrant::clone(last));
         }
     }
 }
@@ -39,10 +41,12 @@ pub(super) fn carry(control: &mut Control, view: &mut View, latest: &Control) {
 /// Returns the parts of a grant that the account still had in the last backup.
 fn remaining(grant: &Grant, last: &Account, latest: &Control) -> Vec<Grant> {
     // A grant of a group that has replaced a direct role took nothing away.
-    let granted =
-        latest.access.of(last.id).filter(|one| matches!(one.stage, Stage::Granted(_)) && latest.has_had_grants());
+    let granted = latest
+        .access
+        .of(last.id)
+        .filter(|one| matches!(one.stage, WorkflowStage::Granted(_)) && latest.has_had_grants());
     let is_replaced =
-        granted.flat_map(|one| latest.access.signed_roles(one)).any(|role| role.narrowed().includes(grant));
+        granted.flat_map(|one| latest.access.signed_roles(one)).any(|role| role.effective_grant().includes(grant));
     if is_replaced || last.grants.iter().any(|held| held.includes(grant)) {
         return vec![grant.clone()];
     }

@@ -37,8 +37,8 @@ impl Control {
     pub(super) fn attested_until(&self, user: UserId) -> u64 {
         let profile = self.profile(user);
         let policy = self.access.concept(TenantId::PLATFORM);
-        let until_ms = |name| profile.attested.get(name).map_or(0, |one| one.until_ms.unwrap_or(u64::MAX));
-        policy.needs.iter().map(String::as_str).map(until_ms).min().unwrap_or(u64::MAX)
+        let until_ms = |name| profile.attestations.get(name).map_or(0, |one| one.until_ms.unwrap_or(u64::MAX));
+        policy.required_attestations.iter().map(String::as_str).map(until_ms).min().unwrap_or(u64::MAX)
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::compat::Edition;
 use crate::keys;
 use crate::view::View;
-use identity::access::{Access, AccessPolicy, GroupRole, LogKind};
+use identity::access::{AccessGrant, AccessPolicy, GroupRole, LogKind};
 use identity::strict::{Proposal, StrictMode};
 use identity::{Account, Profile, SessionKey};
 use model::cluster::Region;
@@ -39,7 +39,7 @@ pub enum ControlOutcome {
     /// The number of the erasure that has begun.
     Erasure(u64),
     /// The grant after the action.
-    Access(Box<Access>),
+    Access(Box<AccessGrant>),
     /// The number of the rotation that has begun.
     Rotation(u64),
     /// Strict mode forbids the action.
@@ -217,7 +217,7 @@ pub struct AccessBook {
     /// The marks of those reviews; none for a review from before feature version 4.
     pub marks: BTreeMap<(TenantId, LogKind, RegionId), Arc<ReviewMarks>>,
     /// The grants that are not purged, by number.
-    pub accesses: BTreeMap<u64, Arc<Access>>,
+    pub accesses: BTreeMap<u64, Arc<AccessGrant>>,
     /// The roles that were signed, for the grants whose group has had other roles since.
     pub(super) signed: BTreeMap<u64, Arc<Vec<GroupRole>>>,
     /// The secrets that each service account had when it lost its owner.

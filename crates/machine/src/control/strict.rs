@@ -6,8 +6,8 @@
 use super::state::{Control, ControlOutcome};
 use crate::keys;
 use crate::view::View;
-use identity::rights::Held;
-use identity::strict::{Scope, StrictChange, StrictMode};
+use identity::rights::AssignedRole;
+use identity::strict::{DelegationScope, StrictChange, StrictMode};
 use identity::{Account, Action, Role};
 use model::codec::encode;
 use model::duration::HOUR_MS;
@@ -26,7 +26,7 @@ impl Control {
     }
 
     /// Returns whether the platform's staff may use a right in a tenant: it is not strict, or has delegated the right.
-    pub fn admits_platform(&self, tenant: TenantId, scope: Scope, now_ms: u64) -> bool {
+    pub fn admits_platform(&self, tenant: TenantId, scope: DelegationScope, now_ms: u64) -> bool {
         let is_delegated = self.strict_mode(tenant).delegated_until(scope, now_ms).is_some();
         tenant == TenantId::PLATFORM || !self.is_strict(tenant) || is_delegated
     }
@@ -40,8 +40,8 @@ impl Control {
     /// Returns whether an account has an administrator's role directly, or by an approved grant. The latter counts once
     /// the safeguard `grants` has been on, which leaves no direct ones.
     pub fn is_administrator(&self, account: &Account, now_ms: u64) -> bool {
-        let is_granted = |role: &Held<'_>| {
-            let is_approved = role.access.is_some_and(|access| !access.is_emergency) && role.withheld.is_none();
+        let is_granted = |role: &AssignedRole<'_>| {
+            let is_approved = role.access_grant.is_some_and(|access| !access.is_emergency) && role.withheld.is_none();
             is_approved && role.grant.role.is_administrator() && !role.grant.omits(Action::UserManage)
         };
         account.grants.iter().any(|grant| grant.role.is_administrator())
@@ -87,7 +87,7 @@ impl Control {
         let mut people = self.approvers(tenant, Some(now_ms));
         people.remove(&author);
         // The owner of a service account may know its secret.
-        let owner = self.profile(author).program.as_ref().map(|program| program.owner);
+        let owner = self.profile(author).service_account.as_ref().map(|program| program.owner);
         people.retain(|id| Some(*id) != owner);
         if people.is_empty() && self.is_set_up(tenant) {
             people.extend(self.administrators(TenantId::PLATFORM, now_ms).filter(|id| *id != author));
@@ -114,10 +114,10 @@ pub(super) fn change(
     match change {
         StrictChange::Enable => mode.is_enabled = true,
         StrictChange::Disable => mode = StrictMode { is_set_up: mode.is_set_up, ..StrictMode::default() },
-        StrictChange::Delegate(Scope::Accounts, 0) => mode.accounts_until_ms = 0,
-        StrictChange::Delegate(Scope::Accounts, hours) => mode.accounts_until_ms = after(hours),
-        StrictChange::Delegate(Scope::Values, 0) => mode.values_until_ms = 0,
-        StrictChange::Delegate(Scope::Values, hours) => mode.values_until_ms = after(hours),
+        StrictChange::Delegate(DelegationScope::Accounts, 0) => mode.accounts_until_ms = 0,
+        StrictChange::Delegate(DelegationScope::Accounts, hours) => mode.accounts_until_ms = after(hours),
+        StrictChange::Delegate(DelegationScope::Values, 0) => mode.values_until_ms = 0,
+        StrictChange::Delegate(DelegationScope::Values, hours) => mode.values_until_ms = after(hours),
     }
     put(control, view, tenant, mode);
     ControlOutcome::Noted

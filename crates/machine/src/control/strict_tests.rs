@@ -9,9 +9,9 @@ use crate::keys;
 use crate::tests::account;
 use audit::AuditEvent;
 use consensus::StateMachine as _;
-use identity::access::{AccessPolicy, AccessRequest, Act, Group, GroupRole};
+use identity::access::{AccessPolicy, AccessRequest, Group, GroupRole, WorkflowAction};
 use identity::service_account::ServiceAccount;
-use identity::strict::{PROPOSAL_MS, ProposalStage, Scope, StrictChange, StrictMode};
+use identity::strict::{DelegationScope, PROPOSAL_LIFETIME_MS, ProposalStage, StrictChange, StrictMode};
 use identity::{Account, Grant, Login, Profile, Role};
 use model::duration::{DAY_MS, HOUR_MS};
 use model::register::{EntryContent, RegisterChange, kind, safeguard};
@@ -121,7 +121,7 @@ impl Cluster {
 
     /// Gives the automatic group `staff` this role.
     fn set_group(&mut self, role: Role) {
-        let roles = vec![GroupRole { name: role.name().into(), grant: Grant::whole(role), actions: None }];
+        let roles = vec![GroupRole { name: role.name().into(), grant: Grant::unrestricted(role), actions: None }];
         let owner = self.user("ada").id;
         let group = Group { owner, roles, purposes: [].into(), days_max: 9, is_automatic: true, emergency_hours: 0 };
         let version = self.control().access.concept(ACME).version + 1;
@@ -138,7 +138,7 @@ impl Cluster {
             tenant: ACME,
             id: None,
             request: Some(request),
-            act: Act::Request,
+            act: WorkflowAction::Request,
             by: self.user("bob").id,
             is_manager: false,
             seen: None,
@@ -236,13 +236,13 @@ fn an_approved_role_is_audited_with_its_proposal() {
 fn a_proposal_is_approved_and_used_within_a_week_or_never() {
     let mut cluster = Cluster::strict();
     assert_eq!(proposed(cluster.reset("ada", "mia")), 1);
-    cluster.now_ms += PROPOSAL_MS;
+    cluster.now_ms += PROPOSAL_LIFETIME_MS;
     assert!(matches!(cluster.approve("bea", 1), ControlOutcome::Invalid(_)));
     assert_eq!(proposed(cluster.reset("ada", "mia")), 2);
     assert_done(cluster.approve("bea", 2));
-    cluster.now_ms += PROPOSAL_MS;
+    cluster.now_ms += PROPOSAL_LIFETIME_MS;
     assert_eq!(proposed(cluster.reset("ada", "mia")), 3);
-    cluster.now_ms += PROPOSAL_MS - 1;
+    cluster.now_ms += PROPOSAL_LIFETIME_MS - 1;
     assert_done(cluster.approve("bea", 3));
     assert_done(cluster.reset("ada", "mia"));
 }
@@ -259,15 +259,15 @@ fn an_approval_ends_with_the_approver_s_account() {
 #[test]
 fn a_delegation_ends_by_itself() {
     let mut cluster = Cluster::strict();
-    let delegate = StrictChange::Delegate(Scope::Values, 2);
+    let delegate = StrictChange::Delegate(DelegationScope::Values, 2);
     assert_eq!(proposed(cluster.switch("ada", ACME, delegate)), 1);
     assert_done(cluster.approve("bea", 1));
     assert_done(cluster.switch("ada", ACME, delegate));
     let control = cluster.control();
     let end_ms = cluster.now_ms + 2 * HOUR_MS;
-    assert!(control.admits_platform(ACME, Scope::Values, end_ms - 1));
-    assert!(!control.admits_platform(ACME, Scope::Values, end_ms));
-    assert!(!control.admits_platform(ACME, Scope::Accounts, cluster.now_ms));
+    assert!(control.admits_platform(ACME, DelegationScope::Values, end_ms - 1));
+    assert!(!control.admits_platform(ACME, DelegationScope::Values, end_ms));
+    assert!(!control.admits_platform(ACME, DelegationScope::Accounts, cluster.now_ms));
 }
 
 // Invariant (access): The platform cannot end the strict mode of a tenant that is set up.
@@ -315,18 +315,18 @@ fn signed_roles_and_exposed_secrets_are_read_back_from_their_rows() {
     let owner = cluster.user("mia").id;
     let mut program = ServiceAccount { owner, expires_ms: u64::MAX, networks: Vec::new(), secrets: Vec::new() };
     program.rotate(&account.login, 0, &Fixed);
-    let secret = program.secrets[0].session();
-    let profile = Profile { program: Some(program.clone()), ..Profile::default() };
+    let secret = program.secrets[0].session_id();
+    let profile = Profile { service_account: Some(program.clone()), ..Profile::default() };
     assert_done(cluster.run(ControlCommand::KeepUser { account, profile, draft: system() }));
     assert_done(cluster.disable("ada", "mia"));
     program.owner = cluster.user("ada").id;
-    let profile = Profile { version: 1, program: Some(program), ..Profile::default() };
+    let profile = Profile { version: 1, service_account: Some(program), ..Profile::default() };
     let account = cluster.user("billing");
     let billing = account.id;
     assert_done(cluster.run(ControlCommand::KeepUser { account, profile, draft: system() }));
 
     cluster.plane.machine.reload().unwrap();
-    assert_eq!(cluster.grants("bob"), [Grant::whole(Role::Reader)]);
+    assert_eq!(cluster.grants("bob"), [Grant::unrestricted(Role::Reader)]);
     assert!(cluster.control().is_exposed(billing, secret) && !cluster.control().is_orphaned(billing));
 }
 
@@ -341,7 +341,7 @@ fn an_older_edition_writes_none_of_the_new_rows_and_entries() {
     assert_eq!(new.entries(), ["user.update acme []", "access.bypass acme [credentials,platform]"]);
     assert_eq!(
         (old.widen_a_group(), new.widen_a_group()),
-        (vec![Grant::whole(Role::Agent)], vec![Grant::whole(Role::Reader)])
+        (vec![Grant::unrestricted(Role::Agent)], vec![Grant::unrestricted(Role::Reader)])
     );
     let space = old.plane.machine.read_space();
     let rows = space.scan(keys::DATA, Bound::Unbounded, Bound::Unbounded, false, usize::MAX).unwrap();
@@ -352,7 +352,8 @@ fn an_older_edition_writes_none_of_the_new_rows_and_entries() {
 fn direct_roles_from_before_the_upgrade_need_attestations_once_they_or_the_policy_change() {
     let mut cluster = Cluster::new(Edition::Second);
     let policy = |version| {
-        let concept = AccessPolicy { version, needs: ["nda".to_owned()].into(), ..AccessPolicy::default() };
+        let concept =
+            AccessPolicy { version, required_attestations: ["nda".to_owned()].into(), ..AccessPolicy::default() };
         ControlCommand::SetConcept { tenant: ACME, concept, draft: by("ada") }
     };
     let roles =
@@ -372,7 +373,7 @@ fn closed_proposals_are_removed_and_their_numbers_are_not_used_again() {
     let kept = super::proposal::CLOSED_KEPT;
     for id in 1..=2 * kept as u64 + 1 {
         assert_eq!(proposed(cluster.reset("ada", "bea")), id);
-        cluster.now_ms += PROPOSAL_MS;
+        cluster.now_ms += PROPOSAL_LIFETIME_MS;
     }
     assert_eq!(cluster.control().proposals.len(), kept + 1);
 }

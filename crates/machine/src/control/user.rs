@@ -21,7 +21,7 @@ pub(super) type Since = Option<u64>;
 /// Creates the shared profile once. Passwords that are older than profiles age from this time on.
 pub(super) fn begin_profiles(control: &mut Control, view: &mut View, since: Since) {
     if let Some(now_ms) = since.filter(|_| !control.profiles.contains_key(&FALLBACK)) {
-        put_profile(control, view, FALLBACK, Profile { password_ms: now_ms, ..Profile::default() });
+        put_profile(control, view, FALLBACK, Profile { password_set_ms: now_ms, ..Profile::default() });
     }
 }
 
@@ -32,7 +32,7 @@ pub(super) fn create(control: &mut Control, view: &mut View, mut account: Accoun
     if !control.tenants.contains_key(&account.tenant) {
         return ControlOutcome::Missing;
     }
-    if let Err(error) = account.check() {
+    if let Err(error) = account.validate() {
         return ControlOutcome::Invalid(error.to_string());
     }
     account.id = UserId::new(
@@ -41,7 +41,7 @@ pub(super) fn create(control: &mut Control, view: &mut View, mut account: Accoun
     let id = account.id;
     put(control, view, account);
     if let Some(password_ms) = since {
-        put_profile(control, view, id, Profile { password_ms, ..Profile::default() });
+        put_profile(control, view, id, Profile { password_set_ms: password_ms, ..Profile::default() });
     }
     ControlOutcome::User(id)
 }
@@ -52,11 +52,11 @@ pub(super) fn update(control: &mut Control, view: &mut View, account: Account, s
     if account.epoch != current.epoch + 1 || account.login != current.login || account.tenant != current.tenant {
         return ControlOutcome::Exists;
     }
-    if let Err(error) = account.check() {
+    if let Err(error) = account.validate() {
         return ControlOutcome::Invalid(error.to_string());
     }
     if let Some(now_ms) = since {
-        let profile = control.profile(account.id).after(&current, &account, now_ms);
+        let profile = control.profile(account.id).after_account_change(&current, &account, now_ms);
         put_profile(control, view, account.id, profile);
     }
     let id = account.id;
@@ -81,8 +81,8 @@ pub(super) fn upsert(
     if account.id == FALLBACK {
         let outcome = create(control, view, account, since);
         if let ControlOutcome::User(id) = outcome {
-            let password_ms = control.profile(id).password_ms;
-            put_profile(control, view, id, Profile { password_ms, ..profile });
+            let password_ms = control.profile(id).password_set_ms;
+            put_profile(control, view, id, Profile { password_set_ms: password_ms, ..profile });
         }
         return outcome;
     }
@@ -100,8 +100,8 @@ pub(super) fn upsert(
     }
     // The password's age and the `earlier` passwords are not the caller's to set; a person who left keeps none.
     let known = control.profile(id);
-    let earlier = if profile.has_left { Vec::new() } else { known.earlier.clone() };
-    let profile = Profile { password_ms: known.password_ms, earlier, ..profile };
+    let earlier = if profile.has_left { Vec::new() } else { known.password_history.clone() };
+    let profile = Profile { password_set_ms: known.password_set_ms, password_history: earlier, ..profile };
     put_profile(control, view, id, profile);
     ControlOutcome::User(id)
 }
@@ -131,7 +131,7 @@ impl Control {
         let has_id = |user: &UserId| {
             let profile = self.profile(*user);
             // Searching the text first saves parsing the attributes of all others.
-            profile.scim.as_ref().is_some_and(|text| text.contains(&quoted))
+            profile.scim_attributes.as_ref().is_some_and(|text| text.contains(&quoted))
                 && profile.external_id().as_deref() == Some(id)
         };
         self.linked(tenant).map(|(account, _)| account.id).filter(has_id).collect()
@@ -155,20 +155,20 @@ impl Control {
     pub fn password_expires_ms(&self, account: &Account) -> Option<u64> {
         let profile = self.profile(account.id);
         let can_expire =
-            self.profiles.contains_key(&FALLBACK) && profile.program.is_none() && !account.password.is_none();
+            self.profiles.contains_key(&FALLBACK) && profile.service_account.is_none() && !account.password.is_none();
         let is_critical = || {
             account.tenant == TenantId::PLATFORM
                 || account.grants.iter().any(|grant| !Role::Agent.includes(grant.role))
                 || self.access.concept(account.tenant).approvers(None).any(|id| id == account.id)
         };
         can_expire.then(|| match self.binds(account.tenant, safeguard::GRANTS) && is_critical() {
-            true => profile.password_ms.saturating_add(CRITICAL_PASSWORD_MS_MAX),
+            true => profile.password_set_ms.saturating_add(CRITICAL_PASSWORD_MS_MAX),
             false => profile.password_expires_ms(account),
         })
     }
 
     /// Returns the person who requests access for an account: its own, or the owner of a service account.
     pub fn requester(&self, user: UserId) -> UserId {
-        self.profile(user).program.as_ref().map_or(user, |program| program.owner)
+        self.profile(user).service_account.as_ref().map_or(user, |program| program.owner)
     }
 }

@@ -6,8 +6,10 @@ use crate::draft::AuditDraft;
 use crate::keys::KEYSPACES;
 use crate::tests::{account, cluster};
 use consensus::StateMachine as _;
-use identity::access::{AccessPolicy, AccessRequest, Act, Attestation, Group, GroupRole, Office, Stage, Term};
-use identity::profile::{CRITICAL_PASSWORD_MS_MAX, EARLIER_MAX, PASSWORD_MS_MAX};
+use identity::access::{
+    AccessPolicy, AccessRequest, Attestation, Group, GroupRole, Office, OfficeTerm, WorkflowAction, WorkflowStage,
+};
+use identity::profile::{CRITICAL_PASSWORD_MS_MAX, PASSWORD_HISTORY_MAX, PASSWORD_MS_MAX};
 use identity::{Account, Grant, Profile, RecoveryCode, Role};
 use model::entropy::Entropy;
 use model::{GroupId, UserId};
@@ -106,7 +108,10 @@ fn an_expired_password_must_be_changed_and_is_not_taken_again() {
     assert!(!stands(&plane, PASSWORD_MS_MAX));
     let control = plane.machine.control();
     let profile = control.profile(control.user("ann").unwrap().id);
-    assert_eq!((profile.earlier.len(), &profile.earlier[0]), (EARLIER_MAX, &named("ann", &[], "p5").password));
+    assert_eq!(
+        (profile.password_history.len(), &profile.password_history[0]),
+        (PASSWORD_HISTORY_MAX, &named("ann", &[], "p5").password)
+    );
 }
 
 #[test]
@@ -115,8 +120,8 @@ fn of_two_changes_of_a_profile_at_once_one_takes_effect() {
     plane.run(Edition::NEWEST, 0, &create("ann", &[Role::Auditor]));
     let known = plane.machine.control().user("ann").unwrap().as_ref().clone();
     let version = plane.machine.control().profile(known.id).version + 1;
-    let (_, recovery) = RecoveryCode::draw(&Fixed);
-    let profile = Profile { version, recovery, ..Profile::default() };
+    let (_, recovery) = RecoveryCode::generate_set(&Fixed);
+    let profile = Profile { version, recovery_codes: recovery, ..Profile::default() };
     let keep = |account: &Account, profile: &Profile| ControlCommand::KeepUser {
         account: account.clone(),
         profile: profile.clone(),
@@ -129,7 +134,7 @@ fn of_two_changes_of_a_profile_at_once_one_takes_effect() {
     let totp = Some(identity::totp::TotpSecret::generate(&Fixed));
     let changed = Account { totp, epoch: 2, ..known.clone() };
     plane.run(Edition::NEWEST, 0, &ControlCommand::UpdateUser { account: changed, draft: draft() });
-    assert!(plane.machine.control().profile(known.id).recovery.is_empty());
+    assert!(plane.machine.control().profile(known.id).recovery_codes.is_empty());
     let late = keep(&known, &Profile { version: version + 2, ..profile });
     assert_eq!(plane.run(Edition::NEWEST, 0, &late), ControlOutcome::Exists, "the account has changed");
 }
@@ -138,7 +143,7 @@ fn of_two_changes_of_a_profile_at_once_one_takes_effect() {
 fn concept(owner: UserId) -> AccessPolicy {
     let roles = vec![GroupRole {
         name: "clerk".into(),
-        grant: Grant::whole(Role::Agent),
+        grant: Grant::unrestricted(Role::Agent),
         actions: Some([identity::Action::RecordRead].into()),
     }];
     let group =
@@ -146,8 +151,8 @@ fn concept(owner: UserId) -> AccessPolicy {
     AccessPolicy {
         version: 1,
         groups: BTreeMap::from([("clerks".into(), group)]),
-        offices: BTreeMap::from([(Office::Cio, vec![Term { holder: owner, from_ms: 0, until_ms: None }])]),
-        needs: ["identity".to_owned()].into(),
+        offices: BTreeMap::from([(Office::Cio, vec![OfficeTerm { holder: owner, from_ms: 0, until_ms: None }])]),
+        required_attestations: ["identity".to_owned()].into(),
         ..AccessPolicy::default()
     }
 }
@@ -165,8 +170,9 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
     let set = ControlCommand::SetConcept { tenant, concept: concept(olga), draft: draft() };
     assert_eq!(plane.run(Edition::NEWEST, 0, &set), ControlOutcome::Noted);
     assert_eq!(plane.run(Edition::NEWEST, 0, &set), ControlOutcome::Exists, "stale policy version");
-    let attested = BTreeMap::from([("identity".into(), Attestation { how: "passport".into(), until_ms: Some(500) })]);
-    let profile = Profile { version: 1, attested, ..Profile::default() };
+    let attested =
+        BTreeMap::from([("identity".into(), Attestation { evidence: "passport".into(), until_ms: Some(500) })]);
+    let profile = Profile { version: 1, attestations: attested, ..Profile::default() };
     plane.run(Edition::NEWEST, 0, &ControlCommand::KeepUser { account: ann.clone(), profile, draft: draft() });
 
     let request =
@@ -175,7 +181,7 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
         tenant,
         id: None,
         request: Some(request),
-        act: Act::Request,
+        act: WorkflowAction::Request,
         by: ann.id,
         is_manager: false,
         seen: None,
@@ -186,21 +192,22 @@ fn a_person_has_the_roles_of_a_group_while_access_lasts_and_sessions_end_with_it
     };
     for id in [1, 2] {
         let ControlOutcome::Access(access) = run(&mut plane, 10, &order) else { panic!("expected a grant") };
-        assert_eq!((access.id, access.stage), (id, Stage::Granted(10)));
+        assert_eq!((access.id, access.stage), (id, WorkflowStage::Granted(10)));
     }
     for _ in 0..2 {
         let stands = |at_ms| {
             let account = plane.machine.control().effective_account(ann.id, at_ms).unwrap();
             (account.epoch - ann.epoch, account.grants.clone())
         };
-        let narrowed = Grant { actions: Some([identity::Action::RecordRead].into()), ..Grant::whole(Role::Agent) };
+        let narrowed =
+            Grant { actions: Some([identity::Action::RecordRead].into()), ..Grant::unrestricted(Role::Agent) };
         assert_eq!(stands(5), (0, vec![]));
         assert_eq!(stands(10), (0, vec![narrowed]));
         assert_eq!(stands(500), (0, vec![]), "the role is withheld once the attestation expires");
         assert_eq!(stands(1_000), (2, vec![]), "earlier sessions have ended");
         plane.machine.reload().unwrap();
     }
-    let revoke = AccessOrder { id: Some(1), request: None, act: Act::Revoke, by: olga, ..order };
+    let revoke = AccessOrder { id: Some(1), request: None, act: WorkflowAction::Revoke, by: olga, ..order };
     assert!(matches!(run(&mut plane, 20, &revoke), ControlOutcome::Access(_)));
     assert!(matches!(run(&mut plane, 20, &revoke), ControlOutcome::Invalid(_)));
     assert_eq!(plane.machine.control().effective_account(ann.id, 20).unwrap().epoch, ann.epoch + 1);
@@ -220,12 +227,21 @@ fn clerks(plane: &mut Plane, change: fn(&mut Group)) -> impl Fn(u64) -> AccessOr
         plane.run(Edition::NEWEST, 0, &ControlCommand::CreateUser { account, draft: draft() });
         plane.machine.control().user(login).unwrap().id
     });
-    let mut concept = AccessPolicy { needs: [].into(), ..concept(olga) };
+    let mut concept = AccessPolicy { required_attestations: [].into(), ..concept(olga) };
     change(concept.groups.get_mut("clerks").unwrap());
     plane.run(Edition::NEWEST, 0, &ControlCommand::SetConcept { tenant, concept, draft: draft() });
     move |until_ms| {
         let request = Some(AccessRequest { group: "clerks".into(), purpose: "p".into(), why: "w".into(), until_ms });
-        AccessOrder { tenant, id: None, request, act: Act::Request, by, is_manager: false, seen: None, why: None }
+        AccessOrder {
+            tenant,
+            id: None,
+            request,
+            act: WorkflowAction::Request,
+            by,
+            is_manager: false,
+            seen: None,
+            why: None,
+        }
     }
 }
 
@@ -254,11 +270,11 @@ fn ended_accesses_are_purged_and_the_epoch_stays() {
     let ann = request(0).by;
     let tenant = request(0).tenant;
     plane.order(10, request(1_000));
-    plane.order(10, AccessOrder { act: Act::Take, ..request(1_000) });
+    plane.order(10, AccessOrder { act: WorkflowAction::Take, ..request(1_000) });
     plane.order(10, request(2_000));
     plane.order(10, request(1_000));
-    plane.order(10, AccessOrder { act: Act::Draft, ..request(1_000) });
-    plane.order(10, AccessOrder { act: Act::Draft, ..request(1_000) });
+    plane.order(10, AccessOrder { act: WorkflowAction::Draft, ..request(1_000) });
+    plane.order(10, AccessOrder { act: WorkflowAction::Draft, ..request(1_000) });
     let epoch = |plane: &Plane| plane.machine.control().effective_account(ann, 9 * ended::KEPT_MS).unwrap().epoch;
     assert_eq!((plane.purge(ended::KEPT_MS + 999).len(), epoch(&plane)), (6, 5));
     assert_eq!((plane.purge(ended::KEPT_MS + 1_000), epoch(&plane)), (vec![2, 3, 4, 6], 5));
@@ -277,7 +293,7 @@ fn ended_accesses_are_purged_and_the_epoch_stays() {
 #[test]
 fn the_latest_grant_of_each_administrator_stays_until_that_person_is_disabled() {
     let mut plane = Plane::new();
-    let request = clerks(&mut plane, |group| group.roles[0].grant = Grant::whole(Role::TenantAdmin));
+    let request = clerks(&mut plane, |group| group.roles[0].grant = Grant::unrestricted(Role::TenantAdmin));
     let olga = plane.machine.control().user("olga").unwrap().id;
     for order in [request(1_000), request(1_000), AccessOrder { by: olga, ..request(1_000) }] {
         plane.order(10, order);
@@ -307,13 +323,13 @@ fn a_critical_role_of_a_group_shortens_the_life_of_a_password() {
     let ann = Account::clone(control.user("ann").unwrap());
     assert!(!control.effective_account(ann.id, LIFE_MS).unwrap().must_change);
     let mut concept = concept(ann.id);
-    concept.needs.clear();
-    concept.groups.get_mut("clerks").unwrap().roles[0].grant = Grant::whole(Role::TenantAdmin);
+    concept.required_attestations.clear();
+    concept.groups.get_mut("clerks").unwrap().roles[0].grant = Grant::unrestricted(Role::TenantAdmin);
     control.access.concepts.insert(ann.tenant, concept.into());
     let request =
         AccessRequest { group: "clerks".into(), purpose: "help".into(), why: "I join".into(), until_ms: u64::MAX };
-    let mut access = identity::access::Access::new(1, ann.tenant, ann.id, request);
-    access.stage = Stage::Granted(0);
+    let mut access = identity::access::AccessGrant::new(1, ann.tenant, ann.id, request);
+    access.stage = WorkflowStage::Granted(0);
     control.access.insert(access);
     assert!(control.effective_account(ann.id, LIFE_MS).unwrap().must_change);
 }

@@ -350,7 +350,7 @@ fn is_inquiry(operations: &[RecordOperation]) -> bool {
 
 /// Returns the version of a record as the caller sees it: hidden fields do not count.
 pub fn version_seen(seen: Option<&std::collections::BTreeSet<FieldId>>, record: &Record) -> Stamp {
-    seen.map_or_else(|| record.version(), |fields| FieldMask::only(fields.clone()).version(record))
+    seen.map_or_else(|| record.version(), |fields| FieldMask::only(fields.clone()).masked_version(record))
 }
 
 fn seen_version(operation: &RecordOperation, record: &Record) -> Stamp {

@@ -24,8 +24,8 @@ use crate::regions::residence::{Action, Presence, ResidenceCommand, ResidenceOut
 use crate::snapshots::SnapshotCommand;
 use crate::state::derived::Phase;
 use identity::Profile;
-use identity::access::{Access, AccessPolicy, AccessRequest, Act, LogKind, Stage};
-use identity::strict::{Proposal, ProposalStage, Scope, StrictChange};
+use identity::access::{AccessGrant, AccessPolicy, AccessRequest, LogKind, WorkflowAction, WorkflowStage};
+use identity::strict::{DelegationScope, Proposal, ProposalStage, StrictChange};
 use model::bucket::{BucketSettings, LockMode, Versioning};
 use model::codec::encode;
 use model::register::{EntryContent, EntryKey, Evidence, RegisterChange};
@@ -214,7 +214,7 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         tenant: TENANT,
         id: None,
         request: None,
-        act: Act::Request,
+        act: WorkflowAction::Request,
         by: UserId::new(1),
         is_manager: false,
         seen: None,
@@ -252,19 +252,27 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
     assert_eq!(commands.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22]);
     assert_eq!(LogKind::ALL.map(number), [0, 1]);
     let request = || AccessRequest { group: String::new(), purpose: String::new(), why: String::new(), until_ms: 0 };
-    let acts =
-        [Act::Request, Act::Take, Act::Edit(request()), Act::Approve, Act::Grant, Act::Refuse, Act::Revoke, Act::Keep];
+    let acts = [
+        WorkflowAction::Request,
+        WorkflowAction::Take,
+        WorkflowAction::Edit(request()),
+        WorkflowAction::Approve,
+        WorkflowAction::Grant,
+        WorkflowAction::Refuse,
+        WorkflowAction::Revoke,
+        WorkflowAction::Keep,
+    ];
     assert_eq!(acts.map(number), [0, 1, 2, 3, 4, 5, 6, 7]);
     let stages = [
-        Stage::Submitted,
-        Stage::Signed,
-        Stage::Approved,
-        Stage::Granted(0),
-        Stage::Refused,
-        Stage::Withdrawn,
-        Stage::Revoked(0),
-        Stage::Draft,
-        Stage::Suspended(0),
+        WorkflowStage::Submitted,
+        WorkflowStage::Signed,
+        WorkflowStage::Approved,
+        WorkflowStage::Granted(0),
+        WorkflowStage::Refused,
+        WorkflowStage::Withdrawn,
+        WorkflowStage::Revoked(0),
+        WorkflowStage::Draft,
+        WorkflowStage::Suspended(0),
     ];
     assert_eq!(stages.map(number), [0, 1, 2, 3, 4, 5, 6, 7, 8]);
     assert_eq!(Kept::ALL.map(number), [0, 1, 2, 3, 4, 5, 6, 7]);
@@ -294,7 +302,7 @@ fn commands_to_the_control_plane_and_their_outcomes_keep_their_numbers() {
         ControlOutcome::Invalid(String::new()),
         ControlOutcome::Incarnation(1),
         ControlOutcome::Erasure(1),
-        ControlOutcome::Access(Box::new(Access::new(1, TENANT, UserId::new(1), request()))),
+        ControlOutcome::Access(Box::new(AccessGrant::new(1, TENANT, UserId::new(1), request()))),
         ControlOutcome::Rotation(1),
     ];
     assert_eq!(outcomes.map(number), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]);
@@ -321,19 +329,19 @@ fn variants_of_restores_and_of_strict_mode_keep_their_numbers() {
         signers: None,
         id: 1,
         tenant: TENANT,
-        by,
+        author: by,
         effects: Vec::new(),
         document: String::new(),
         digest: [0; 32],
-        at_ms: 0,
+        created_ms: 0,
         stage: ProposalStage::Waiting,
         decided_by: None,
     };
     let outcomes = [ControlOutcome::Forbidden(String::new()), ControlOutcome::Proposed(Box::new(proposal))];
     assert_eq!(outcomes.map(number), [11, 12]);
-    let changes = [StrictChange::Enable, StrictChange::Disable, StrictChange::Delegate(Scope::Accounts, 1)];
+    let changes = [StrictChange::Enable, StrictChange::Disable, StrictChange::Delegate(DelegationScope::Accounts, 1)];
     assert_eq!(changes.map(number), [0, 1, 2]);
-    assert_eq!([Scope::Accounts, Scope::Values].map(number), [0, 1]);
+    assert_eq!([DelegationScope::Accounts, DelegationScope::Values].map(number), [0, 1]);
     let stages = [ProposalStage::Waiting, ProposalStage::Approved, ProposalStage::Refused, ProposalStage::Done];
     assert_eq!(stages.map(number), [0, 1, 2, 3]);
 }

@@ -417,7 +417,7 @@ fn start_parameters(
         audit_key: prepared.audit_key.clone(),
         settings: Settings {
             session_ms: u64::from(config.sessions.lifetime_minutes) * 60_000,
-            password_cost: identity::password::Cost::Standard,
+            password_cost: identity::password::HashCost::Standard,
             rules,
             addresses: Some(Arc::clone(addresses)),
             sinks: Vec::new(),

@@ -77,7 +77,8 @@ impl StoredSettings {
 
     /// Administrators change all files, and the platform's analysts the rules and exceptions.
     pub(super) async fn permit_changes(&self, who: &Who) -> ApiResult<()> {
-        let is_analyst = self.node.capability(&who.session).permits(Action::IncidentManage, TenantId::PLATFORM).is_ok();
+        let is_analyst =
+            self.node.capability(&who.session).check_tenant(Action::IncidentManage, TenantId::PLATFORM).is_ok();
         let action = if is_analyst { Action::IncidentManage } else { Action::ClusterManage };
         self.node.permit(who, action, TenantId::PLATFORM, RESOURCE).await.map(drop)
     }

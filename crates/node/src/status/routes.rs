@@ -49,7 +49,7 @@ async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResul
     let node = &topic.node;
     let mut found = Findings::about(None);
     let mut scope = if deadlines::sees_tenant(node, &who) { StatusScope::Tenant } else { StatusScope::Own };
-    let lines = if node.capability(&who.session).permits(Action::ClusterRead, TenantId::PLATFORM).is_ok() {
+    let lines = if node.capability(&who.session).check_tenant(Action::ClusterRead, TenantId::PLATFORM).is_ok() {
         node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, "status").await?;
         scope = StatusScope::Cluster;
         // A region without a quorum cannot audit the read, and its state is needed most then.

@@ -32,7 +32,7 @@ impl Fixture {
             self.node.propose_control(&keep).await.unwrap();
         }
         let groups = [Role::Soc, Role::Reader].map(|role| {
-            let roles = vec![GroupRole { name: role.name().into(), grant: Grant::whole(role), actions: None }];
+            let roles = vec![GroupRole { name: role.name().into(), grant: Grant::unrestricted(role), actions: None }];
             let group =
                 Group { owner, roles, purposes: [].into(), days_max: 9, is_automatic: false, emergency_hours: 4 };
             (role.name().to_owned(), group)

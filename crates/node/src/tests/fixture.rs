@@ -8,7 +8,7 @@ use detection::rollout::RolloutLimits;
 use detection::rules::RuleSet;
 use detection::{Alert, RawEvent, SourceKind};
 use iam::types::Login;
-use identity::password::{Cost, PasswordHash};
+use identity::password::{HashCost, PasswordHash};
 use identity::token::KeyId;
 use identity::{Account, Grant, Role, SessionKey};
 use keyring::SigningKey;
@@ -228,7 +228,7 @@ pub(crate) fn start_of(
         timing: consensus::Timing::default(),
         settings: Settings {
             session_ms: 86_400_000,
-            password_cost: Cost::Cheap,
+            password_cost: HashCost::Cheap,
             rules: watch::channel(RuleSnapshot::of(Arc::default())).1,
             addresses: None,
             sinks: Vec::new(),
@@ -256,8 +256,8 @@ pub(crate) fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account 
         login: identity::Login::parse(login).unwrap(),
         person: login.into(),
         tenant,
-        grants: roles.iter().copied().map(Grant::whole).collect(),
-        password: PasswordHash::new(PASSWORD, Cost::Cheap, &Counted::default()),
+        grants: roles.iter().copied().map(Grant::unrestricted).collect(),
+        password: PasswordHash::new(PASSWORD, HashCost::Cheap, &Counted::default()),
         totp: None,
         totp_last: None,
         is_factor_required: false,

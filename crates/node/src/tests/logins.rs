@@ -7,7 +7,7 @@ use api::problem::{Problem, Unauthenticated};
 use api::types::{Caller, Who};
 use audit::AuditEvent;
 use iam::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, NewUser};
-use identity::password::{Cost, PasswordHash};
+use identity::password::{HashCost, PasswordHash};
 use identity::totp::TotpSecret;
 use identity::{Account, Role};
 use machine::control::{ControlCommand, ControlOutcome};
@@ -34,7 +34,7 @@ impl Fixture {
     pub(super) async fn person(&self, login: &str) -> TotpSecret {
         let entropy = Counted::default();
         let totp = TotpSecret::generate(&entropy);
-        let password = PasswordHash::new(RIGHT, Cost::Cheap, &entropy);
+        let password = PasswordHash::new(RIGHT, HashCost::Cheap, &entropy);
         let account =
             Account { password, totp: Some(totp.clone()), ..account(login, TenantId::PLATFORM, &[Role::Auditor]) };
         let create = ControlCommand::CreateUser { account, draft: AuditDraft::new(audit::Action::UserCreate) };
@@ -239,7 +239,7 @@ async fn everybody_can_have_a_second_factor_and_recover_from_its_loss() {
     let fixture = Fixture::start(Vec::new()).await;
     let own = TotpSecret::generate(&Counted::default());
     let carol = "Unlikely-horse-7-battery";
-    let enrol = |code: String| ChangeSecondFactor { current: carol.into(), secret: own.base32(), code, totp: None };
+    let enrol = |code: String| ChangeSecondFactor { current: carol.into(), secret: own.to_base32(), code, totp: None };
     let refused = fixture.topics.accounts.change_second_factor(&fixture.who, enrol("000000".into())).await;
     assert_eq!(kind(&refused), "invalid", "an authenticator that does not work would lock her out");
     let enrolled =

@@ -93,7 +93,7 @@ async fn a_passkey_is_a_second_factor_that_no_lockout_stops() {
         fixture.node.authenticate(caller).await
     };
     let who = by_passkey().await.unwrap();
-    assert!(who.session.second_factor());
+    assert!(who.session.has_second_factor());
     assert_eq!(kind(&fixture.enrol(&who).await), "conflict");
 
     tokio::time::sleep(Duration::from_secs(10 * 60)).await;

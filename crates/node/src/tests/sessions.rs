@@ -8,7 +8,7 @@ use audit::AuditEvent;
 use iam::accounts::{Accounts, open_sessions};
 use iam::types::{ChangePassword, Login};
 use identity::access::{AccessPolicy, Group, GroupRole};
-use identity::password::Cost;
+use identity::password::HashCost;
 use identity::strict::StrictChange;
 use identity::totp::TotpSecret;
 use identity::{Account, Grant, Profile, RecoveryCode, Role};
@@ -134,7 +134,7 @@ async fn each_end_of_a_session_is_logged_once_with_its_reason() {
     }
     create(&fixture, account("eve", acme, &[Role::Auditor])).await;
 
-    let brief = Accounts::new(Arc::clone(node), Arc::clone(&fixture.topics.workflow), 20_000, Cost::Cheap);
+    let brief = Accounts::new(Arc::clone(node), Arc::clone(&fixture.topics.workflow), 20_000, HashCost::Cheap);
     let request = Login { login: "ann".into(), password: PASSWORD.into(), totp: None };
     brief.login(&Caller::new(OFFICE, None), request).await.unwrap();
     let bob = session(&fixture, "bob", None).await;
@@ -178,7 +178,7 @@ async fn each_end_of_a_session_is_logged_once_with_its_reason() {
 async fn a_session_that_ends_with_an_access_is_logged_without_a_further_request() {
     let fixture = Fixture::start(Vec::new()).await;
     create(&fixture, account("olga", TenantId::PLATFORM, &[Role::Auditor])).await;
-    let roles = vec![GroupRole { name: "reader".into(), grant: Grant::whole(Role::Reader), actions: None }];
+    let roles = vec![GroupRole { name: "reader".into(), grant: Grant::unrestricted(Role::Reader), actions: None }];
     let owner = stored(&fixture, "olga").id;
     let group = Group { owner, roles, purposes: [].into(), days_max: 9, is_automatic: false, emergency_hours: 1 };
     let concept = AccessPolicy { version: 1, groups: [("desk".to_owned(), group)].into(), ..AccessPolicy::default() };
@@ -204,8 +204,8 @@ async fn only_the_only_administrator_is_recovered() {
     let lost = create_administrator(&fixture, "ann", acme).await;
     let ann = stored(&fixture, "ann");
     let known = fixture.node.control().profile(ann.id);
-    let recovery = RecoveryCode::draw(&Counted::default()).1;
-    let profile = Profile { version: known.version + 1, recovery, ..Profile::clone(&known) };
+    let recovery = RecoveryCode::generate_set(&Counted::default()).1;
+    let profile = Profile { version: known.version + 1, recovery_codes: recovery, ..Profile::clone(&known) };
     let keep = ControlCommand::KeepUser { account: ann.clone(), profile, draft: draft() };
     fixture.node.propose_control(&keep).await.unwrap();
     let before = session(&fixture, "ann", Some(&lost)).await;
@@ -218,7 +218,7 @@ async fn only_the_only_administrator_is_recovered() {
     let uri = accounts.recover_administrator("ann", CHOSEN.into()).await.unwrap();
     let secret = uri.split(['?', '&']).find_map(|part| part.strip_prefix("secret=")).unwrap();
     let secret = TotpSecret::from_base32(secret).unwrap();
-    assert!(secret != lost && fixture.node.control().profile(ann.id).recovery.is_empty());
+    assert!(secret != lost && fixture.node.control().profile(ann.id).recovery_codes.is_empty());
     assert_eq!(kind(&fixture.node.authenticate(before.caller.clone()).await), "session-revoked");
     let code = secret.code(fixture.node.world.clock.wall_ms());
     assert!(fixture.log_in(OFFICE, "ann", CHOSEN, Some(code)).await.unwrap().must_change_password);

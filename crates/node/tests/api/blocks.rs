@@ -143,7 +143,7 @@ async fn a_lifted_block_stays_lifted_in_all_regions_when_the_lease_changes() {
 #[tokio::test(start_paused = true)]
 async fn a_tenants_events_reach_only_its_own_list_which_its_firewall_may_only_read() {
     let [carol] = start(["eu"], ON).await;
-    let sven = carol.add_user("sven", "acme", Grant::whole(Role::Soc)).await;
+    let sven = carol.add_user("sven", "acme", Grant::unrestricted(Role::Soc)).await;
     assert_eq!(block(&sven, BAD).await, [BAD]);
     assert_eq!(block(&carol, LAST).await, [LAST]);
     assert_eq!(sven.send("DELETE", &format!("/v1/blocks/{LAST}"), &[], "").await.status, 404);
@@ -159,7 +159,7 @@ async fn a_tenants_events_reach_only_its_own_list_which_its_firewall_may_only_re
 #[tokio::test(start_paused = true)]
 async fn a_deleted_tenants_blocks_stay_for_its_grace_period_and_are_then_erased() {
     let [carol] = start(["eu"], "").await;
-    let sven = carol.add_user("sven", "acme", Grant::whole(Role::Soc)).await;
+    let sven = carol.add_user("sven", "acme", Grant::unrestricted(Role::Soc)).await;
     assert_eq!(sven.post("/v1/blocks", by_hand(&sven, BAD)).await.status, 201);
     assert_eq!(carol.post("/v1/blocks", by_hand(&carol, LAST)).await.status, 201);
     let shortened = carol.json("PATCH", "/v1/retention", &[], json!({"logs": {"deleted-tenants": 80}})).await;
@@ -199,7 +199,7 @@ async fn a_tenant_of_one_region_is_refused_what_would_go_to_all_but_its_alerts_b
     let created =
         carol.post("/v1/tenants", json!({"name": "bolt", "continuity_class": 1, "allowed_regions": ["eu"]})).await;
     assert_eq!(created.status, 201, "{}", created.text());
-    let sven = carol.add_user("sven", "bolt", Grant::whole(Role::Soc)).await;
+    let sven = carol.add_user("sven", "bolt", Grant::unrestricted(Role::Soc)).await;
     assert_eq!(sven.post("/v1/events/searches", search()).await.status, 200);
     crate::safeguards::turn_on(&carol, "baseline").await;
     for (path, body) in [("/v1/blocks", by_hand(&sven, BAD)), ("/v1/events/searches", search())] {
@@ -235,7 +235,7 @@ async fn an_erased_tenant_leaves_no_saved_search_and_no_blocked_address_in_the_a
     let carol = alice.of("carol");
     let node = &alice.node;
     assert_ne!(node.group_of(node.control().tenant("acme").unwrap().id), node.home_id());
-    let sven = carol.add_user("sven", "acme", Grant::whole(Role::Soc)).await;
+    let sven = carol.add_user("sven", "acme", Grant::unrestricted(Role::Soc)).await;
     assert_eq!(sven.post("/v1/blocks", by_hand(&sven, BAD)).await.status, 201);
     assert_eq!(sven.post("/v1/events/searches", search()).await.status, 200);
     let left = || {
@@ -256,7 +256,7 @@ async fn an_erased_tenant_leaves_no_saved_search_and_no_blocked_address_in_the_a
 #[tokio::test(start_paused = true)]
 async fn the_platform_s_analyst_sees_and_changes_the_list_of_a_tenant() {
     let [carol] = start(["eu"], ON).await;
-    let sue = carol.add_user("sue", "acme", Grant::whole(Role::Soc)).await;
+    let sue = carol.add_user("sue", "acme", Grant::unrestricted(Role::Soc)).await;
     block(&sue, BAD).await;
     let blocks = async |client: &Client, path: &str| {
         let all = client.get(path).await.json()["blocks"].take();
@@ -276,7 +276,7 @@ async fn the_platform_s_analyst_sees_and_changes_the_list_of_a_tenant() {
 
     assert_eq!(carol.post("/v1/blocks", by_hand(&carol, BAD)).await.status, 201);
     assert_eq!(blocks(&sue, "/v1/blocks?tenant=*").await, json!([["acme", LAST]]));
-    let edge = carol.add_user("edge", "platform", Grant::whole(Role::Firewall)).await;
+    let edge = carol.add_user("edge", "platform", Grant::unrestricted(Role::Firewall)).await;
     for (client, tenant) in [(&sue, "platform"), (&sue, "nobody"), (&edge, "acme")] {
         let path = format!("/v1/blocks?tenant={tenant}");
         assert!(client.get(&path).await.status.is_client_error(), "{tenant}");

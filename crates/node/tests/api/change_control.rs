@@ -39,7 +39,7 @@ async fn keys_wait_for_a_second_person_and_a_hold_does_not() {
     let globex = Globex::start().await;
     put(&globex, "carol", "safeguard/changes", json!({})).await;
     assert_refused(&globex.send("carol", ROTATE, json!({})).await, 403, "no other approver");
-    globex.client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    globex.client.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let proposal = globex.propose("carol", ROTATE, json!({})).await;
     accepted(&globex.vote("paula", proposal, true).await);
     globex.propose("carol", ROTATE, json!({"destroy": true})).await;

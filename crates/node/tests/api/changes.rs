@@ -62,7 +62,7 @@ async fn of_two_changes_of_one_version_the_second_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn of_two_simultaneous_changes_one_is_refused() {
     let alice = Client::start("alice").await;
-    let root = alice.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    let root = alice.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let policy = |title: &str| json!({"title": title, "fields": {"subject": "workplace"}});
     let quota = |requests: u32| json!({"quota": {"requests_per_second": requests}});
     accepted(&alice.json("PUT", "/v1/registers/policy/desk", &[], policy("Desk")).await);

@@ -71,7 +71,7 @@ async fn a_dry_run_is_refused_by_the_rules_and_is_in_the_audit_log() {
     assert_refused(&dry(take(4)).await, 409, "below zero");
     assert_eq!(accepted(&dry(take(3)).await)["comparison"]["changed"], 1);
 
-    let otto = alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    let otto = alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
     let entries = async |action: &str| {
         let page = accepted(&otto.get(&format!("/v1/audit/entries?action={action}&actor=alice")).await);
         let line =

@@ -5,7 +5,7 @@ use crate::fixture::PASSWORD;
 use crate::globex::{Globex, accepted, assert_refused, new_program};
 use controls::deadlines::reminders;
 use identity::Account;
-use identity::password::{Cost, PasswordHash};
+use identity::password::{HashCost, PasswordHash};
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
@@ -106,7 +106,7 @@ impl Globex {
     /// Stands in for the route, which needs an unused one-time code each time.
     async fn replace_password(&self, login: &str) {
         let old = Account::clone(self.client.node.control().user(login).unwrap());
-        let password = PasswordHash::new(PASSWORD, Cost::Cheap, &SystemEntropy);
+        let password = PasswordHash::new(PASSWORD, HashCost::Cheap, &SystemEntropy);
         let account = Account { password, epoch: old.epoch + 1, ..old };
         let draft = AuditDraft::new(audit::Action::UserUpdate);
         self.client.node.propose_control(&ControlCommand::UpdateUser { account, draft }).await.unwrap();

@@ -220,7 +220,7 @@ async fn a_linked_person_of_a_strict_tenant_enrols_a_second_factor_unless_the_pr
     assert_eq!(first.get("/v1/access/requests").await.kind(), "mfa-required");
     let secret = TotpSecret::generate(&SystemEntropy);
     let now_ms = first.node.now_ms();
-    let enrolment = json!({"current": "", "secret": secret.base32(), "code": secret.code(now_ms)});
+    let enrolment = json!({"current": "", "secret": secret.to_base32(), "code": secret.code(now_ms)});
     expect(200, &first.json("PUT", "/v1/me/second-factor", &[], enrolment).await);
 
     assert_eq!(acme.log_in(claims.clone(), Value::Null, None).await.kind(), "mfa-required");
@@ -311,7 +311,7 @@ async fn a_directory_enables_only_the_accounts_that_it_alone_has_disabled_in_an_
         let mut profile = Profile::clone(&control.profile(account.id));
         account.epoch += 1;
         profile.version += 1;
-        profile.scim = scim.or(profile.scim);
+        profile.scim_attributes = scim.or(profile.scim_attributes);
         let draft = AuditDraft { resource: Some(resource.into()), ..AuditDraft::new(action) };
         let change = ControlCommand::KeepUser { account, profile, draft };
         assert!(matches!(acme.alice.node.propose_control(&change).await.unwrap(), ControlOutcome::User(_)));

@@ -107,7 +107,7 @@ async fn a_legal_hold_keeps_what_is_overwritten_or_deleted_under_it() {
 async fn an_agreement_ends_the_values_in_the_audit_log_and_not_its_entries() {
     let alice = Client::start("alice").await;
     assert_eq!(alice.node.control().audit_values_ms(model::TenantId::PLATFORM), 1_096 * DAY_MS);
-    alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
     write(&alice, "k", "early").await;
     accepted(&alice.get(RECORDS).await);
     wait_days(&alice, 8).await;
@@ -126,7 +126,7 @@ async fn an_agreement_ends_the_values_in_the_audit_log_and_not_its_entries() {
 #[tokio::test(start_paused = true)]
 async fn a_refused_read_is_logged_as_refused() {
     let alice = instructed().await;
-    alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
     let position = alice.get(&format!("{RECORDS}?prefix=none")).await.header("holdfast-session").to_owned();
     write(&alice, "k", "changed").await;
     put(&alice, "acme", ("application", "bob"), "purpose=work").await;
@@ -324,7 +324,7 @@ async fn a_retry_shows_only_what_a_read_would() {
 async fn a_legal_hold_keeps_conflicts_and_audit_entries_beyond_their_periods() {
     let network = transport::MemoryNetwork::new(7);
     let [eu, us] = Client::start_regions(&network, ["eu", "us"]).await;
-    eu.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    eu.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
     network.partition(&[eu.node.local.id], &[us.node.local.id]);
     write(&eu, "k", "here").await;
     write(&us, "k", "there").await;
@@ -366,7 +366,7 @@ async fn a_search_counts_events_keys_and_alerts_that_a_hold_keeps() {
     crate::incidents::raise_in(&alice.of("carol"), "acme", 1, detection::Severity::High).await;
     wait_days(&alice, 10).await;
     write(&alice, "user1", "x").await;
-    let sue = alice.add_user("sue", "acme", Grant::whole(Role::Soc)).await;
+    let sue = alice.add_user("sue", "acme", Grant::unrestricted(Role::Soc)).await;
     let alice = alice.of("alice");
     let events = "{\"user\":\"user1\"}\n{\"user\":\"user2\"}";
     accepted(&sue.send("POST", "/v1/events", &[("content-type", "application/x-ndjson")], events).await);

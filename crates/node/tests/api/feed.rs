@@ -140,7 +140,7 @@ async fn a_live_view_is_told_of_a_restriction_and_of_its_end() {
 #[tokio::test(start_paused = true)]
 async fn a_live_view_is_told_of_other_grants_and_fields_but_not_of_a_new_field() {
     let (alice, position) = start().await;
-    alice.add_user("mia", "acme", identity::Grant::whole(Role::Agent)).await;
+    alice.add_user("mia", "acme", identity::Grant::unrestricted(Role::Agent)).await;
     for fields in [json!(["state"]), json!(["state", "note"])] {
         let position = listed(&alice.of("mia")).await;
         let grants = json!({"grants": [{"role": "agent", "tables": {"live": fields}}]});

@@ -16,7 +16,7 @@ async fn the_audit_log_finds_a_recording_by_its_name_or_says_why_not() {
         accepted(&alice.get(&format!("{bucket}/recording/content?name={name}")).await);
     }
     let query = "/v1/audit/entries?table=acme/sound&key=calls/1.wav";
-    let found = accepted(&alice.add_user("aud", "platform", Grant::whole(Role::Auditor)).await.get(query).await);
+    let found = accepted(&alice.add_user("aud", "platform", Grant::unrestricted(Role::Auditor)).await.get(query).await);
     let actions = Vec::from_iter(found["entries"].as_array().unwrap().iter().map(|one| &one["event"]["action"]));
     assert_eq!(actions, ["recording.listen", "recording.put"]);
 

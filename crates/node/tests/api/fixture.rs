@@ -10,7 +10,7 @@ use axum::extract::{MatchedPath, Request};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn};
 use axum::response::Response;
-use identity::password::{Cost, PasswordHash};
+use identity::password::{HashCost, PasswordHash};
 use identity::{Account, Grant, Role, SessionKey};
 use machine::control::ControlCommand;
 use model::cluster::Cluster;
@@ -177,7 +177,7 @@ impl Client {
         let (publisher, rules) = tokio::sync::watch::channel(rules);
         let settings = Settings {
             session_ms: SESSION_MS,
-            password_cost: Cost::Cheap,
+            password_cost: HashCost::Cheap,
             rules,
             addresses: None,
             sinks: Vec::new(),
@@ -282,7 +282,7 @@ impl Client {
             let table = acme.table(name).unwrap();
             (table.id, Some(fields.split(',').map(|field| table.field(field).unwrap().id).collect()))
         });
-        Grant { tables: Some(tables.collect()), ..Grant::whole(role) }
+        Grant { tables: Some(tables.collect()), ..Grant::unrestricted(role) }
     }
 
     /// Waits until the indexes of the table at a path are ready.
@@ -392,8 +392,8 @@ fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
         login: identity::Login::parse(login).unwrap(),
         person: login.into(),
         tenant,
-        grants: roles.iter().copied().map(Grant::whole).collect(),
-        password: PasswordHash::new(PASSWORD, Cost::Cheap, &SystemEntropy),
+        grants: roles.iter().copied().map(Grant::unrestricted).collect(),
+        password: PasswordHash::new(PASSWORD, HashCost::Cheap, &SystemEntropy),
         totp: None,
         totp_last: None,
         is_factor_required: false,

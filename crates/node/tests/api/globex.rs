@@ -177,7 +177,7 @@ impl Globex {
             login: Login::parse(login).unwrap(),
             person: login.into(),
             tenant,
-            grants: role.into_iter().map(Grant::whole).collect(),
+            grants: role.into_iter().map(Grant::unrestricted).collect(),
             totp: role.is_some_and(Role::is_administrator).then(|| TotpSecret::generate(&SystemEntropy)),
             ..Account::clone(self.client.node.control().user("bob").unwrap())
         };

@@ -21,7 +21,7 @@ async fn hire(client: &Client, login: &str, tenant: &str, role: Role) -> Client 
         id: UserId::new(0),
         login: Login::parse(login).unwrap(),
         tenant: control.tenant(tenant).unwrap().id,
-        grants: vec![Grant::whole(role)],
+        grants: vec![Grant::unrestricted(role)],
         ..Account::clone(control.user("bob").unwrap())
     };
     let create = ControlCommand::CreateUser { account, draft: AuditDraft::new(audit::Action::UserCreate) };

@@ -230,7 +230,7 @@ async fn a_waiting_follower_gets_nothing_once_its_grant_is_gone() {
 #[tokio::test(start_paused = true)]
 async fn a_swap_tells_an_administrator_nothing_about_keys() {
     let (alice, _) = people(json!({"history_days": 1})).await;
-    let tara = alice.add_user("tara", "acme", Grant::whole(Role::TenantAdmin)).await;
+    let tara = alice.add_user("tara", "acme", Grant::unrestricted(Role::TenantAdmin)).await;
     let erase = async |table: &str| {
         assert_eq!(tara.post("/v1/tenants/acme/erasures", json!({"records": {table: ["guess"]}})).await.status, 202);
     };
@@ -246,7 +246,7 @@ async fn a_swap_tells_an_administrator_nothing_about_keys() {
 async fn a_copy_shows_its_number_of_records_only_to_readers() {
     let network = MemoryNetwork::new(7);
     let [alice, us, ap] = Client::start_regions(&network, ["eu", "us", "ap"]).await;
-    let tara = alice.add_user("tara", "acme", Grant::whole(Role::TenantAdmin)).await;
+    let tara = alice.add_user("tara", "acme", Grant::unrestricted(Role::TenantAdmin)).await;
     // The copy stays in the list while it waits for the region that is cut off.
     network.partition(&[alice.node.local.id, us.node.local.id], &[ap.node.local.id]);
     assert_eq!(alice.put(&format!("{RECORDS}/k"), &[]).await.status, 201);

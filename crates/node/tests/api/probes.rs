@@ -100,7 +100,7 @@ async fn all_probes_pass_twice_and_only_a_real_attack_on_their_accounts_raises_a
 #[tokio::test(start_paused = true)]
 async fn two_regions_set_up_at_once_around_a_taken_login_and_each_runs_its_probes_unasked() {
     let [eu, us] = Client::start_regions(&MemoryNetwork::new(7), ["eu", "us"]).await;
-    let customer = eu.add_user("probe-agent", "acme", Grant::whole(Role::Reader)).await;
+    let customer = eu.add_user("probe-agent", "acme", Grant::unrestricted(Role::Reader)).await;
     let (first, second) = tokio::join!(set_up(&eu), set_up(&us));
     assert_ne!(first["created"], second["created"]);
     for region in [&eu, &us] {
@@ -200,7 +200,7 @@ async fn the_tenant_of_the_probes_reaches_no_other_and_the_platform_cannot_take_
 #[tokio::test(start_paused = true)]
 async fn an_account_that_a_failed_probe_has_left_is_disabled() {
     let client = start(PlantedDefect::NONE).await;
-    client.add_user("probe-stray", "holdfast-probes", Grant::whole(Role::Reader)).await;
+    client.add_user("probe-stray", "holdfast-probes", Grant::unrestricted(Role::Reader)).await;
     assert_pass(&client, &["other-tenant"]).await;
     assert!(client.node.control().user("probe-stray").unwrap().disabled);
 }
@@ -214,12 +214,12 @@ async fn credentials_that_are_a_month_old_are_replaced() {
     profile.version = profile.version + 1;
     profile.reviewed_ms = Some(client.node.now_ms() - 31 * DAY_MS);
     let id = account.id;
-    let old = profile.program.clone();
+    let old = profile.service_account.clone();
     let draft = AuditDraft::new(audit::Action::UserUpdate);
     client.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await.unwrap();
     assert_pass(&client, &["uninstructed-category"]).await;
-    let secret = |service: Option<identity::service_account::ServiceAccount>| service.unwrap().secrets[0].session();
-    assert_ne!(secret(client.node.control().profile(id).program.clone()), secret(old));
+    let secret = |service: Option<identity::service_account::ServiceAccount>| service.unwrap().secrets[0].session_id();
+    assert_ne!(secret(client.node.control().profile(id).service_account.clone()), secret(old));
 }
 
 #[tokio::test(start_paused = true)]
@@ -228,7 +228,7 @@ async fn setting_up_needs_the_platforms_second_person_and_wrong_requests_are_tol
     assert_refused(&carol.post(PROBES, json!({})).await, 409, "holdfast controls setup");
     assert_refused(&carol.post(PROBES, json!({"names": ["nothing"]})).await, 422, "no probe or measure");
     assert_eq!(carol.of("alice").send("POST", SETUP, &[], "").await.status, 403);
-    let dave = carol.add_user("dave", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    let dave = carol.add_user("dave", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let proposed = carol.send("POST", SETUP, &[], "").await;
     assert_eq!((proposed.kind().as_str(), carol.node.is_observed()), ("approval-required", false));
     let proposal = format!("/v1/access/proposals/{}", proposed.json()["proposal"]);
@@ -268,15 +268,23 @@ async fn each_planted_break_fails_its_measures() {
 
 #[tokio::test(start_paused = true)]
 async fn probes_pass_after_a_second_region_has_renewed_their_requests_too() {
-    use identity::access::Act;
+    use identity::access::WorkflowAction;
     use machine::control::access::AccessOrder;
     let client = start(PlantedDefect::NONE).await;
     for access in client.node.control().access.accesses.values() {
         let tenant = access.tenant;
         let request = Some(access.request.clone());
         let by = access.user;
-        let order =
-            AccessOrder { tenant, id: None, request, act: Act::Request, by, is_manager: false, seen: None, why: None };
+        let order = AccessOrder {
+            tenant,
+            id: None,
+            request,
+            act: WorkflowAction::Request,
+            by,
+            is_manager: false,
+            seen: None,
+            why: None,
+        };
         client
             .node
             .propose_control(&ControlCommand::Access { order, draft: AuditDraft::new(audit::Action::AccessRequest) })

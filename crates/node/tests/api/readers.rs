@@ -40,7 +40,7 @@ async fn every_route_is_found_and_reads_of_other_records_are_not() {
     accepted(&bob.get(RECORD).await);
     assert_eq!(reads_of(&alice, "bob").await, ["calls changes eu 1", "calls list eu 4", "calls record eu 3"]);
 
-    let otto = alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    let otto = alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
     ok(&otto, "GET /v1/audit/entries?action=record.put", Null).await;
     assert_eq!(reads_of(&otto, "otto").await, ["calls audit eu 1"]);
     let limited = alice.add_user("lim", "acme", alice.limited(Role::Auditor, &[("calls", "b")])).await;
@@ -60,7 +60,7 @@ async fn copies_and_former_names_are_searched_and_upper_bounds_say_so() {
     alice.create_table("other").await;
     ok(&alice, &format!("PATCH {CALLS}"), json!({"swap_with": "other"})).await;
     assert_eq!(reads_of(&alice, "bob").await, ["before list eu 1", "calls record eu 1 name-reused"]);
-    let otto = alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    let otto = alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
     let lists =
         async |key| ok(&otto, &format!("GET /v1/audit/entries?action=record.query&actor=bob&key={key}"), Null).await;
     assert_ne!(lists("l").await["entries"], json!([]));

@@ -143,7 +143,7 @@ async fn readers_and_auditors_see_the_listens_of_all_regions_and_which_are_missi
         all
     };
     let all = [json!(["alice", HOME, "eu", "player", 120]), json!(["bob", HOME, "us", "api", 7])];
-    let auditor = eu.add_user("ivy", "acme", Grant::whole(Role::Auditor)).await;
+    let auditor = eu.add_user("ivy", "acme", Grant::unrestricted(Role::Auditor)).await;
     for client in [&eu, &auditor] {
         let list = accepted(&client.get(&path).await);
         assert_eq!(listens(&list), all);
@@ -181,7 +181,7 @@ async fn listens_to_purged_versions_are_found_by_name_and_only_in_their_bucket()
     accepted(&send(&alice, &format!("DELETE {BUCKET}/recording?name={NAME}&version={second}"), &Null).await);
     accepted(&send(&alice, &format!("DELETE {BUCKET}"), &Null).await);
     for (login, role, status) in [("ivy", Role::Auditor, 200), ("rita", Role::Reader, 404)] {
-        assert_eq!(alice.add_user(login, "acme", Grant::whole(role)).await.get(&path).await.status, status);
+        assert_eq!(alice.add_user(login, "acme", Grant::unrestricted(role)).await.get(&path).await.status, status);
     }
 }
 
@@ -246,6 +246,6 @@ async fn the_feed_has_what_happens_to_versions_and_no_name_that_was_erased() {
         }
         assert_eq!(json!(shown), expected);
     }
-    let stranger = alice.add_user("sven", "acme", Grant::whole(Role::Auditor)).await;
+    let stranger = alice.add_user("sven", "acme", Grant::unrestricted(Role::Auditor)).await;
     assert!(follow(&stranger, &start, 100).await.status.is_client_error());
 }

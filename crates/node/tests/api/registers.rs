@@ -131,7 +131,7 @@ async fn an_import_says_that_it_has_guessed_the_encoding() {
 #[tokio::test(start_paused = true)]
 async fn no_import_extends_the_deadline_of_a_vulnerability() {
     let carol = Client::start("carol").await;
-    let soc = carol.add_user("sol", "platform", Grant::whole(Role::Soc)).await;
+    let soc = carol.add_user("sol", "platform", Grant::unrestricted(Role::Soc)).await;
     accepted(&put(&soc, "server/eu-1", json!({"fields": {"node": "eu-1"}})).await);
     let scan = |score: &str, time: &str| {
         let result = json!({"ruleId": "CVE-1", "properties": {"security-severity": score}});

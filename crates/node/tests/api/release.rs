@@ -46,8 +46,8 @@ async fn values_from_the_audit_log_are_queries_in_the_owners_log() {
     let put = |key: u32| json!({"op": "put", "table": "calls", "key": format!("k{key}"), "fields": {"b": "x"}});
     let body = json!({"operations": (0..60).map(put).collect::<Value>()});
     accepted(&alice.post("/v1/tenants/acme/transactions", body).await);
-    let otto = alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
-    let aud = alice.add_user("aud", "platform", Grant::whole(Role::Auditor)).await;
+    let otto = alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
+    let aud = alice.add_user("aud", "platform", Grant::unrestricted(Role::Auditor)).await;
     for (login, auditor) in [("otto", &otto), ("aud", &aud)] {
         assert_eq!(entries(auditor, "tenant=acme&action=record.put").await.len(), 60);
         // Showing this entry's own list of keys adds no further one.
@@ -68,7 +68,7 @@ async fn the_platforms_look_without_values_is_a_view_in_the_tenants_log() {
         put(&alice, "calls", key, json!({"b": "x"})).await;
     }
     let carol = alice.of("carol");
-    let otto = alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    let otto = alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
     assert_eq!(written(&carol).await, ["calls/records/k null", "calls/records/l null"]);
     let size = carol.node.home().machine.audit_head().0;
     for _ in 0..2 {
@@ -191,7 +191,7 @@ async fn duplicates_are_counted_as_reads_of_their_records() {
         put(&alice, "calls", key, json!({"b": value})).await;
     }
     accepted(&alice.get(&format!("{CALLS}/duplicates?fields=b")).await);
-    let otto = alice.add_user("otto", "acme", Grant::whole(Role::Auditor)).await;
+    let otto = alice.add_user("otto", "acme", Grant::unrestricted(Role::Auditor)).await;
     let reads = entries(&otto, "action=record.query&key=l").await;
     assert_eq!((reads.len(), &reads[0]["event"]["count"]), (1, &json!(2)));
 }

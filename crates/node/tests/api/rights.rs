@@ -2,7 +2,7 @@
 
 use crate::fixture::BEGIN_MS;
 use crate::globex::{GIVEN, Globex, accepted, assert_refused, call, new_program, new_user, salary};
-use identity::access::{AccessPolicy, REVIEW_MS};
+use identity::access::{AccessPolicy, REVIEW_INTERVAL_MS};
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use serde_json::Value::Null;
@@ -179,7 +179,7 @@ async fn a_leaver_s_secret_works_on_but_cannot_renew_itself() {
 #[tokio::test(start_paused = true)]
 async fn auditors_see_service_accounts_and_each_is_reviewed_every_quarter() {
     let globex = Globex::start().await;
-    let reviewed_ms = async || globex.program("billing").await["review_due_ms"].as_u64().unwrap() - REVIEW_MS;
+    let reviewed_ms = async || globex.program("billing").await["review_due_ms"].as_u64().unwrap() - REVIEW_INTERVAL_MS;
     let created_ms = reviewed_ms().await;
     assert!((BEGIN_MS..=globex.client.node.world.clock.wall_ms()).contains(&created_ms));
     tokio::time::sleep(Duration::from_secs(10)).await;

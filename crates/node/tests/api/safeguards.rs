@@ -124,7 +124,7 @@ async fn lists_are_masked_and_a_spent_budget_leaves_only_exports_until_it_refill
     for path in [RECORD, RECORDS, &format!("{RECORDS}?prefix=k"), &format!("{RECORD}/versions")] {
         assert_refused(&alice.get(path).await, 403, "budget of 3 records");
     }
-    let auditor = alice.add_user("ida", "acme", identity::Grant::whole(identity::Role::Auditor)).await;
+    let auditor = alice.add_user("ida", "acme", identity::Grant::unrestricted(identity::Role::Auditor)).await;
     put(&alice, "acme", ("application", "ida"), "purpose=work").await;
     put(&alice, "acme", ("budget", "ida"), "records=1").await;
     let log = auditor.get("/v1/audit/entries?action=record.put").await.text();
@@ -182,7 +182,7 @@ async fn a_tenant_without_data_changes_no_measure() {
     accepted(&carol.send("POST", "/v1/controls/setup", &[], "").await);
     accepted(&carol.post("/v1/tenants", json!({"name": "third", "continuity_class": 3})).await);
     assert!(!carol.get("/v1/controls").await.text().contains("third:"));
-    carol.add_user("tom", "third", identity::Grant::whole(identity::Role::Agent)).await;
+    carol.add_user("tom", "third", identity::Grant::unrestricted(identity::Role::Agent)).await;
     assert!(carol.get("/v1/controls").await.text().contains("third:"));
 }
 

@@ -11,8 +11,8 @@ use crate::fixture::{Answer, DOCUMENT, runtime};
 use crate::globex::{ACCESSES, Globex, MARKER, STRICT};
 use accounts::Accounts;
 use identity::Role;
-use identity::rights::Held;
-use identity::role::Cover;
+use identity::rights::AssignedRole;
+use identity::role::TableCoverage;
 use model::{PlantedDefect, TenantId};
 use moves::{Draw, MOVES, TABLES};
 use serde_json::{Value, json};
@@ -199,16 +199,18 @@ impl Search {
         if account.tenant == TenantId::PLATFORM {
             return vec![Way::PlatformAuditor];
         }
-        if control.profile(account.id).program.is_some() {
+        if control.profile(account.id).service_account.is_some() {
             return vec![if ["billing", "directory"].contains(&login) { Way::Secret } else { Way::ServiceAccount }];
         }
         let tables = &control.tenant("globex").unwrap().tables;
         let table = tables.iter().find(|table| request.contains(&format!("/tables/{}/", table.name)));
-        let covers = |role: &Held<'_>| match table {
-            Some(table) => role.grant.role.includes(Role::Reader) && role.grant.cover(table.id) == Cover::Whole,
+        let covers = |role: &AssignedRole<'_>| match table {
+            Some(table) => {
+                role.grant.role.includes(Role::Reader) && role.grant.coverage(table.id) == TableCoverage::Full
+            }
             None => role.grant.role == Role::Auditor,
         };
-        let way = |role: Held<'_>| match role.access {
+        let way = |role: AssignedRole<'_>| match role.access_grant {
             None => Way::DirectRole,
             Some(access) if access.is_automatic() => Way::AutomaticGroup,
             Some(access) if access.id > ACCESSES => Way::Other,

@@ -52,7 +52,7 @@ fn audited(client: &Client, action: &str) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn late_and_repeated_visits_are_judged_once_by_the_grants_of_their_time_and_signed() {
     let carol = Client::start("carol").await;
-    let ann = carol.add_user("ann", "platform", Grant::whole(Role::Auditor)).await;
+    let ann = carol.add_user("ann", "platform", Grant::unrestricted(Role::Auditor)).await;
     let group = json!({"owner": "carol", "roles": [], "emergency_hours": 4});
     accepted(&carol.json("PUT", "/v1/access/concept", &[], json!({"needs": [], "groups": {"halls": group}})).await);
     register(&carol, "site", "fra1", &[("type", "server"), ("group", "halls")]).await;

@@ -39,7 +39,7 @@ async fn rules_are_listed_until_their_fields_arrive_and_the_loss_of_one_is_recor
 #[tokio::test(start_paused = true)]
 async fn a_fallen_share_is_recorded_once_and_a_tenant_sees_only_its_own_sources() {
     let carol = Client::start("carol").await;
-    let sven = carol.add_user("sven", "acme", Grant::whole(Role::Soc)).await;
+    let sven = carol.add_user("sven", "acme", Grant::unrestricted(Role::Soc)).await;
     send(&carol, "pbx", 100, json!({"class_uid": 3002, "activity_id": 1})).await;
     send(&carol, "pbx", 100, json!({"message": "another format"})).await;
     send(&sven, "notes", 200, json!({"message": "never understood"})).await;

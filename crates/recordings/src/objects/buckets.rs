@@ -87,7 +87,7 @@ impl Recordings {
         let tenant = self.own_tenant(who).await?;
         let capability = self.node.capability(&who.session);
         self.node.viewed(who, &format!("tenants/{}/buckets", tenant.name)).await?;
-        let visible = tenant.tables.iter().filter(|table| capability.allows(Action::TableRead, table.id).is_ok());
+        let visible = tenant.tables.iter().filter(|table| capability.check_table(Action::TableRead, table.id).is_ok());
         let mut all: Vec<_> = visible.filter_map(|table| self.describe(&tenant, table, Action::TableRead)).collect();
         all.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(all)
@@ -113,7 +113,7 @@ impl Recordings {
         bucket::check_name(name).map_err(Error::BucketName)?;
         let tenant = self.own_tenant(who).await?;
         let capability = self.node.capability(&who.session);
-        if tenant.bucket(name).is_some_and(|table| capability.allows(Action::TableRead, table.id).is_ok()) {
+        if tenant.bucket(name).is_some_and(|table| capability.check_table(Action::TableRead, table.id).is_ok()) {
             return Err(Error::BucketExists);
         }
         let resource = format!("tenants/{}/tables/{name}", tenant.name);

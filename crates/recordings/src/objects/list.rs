@@ -111,8 +111,8 @@ impl Recordings {
         let capability = self.node.capability(&who.session);
         // Writers and managers see restricted versions: a tool that synchronises a folder would otherwise upload the
         // file again, and the preview of an erasure needs it.
-        let shows_restricted = capability.permits(Action::TableManage, bucket.tenant.id).is_ok()
-            || capability.allows(Action::RecordWrite, rows.table).is_ok();
+        let shows_restricted = capability.check_tenant(Action::TableManage, bucket.tenant.id).is_ok()
+            || capability.check_table(Action::RecordWrite, rows.table).is_ok();
         let page = walk(&rows, (kind, listing), shows_restricted, entry).await?;
         // The entry has ids only: names and prefixes often contain telephone numbers, which no erasure would find here.
         let seen: Vec<String> = page.items.iter().map(|item| format!("{}@", id(item))).collect();

@@ -38,7 +38,7 @@ impl Recordings {
     /// permission is an error only if a lock is in the way.
     pub(super) fn may_unlock(&self, who: &Who) -> bool {
         let tenant = who.session.tenant();
-        let may = self.node.capability(&who.session).permits(Action::LockBypass, tenant).is_ok();
+        let may = self.node.capability(&who.session).check_tenant(Action::LockBypass, tenant).is_ok();
         if may {
             self.node.auth.uses.note(&who.session, Action::LockBypass, Resource::Tenant(tenant));
         }

@@ -106,6 +106,6 @@ async fn permitted_rows<'a>(topic: &'a Recordings, who: &Who, at: &InBucket) -> 
 fn may_audit(node: &Node, who: &Who, tenant: &Tenant, table: TableId) -> bool {
     let capability = node.capability(&who.session);
     let covers = |grant: &Grant| grant.mask(table).allows(FIELD);
-    let may = |action: Action| capability.permitting(action, tenant.id).any(covers);
+    let may = |action: Action| capability.permitting_grants(action, tenant.id).any(covers);
     may(Action::AuditRead) && may(Action::AuditValues)
 }

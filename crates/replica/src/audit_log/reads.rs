@@ -12,8 +12,8 @@ use crate::raft::batch::ProposeFailed;
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use futures::future::join_all;
-use identity::rights::Held;
-use identity::role::Cover;
+use identity::rights::AssignedRole;
+use identity::role::TableCoverage;
 use identity::{Action, Role};
 use machine::command::Outcome;
 use machine::draft::AuditDraft;
@@ -67,9 +67,11 @@ impl Node {
         let control = self.control();
         let Some(account) = control.user(login) else { return Vec::new() };
         let mut accesses = Vec::new();
-        for Held { grant, access, withheld, .. } in control.roles(account, self.world.clock.wall_ms()) {
+        for AssignedRole { grant, access_grant: access, withheld, .. } in
+            control.roles(account, self.world.clock.wall_ms())
+        {
             let reads = grant.role.includes(Role::Reader) && !grant.omits(Action::RecordRead);
-            let access = access.filter(|_| reads && withheld.is_none() && grant.cover(table) != Cover::None);
+            let access = access.filter(|_| reads && withheld.is_none() && grant.coverage(table) != TableCoverage::None);
             accesses.extend(access.map(|access| format!("access/{}:{}", access.id, access.request.purpose)));
         }
         accesses.sort();

@@ -6,7 +6,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use futures::future::try_join_all;
-use identity::lockout::subscriber;
+use identity::lockout::counting_address;
 use machine::control::Control;
 use machine::draft::AuditDraft;
 use model::id::HexId;
@@ -44,7 +44,7 @@ impl Node {
         draft: AuditDraft,
     ) -> ApiResult<()> {
         let why = draft.refused.clone().unwrap_or_default();
-        let who = Some((subscriber(address), user));
+        let who = Some((counting_address(address), user));
         let kind = Kind { tenant, action: draft.action.clone(), why, who };
         let now = self.world.clock.monotonic();
         // Only the first of its kind is written now. If that fails, it counts as a repeat, which a later flush writes.

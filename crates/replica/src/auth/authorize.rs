@@ -59,7 +59,7 @@ impl Target {
     }
     /// Returns the fields that determine entity tags, or `None` if the session may see all fields.
     pub fn seen(&self) -> Option<BTreeSet<FieldId>> {
-        (!self.mask.is_whole()).then(|| self.table.fields.iter().map(|field| field.id).collect())
+        (!self.mask.allows_all()).then(|| self.table.fields.iter().map(|field| field.id).collect())
     }
     /// Returns the names of the fields by field id and by slot id, for the audit log.
     pub fn names(&self) -> BTreeMap<FieldId, String> {
@@ -79,16 +79,16 @@ impl Node {
     pub fn capability(&self, session: &Session) -> Arc<Capability> {
         let account = session.account();
         // A password expires without a change of the account.
-        let key = (account.id, account.epoch, session.second_factor(), account.must_change);
+        let key = (account.id, account.epoch, session.has_second_factor(), account.must_change);
         let mut cache = self.auth.capabilities.lock();
         // The roles of groups change without a change of the account too.
-        if let Some(capability) = cache.get(&key).filter(|capability| capability.is_of(account)) {
+        if let Some(capability) = cache.get(&key).filter(|capability| capability.is_current_for(account)) {
             return Arc::clone(capability);
         }
         let subject =
-            || Subject::new(account, session.second_factor() || self.home().machine.has(defects::FACTOR_IGNORED));
+            || Subject::new(account, session.has_second_factor() || self.home().machine.has(defects::FACTOR_IGNORED));
         // Accounts that no policy can tell apart share their cached decisions.
-        let alike = cache.values().find_map(|other| other.for_alike(subject()));
+        let alike = cache.values().find_map(|other| other.for_equivalent_subject(subject()));
         if cache.len() >= CAPABILITIES_MAX {
             cache.clear();
         }
@@ -107,7 +107,9 @@ impl Node {
             return Some(Arc::clone(keys));
         }
         let announced = control.secrets.announced.as_ref().map(|(key, _)| key);
-        let keys = Arc::new(SessionKeys::new(&control.keys).ok()?.with_others(announced, &control.secrets.ended));
+        let keys = Arc::new(
+            SessionKeys::new(&control.keys).ok()?.with_announced_and_retired(announced, &control.secrets.ended),
+        );
         *cache = Some((control.version, Arc::clone(&keys)));
         Some(keys)
     }
@@ -126,7 +128,7 @@ impl Node {
                 Err(self.deny(who, resource(), "another tenant", Problem::not_found("tenant")).await)
             }
             Err(ScopeError::SecondFactorNeeded) => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
-            Err(ScopeError::MustChange) => Err(Problem::MustChangePassword),
+            Err(ScopeError::PasswordChangeNeeded) => Err(Problem::MustChangePassword),
         }
     }
 
@@ -205,7 +207,7 @@ impl Node {
         let tenant = control.tenants.get(&tenant.id).map_or(tenant, Arc::clone);
         let Some(found) = find(&tenant, table) else { return Err(Problem::not_found("table")) };
         let capability = self.capability(&who.session);
-        match capability.allows(action, found.id) {
+        match capability.check_table(action, found.id) {
             Ok(mask) => {
                 self.auth.uses.note(&who.session, action, Resource::Table(tenant.id, found.id));
                 // A read for a recipient can still be refused, so it is noted when its records leave.
@@ -213,9 +215,12 @@ impl Node {
                     self.note_use(&control, &who.session, action, found);
                 }
                 let is_ignored = self.home().machine.has(defects::FIELDS_IGNORED);
-                let mask =
-                    if is_ignored { identity::Grant::whole(identity::Role::Reader).mask(found.id) } else { mask };
-                let table = mask.table(found).into_owned();
+                let mask = if is_ignored {
+                    identity::Grant::unrestricted(identity::Role::Reader).mask(found.id)
+                } else {
+                    mask
+                };
+                let table = mask.apply_to_table(found).into_owned();
                 let details = control.details(tenant.id, found.id);
                 let is_forgotten = self.home().machine.has(defects::COPY_UNRESTRICTED)
                     && control.sources.contains_key(&(tenant.id, found.id));
@@ -226,7 +231,7 @@ impl Node {
             Err(denied) => {
                 let resource = format!("tenants/{}/tables/{}", tenant.name, found.name);
                 // Without any permission on the table, the response is the same as if it did not exist.
-                let hidden = capability.allows(Action::TableRead, found.id).is_err();
+                let hidden = capability.check_table(Action::TableRead, found.id).is_err();
                 let stored = control.account(who.session.user());
                 let now_ms = self.world.clock.wall_ms();
                 if let Some(detail) =
@@ -259,7 +264,7 @@ impl Node {
             return Err(Problem::MustChangePassword);
         }
         let capability = self.capability(&who.session);
-        match capability.permits(action, tenant) {
+        match capability.check_tenant(action, tenant) {
             Ok(()) => {
                 self.auth.uses.note(&who.session, action, Resource::Tenant(tenant));
                 Ok(capability)
@@ -279,8 +284,8 @@ impl Node {
         let control = self.control();
         let tables = control.tenants.get(&session.tenant()).map_or(&[][..], |tenant| &tenant.tables[..]);
         let may = |action: &&Action| {
-            capability.permits(**action, session.tenant()).is_ok()
-                || tables.iter().any(|table| capability.allows(**action, table.id).is_ok())
+            capability.check_tenant(**action, session.tenant()).is_ok()
+                || tables.iter().any(|table| capability.check_table(**action, table.id).is_ok())
         };
         Action::ALL.iter().filter(may).map(|action| action.name().to_owned()).collect()
     }
@@ -288,7 +293,7 @@ impl Node {
 
 /// Names the roles that a denied action needs. The text reveals neither which tenants exist nor where an account is.
 fn role_hint(session: &Session, capability: &Capability, action: Action, tenant: TenantId) -> String {
-    if action == Action::UserManage && capability.permits(action, session.tenant()).is_ok() {
+    if action == Action::UserManage && capability.check_tenant(action, session.tenant()).is_ok() {
         return ": you can manage only the accounts of your own tenant".into();
     }
     // Tries each role on an imaginary account of the platform. Another tenant is replaced by `ABSENT`.
@@ -303,7 +308,7 @@ fn role_hint(session: &Session, capability: &Capability, action: Action, tenant:
 /// Names the roles of which each would permit an action to an account of `tenant`, if there are any.
 fn permitting_roles(session: &Session, tenant: TenantId, action: Action, resource: Resource) -> Option<String> {
     let permits = |role: &&Role| {
-        let grants = vec![Grant::whole(**role)];
+        let grants = vec![Grant::unrestricted(**role)];
         let account = Account { tenant, grants, ..Account::clone(session.account()) };
         // `true`: as if the session had passed a second factor.
         POLICY.decide(Subject::new(&account, true), action, resource).is_ok()

@@ -14,9 +14,9 @@ use api::ApiResult;
 use api::problem::{Problem, Unauthenticated, Unavailable};
 use api::types::{Caller, Who};
 use identity::access_key::{AccessKeyId, SERVICE_ACCOUNT_PREFIX};
-use identity::lockout::subscriber;
+use identity::lockout::counting_address;
 use identity::service_account::{self, PREFIX};
-use identity::session::Holder;
+use identity::session::TokenOwner;
 use identity::{Account, Session, SessionError, SessionKeys};
 use machine::command::Select;
 use machine::control::{Control, platform};
@@ -64,7 +64,7 @@ impl Node {
         };
         if !is_service_account(caller) {
             return match verify(caller.address) {
-                Err(_) if self.home().machine.has(defects::ADDRESS_IGNORED) => verify(subscriber(caller.address)),
+                Err(_) if self.home().machine.has(defects::ADDRESS_IGNORED) => verify(counting_address(caller.address)),
                 verified => verified,
             };
         }
@@ -76,7 +76,7 @@ impl Node {
             && control.is_exposed(user, session.id())
             && !(caller.is_directory && control.may_only_disable(user, session.id(), now_ms))
         {
-            return Err(SessionError::Revoked(Holder { session: session.id(), user, tenant }));
+            return Err(SessionError::Revoked(TokenOwner { session: session.id(), user, tenant }));
         }
         Ok(session)
     }
@@ -138,7 +138,7 @@ impl Node {
 
     /// Returns the response to a valid session that this node does not accept, because it is cut off.
     fn unconfirmed_problem(&self, session: &Session) -> Option<Problem> {
-        let is_local = || session.began_in(self.region.id) || owner_of(&self.control(), session.account()).is_some();
+        let is_local = || session.started_in(self.region.id) || owner_of(&self.control(), session.account()).is_some();
         match self.honoured() {
             Honoured::All => None,
             Honoured::Local => (!is_local()).then_some(Problem::Unauthenticated(Unauthenticated::SessionUnconfirmed)),
@@ -161,7 +161,7 @@ impl Node {
 
     async fn refuse_session(&self, caller: &Caller, error: &SessionError) -> Problem {
         // The session, user and tenant that the refused token names, if they are known.
-        let holder = error.holder();
+        let holder = error.token_owner();
         let user = holder.and_then(|holder| self.control().users.get(&holder.user).cloned());
         let draft = AuditDraft {
             refused: Some(error.code().into()),
@@ -219,7 +219,7 @@ fn is_service_account(caller: &Caller) -> bool {
 
 /// Returns the owner of a service account; `None` if the account is that of a person.
 pub fn owner_of(control: &Control, account: &Account) -> Option<UserId> {
-    control.profile(account.id).program.as_ref().map(|program| program.owner)
+    control.profile(account.id).service_account.as_ref().map(|program| program.owner)
 }
 
 /// The state and time of an access check. Testing whether it is outdated costs far less than checking again.

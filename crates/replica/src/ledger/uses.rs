@@ -8,7 +8,7 @@ use super::row::{key, prefix, system_draft};
 use crate::node::Node;
 use crate::platform::put;
 use api::ApiResult;
-use identity::role::Cover;
+use identity::role::TableCoverage;
 use identity::{Action, Role, Session};
 use machine::command::Condition;
 use machine::control::Control;
@@ -52,7 +52,7 @@ impl Node {
             let grant = &role.grant;
             let permits =
                 grant.role.includes(if is_write { Role::Agent } else { Role::Reader }) && !grant.omits(action);
-            if role.withheld.is_some() || !permits || grant.cover(table.id) == Cover::None {
+            if role.withheld.is_some() || !permits || grant.coverage(table.id) == TableCoverage::None {
                 continue;
             }
             let mask = grant.mask(table.id);

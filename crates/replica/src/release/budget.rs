@@ -7,8 +7,8 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
 use identity::Action;
-use identity::rights::Held;
-use identity::role::Cover;
+use identity::rights::AssignedRole;
+use identity::role::TableCoverage;
 use machine::control::Control;
 use model::register::{kind, safeguard};
 use model::{NodeId, Table, TableId, Tenant, TenantId, UserId};
@@ -52,7 +52,7 @@ impl Node {
 
     /// Returns whether a session's lists are masked. Applications get true values, because they write them back.
     pub(super) fn masks_lists(&self, who: &Who, tenant: &Tenant) -> bool {
-        self.has_budgets(tenant.id) && self.control().profile(who.session.user()).program.is_none()
+        self.has_budgets(tenant.id) && self.control().profile(who.session.user()).service_account.is_none()
     }
 
     /// Like [`Self::spend_budget`], with the size of the budget in place of a refusal.
@@ -133,15 +133,16 @@ fn budget(
     now_ms: u64,
 ) -> u32 {
     let Some(account) = control.account(user).filter(|account| account.tenant == tenant) else { return RECORDS };
-    let of_role = |role: &Held<'_>| {
-        let id = role.access.map_or(account.login.as_str(), |access| &access.request.group);
+    let of_role = |role: &AssignedRole<'_>| {
+        let id = role.access_grant.map_or(account.login.as_str(), |access| &access.request.group);
         let entry = control.register(tenant).get(kind::BUDGET, id).filter(|entry| entry.is_valid(now_ms));
         entry.and_then(|entry| entry.field("records").parse::<f64>().ok()).map_or(RECORDS, |records| records as u32)
     };
     let mut roles = control.roles(account, now_ms);
-    roles.retain(|Held { grant, withheld, .. }| {
-        let reads = grant.role.takes_tables() && !(grant.omits(Action::RecordRead) && grant.omits(Action::AuditValues));
-        reads && withheld.is_none() && grant.cover(table.id) != Cover::None
+    roles.retain(|AssignedRole { grant, withheld, .. }| {
+        let reads = grant.role.can_be_limited_to_tables()
+            && !(grant.omits(Action::RecordRead) && grant.omits(Action::AuditValues));
+        reads && withheld.is_none() && grant.coverage(table.id) != TableCoverage::None
     });
     let of_field = |name: &String| {
         let id = table.field(name)?.id;
@@ -150,5 +151,5 @@ fn budget(
     let budget = fields.iter().filter_map(of_field).min().or_else(|| roles.iter().map(of_role).max());
     budget
         .unwrap_or(RECORDS)
-        .clamp(1, if control.profile(user).program.is_some() { u32::MAX } else { PERSON_RECORDS_MAX })
+        .clamp(1, if control.profile(user).service_account.is_some() { u32::MAX } else { PERSON_RECORDS_MAX })
 }

@@ -10,7 +10,7 @@ use crate::node::Node;
 use api::ApiResult;
 use api::types::{AuditEntry, Who};
 use audit::AuditEvent;
-use identity::role::Cover;
+use identity::role::TableCoverage;
 use identity::{Action, FieldMask, Grant, Session};
 use machine::control::Control;
 use model::sensitive::Masker;
@@ -74,9 +74,9 @@ impl EntryRights {
         let capability = node.capability(session);
         let tenant = session.tenant();
         // `ABSENT` is the id of no tenant, so only a permission for all tenants covers it.
-        let has_values_of_others = capability.permitting(Action::AuditValues, ABSENT).any(is_unlimited);
-        let of_entries = capability.permitting(Action::AuditRead, tenant).cloned().collect();
-        let of_values = capability.permitting(Action::AuditValues, tenant).cloned().collect();
+        let has_values_of_others = capability.permitting_grants(Action::AuditValues, ABSENT).any(is_unlimited);
+        let of_entries = capability.permitting_grants(Action::AuditRead, tenant).cloned().collect();
+        let of_values = capability.permitting_grants(Action::AuditValues, tenant).cloned().collect();
         Self {
             former: FormerFields::default(),
             control: node.control(),
@@ -134,7 +134,7 @@ impl EntryRights {
         let Some(place) = place.filter(|place| place.tenant == self.own) else { return Fields::None };
         let mut masks: Vec<(&Table, FieldMask)> = Vec::new();
         for table in self.tables_named(place.table, time_ms) {
-            let covering = grants.iter().filter(|grant| grant.cover(table.id) != Cover::None);
+            let covering = grants.iter().filter(|grant| grant.coverage(table.id) != TableCoverage::None);
             match covering.map(|grant| grant.mask(table.id)).reduce(FieldMask::union) {
                 Some(mask) => masks.push((table, mask)),
                 None => return Fields::None,
@@ -143,7 +143,7 @@ impl EntryRights {
         if masks.is_empty() {
             return Fields::None;
         }
-        masks.retain(|(_, mask)| !mask.is_whole());
+        masks.retain(|(_, mask)| !mask.allows_all());
         let Some((first, _)) = masks.first() else { return Fields::All };
         let is_granted = |name: &String| {
             masks.iter().all(|(table, mask)| {
@@ -242,7 +242,7 @@ impl<'a> Place<'a> {
 /// Returns whether a session may read entries about all tables. Routes that cannot leave out others need that.
 pub fn reads_all_tables(node: &Node, session: &Session) -> bool {
     let capability = node.capability(session);
-    capability.permitting(Action::AuditRead, session.tenant()).any(is_unlimited)
+    capability.permitting_grants(Action::AuditRead, session.tenant()).any(is_unlimited)
 }
 
 /// Audits a page of entries for their tenants and for the one that the request names, and confirms the rights.

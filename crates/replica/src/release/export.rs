@@ -208,7 +208,7 @@ impl Node {
     /// Service accounts have purposes of their own, and the owner of a data subject's open request has to search.
     pub async fn require_recipient(&self, who: &Who, tenant: &Tenant) -> ApiResult<()> {
         let control = self.control();
-        let is_person = || control.profile(who.session.user()).program.is_none();
+        let is_person = || control.profile(who.session.user()).service_account.is_none();
         let login = who.session.account().login.as_str();
         let is_searching = || control.register(tenant.id).open_entries("request").any(|one| one.content.owner == login);
         if self.recipient(who).is_some() || !control.needs_instructions(tenant.id) || !is_person() || is_searching() {

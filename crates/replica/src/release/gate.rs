@@ -8,7 +8,7 @@ use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Who;
 use identity::Session;
-use identity::strict::Scope;
+use identity::strict::DelegationScope;
 use machine::control::Control;
 use machine::control::instructions::SECURITY;
 use model::TenantId;
@@ -58,7 +58,7 @@ impl Admission {
         Self {
             control: node.control(),
             is_staff: session.tenant() == TenantId::PLATFORM,
-            has_second_factor: session.second_factor(),
+            has_second_factor: session.has_second_factor(),
             now_ms: node.world.clock.wall_ms(),
         }
     }
@@ -80,7 +80,8 @@ impl Admission {
         if !self.is_staff || id == TenantId::PLATFORM {
             return true;
         }
-        let is_delegated = self.has_second_factor && self.control.admits_platform(id, Scope::Values, self.now_ms);
+        let is_delegated =
+            self.has_second_factor && self.control.admits_platform(id, DelegationScope::Values, self.now_ms);
         (!self.control.is_strict(id) || is_delegated) && is_instructed(id)
     }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 /// Returns the ids under which records store the fields that the session may see, or `None` if it may see all.
 pub fn visible_ids(target: &Target) -> Option<BTreeSet<FieldId>> {
-    (!target.mask.is_whole()).then(|| target.names().into_keys().collect())
+    (!target.mask.allows_all()).then(|| target.names().into_keys().collect())
 }
 
 /// Returns a record as the session sees it: with converted values, and as if hidden fields had never been written.
@@ -25,7 +25,7 @@ pub fn masked<'a>(target: &Target, key: &str, record: &'a Record) -> Cow<'a, Rec
     let mut record = resolve_record(record, target.evolved());
     // The table decides, not the mask, which may still name a retired field. Entity tags of writes go by it too.
     let is_visible = |id: &FieldId| target.table.field_by_id(*id).is_some();
-    if !target.mask.is_whole() && !record.fields.keys().all(is_visible) {
+    if !target.mask.allows_all() && !record.fields.keys().all(is_visible) {
         record.to_mut().fields.retain(|id, _| is_visible(id));
     }
     for field in target.details.iter().flat_map(|details| details.stock(&target.table)) {

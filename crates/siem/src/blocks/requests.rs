@@ -28,7 +28,8 @@ const REASON_CHARACTERS_MAX: usize = 256;
 impl Blocks {
     /// Returns the blocks of the session's tenant, or of the named one. `*` means all that the session may see.
     pub async fn list(&self, who: &Who, tenant: Option<&str>) -> ApiResult<BlockList> {
-        let may_see_all = self.node.capability(&who.session).permits(Action::IncidentRead, TenantId::PLATFORM).is_ok();
+        let may_see_all =
+            self.node.capability(&who.session).check_tenant(Action::IncidentRead, TenantId::PLATFORM).is_ok();
         let blocks = match tenant {
             Some(ALL) if may_see_all => {
                 may_see(&self.node, who, RESOURCE).await?;

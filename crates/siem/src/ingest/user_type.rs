@@ -7,7 +7,7 @@ use machine::control::Control;
 /// Adds `user_type` to the JSON of an entry, if a service account acted on a record or a recording.
 pub(super) fn marked(control: &Control, mut leaf: Vec<u8>) -> Vec<u8> {
     let account = user_of_record(&leaf).and_then(|login| control.user(login));
-    let is_service = account.is_some_and(|account| control.profile(account.id).program.is_some());
+    let is_service = account.is_some_and(|account| control.profile(account.id).service_account.is_some());
     if is_service && leaf.pop_if(|last| *last == b'}').is_some() {
         leaf.extend_from_slice(br#","user_type":"Service"}"#);
     }

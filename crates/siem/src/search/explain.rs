@@ -30,7 +30,7 @@ impl Search {
         let summary = alert.events.iter().find(|summary| summary.id.to_string() == event);
         let summary = Arc::clone(summary.ok_or(Problem::not_found("event"))?);
         // `ABSENT` is the id of no tenant, so only a permission for all tenants covers it. Others search their own.
-        let sees_all = self.node.capability(&who.session).permits(Action::EventSearch, ABSENT).is_ok();
+        let sees_all = self.node.capability(&who.session).check_tenant(Action::EventSearch, ABSENT).is_ok();
         let scope = self.scope(who, sees_all.then_some(ALL)).await?;
         let span = Span { from_ms: summary.time_ms, to_ms: summary.time_ms + 1 };
         let worker = self.worker()?;

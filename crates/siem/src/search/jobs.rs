@@ -98,7 +98,7 @@ impl Search {
     pub async fn event_jobs(&self, who: &Who) -> ApiResult<JobList> {
         let capability = self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let owner = owner(&who.session);
-        let manages = capability.permits(Action::ClusterManage, TenantId::PLATFORM).is_ok();
+        let manages = capability.check_tenant(Action::ClusterManage, TenantId::PLATFORM).is_ok();
         let jobs = self.worker()?.jobs.list(if manages { None } else { Some(&owner) });
         let view = |(id, job): &(u128, Arc<Job>)| {
             let view = view(*id, job, 0, 0);
@@ -123,7 +123,9 @@ impl Search {
         let capability = self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let job = self.worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
         if job.about.owner != owner(&who.session) {
-            capability.permits(Action::ClusterManage, TenantId::PLATFORM).map_err(|_| Problem::not_found("job"))?;
+            capability
+                .check_tenant(Action::ClusterManage, TenantId::PLATFORM)
+                .map_err(|_| Problem::not_found("job"))?;
             let tenant = self.node.tenant_name(job.about.by);
             let draft = self.node.draft(who, audit::Action::EventsCancel);
             let draft = AuditDraft {

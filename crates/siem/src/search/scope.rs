@@ -56,7 +56,7 @@ impl Scope {
         let admission = Admission::of(node, session);
         let is_open = |name: &str| {
             let id = control.tenant_ids.get(name).copied().unwrap_or(ABSENT);
-            admission.admits(name) && capability.permits(Action::EventSearch, id).is_ok()
+            admission.admits(name) && capability.check_tenant(Action::EventSearch, id).is_ok()
         };
         let has_tenants = match &self.tenants {
             Tenants::All => control.tenants.values().all(|tenant| is_open(tenant.name.as_str())),

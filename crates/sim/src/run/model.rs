@@ -51,7 +51,7 @@ pub(super) async fn start(
     skew: Duration,
     pause: Duration,
 ) -> Result<Workload, String> {
-    let totp = setup::bootstrap(options.seed, true).1.totp.map(|secret| secret.base32()).unwrap_or_default();
+    let totp = setup::bootstrap(options.seed, true).1.totp.map(|secret| secret.to_base32()).unwrap_or_default();
     let first = Administrator { login: ANALYST.into(), password: PASSWORD.into(), totp };
     let settings = Settings { skew, pause, large_bytes: 3 * PIECE_BYTES / 2, patience: PATIENCE };
     let started = Workload::start(Arc::new(Endpoints::of(world)), &first, options.swarm(), settings).await;

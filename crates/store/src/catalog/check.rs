@@ -134,7 +134,7 @@ impl Catalog {
         for known in &owner.tables {
             let is_read =
                 known.id == table || tests.iter().any(|test| matches!(test, Test::Refers(_, to) if *to == known.id));
-            if is_here && is_read && capability.allows(Action::RecordRead, known.id).is_ok() {
+            if is_here && is_read && capability.check_table(Action::RecordRead, known.id).is_ok() {
                 let target = self.node.target(who, Action::RecordRead, &owner.name, &known.name).await?;
                 if (target.table.id, target.table.version) != (known.id, known.version) {
                     return Err(changed());

@@ -35,7 +35,7 @@ impl Catalog {
         let other = other.ok_or_else(|| Problem::invalid("swap_with", "there is no other table of this name"))?;
         for (from, to) in [(table, other), (other, table)] {
             self.refuse_unrestricted(owner, from, to)?;
-            match capability.allows(Action::RecordRead, to.id).is_ok_and(|mask| mask.is_whole()) {
+            match capability.check_table(Action::RecordRead, to.id).is_ok_and(|mask| mask.allows_all()) {
                 true => self.refuse_erased(owner, from, to)?,
                 false => self.refuse_maybe_erased(owner, from, to)?,
             }

@@ -320,15 +320,15 @@ impl Catalog {
         let capability = self.node.capability(&who.session);
         let readable = |table: &Table| {
             capability
-                .allows(Action::TableRead, table.id)
+                .check_table(Action::TableRead, table.id)
                 .ok()
-                .map(|mask| self.visible_view(&capability, &owner, &mask.table(table)))
+                .map(|mask| self.visible_view(&capability, &owner, &mask.apply_to_table(table)))
         };
         let mut tables: Vec<TableView> =
             owner.tables.iter().filter(|table| !table.is_bucket()).filter_map(readable).collect::<ApiResult<_>>()?;
         tables.sort_by(|one, other| one.name.cmp(&other.name));
         self.node.viewed(who, &format!("tenants/{tenant}/tables")).await?;
-        let may_restore = capability.permits(Action::TableManage, owner.id).is_ok();
+        let may_restore = capability.check_tenant(Action::TableManage, owner.id).is_ok();
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
         let is_restorable = |table| may_restore && control.is_restorable(Discarded::Table(owner.id, table), now_ms);
@@ -353,7 +353,7 @@ impl Catalog {
     /// Returns the view of a masked table, without its links to tables that the session may not see.
     fn visible_view(&self, capability: &Capability, owner: &Tenant, table: &Table) -> ApiResult<TableView> {
         let mut view = self.table_view(owner.id, table)?;
-        let is_hidden = |table: TableId| capability.allows(Action::TableRead, table).is_err();
+        let is_hidden = |table: TableId| capability.check_table(Action::TableRead, table).is_err();
         for field in &mut view.fields {
             field.references.take_if(|name| owner.table_or_bucket(name).is_none_or(|table| is_hidden(table.id)));
         }

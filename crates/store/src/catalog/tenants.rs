@@ -72,7 +72,7 @@ impl Catalog {
         let capability = self.node.capability(&who.session);
         let control = self.node.control();
         let is_visible = |tenant: &&Arc<Tenant>| {
-            !control.is_deleted(tenant.id) && capability.permits(Action::TenantRead, tenant.id).is_ok()
+            !control.is_deleted(tenant.id) && capability.check_tenant(Action::TenantRead, tenant.id).is_ok()
         };
         let mut tenants: Vec<_> =
             control.tenants.values().filter(is_visible).map(|tenant| tenant_view(&self.node, tenant)).collect();
@@ -84,7 +84,7 @@ impl Catalog {
     pub async fn tenant(&self, who: &Who, name: &str) -> ApiResult<TenantView> {
         let found = self.node.control().tenant(name).cloned();
         let capability = self.node.capability(&who.session);
-        match found.filter(|tenant| capability.permits(Action::TenantRead, tenant.id).is_ok()) {
+        match found.filter(|tenant| capability.check_tenant(Action::TenantRead, tenant.id).is_ok()) {
             Some(tenant) => {
                 self.node.viewed(who, &format!("tenants/{}", tenant.name)).await?;
                 Ok(tenant_view(&self.node, &tenant))

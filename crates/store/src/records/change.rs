@@ -126,7 +126,7 @@ impl Records {
             && matches!(change, Some(Change::Put(_) | Change::Patch(_)))
             && !has_filter
             && control.keeping_requests(tenant, table).is_none()
-            && self.node.capability(&who.session).permits(Action::TableManage, tenant).is_ok()
+            && self.node.capability(&who.session).check_tenant(Action::TableManage, tenant).is_ok()
     }
 
     /// Returns the filter of `if` with the names of its fields. The response reveals them, so they must be readable.
@@ -178,7 +178,7 @@ impl Records {
         references.retain(|reference| !self.node.control().is_bucket(target.tenant.id, reference.table));
         let capability = self.node.capability(session);
         for reference in &mut references {
-            match capability.allows(Action::RecordRead, reference.table) {
+            match capability.check_table(Action::RecordRead, reference.table) {
                 Ok(mask) => reference.seen = self.visible_in(target, reference.table, mask),
                 Err(_) => {
                     let message = "the session may not read the table that this refers to".into();
@@ -208,10 +208,10 @@ impl Records {
 
     /// Returns the ids of the fields that `mask` allows in another table of the target's tenant, or `None` for all.
     fn visible_in(&self, target: &Target, table: TableId, mask: FieldMask) -> Option<BTreeSet<FieldId>> {
-        let found = target.tenant.tables.iter().find(|known| known.id == table && !mask.is_whole())?;
+        let found = target.tenant.tables.iter().find(|known| known.id == table && !mask.allows_all())?;
         let tenant = Arc::clone(&target.tenant);
         let details = self.node.control().details(target.tenant.id, table);
-        let table = mask.table(found).into_owned();
+        let table = mask.apply_to_table(found).into_owned();
         visible_ids(&Target {
             tenant,
             table,
@@ -267,7 +267,7 @@ fn hidden_needs<'a>(target: &'a Target, capability: &Capability) -> Vec<(&'a Fie
         return Vec::new();
     };
     // The target's mask may be that of a read, in a transaction that also writes the table.
-    let Ok(writable) = capability.allows(Action::RecordWrite, target.table.id) else { return Vec::new() };
+    let Ok(writable) = capability.check_table(Action::RecordWrite, target.table.id) else { return Vec::new() };
     let fields =
         target.tenant.tables.iter().filter(|table| table.id == target.table.id).flat_map(|table| &table.fields);
     let hidden = fields.filter(|field| !writable.allows(field.id)).filter_map(|field| {

@@ -37,7 +37,7 @@ impl Records {
             Some(Change::Put(_) | Change::Insert(_) | Change::Delete) => true,
             None => false,
         };
-        let readable = self.node.capability(&who.session).allows(Action::RecordRead, target.table.id).ok();
+        let readable = self.node.capability(&who.session).check_table(Action::RecordRead, target.table.id).ok();
         let compared = |field: &Field| readable.as_ref()?.allows(field.id).then(|| field.clone());
         target.table.fields.iter().filter(is_written).map(compared).collect()
     }

@@ -87,7 +87,7 @@ impl Records {
         values: ValueForm,
     ) -> Option<ConflictView> {
         let table = tenant.tables.iter().find(|table| table.id == conflict.table && !table.is_bucket())?;
-        let mask = capability.allows(Action::RecordRead, table.id).ok()?;
+        let mask = capability.check_table(Action::RecordRead, table.id).ok()?;
         let field = table.field_by_id(self.field_of(tenant, conflict)).filter(|field| mask.allows(field.id))?;
         let erased = self.node.control().erased_until(self.node.region.id, tenant.id, table.id, &conflict.key);
         let is_restricted = self.node.control().restrictions(tenant.id, table.id).has(&conflict.key);

@@ -7,7 +7,7 @@ use crate::types::Durable;
 use api::ApiResult;
 use api::problem::{Missing, Problem};
 use api::types::{Durability, Who};
-use identity::VectorToken;
+use identity::ConsistencyToken;
 use model::{RegionId, Stamp, Tenant, TenantId, VersionVector};
 use replica::problems::{RETRY_AFTER, internal, starting};
 use replica::wait::{SEEN_WAIT, until};
@@ -20,7 +20,7 @@ const REMOTE_WAIT: Duration = Duration::from_millis(REMOTE_WAIT_MS);
 impl Records {
     pub fn sign(&self, tenant: TenantId, vector: VersionVector) -> ApiResult<String> {
         let keys = self.node.session_keys().ok_or_else(starting)?;
-        let token = VectorToken { cluster: self.node.cluster().name.clone(), tenant, vector };
+        let token = ConsistencyToken { cluster: self.node.cluster().name.clone(), tenant, vector };
         token.sign(&keys).map_err(|error| internal("a consistency token could not be made", &error))
     }
 
@@ -30,7 +30,7 @@ impl Records {
         let mut seen = VersionVector::new();
         let mut parts = token.split(SEPARATOR);
         for signed in parts.next().into_iter().chain(parts.filter(|part| !part.contains('.'))) {
-            let vector = VectorToken::verify(signed, &keys, &self.node.cluster().name, tenant);
+            let vector = ConsistencyToken::verify(signed, &keys, &self.node.cluster().name, tenant);
             seen.join(&vector.map_err(|error| Problem::invalid("Holdfast-Session", error.to_string()))?);
         }
         Ok(seen)

@@ -27,7 +27,7 @@ pub(super) fn page(reader: &Reader, target: &Target, key: &str, until: Hlc, limi
         return Ok((if exists && began <= until { vec![(began, record)] } else { Vec::new() }, None));
     };
     let (mut found, next) = match limit {
-        Some(limit) if !target.mask.is_whole() => visible_changes(reader, target, key, until, limit)?,
+        Some(limit) if !target.mask.allows_all() => visible_changes(reader, target, key, until, limit)?,
         _ => {
             let (found, more) = reader.versions(tenant, table, key, until, limit.unwrap_or(1))?;
             let next = found.last().filter(|_| more).map(|(began, _)| *began);
@@ -94,7 +94,7 @@ fn state(target: &Target, key: &str, (_, record): &Version) -> Vec<(FieldId, Sta
 
 /// Returns the time of the last visible change, if the oldest kept version began later, with a change of hidden fields.
 fn earlier_beginning(target: &Target, key: &str, (began, record): &Version) -> Option<Hlc> {
-    if target.mask.is_whole() {
+    if target.mask.allows_all() {
         return None;
     }
     let visible = masked(target, key, record);

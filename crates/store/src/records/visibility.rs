@@ -62,7 +62,7 @@ impl fmt::Display for Visibility {
 
 /// Leaves out later fields if the session sees all: these are new, so their values come as changes.
 fn fields_digest(target: &Target, last_field: u64) -> u64 {
-    let is_whole = target.mask.is_whole();
+    let is_whole = target.mask.allows_all();
     let fields = target.table.fields.iter().filter(|field| !is_whole || u64::from(field.id.get()) <= last_field);
     digest(&(is_whole, fields.collect::<Vec<_>>()))
 }

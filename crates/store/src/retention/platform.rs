@@ -129,8 +129,8 @@ struct Judge<'a> {
 impl<'a> Judge<'a> {
     fn new(control: &'a Control, table: TableId, now_ms: u64) -> Self {
         let profiles = (table == platform::REVOCATIONS).then(|| control.profiles.values()).into_iter().flatten();
-        let secrets = profiles.flat_map(|profile| &profile.program).flat_map(|program| &program.secrets);
-        let secrets = secrets.map(ServiceAccountSecret::session).map(|session| session.to_string()).collect();
+        let secrets = profiles.flat_map(|profile| &profile.service_account).flat_map(|program| &program.secrets);
+        let secrets = secrets.map(ServiceAccountSecret::session_id).map(|session| session.to_string()).collect();
         Self { control, table, now_ms, secrets }
     }
 
@@ -171,7 +171,7 @@ impl<'a> Judge<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use identity::access::{Access, AccessRequest};
+    use identity::access::{AccessGrant, AccessRequest};
     use identity::service_account::ServiceAccount;
     use identity::{Login, Profile};
     use model::Stamp;
@@ -190,11 +190,13 @@ mod tests {
         let owner = UserId::new(1);
         let mut program = ServiceAccount { owner, expires_ms: 9, networks: Vec::new(), secrets: Vec::new() };
         program.rotate(&Login::parse("billing").unwrap(), 0, &SystemEntropy);
-        let secret = program.secrets[0].session().to_string();
-        control.profiles.insert(UserId::new(2), Arc::new(Profile { program: Some(program), ..Profile::default() }));
+        let secret = program.secrets[0].session_id().to_string();
+        control
+            .profiles
+            .insert(UserId::new(2), Arc::new(Profile { service_account: Some(program), ..Profile::default() }));
         control.profiles.insert(UserId::new(3), Arc::new(Profile { has_left: true, ..Profile::default() }));
         let request = AccessRequest { group: "g".into(), purpose: "p".into(), why: "w".into(), until_ms: 9 };
-        control.access.accesses.insert(1, Arc::new(Access::new(1, TenantId::PLATFORM, owner, request)));
+        control.access.accesses.insert(1, Arc::new(AccessGrant::new(1, TenantId::PLATFORM, owner, request)));
         for (table, key, day) in [
             (platform::REVOCATIONS, "session", Some(6)),
             (platform::REVOCATIONS, &secret, None),

@@ -16,7 +16,7 @@ pub(super) fn generate(login: &str, strict: bool, entropy: &dyn Entropy) -> anyh
     Ok(Bootstrap {
         login: login.to_owned(),
         password: generate_password(login, entropy),
-        totp: secret.base32(),
+        totp: secret.to_base32(),
         totp_bytes: hex::encode(bytes),
         session_key: Secret::generate(entropy).to_base64().to_string(),
         strict,

@@ -12,7 +12,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HOST, LOCATION};
-use identity::scim::{self, Filter, PAGE_MAX, User};
+use identity::scim::{self, DirectoryUser, Filter, PAGE_MAX};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
@@ -59,7 +59,7 @@ async fn dispatch(topic: &Accounts, who: Who, path: &str, request: Request) -> A
             read_body::<Search>(request).await?.page(&topic.scim_users(&who).await?, &base)?
         }
         ("POST", "Users", _) => {
-            let user = User::parse(&read_body(request).await?)?;
+            let user = DirectoryUser::parse(&read_body(request).await?)?;
             let created = topic.scim_create(&who, user).await?;
             let mut response = raw(StatusCode::CREATED, MEDIA_TYPE, search.render(&created, &base).to_string().into());
             response.headers_mut().insert(LOCATION, header(&format!("{base}/Users/{}", created.login))?);
@@ -68,8 +68,11 @@ async fn dispatch(topic: &Accounts, who: Who, path: &str, request: Request) -> A
         ("GET", _, Some(id)) => search.render(&topic.scim_user(&who, id).await?, &base),
         (verb @ ("PUT" | "PATCH"), _, Some(id)) => {
             let given: Value = read_body(request).await?;
-            let change =
-                if verb == "PUT" { ScimChange::Replace(User::parse(&given)?) } else { ScimChange::Patch(given) };
+            let change = if verb == "PUT" {
+                ScimChange::Replace(DirectoryUser::parse(&given)?)
+            } else {
+                ScimChange::Patch(given)
+            };
             search.render(&topic.scim_change(&who, id, change).await?, &base)
         }
         ("DELETE", _, Some(id)) => {
@@ -77,8 +80,8 @@ async fn dispatch(topic: &Accounts, who: Who, path: &str, request: Request) -> A
         }
         (_, "Users", _) | (_, _, Some(_)) => return Err(Problem::MethodNotAllowed),
         (verb, ..) => {
-            let found =
-                scim::discovery(path, &base).ok_or(Problem::not_found("resource; only Users are provisioned"))?;
+            let found = scim::discovery_document(path, &base)
+                .ok_or(Problem::not_found("resource; only Users are provisioned"))?;
             (verb == "GET").then_some(found).ok_or(Problem::MethodNotAllowed)?
         }
     };
@@ -116,7 +119,7 @@ impl Search {
     }
 
     fn render(&self, one: &ScimUser, base: &str) -> Value {
-        let mut resource = one.user.resource(&one.login, base);
+        let mut resource = one.user.to_resource(&one.login, base);
         scim::project(&mut resource, &self.attributes, &self.excluded_attributes);
         resource
     }
@@ -127,13 +130,14 @@ impl Search {
             return Err(Problem::TooLarge { max_bytes: SEARCH_BYTES_MAX as u64 });
         }
         let filter = self.filter.as_deref().map(Filter::parse).transpose()?;
-        let matches =
-            |one: &&ScimUser| filter.as_ref().is_none_or(|filter| filter.matches(&one.user.resource(&one.login, base)));
+        let matches = |one: &&ScimUser| {
+            filter.as_ref().is_none_or(|filter| filter.matches(&one.user.to_resource(&one.login, base)))
+        };
         let found: Vec<&ScimUser> = all.iter().filter(matches).collect();
         let start = self.start_index.unwrap_or(1).max(1) as usize;
         let count = self.count.map_or(PAGE_MAX, |count| count.clamp(0, PAGE_MAX as i64) as usize);
         let page: Vec<Value> = found.iter().skip(start - 1).take(count).map(|one| self.render(one, base)).collect();
-        Ok(scim::list(&page, start, found.len()))
+        Ok(scim::list_response(&page, start, found.len()))
     }
 }
 

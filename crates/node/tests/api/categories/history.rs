@@ -48,7 +48,7 @@ impl History {
         let regions = Client::start_regions(&network, ["eu", "us"]).await;
         let alice = &regions[0];
         for (auditor, tenant) in [("ivy", "acme"), ("ida", "acme"), ("aud", "platform")] {
-            alice.add_user(auditor, tenant, Grant::whole(Role::Auditor)).await;
+            alice.add_user(auditor, tenant, Grant::unrestricted(Role::Auditor)).await;
         }
         for (login, purpose) in [("alice", "billing"), ("ida", "billing"), ("bob", "support"), ("ivy", "support")] {
             put(alice, "acme", ("application", login), &format!("purpose={purpose}")).await;

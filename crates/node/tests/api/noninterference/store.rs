@@ -84,14 +84,14 @@ impl Store {
             ("anton", "acme", alice.limited(Role::Agent, &[("people", VISIBLE)])),
             ("rita", "acme", alice.limited(Role::Reader, &[("people", VISIBLE)])),
             ("paula", "acme", alice.limited(Role::Agent, &[("people", "salary,note,until")])),
-            ("sven", "acme", Grant::whole(Role::Soc)),
-            ("tara", "acme", Grant::whole(Role::TenantAdmin)),
-            ("olga", "globex", Grant::whole(Role::Agent)),
-            ("gina", "globex", Grant::whole(Role::TenantAdmin)),
+            ("sven", "acme", Grant::unrestricted(Role::Soc)),
+            ("tara", "acme", Grant::unrestricted(Role::TenantAdmin)),
+            ("olga", "globex", Grant::unrestricted(Role::Agent)),
+            ("gina", "globex", Grant::unrestricted(Role::TenantAdmin)),
         ] {
             alice.add_user(login, tenant, grant).await;
         }
-        let grants = vec![Grant::whole(Role::TenantAdmin), alice.limited(Role::Reader, &[("people", VISIBLE)])];
+        let grants = vec![Grant::unrestricted(Role::TenantAdmin), alice.limited(Role::Reader, &[("people", VISIBLE)])];
         alice.add_user_with(CHECKER, "acme", grants).await;
         let table = json!({"name": "people", "fields": [text("name")]});
         succeed(&alice.of("gina"), "POST", Request::with("/v1/tenants/globex/tables", table)).await;

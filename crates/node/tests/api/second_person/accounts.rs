@@ -3,7 +3,7 @@
 
 use crate::fixture::{Answer, Client, PASSWORD};
 use crate::globex::{Globex, accepted, send, with_bearer};
-use identity::password::{self, Cost};
+use identity::password::{self, HashCost};
 use identity::totp::{STEP_SECONDS, TotpSecret};
 use replica::world::SystemEntropy;
 use serde_json::{Value, json};
@@ -94,7 +94,7 @@ impl Credentials {
         }
         let control = client.node.control();
         let account = control.user(login).filter(|account| !account.disabled)?;
-        let is_right = |known: &str| password::verify(known, Some(&account.password), Cost::Cheap);
+        let is_right = |known: &str| password::verify(known, Some(&account.password), HashCost::Cheap);
         if self.password.as_deref().is_some_and(is_right) && (account.totp.is_none() || account.totp == self.totp) {
             return Some(self.log_in(client, login).await);
         }
@@ -121,7 +121,7 @@ impl Credentials {
             } else if me["needs_second_factor"] == true {
                 let secret = TotpSecret::generate(&SystemEntropy);
                 let code = secret.code(client.node.world.clock.wall_ms());
-                let body = json!({"current": self.password, "secret": secret.base32(), "code": code});
+                let body = json!({"current": self.password, "secret": secret.to_base32(), "code": code});
                 accepted(&send(&own, "PUT /v1/me/second-factor", &body).await);
                 self.totp = Some(secret);
             } else {

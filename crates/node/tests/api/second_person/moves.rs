@@ -116,7 +116,10 @@ impl Draw {
     /// Draws any person, or any service account.
     fn account(&mut self, is_program: bool) -> String {
         let control = Arc::clone(&self.control);
-        let all = control.users.values().filter(|account| control.profile(account.id).program.is_some() == is_program);
+        let all = control
+            .users
+            .values()
+            .filter(|account| control.profile(account.id).service_account.is_some() == is_program);
         self.one(&all.map(|account| account.login.to_string()).collect::<Vec<_>>())
     }
 

@@ -17,7 +17,7 @@ const CHANGES: &str = "POST /v1/topology/changes";
 async fn only_the_approved_token_is_issued_and_only_the_approved_change_begins() {
     let globex = Globex::start().await;
     put(&globex, "carol", "safeguard/changes", json!({})).await;
-    globex.client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    globex.client.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let node = &globex.client.node;
 
     let invitation = |name: &str| json!({"name": name, "region": node.region.name});
@@ -51,7 +51,7 @@ async fn only_the_approved_token_is_issued_and_only_the_approved_change_begins()
 async fn only_the_approved_evidence_of_a_destruction_is_recorded() {
     let globex = Globex::start().await;
     put(&globex, "carol", "safeguard/changes", json!({})).await;
-    globex.client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    globex.client.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let node = &globex.client.node;
     let gone = NodeId::new(9);
     let mut next = node.topology().next();
@@ -73,7 +73,7 @@ async fn only_the_approved_evidence_of_a_destruction_is_recorded() {
 async fn only_the_approved_settings_are_stored_and_no_plan_covers_them() {
     let globex = Globex::start().await;
     put(&globex, "carol", "safeguard/changes", json!({})).await;
-    globex.client.add_user("paula", "platform", Grant::whole(Role::PlatformAdmin)).await;
+    globex.client.add_user("paula", "platform", Grant::unrestricted(Role::PlatformAdmin)).await;
     let request = "PATCH /v1/settings";
     let settings = |level| json!({"files": {"settings.toml": format!("log = '{level}'")}});
     assert_refused(&globex.send("ada", request, settings("warn")).await, 403, "forbidden");

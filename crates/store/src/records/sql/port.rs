@@ -49,8 +49,8 @@ impl Records {
         let control = self.node.control();
         let capability = self.node.capability(&who.session);
         let facts = tenant.tables.iter().filter(|table| !table.is_bucket()).filter_map(|table| {
-            let mask = capability.allows(Action::RecordRead, table.id).ok()?;
-            let fields = Vec::from_iter(mask.table(table).fields.iter().map(|field| field.id));
+            let mask = capability.check_table(Action::RecordRead, table.id).ok()?;
+            let fields = Vec::from_iter(mask.apply_to_table(table).fields.iter().map(|field| field.id));
             let restricted_ms = control.restrictions(tenant.id, table.id).changes().map(|(at_ms, _)| at_ms).max();
             Some((table.id, fields, restricted_ms, Validity::of(&self.node, tenant.id, &[table.id]).last_erasure()))
         });
@@ -62,11 +62,11 @@ impl Records {
         self.node.viewed(who, &format!("tenants/{}/tables", tenant.name)).await?;
         let capability = self.node.capability(&self.node.verified(&who.caller).await?);
         let readable = |table: &Table| {
-            let mask = capability.allows(Action::RecordRead, table.id).ok()?;
+            let mask = capability.check_table(Action::RecordRead, table.id).ok()?;
             Some(CatalogTable {
                 id: table.id.get(),
                 name: table.name.clone(),
-                columns: rows::columns(&mask.table(table)),
+                columns: rows::columns(&mask.apply_to_table(table)),
             })
         };
         Ok(tenant.tables.iter().filter(|table| !table.is_bucket()).filter_map(readable).collect())

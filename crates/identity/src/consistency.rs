@@ -3,7 +3,7 @@
 //! They are signed, so that nobody can make a replica wait for changes that do not exist.
 
 use crate::SessionKeys;
-use crate::token::{Kind, OpenError};
+use crate::token::{OpenError, TokenKind};
 use model::{TenantId, VersionVector};
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ pub const ORIGINS_MAX: usize = 128;
 
 /// The changes of one tenant's data that a client has seen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VectorToken {
+pub struct ConsistencyToken {
     pub cluster: String,
     pub tenant: TenantId,
     /// The last seen change of each origin.
@@ -21,7 +21,7 @@ pub struct VectorToken {
 
 /// The reason why a consistency token is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum VectorTokenError {
+pub enum ConsistencyTokenError {
     /// The text is not a token, or its signature is wrong.
     #[error("invalid consistency token: send one that a read or write has returned, unchanged")]
     Malformed,
@@ -36,13 +36,13 @@ pub enum VectorTokenError {
     TooLarge,
 }
 
-impl VectorToken {
+impl ConsistencyToken {
     /// Returns the signed token, in base64url.
-    pub fn sign(&self, keys: &SessionKeys) -> Result<String, VectorTokenError> {
+    pub fn sign(&self, keys: &SessionKeys) -> Result<String, ConsistencyTokenError> {
         if self.vector.iter().count() > ORIGINS_MAX || self.cluster.len() > model::limit::NAME_BYTES_MAX {
-            return Err(VectorTokenError::TooLarge);
+            return Err(ConsistencyTokenError::TooLarge);
         }
-        Ok(keys.seal(Kind::Vector, self))
+        Ok(keys.seal(TokenKind::Consistency, self))
     }
 
     /// Verifies a signed token, and that it belongs to this cluster and tenant.
@@ -51,16 +51,16 @@ impl VectorToken {
         keys: &SessionKeys,
         cluster: &str,
         tenant: TenantId,
-    ) -> Result<VersionVector, VectorTokenError> {
-        let token: Self = keys.open(Kind::Vector, token).map_err(|error| match error {
-            OpenError::Malformed => VectorTokenError::Malformed,
-            OpenError::UnknownKey => VectorTokenError::UnknownKey,
+    ) -> Result<VersionVector, ConsistencyTokenError> {
+        let token: Self = keys.open(TokenKind::Consistency, token).map_err(|error| match error {
+            OpenError::Malformed => ConsistencyTokenError::Malformed,
+            OpenError::UnknownKey => ConsistencyTokenError::UnknownKey,
         })?;
         if token.cluster != cluster {
-            return Err(VectorTokenError::OtherCluster);
+            return Err(ConsistencyTokenError::OtherCluster);
         }
         if token.tenant != tenant {
-            return Err(VectorTokenError::OtherTenant);
+            return Err(ConsistencyTokenError::OtherTenant);
         }
         Ok(token.vector)
     }
