@@ -5,7 +5,7 @@ use audit::checkpoint::{Checkpoint, Note, NoteKey, NoteSigner};
 use audit::merkle::{empty_root, leaf_hash};
 use audit::proof::{verify_consistency, verify_inclusion};
 use audit::tile::{decode_entries, decode_hashes, encode_entries};
-use audit::verify::{Source, verify_log};
+use audit::verify::{AuditLogSource, verify_log};
 use audit::{AuditEvent, Detail, Frontier, Hash, Tile};
 use keyring::{Secret, SigningKey};
 use libfuzzer_sys::fuzz_target;
@@ -21,12 +21,12 @@ static SIGNER: LazyLock<NoteSigner> = LazyLock::new(|| {
 /// A log in which every file has the same bytes.
 struct Same<'a>(&'a [u8]);
 
-impl Source for Same<'_> {
+impl AuditLogSource for Same<'_> {
     type Error = Infallible;
-    fn tile(&mut self, _: Tile) -> Result<Option<Vec<u8>>, Infallible> {
+    fn read_tile(&mut self, _: Tile) -> Result<Option<Vec<u8>>, Infallible> {
         Ok(Some(self.0.to_vec()))
     }
-    fn detail(&mut self, _: u64) -> Result<Option<Vec<u8>>, Infallible> {
+    fn read_detail(&mut self, _: u64) -> Result<Option<Vec<u8>>, Infallible> {
         Ok(Some(self.0.to_vec()))
     }
 }
@@ -40,7 +40,7 @@ fuzz_target!(|input: (u16, u64, u64, &[u8])| {
         if let Ok(tile) = text.parse::<Tile>() {
             assert_eq!(tile.to_string(), text);
         }
-        let _ = (text.parse::<NoteKey>(), Hash::from_base64(text), Checkpoint::open(text, &SIGNER.key()));
+        let _ = (text.parse::<NoteKey>(), Hash::from_base64(text), Checkpoint::open(text, &SIGNER.public_key()));
     }
     if let Ok(event) = AuditEvent::decode(bytes) {
         assert_eq!(event.encode(), bytes);
@@ -59,7 +59,7 @@ fuzz_target!(|input: (u16, u64, u64, &[u8])| {
     let _ = verify_consistency(index, &empty_root(), size, &leaf_hash(bytes), &proof);
     let checkpoint = Checkpoint::new(ORIGIN, u64::from(width % 600), leaf_hash(b"another"));
     let note = checkpoint.sign(&SIGNER).expect("the checkpoint can be signed").to_string();
-    let Ok(report) = verify_log(&note, &SIGNER.key(), None, &mut Same(bytes)) else {
+    let Ok(report) = verify_log(&note, &SIGNER.public_key(), None, &mut Same(bytes)) else {
         panic!("the checkpoint is valid, and reading cannot fail")
     };
     assert!(!report.is_proven());

@@ -26,7 +26,7 @@ pub struct Checkpoint {
 }
 
 /// The prefix of the extension line with the index of the first retained entry.
-const FIRST: &str = "first ";
+const FIRST_INDEX_PREFIX: &str = "first ";
 
 /// The reason why a checkpoint is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +39,7 @@ pub enum CheckpointError {
     NotACheckpoint,
     /// The key signed the checkpoint for a log of another name.
     #[error("the checkpoint belongs to another log")]
-    OtherOrigin,
+    OriginMismatch,
 }
 
 impl Checkpoint {
@@ -50,14 +50,14 @@ impl Checkpoint {
 
     /// Records the index of the first retained entry, unless it is 0.
     #[must_use]
-    pub fn beginning_with(mut self, first: u64) -> Self {
-        self.extensions.extend((first > 0).then(|| format!("{FIRST}{first}")));
+    pub fn with_first_index(mut self, first_index: u64) -> Self {
+        self.extensions.extend((first_index > 0).then(|| format!("{FIRST_INDEX_PREFIX}{first_index}")));
         self
     }
 
     /// Returns the index of the first retained entry. Earlier ones were purged after their retention period.
-    pub fn first(&self) -> u64 {
-        self.extensions.iter().find_map(|line| line.strip_prefix(FIRST)?.parse().ok()).unwrap_or(0)
+    pub fn first_index(&self) -> u64 {
+        self.extensions.iter().find_map(|line| line.strip_prefix(FIRST_INDEX_PREFIX)?.parse().ok()).unwrap_or(0)
     }
 
     /// Signs the checkpoint. The signer's name should be the origin.
@@ -67,7 +67,7 @@ impl Checkpoint {
         if Self::parse(&text).as_ref() != Some(self) {
             return Err(CheckpointError::NotACheckpoint);
         }
-        Ok(Note::new(text)?.signed_by(signer))
+        Ok(Note::new(text)?.sign(signer))
     }
 
     /// Parses a note, verifies the signature of `key`, and checks that the checkpoint's origin is the key's name.
@@ -75,7 +75,7 @@ impl Checkpoint {
         let note = Note::parse(note)?;
         note.verify(key)?;
         let checkpoint = Self::parse(note.text()).ok_or(CheckpointError::NotACheckpoint)?;
-        if checkpoint.origin == key.name() { Ok(checkpoint) } else { Err(CheckpointError::OtherOrigin) }
+        if checkpoint.origin == key.name() { Ok(checkpoint) } else { Err(CheckpointError::OriginMismatch) }
     }
 
     /// Returns the text to sign.
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn checkpoint_has_its_form_and_opens() {
+    fn signed_checkpoint_round_trips() {
         let signer = signer(ORIGIN, 1);
         let checkpoint = Checkpoint::new(ORIGIN, 17, leaf_hash(b"x"));
         let note = checkpoint.sign(&signer).unwrap().to_string();
@@ -128,23 +128,23 @@ mod tests {
         assert_eq!(lines[2], leaf_hash(b"x").to_base64());
         assert_eq!(lines[3], "");
         assert!(lines[4].starts_with("— holdfast/demo/eu/0 "));
-        assert_eq!(Checkpoint::open(&note, &signer.key()), Ok(checkpoint));
+        assert_eq!(Checkpoint::open(&note, &signer.public_key()), Ok(checkpoint));
     }
 
     #[test]
-    fn only_the_key_of_the_log_opens_it() {
+    fn open_requires_key_of_same_log() {
         let note = Checkpoint::new(ORIGIN, 17, leaf_hash(b"x")).sign(&signer(ORIGIN, 1)).unwrap().to_string();
-        let refused = |key: &NoteSigner| Checkpoint::open(&note, &key.key()).unwrap_err();
-        assert_eq!(refused(&signer(ORIGIN, 2)), CheckpointError::Note(NoteError::NotSigned));
-        assert_eq!(refused(&signer("holdfast/demo/us/0", 1)), CheckpointError::Note(NoteError::NotSigned));
+        let open_error = |key: &NoteSigner| Checkpoint::open(&note, &key.public_key()).unwrap_err();
+        assert_eq!(open_error(&signer(ORIGIN, 2)), CheckpointError::Note(NoteError::NotSigned));
+        assert_eq!(open_error(&signer("holdfast/demo/us/0", 1)), CheckpointError::Note(NoteError::NotSigned));
         let other = signer("witness", 1);
-        let cosigned = Note::parse(&note).unwrap().signed_by(&other).to_string();
-        assert_eq!(Checkpoint::open(&cosigned, &other.key()), Err(CheckpointError::OtherOrigin));
-        assert!(Checkpoint::open(&cosigned, &signer(ORIGIN, 1).key()).is_ok());
+        let cosigned = Note::parse(&note).unwrap().sign(&other).to_string();
+        assert_eq!(Checkpoint::open(&cosigned, &other.public_key()), Err(CheckpointError::OriginMismatch));
+        assert!(Checkpoint::open(&cosigned, &signer(ORIGIN, 1).public_key()).is_ok());
     }
 
     #[test]
-    fn signed_texts_that_are_no_checkpoint_are_refused() {
+    fn open_rejects_malformed_checkpoint_text() {
         let signer = signer(ORIGIN, 1);
         let root = leaf_hash(b"x");
         for text in [
@@ -155,28 +155,28 @@ mod tests {
             format!("{ORIGIN}\n-1\n{root}\n"),
             format!("\n17\n{root}\n"),
         ] {
-            let note = Note::new(text.clone()).unwrap().signed_by(&signer).to_string();
-            assert_eq!(Checkpoint::open(&note, &signer.key()), Err(CheckpointError::NotACheckpoint), "{text}");
+            let note = Note::new(text.clone()).unwrap().sign(&signer).to_string();
+            assert_eq!(Checkpoint::open(&note, &signer.public_key()), Err(CheckpointError::NotACheckpoint), "{text}");
         }
         assert_eq!(Checkpoint::new("a\nb", 1, root).sign(&signer).unwrap_err(), CheckpointError::NotACheckpoint);
     }
 
     proptest! {
         #[test]
-        fn a_changed_note_is_refused_or_the_same(at in any::<usize>(), size in any::<u64>()) {
+        fn open_rejects_any_flipped_bit(bit in any::<usize>(), size in any::<u64>()) {
             let signer = signer(ORIGIN, 1);
             let checkpoint = Checkpoint::new(ORIGIN, size, leaf_hash(b"x"));
             let mut note = checkpoint.sign(&signer).unwrap().to_string().into_bytes();
-            let at = at % (note.len() * 8);
-            note[at / 8] ^= 1 << (at % 8);
+            let bit = bit % (note.len() * 8);
+            note[bit / 8] ^= 1 << (bit % 8);
             if let Ok(note) = String::from_utf8(note) {
-                prop_assert!(Checkpoint::open(&note, &signer.key()).is_err());
+                prop_assert!(Checkpoint::open(&note, &signer.public_key()).is_err());
             }
         }
 
         #[test]
         fn arbitrary_text_never_panics(text in "(.|\n){0,300}") {
-            let _ = Checkpoint::open(&text, &signer(ORIGIN, 1).key());
+            let _ = Checkpoint::open(&text, &signer(ORIGIN, 1).public_key());
             let _ = Checkpoint::parse(&text);
         }
     }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 /// The size of the largest leaf in bytes: one less than a bundle's length prefix can express.
 pub const LEAF_SIZE_BYTES_MAX: usize = 65_534;
 /// The memory reserved for a leaf, in bytes.
-const LEAF_SIZE_BYTES_USUAL: usize = 512;
+const LEAF_CAPACITY_BYTES: usize = 512;
 /// Maximum size of a resource in a leaf, in bytes. Longer ones are truncated and marked.
 pub const RESOURCE_SIZE_BYTES_MAX: usize = 2_048;
 /// Maximum size of every other text in a leaf, in bytes. Longer ones are truncated and marked.
@@ -27,7 +27,7 @@ pub const FIELDS_SIZE_BYTES_MAX: usize = 4_096;
 /// Maximum number of field names in a leaf. A marker counts the names left out.
 pub const FIELDS_MAX: usize = 256;
 /// The mark at the end of a truncated text, and before the number of names left out.
-pub const CUT_MARKER: char = '…';
+pub const TRUNCATION_MARKER: char = '…';
 
 /// The outcome of an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,14 +44,14 @@ pub enum Outcome {
 /// The version of the leaf format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
-pub struct Version(());
+pub struct LeafVersion(());
 
 /// An entry of the audit log. Encoding truncates texts that are longer than the limits of this module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuditEvent {
     #[serde(rename = "v")]
-    pub version: Version,
+    pub version: LeafVersion,
     /// The time in milliseconds since 1970, by the clock of the node that executed the action.
     pub time_ms: u64,
     /// The name of the region that executed the action.
@@ -120,7 +120,7 @@ impl AuditEvent {
         outcome: Outcome,
     ) -> Self {
         Self {
-            version: Version::default(),
+            version: LeafVersion::default(),
             time_ms,
             region: region.into(),
             node: node.into(),
@@ -142,9 +142,9 @@ impl AuditEvent {
 
     /// Encodes the leaf as compact JSON of at most [`LEAF_SIZE_BYTES_MAX`] bytes, whatever the event holds.
     pub fn encode(&self) -> Vec<u8> {
-        let bounded = if self.is_bounded() { Cow::Borrowed(self) } else { Cow::Owned(self.bounded()) };
-        let mut leaf = Vec::with_capacity(LEAF_SIZE_BYTES_USUAL);
-        serde_json::to_writer(&mut leaf, &*bounded).expect("an event always serializes to JSON");
+        let event = if self.is_within_limits() { Cow::Borrowed(self) } else { Cow::Owned(self.to_truncated()) };
+        let mut leaf = Vec::with_capacity(LEAF_CAPACITY_BYTES);
+        serde_json::to_writer(&mut leaf, &*event).expect("an event always serializes to JSON");
         assert!(leaf.len() <= LEAF_SIZE_BYTES_MAX, "truncated event exceeds the leaf size limit");
         leaf
     }
@@ -171,32 +171,32 @@ impl AuditEvent {
         ]
     }
 
-    fn is_bounded(&self) -> bool {
+    fn is_within_limits(&self) -> bool {
         self.texts().into_iter().flatten().all(|text| text.len() <= TEXT_SIZE_BYTES_MAX)
             && self.resource.as_ref().is_none_or(|text| text.len() <= RESOURCE_SIZE_BYTES_MAX)
-            && fields_are_bounded(&self.fields)
+            && fields_are_within_limits(&self.fields)
     }
 
-    fn bounded(&self) -> Self {
-        let optional = |text: &Option<String>| text.as_deref().map(|text| truncate(text, TEXT_SIZE_BYTES_MAX));
+    fn to_truncated(&self) -> Self {
+        let truncate_optional = |text: &Option<String>| text.as_deref().map(|text| truncate(text, TEXT_SIZE_BYTES_MAX));
         Self {
             region: truncate(&self.region, TEXT_SIZE_BYTES_MAX),
             node: truncate(&self.node, TEXT_SIZE_BYTES_MAX),
             action: self.action.clone(),
-            reason: optional(&self.reason),
-            tenant: optional(&self.tenant),
-            user: optional(&self.user),
-            session: optional(&self.session),
-            address: optional(&self.address),
+            reason: truncate_optional(&self.reason),
+            tenant: truncate_optional(&self.tenant),
+            user: truncate_optional(&self.user),
+            session: truncate_optional(&self.session),
+            address: truncate_optional(&self.address),
             resource: self.resource.as_deref().map(|text| truncate(text, RESOURCE_SIZE_BYTES_MAX)),
-            fields: bounded_fields(&self.fields),
-            request_id: optional(&self.request_id),
+            fields: truncate_fields(&self.fields),
+            request_id: truncate_optional(&self.request_id),
             ..*self
         }
     }
 }
 
-impl TryFrom<u8> for Version {
+impl TryFrom<u8> for LeafVersion {
     type Error = &'static str;
 
     fn try_from(number: u8) -> Result<Self, Self::Error> {
@@ -204,8 +204,8 @@ impl TryFrom<u8> for Version {
     }
 }
 
-impl From<Version> for u8 {
-    fn from(_: Version) -> Self {
+impl From<LeafVersion> for u8 {
+    fn from(_: LeafVersion) -> Self {
         1
     }
 }
@@ -215,22 +215,22 @@ fn truncate(text: &str, size_bytes_max: usize) -> String {
     if text.len() <= size_bytes_max {
         return text.to_owned();
     }
-    let mut end = size_bytes_max - CUT_MARKER.len_utf8();
+    let mut end = size_bytes_max - TRUNCATION_MARKER.len_utf8();
     while !text.is_char_boundary(end) {
         end -= 1;
     }
-    format!("{}{CUT_MARKER}", &text[..end])
+    format!("{}{TRUNCATION_MARKER}", &text[..end])
 }
 
-fn fields_are_bounded(fields: &[String]) -> bool {
+fn fields_are_within_limits(fields: &[String]) -> bool {
     fields.len() <= FIELDS_MAX && fields.iter().map(String::len).sum::<usize>() <= FIELDS_SIZE_BYTES_MAX
 }
 
 /// Returns as many names as fit. If some are left out, a last one counts them.
-fn bounded_fields(fields: &[String]) -> Vec<String> {
+fn truncate_fields(fields: &[String]) -> Vec<String> {
     /// The size of a marker with the largest count, in bytes.
     const MARKER_SIZE_BYTES_MAX: usize = 3 + 20;
-    if fields_are_bounded(fields) {
+    if fields_are_within_limits(fields) {
         return fields.to_vec();
     }
     let mut size_bytes = MARKER_SIZE_BYTES_MAX;
@@ -238,9 +238,9 @@ fn bounded_fields(fields: &[String]) -> Vec<String> {
         size_bytes += name.len();
         size_bytes <= FIELDS_SIZE_BYTES_MAX
     };
-    let mut kept: Vec<_> = fields.iter().take(FIELDS_MAX - 1).take_while(fits).cloned().collect();
-    kept.push(format!("{CUT_MARKER}{}", fields.len() - kept.len()));
-    kept
+    let mut names: Vec<_> = fields.iter().take(FIELDS_MAX - 1).take_while(fits).cloned().collect();
+    names.push(format!("{TRUNCATION_MARKER}{}", fields.len() - names.len()));
+    names
 }
 
 #[cfg(test)]
@@ -249,7 +249,7 @@ mod tests {
 
     use super::*;
 
-    pub(crate) fn event() -> AuditEvent {
+    pub(crate) fn sample_event() -> AuditEvent {
         let mut event = AuditEvent::new(1_700_000_000_123, "eu", "eu-1", 3, Action::RecordPatch, Outcome::Success);
         event.tenant = Some("acme".into());
         event.user = Some("ana".into());
@@ -264,8 +264,8 @@ mod tests {
     }
 
     #[test]
-    fn leaf_has_its_golden_form() {
-        let leaf = String::from_utf8(event().encode()).unwrap();
+    fn full_event_matches_golden_leaf() {
+        let leaf = String::from_utf8(sample_event().encode()).unwrap();
         assert_eq!(
             leaf,
             concat!(
@@ -275,19 +275,19 @@ mod tests {
                 r#""detail_digest":"6c768ee8044cf9a403983a9294534fb8f9fbf981406f75436487e675c7173607"}"#
             )
         );
-        assert_eq!(AuditEvent::decode(leaf.as_bytes()), Ok(event()));
+        assert_eq!(AuditEvent::decode(leaf.as_bytes()), Ok(sample_event()));
     }
 
     #[test]
-    fn least_event_has_its_golden_form() {
+    fn minimal_event_matches_golden_leaf() {
         let event = AuditEvent::new(1, "eu", "eu-1", 0, Action::Login, Outcome::Denied);
         let leaf = r#"{"v":1,"time_ms":1,"region":"eu","node":"eu-1","group":0,"action":"login","outcome":"denied"}"#;
         assert_eq!(event.encode(), leaf.as_bytes());
     }
 
     #[test]
-    fn other_forms_of_an_event_are_refused() {
-        let leaf = String::from_utf8(event().encode()).unwrap();
+    fn decode_rejects_invalid_and_noncanonical_leaves() {
+        let leaf = String::from_utf8(sample_event().encode()).unwrap();
         let check = |changed: String, error| assert_eq!(AuditEvent::decode(changed.as_bytes()), Err(error));
         check(leaf.replace(":1,", ": 1,"), LeafError::NotCanonical);
         check(leaf.replace("\"v\":1", "\"v\":2"), LeafError::NotAnEvent);
@@ -296,61 +296,67 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_event_still_fits() {
-        let worst = || "\u{1}".repeat(100_000);
-        let mut event =
-            AuditEvent::new(u64::MAX, worst(), worst(), u16::MAX, Action::parse(&worst()), Outcome::Success);
+    fn largest_event_fits_in_leaf() {
+        let longest_text = || "\u{1}".repeat(100_000);
+        let mut event = AuditEvent::new(
+            u64::MAX,
+            longest_text(),
+            longest_text(),
+            u16::MAX,
+            Action::parse(&longest_text()),
+            Outcome::Success,
+        );
         for text in [&mut event.reason, &mut event.tenant, &mut event.user, &mut event.session, &mut event.address] {
-            *text = Some(worst());
+            *text = Some(longest_text());
         }
-        event.resource = Some(worst());
-        event.request_id = Some(worst());
-        event.detail_digest = self::event().detail_digest;
-        for fields in [vec!["\u{1}".repeat(16); 10_000], vec!["\u{1}".repeat(15); 256], vec![worst()]] {
+        event.resource = Some(longest_text());
+        event.request_id = Some(longest_text());
+        event.detail_digest = self::sample_event().detail_digest;
+        for fields in [vec!["\u{1}".repeat(16); 10_000], vec!["\u{1}".repeat(15); 256], vec![longest_text()]] {
             event.fields = fields;
             let leaf = event.encode();
-            let read = AuditEvent::decode(&leaf).unwrap();
-            assert!(read.user.unwrap().ends_with(CUT_MARKER));
+            let decoded = AuditEvent::decode(&leaf).unwrap();
+            assert!(decoded.user.unwrap().ends_with(TRUNCATION_MARKER));
         }
         assert_eq!(AuditEvent::decode(&event.encode()).unwrap().fields, ["…1"]);
     }
 
     #[test]
-    fn names_left_out_are_counted() {
+    fn omitted_field_names_are_counted() {
         let fields: Vec<_> = (0..300).map(|number| format!("f{number}")).collect();
-        let kept = bounded_fields(&fields);
-        assert_eq!(kept.len(), FIELDS_MAX);
-        assert_eq!(kept.last().unwrap(), "…45");
+        let names = truncate_fields(&fields);
+        assert_eq!(names.len(), FIELDS_MAX);
+        assert_eq!(names.last().unwrap(), "…45");
     }
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
         #[test]
-        fn every_event_fits_and_comes_back(
+        fn every_event_fits_and_round_trips(
             texts in proptest::collection::vec(proptest::option::of(".{0,400}"), 8),
             fields in proptest::collection::vec(".{0,80}", 0..300),
         ) {
-            let mut event = event();
+            let mut event = sample_event();
             [event.reason, event.tenant, event.user, event.session, event.address, event.resource, event.request_id] =
                 std::array::from_fn(|index| texts[index].clone());
             event.action = Action::parse(texts[7].as_deref().unwrap_or("login"));
             event.fields = fields;
             let leaf = event.encode();
             prop_assert!(leaf.len() <= LEAF_SIZE_BYTES_MAX);
-            let read = AuditEvent::decode(&leaf).unwrap();
-            prop_assert_eq!(read.encode(), leaf);
-            if event.is_bounded() {
-                prop_assert_eq!(read, event);
+            let decoded = AuditEvent::decode(&leaf).unwrap();
+            prop_assert_eq!(decoded.encode(), leaf);
+            if event.is_within_limits() {
+                prop_assert_eq!(decoded, event);
             }
         }
 
         #[test]
-        fn arbitrary_leaves_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), at in any::<usize>()) {
+        fn arbitrary_leaves_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), bit in any::<usize>()) {
             let _ = AuditEvent::decode(&bytes);
-            let mut leaf = event().encode();
-            let at = at % (leaf.len() * 8);
-            leaf[at / 8] ^= 1 << (at % 8);
+            let mut leaf = sample_event().encode();
+            let bit = bit % (leaf.len() * 8);
+            leaf[bit / 8] ^= 1 << (bit % 8);
             let _ = AuditEvent::decode(&leaf);
         }
     }

@@ -19,18 +19,18 @@ pub mod verify;
 
 pub use checkpoint::Checkpoint;
 pub use event::{Action, AuditEvent, Detail, Outcome};
-pub use merkle::{Frontier, Hash, Node};
+pub use merkle::{Frontier, Hash, TreeNode};
 pub use tile::Tile;
 
 /// Returns the SHA-256 of a stream, such as a binary or a document that serves as evidence.
-pub fn sha256_of(mut stream: impl std::io::Read) -> std::io::Result<[u8; 32]> {
+pub fn sha256_stream(mut stream: impl std::io::Read) -> std::io::Result<[u8; 32]> {
     use sha2::Digest as _;
-    let mut hash = sha2::Sha256::new();
+    let mut hasher = sha2::Sha256::new();
     let mut buffer = vec![0; 64 * 1024];
     loop {
         match stream.read(&mut buffer)? {
-            0 => return Ok(hash.finalize().into()),
-            read => hash.update(&buffer[..read]),
+            0 => return Ok(hasher.finalize().into()),
+            count => hasher.update(&buffer[..count]),
         }
     }
 }

@@ -21,7 +21,7 @@ pub struct Hash([u8; HASH_SIZE_BYTES]);
 
 /// The position of a stored hash, which is the root of a complete subtree of 256^`level` leaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Node {
+pub struct TreeNode {
     /// The tile level. Level 0 has the hashes of the leaves; each further one is eight levels of the tree higher.
     pub level: u8,
     /// The number of such subtrees to its left.
@@ -39,7 +39,7 @@ pub struct Frontier {
 /// The error for stored bytes that are not a frontier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed Merkle frontier")]
-pub struct NotAFrontier;
+pub struct DecodeFrontierError;
 
 /// Returns the hash of a leaf: SHA-256 of 0x00 and its bytes.
 pub fn leaf_hash(leaf: &[u8]) -> Hash {
@@ -63,7 +63,7 @@ pub fn empty_root() -> Hash {
 }
 
 /// Returns the root of a complete subtree from its hashes on one level. Their number must be a power of two.
-pub(crate) fn fold(hashes: &[Hash]) -> Hash {
+pub(crate) fn fold_to_root(hashes: &[Hash]) -> Hash {
     assert!(hashes.len().is_power_of_two(), "hash count is not a power of two");
     let mut level = hashes.to_vec();
     while level.len() > 1 {
@@ -96,7 +96,7 @@ impl Hash {
     }
 }
 
-impl Node {
+impl TreeNode {
     /// Returns the storage key. Keys sort by level, then by index.
     pub fn to_key(self) -> [u8; 9] {
         let mut key = [self.level; 9];
@@ -117,16 +117,16 @@ impl Frontier {
 
     /// Appends a leaf and returns its index. As in a binary counter, each trailing one bit of the index merges two
     /// subtrees. Calls `store` for each hash to store, the leaf's own first; no hash is passed twice.
-    pub fn append(&mut self, leaf: Hash, mut keep: impl FnMut(Node, Hash)) -> u64 {
+    pub fn append(&mut self, leaf: Hash, mut store: impl FnMut(TreeNode, Hash)) -> u64 {
         let index = self.size;
         let mut hash = leaf;
-        keep(Node { level: 0, index }, hash);
+        store(TreeNode { level: 0, index }, hash);
         let merges = index.trailing_ones();
         for height in 1..=merges {
             let left = self.peaks.pop().expect("each bit set in the size has a peak");
             hash = node_hash(&left, &hash);
-            if height % u32::from(HEIGHT) == 0 {
-                keep(Node { level: (height / u32::from(HEIGHT)) as u8, index: index >> height }, hash);
+            if height % u32::from(TILE_HEIGHT) == 0 {
+                store(TreeNode { level: (height / u32::from(TILE_HEIGHT)) as u8, index: index >> height }, hash);
             }
         }
         self.peaks.push(hash);
@@ -149,12 +149,12 @@ impl Frontier {
         bytes
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Self, NotAFrontier> {
-        let (version, rest) = bytes.split_first().ok_or(NotAFrontier)?;
-        let (size, rest) = rest.split_first_chunk::<8>().ok_or(NotAFrontier)?;
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeFrontierError> {
+        let (version, rest) = bytes.split_first().ok_or(DecodeFrontierError)?;
+        let (size, rest) = rest.split_first_chunk::<8>().ok_or(DecodeFrontierError)?;
         let size = u64::from_be_bytes(*size);
         if *version != FRONTIER_VERSION || rest.len() != size.count_ones() as usize * HASH_SIZE_BYTES {
-            return Err(NotAFrontier);
+            return Err(DecodeFrontierError);
         }
         Ok(Self { size, peaks: rest.chunks_exact(HASH_SIZE_BYTES).filter_map(Hash::from_slice).collect() })
     }
@@ -194,7 +194,7 @@ impl std::fmt::Debug for Hash {
 }
 
 /// The number of tree levels in a tile.
-pub const HEIGHT: u8 = 8;
+pub const TILE_HEIGHT: u8 = 8;
 
 #[cfg(test)]
 pub(crate) mod tests {
@@ -221,7 +221,7 @@ pub(crate) mod tests {
     }
 
     /// Creates a tree of `count` leaves, with every hash that it passed on to be stored.
-    pub(crate) fn grown(count: u64) -> (Frontier, BTreeMap<Node, Hash>) {
+    pub(crate) fn build_tree(count: u64) -> (Frontier, BTreeMap<TreeNode, Hash>) {
         let mut frontier = Frontier::new();
         let mut stored = BTreeMap::new();
         for leaf in leaves(count) {
@@ -231,14 +231,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn root_is_the_one_of_the_definition_at_every_size() {
-        let all = leaves(700);
+    fn root_matches_rfc_6962_at_every_size() {
+        let leaf_hashes = leaves(700);
         let mut frontier = Frontier::new();
-        for size in 0..=all.len() {
-            assert_eq!(frontier.root(), naive_root(&all[..size]), "size {size}");
+        for size in 0..=leaf_hashes.len() {
+            assert_eq!(frontier.root(), naive_root(&leaf_hashes[..size]), "size {size}");
             assert_eq!(frontier.size(), size as u64);
             assert_eq!(Frontier::decode(&frontier.encode()), Ok(frontier.clone()));
-            if let Some(leaf) = all.get(size) {
+            if let Some(leaf) = leaf_hashes.get(size) {
                 assert_eq!(frontier.append(*leaf, |_, _| ()), size as u64);
             }
         }
@@ -246,7 +246,7 @@ pub(crate) mod tests {
 
     /// The first roots of the test tree that Certificate Transparency implementations share.
     #[test]
-    fn roots_are_those_of_certificate_transparency() {
+    fn roots_match_certificate_transparency_vectors() {
         let inputs: [&[u8]; 3] = [b"", b"\x00", b"\x10"];
         let expected = [
             "6e340b9cffb37a989ca544e6bb780a2c78901d3fb33738768511a30617afa01d",
@@ -265,22 +265,23 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn stored_hashes_are_those_of_tiles() {
-        let (_, stored) = grown(70_000);
-        let all = leaves(70_000);
+    fn only_tile_level_hashes_are_stored() {
+        let (_, stored) = build_tree(70_000);
+        let leaf_hashes = leaves(70_000);
         assert_eq!(stored.len(), 70_000 + 70_000 / 256 + 70_000 / 65_536);
-        for (index, leaf) in all.iter().enumerate() {
-            assert_eq!(stored[&Node { level: 0, index: index as u64 }], *leaf);
+        for (index, leaf) in leaf_hashes.iter().enumerate() {
+            assert_eq!(stored[&TreeNode { level: 0, index: index as u64 }], *leaf);
         }
-        for (index, chunk) in all.chunks_exact(256).enumerate() {
-            assert_eq!(stored[&Node { level: 1, index: index as u64 }], fold(chunk));
+        for (index, chunk) in leaf_hashes.chunks_exact(256).enumerate() {
+            assert_eq!(stored[&TreeNode { level: 1, index: index as u64 }], fold_to_root(chunk));
         }
-        assert_eq!(stored[&Node { level: 2, index: 0 }], fold(&all[..65_536]));
+        assert_eq!(stored[&TreeNode { level: 2, index: 0 }], fold_to_root(&leaf_hashes[..65_536]));
     }
 
     #[test]
-    fn keys_sort_as_nodes() {
-        let mut nodes = [Node { level: 1, index: 0 }, Node { level: 0, index: 256 }, Node { level: 0, index: 255 }];
+    fn storage_keys_preserve_node_order() {
+        let mut nodes =
+            [TreeNode { level: 1, index: 0 }, TreeNode { level: 0, index: 256 }, TreeNode { level: 0, index: 255 }];
         nodes.sort();
         assert!(nodes.is_sorted_by_key(|node| node.to_key()));
     }
@@ -298,7 +299,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn hash_comes_back_from_both_kinds_of_format() {
+    fn hash_round_trips_through_json_and_postcard() {
         let hash = leaf_hash(b"x");
         assert_eq!(serde_json::from_str::<Hash>(&serde_json::to_string(&hash).unwrap()).unwrap(), hash);
         assert_eq!(postcard::from_bytes::<Hash>(&postcard::to_stdvec(&hash).unwrap()).unwrap(), hash);

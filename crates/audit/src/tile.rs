@@ -3,7 +3,7 @@
 //! Paths are relative to the log's prefix: `tile/<L>/<N>[.p/<W>]` and `tile/entries/<N>[.p/<W>]`. Only one spelling of
 //! each path and one encoding of each bundle is accepted.
 
-pub use crate::merkle::HEIGHT;
+pub use crate::merkle::TILE_HEIGHT;
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,20 +11,20 @@ use std::str::FromStr;
 use crate::merkle::{HASH_SIZE_BYTES, Hash};
 
 /// The number of hashes in a full tile, and of entries in a full bundle.
-pub const WIDTH: u16 = 1 << HEIGHT;
+pub const TILE_WIDTH: u16 = 1 << TILE_HEIGHT;
 /// The size of the largest entry in bytes, as its length prefix can express it.
 pub const ENTRY_SIZE_BYTES_MAX: usize = u16::MAX as usize;
 /// The highest tile level of a tree of 2^64 leaves.
 pub const LEVEL_MAX: u8 = 7;
 
 /// An index is written in groups of three digits, all but the last prefixed with `x`: 1234067 is `x001/x234/067`.
-const GROUP: u64 = 1000;
+const DIGIT_GROUP_BASE: u64 = 1000;
 /// The number of groups in the largest index: 2^64 has 20 digits.
-const GROUPS_MAX: usize = 7;
+const DIGIT_GROUPS_MAX: usize = 7;
 
 /// The content of a tile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
+pub enum TileKind {
     /// The hashes of a tile level. Level 0 has the hashes of the leaves.
     Hashes {
         /// The level, at most [`LEVEL_MAX`].
@@ -37,7 +37,7 @@ pub enum Kind {
 /// A file of a log. Its values are always valid for a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Tile {
-    kind: Kind,
+    kind: TileKind,
     index: u64,
     width: u16,
 }
@@ -45,7 +45,7 @@ pub struct Tile {
 /// The error for a text that is not the path of a tile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("invalid tile path")]
-pub struct NotATile;
+pub struct ParseTileError;
 
 /// The reason why a bundle could not be encoded or decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -59,28 +59,28 @@ pub enum BundleError {
     },
     /// The bytes end inside an entry.
     #[error("the bundle ends inside its entry {position}")]
-    CutOff {
+    Truncated {
         /// The position of the entry in the bundle.
         position: usize,
     },
     /// There are more entries than a bundle can have.
     #[error("the bundle has more than {WIDTH} entries")]
-    TooMany,
+    TooManyEntries,
 }
 
 impl Tile {
     /// Creates a tile of hashes; `None` if the level is above [`LEVEL_MAX`] or the width is not 1 to 256.
     pub fn hashes(level: u8, index: u64, width: u16) -> Option<Self> {
-        let is_valid = level <= LEVEL_MAX && (1..=WIDTH).contains(&width);
-        is_valid.then_some(Self { kind: Kind::Hashes { level }, index, width })
+        let is_valid = level <= LEVEL_MAX && (1..=TILE_WIDTH).contains(&width);
+        is_valid.then_some(Self { kind: TileKind::Hashes { level }, index, width })
     }
 
     /// Creates a bundle of entries; `None` if the width is not 1 to 256.
     pub fn entries(index: u64, width: u16) -> Option<Self> {
-        (1..=WIDTH).contains(&width).then_some(Self { kind: Kind::Entries, index, width })
+        (1..=TILE_WIDTH).contains(&width).then_some(Self { kind: TileKind::Entries, index, width })
     }
 
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> TileKind {
         self.kind
     }
 
@@ -95,27 +95,27 @@ impl Tile {
     }
 
     /// Returns the index of its first hash or entry on its level.
-    pub fn first(&self) -> u64 {
-        self.index.saturating_mul(u64::from(WIDTH))
+    pub fn first_index(&self) -> u64 {
+        self.index.saturating_mul(u64::from(TILE_WIDTH))
     }
 
     /// Returns the tile as it is in a tree of `size` leaves: full, partial, or `None` if the tree does not reach it.
-    pub fn at(kind: Kind, index: u64, size: u64) -> Option<Self> {
+    pub fn in_tree(kind: TileKind, index: u64, size: u64) -> Option<Self> {
         let level = match kind {
-            Kind::Hashes { level } if level <= LEVEL_MAX => level,
-            Kind::Hashes { .. } => return None,
-            Kind::Entries => 0,
+            TileKind::Hashes { level } if level <= LEVEL_MAX => level,
+            TileKind::Hashes { .. } => return None,
+            TileKind::Entries => 0,
         };
-        let level_size = size >> (u32::from(level) * u32::from(HEIGHT));
-        let left = level_size.checked_sub(index.checked_mul(u64::from(WIDTH))?)?;
-        let width = left.min(u64::from(WIDTH)) as u16;
+        let level_size = size >> (u32::from(level) * u32::from(TILE_HEIGHT));
+        let remaining = level_size.checked_sub(index.checked_mul(u64::from(TILE_WIDTH))?)?;
+        let width = remaining.min(u64::from(TILE_WIDTH)) as u16;
         (width > 0).then_some(Self { kind, index, width })
     }
 
     /// Returns every file of a log of `size` leaves: the bundles of entries first, then the tiles from level 0 up.
     pub fn all(size: u64) -> impl Iterator<Item = Self> {
-        let kinds = std::iter::once(Kind::Entries).chain((0..=LEVEL_MAX).map(|level| Kind::Hashes { level }));
-        kinds.flat_map(move |kind| (0..).map_while(move |index| Self::at(kind, index, size)))
+        let kinds = std::iter::once(TileKind::Entries).chain((0..=LEVEL_MAX).map(|level| TileKind::Hashes { level }));
+        kinds.flat_map(move |kind| (0..).map_while(move |index| Self::in_tree(kind, index, size)))
     }
 }
 
@@ -131,8 +131,8 @@ pub fn decode_hashes(bytes: &[u8], width: u16) -> Option<Vec<Hash>> {
 
 /// Encodes a bundle: each entry after its length in two bytes, big endian.
 pub fn encode_entries<T: AsRef<[u8]>>(entries: &[T]) -> Result<Vec<u8>, BundleError> {
-    if entries.len() > usize::from(WIDTH) {
-        return Err(BundleError::TooMany);
+    if entries.len() > usize::from(TILE_WIDTH) {
+        return Err(BundleError::TooManyEntries);
     }
     let mut bytes = Vec::with_capacity(entries.iter().map(|entry| entry.as_ref().len() + 2).sum());
     for (position, entry) in entries.iter().enumerate() {
@@ -149,12 +149,12 @@ pub fn decode_entries(mut bytes: &[u8]) -> Result<Vec<&[u8]>, BundleError> {
     let mut entries = Vec::new();
     while !bytes.is_empty() {
         let position = entries.len();
-        if position == usize::from(WIDTH) {
-            return Err(BundleError::TooMany);
+        if position == usize::from(TILE_WIDTH) {
+            return Err(BundleError::TooManyEntries);
         }
-        let (length, rest) = bytes.split_first_chunk::<2>().ok_or(BundleError::CutOff { position })?;
+        let (length, rest) = bytes.split_first_chunk::<2>().ok_or(BundleError::Truncated { position })?;
         let length = usize::from(u16::from_be_bytes(*length));
-        let (entry, rest) = rest.split_at_checked(length).ok_or(BundleError::CutOff { position })?;
+        let (entry, rest) = rest.split_at_checked(length).ok_or(BundleError::Truncated { position })?;
         entries.push(entry);
         bytes = rest;
     }
@@ -164,57 +164,58 @@ pub fn decode_entries(mut bytes: &[u8]) -> Result<Vec<&[u8]>, BundleError> {
 impl fmt::Display for Tile {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
-            Kind::Hashes { level } => write!(formatter, "tile/{level}/")?,
-            Kind::Entries => formatter.write_str("tile/entries/")?,
+            TileKind::Hashes { level } => write!(formatter, "tile/{level}/")?,
+            TileKind::Entries => formatter.write_str("tile/entries/")?,
         }
-        let mut groups = vec![self.index % GROUP];
-        let mut rest = self.index / GROUP;
+        let mut groups = vec![self.index % DIGIT_GROUP_BASE];
+        let mut rest = self.index / DIGIT_GROUP_BASE;
         while rest > 0 {
-            groups.push(rest % GROUP);
-            rest /= GROUP;
+            groups.push(rest % DIGIT_GROUP_BASE);
+            rest /= DIGIT_GROUP_BASE;
         }
         for group in groups[1..].iter().rev() {
             write!(formatter, "x{group:03}/")?;
         }
         write!(formatter, "{:03}", groups[0])?;
-        if self.width < WIDTH { write!(formatter, ".p/{}", self.width) } else { Ok(()) }
+        if self.width < TILE_WIDTH { write!(formatter, ".p/{}", self.width) } else { Ok(()) }
     }
 }
 
 impl FromStr for Tile {
-    type Err = NotATile;
+    type Err = ParseTileError;
 
-    fn from_str(path: &str) -> Result<Self, NotATile> {
-        let rest = path.strip_prefix("tile/").ok_or(NotATile)?;
-        let (kind, rest) = rest.split_once('/').ok_or(NotATile)?;
+    fn from_str(path: &str) -> Result<Self, ParseTileError> {
+        let rest = path.strip_prefix("tile/").ok_or(ParseTileError)?;
+        let (kind, rest) = rest.split_once('/').ok_or(ParseTileError)?;
         let (index, width) = match rest.split_once(".p/") {
-            Some((index, width)) => (index, width.parse::<u16>().map_err(|_| NotATile)?),
-            None => (rest, WIDTH),
+            Some((index, width)) => (index, width.parse::<u16>().map_err(|_| ParseTileError)?),
+            None => (rest, TILE_WIDTH),
         };
         let index = parse_index(index)?;
         let tile = match kind {
             "entries" => Self::entries(index, width),
-            level => Self::hashes(level.parse().map_err(|_| NotATile)?, index, width),
+            level => Self::hashes(level.parse().map_err(|_| ParseTileError)?, index, width),
         };
         // Only one spelling is valid: no plus signs, no leading zeros, no `.p/256`.
-        tile.filter(|tile| tile.to_string() == path).ok_or(NotATile)
+        tile.filter(|tile| tile.to_string() == path).ok_or(ParseTileError)
     }
 }
 
-fn parse_index(text: &str) -> Result<u64, NotATile> {
+fn parse_index(text: &str) -> Result<u64, ParseTileError> {
     let mut index = 0_u64;
     let mut groups = text.split('/').peekable();
-    for _ in 0..GROUPS_MAX {
-        let group = groups.next().ok_or(NotATile)?;
-        let last = groups.peek().is_none();
-        let digits = if last { group } else { group.strip_prefix('x').ok_or(NotATile)? };
-        let number = digits.parse::<u64>().map_err(|_| NotATile)?;
-        index = index.checked_mul(GROUP).and_then(|index| index.checked_add(number)).ok_or(NotATile)?;
-        if last {
+    for _ in 0..DIGIT_GROUPS_MAX {
+        let group = groups.next().ok_or(ParseTileError)?;
+        let is_last = groups.peek().is_none();
+        let digits = if is_last { group } else { group.strip_prefix('x').ok_or(ParseTileError)? };
+        let number = digits.parse::<u64>().map_err(|_| ParseTileError)?;
+        index =
+            index.checked_mul(DIGIT_GROUP_BASE).and_then(|index| index.checked_add(number)).ok_or(ParseTileError)?;
+        if is_last {
             return Ok(index);
         }
     }
-    Err(NotATile)
+    Err(ParseTileError)
 }
 
 #[cfg(test)]
@@ -224,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_those_of_the_specification() {
+    fn paths_match_specification() {
         let check = |tile: Option<Tile>, path: &str| {
             assert_eq!(tile.unwrap().to_string(), path);
             assert_eq!(path.parse(), Ok(tile.unwrap()));
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn other_spellings_are_refused() {
+    fn noncanonical_paths_are_rejected() {
         for path in [
             "tile/0/67",
             "tile/0/0067",
@@ -259,23 +260,23 @@ mod tests {
             "tile/entries/x018/x446/x744/x073/x709/x551/616",
             "",
         ] {
-            assert_eq!(path.parse::<Tile>(), Err(NotATile), "{path}");
+            assert_eq!(path.parse::<Tile>(), Err(ParseTileError), "{path}");
         }
     }
 
     #[test]
-    fn files_of_a_log_cover_it_exactly() {
+    fn tiles_cover_log_exactly() {
         let paths: Vec<_> = Tile::all(256 * 256 + 300).map(|tile| tile.to_string()).collect();
         assert_eq!(paths.len(), 258 + 258 + 2 + 1);
         assert_eq!(paths[257], "tile/entries/257.p/44");
         assert_eq!(&paths[515..], ["tile/0/257.p/44", "tile/1/000", "tile/1/001.p/1", "tile/2/000.p/1"]);
         assert_eq!(Tile::all(0).count(), 0);
-        assert_eq!(Tile::at(Kind::Hashes { level: 0 }, u64::MAX, u64::MAX), None);
+        assert_eq!(Tile::in_tree(TileKind::Hashes { level: 0 }, u64::MAX, u64::MAX), None);
     }
 
     proptest! {
         #[test]
-        fn paths_come_back(level in 0..=LEVEL_MAX, index in any::<u64>(), width in 1..=WIDTH) {
+        fn paths_round_trip(level in 0..=LEVEL_MAX, index in any::<u64>(), width in 1..=TILE_WIDTH) {
             for tile in [Tile::hashes(level, index, width).unwrap(), Tile::entries(index, width).unwrap()] {
                 prop_assert_eq!(tile.to_string().parse(), Ok(tile));
             }
@@ -290,15 +291,15 @@ mod tests {
         }
 
         #[test]
-        fn bundles_come_back(
+        fn bundles_round_trip(
             entries in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 0..20)
         ) {
             let bytes = encode_entries(&entries).unwrap();
             let decoded = decode_entries(&bytes).unwrap();
             prop_assert_eq!(&decoded, &entries);
             if !bytes.is_empty() && bytes.len() > entries.last().unwrap().len() + 2 {
-                let cut = decode_entries(&bytes[..bytes.len() - 1]).map(|entries| entries.len());
-                prop_assert!(cut != Ok(entries.len()));
+                let truncated_count = decode_entries(&bytes[..bytes.len() - 1]).map(|entries| entries.len());
+                prop_assert!(truncated_count != Ok(entries.len()));
             }
         }
 
@@ -312,16 +313,16 @@ mod tests {
     }
 
     #[test]
-    fn entry_longer_than_its_prefix_is_refused() {
+    fn oversized_entries_and_bundles_are_rejected() {
         let entries = [vec![0; ENTRY_SIZE_BYTES_MAX], vec![0; ENTRY_SIZE_BYTES_MAX + 1]];
         assert_eq!(encode_entries(&entries[..1]).unwrap().len(), ENTRY_SIZE_BYTES_MAX + 2);
         assert_eq!(encode_entries(&entries), Err(BundleError::EntryTooLong { position: 1, size_bytes: 65_536 }));
-        assert_eq!(decode_entries(&[0; 2 * 257]), Err(BundleError::TooMany));
-        assert_eq!(encode_entries(&vec![b""; 257]), Err(BundleError::TooMany));
+        assert_eq!(decode_entries(&[0; 2 * 257]), Err(BundleError::TooManyEntries));
+        assert_eq!(encode_entries(&vec![b""; 257]), Err(BundleError::TooManyEntries));
     }
 
     #[test]
-    fn hashes_come_back() {
+    fn hashes_round_trip() {
         let hashes = [Hash::from_bytes([1; 32]), Hash::from_bytes([2; 32])];
         assert_eq!(decode_hashes(&encode_hashes(&hashes), 2).unwrap(), hashes);
         assert_eq!(decode_hashes(&encode_hashes(&hashes), 3), None);

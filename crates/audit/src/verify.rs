@@ -1,6 +1,6 @@
 //! Verifies a whole log against its signed checkpoint, without trusting its storage.
 //!
-//! Entries are stored in bundles of 256 (`WIDTH`), and hashes in tiles of 256. Level 0 has the leaf hashes; each hash
+//! Entries are stored in bundles of 256 (`TILE_WIDTH`), and hashes in tiles of 256. Level 0 has the leaf hashes; each hash
 //! of a higher level covers one tile of the level below. A detail holds the old and new values of an entry.
 //!
 //! Everything is recomputed from the entries: each leaf hash, each tile, the root, and each detail's digest. Damage
@@ -9,31 +9,31 @@
 //! The root is computed twice: from the entries, and from the stored leaf hashes. If the entries give the signed root,
 //! a stored hash that differs is forged. Otherwise the stored hashes show which entries are wrong (`mismatch`).
 
-mod fault;
+mod mismatch;
 mod report;
 
-pub use report::{FINDINGS_MAX, Finding, Report};
+pub use report::{FINDINGS_MAX, Finding, VerifyReport};
 
 use std::collections::BTreeMap;
 
 use crate::checkpoint::{Checkpoint, CheckpointError, NoteKey};
 use crate::event::{AuditEvent, DetailDigest};
-use crate::merkle::{Frontier, HEIGHT, Hash, leaf_hash};
-use crate::tile::{Kind, LEVEL_MAX, Tile, WIDTH, decode_entries, decode_hashes};
+use crate::merkle::{Frontier, Hash, TILE_HEIGHT, leaf_hash};
+use crate::tile::{LEVEL_MAX, TILE_WIDTH, Tile, TileKind, decode_entries, decode_hashes};
 
 /// The storage of a log: a directory, an API or a database.
-pub trait Source {
+pub trait AuditLogSource {
     /// The error of a failed read. It aborts the verification, because it says nothing about the log's integrity.
     type Error;
 
     /// Reads a file of the log, with exactly the width asked for. Returns `None` if it does not exist.
-    fn tile(&mut self, tile: Tile) -> Result<Option<Vec<u8>>, Self::Error>;
+    fn read_tile(&mut self, tile: Tile) -> Result<Option<Vec<u8>>, Self::Error>;
 
     /// Reads the stored detail of an entry. Returns `None` if it was erased.
-    fn detail(&mut self, index: u64) -> Result<Option<Vec<u8>>, Self::Error>;
+    fn read_detail(&mut self, index: u64) -> Result<Option<Vec<u8>>, Self::Error>;
 
     /// Receives every readable entry, in order. The entries are proven only if the report has no findings.
-    fn entry(&mut self, _index: u64, _event: &AuditEvent) {}
+    fn visit_entry(&mut self, _index: u64, _event: &AuditEvent) {}
 }
 
 /// The reason why a log could not be verified at all.
@@ -44,7 +44,7 @@ pub enum VerifyError<E> {
     Checkpoint(#[from] CheckpointError),
     /// The earlier checkpoint is of another log.
     #[error("the earlier checkpoint belongs to another log")]
-    OtherLog,
+    OriginMismatch,
     /// Reading failed.
     #[error("the log could not be read")]
     Read(#[source] E),
@@ -52,37 +52,37 @@ pub enum VerifyError<E> {
 
 /// Verifies every file and every detail of the log that `note` describes and `key` signed. With an `earlier`
 /// checkpoint, which the caller has already opened, also verifies that the log continues it.
-pub fn verify_log<S: Source>(
+pub fn verify_log<S: AuditLogSource>(
     note: &str,
     key: &NoteKey,
     earlier: Option<&Checkpoint>,
     source: &mut S,
-) -> Result<Report, VerifyError<S::Error>> {
+) -> Result<VerifyReport, VerifyError<S::Error>> {
     let checkpoint = Checkpoint::open(note, key)?;
     if earlier.is_some_and(|earlier| earlier.origin != checkpoint.origin) {
-        return Err(VerifyError::OtherLog);
+        return Err(VerifyError::OriginMismatch);
     }
     let size = checkpoint.size;
     let mut verifier = Verifier {
         source,
         size,
         earlier: earlier.cloned(),
-        report: Report::new(checkpoint),
-        of_entries: Tree::default(),
-        of_tiles: Tree::default(),
-        faults: fault::Faults::default(),
+        report: VerifyReport::new(checkpoint),
+        entry_tree: RecomputedTree::default(),
+        tile_tree: RecomputedTree::default(),
+        mismatches: mismatch::Mismatches::default(),
     };
-    for index in 0..size.div_ceil(u64::from(WIDTH)) {
-        verifier.bundle(index).map_err(VerifyError::Read)?;
+    for index in 0..size.div_ceil(u64::from(TILE_WIDTH)) {
+        verifier.verify_bundle(index).map_err(VerifyError::Read)?;
     }
     verifier.finish().map_err(VerifyError::Read)
 }
 
 /// A computation of the root, either from the entries or from their stored hashes.
 #[derive(Default)]
-struct Tree {
+struct RecomputedTree {
     frontier: Frontier,
-    is_broken: bool,
+    has_gaps: bool,
     earlier_root: Option<Hash>,
     /// Computed hashes of upper levels that are not compared yet, at most a tile of each.
     pending: BTreeMap<u8, Vec<Hash>>,
@@ -90,28 +90,28 @@ struct Tree {
     findings: Vec<Finding>,
 }
 
-struct Verifier<'source, S: Source> {
+struct Verifier<'source, S: AuditLogSource> {
     source: &'source mut S,
     size: u64,
     earlier: Option<Checkpoint>,
-    report: Report,
-    of_entries: Tree,
-    of_tiles: Tree,
-    faults: fault::Faults,
+    report: VerifyReport,
+    entry_tree: RecomputedTree,
+    tile_tree: RecomputedTree,
+    mismatches: mismatch::Mismatches,
 }
 
-impl Tree {
-    /// Appends a leaf hash, and keeps the root when the tree reaches the size of the `earlier` checkpoint.
-    fn append(&mut self, hash: Option<Hash>, earlier: Option<u64>) {
+impl RecomputedTree {
+    /// Appends a leaf hash, and keeps the root when the tree reaches the size of the `earlier_size` checkpoint.
+    fn append(&mut self, hash: Option<Hash>, earlier_size: Option<u64>) {
         // A missing hash is replaced by zeros, so that later hashes keep their position.
-        self.is_broken |= hash.is_none();
+        self.has_gaps |= hash.is_none();
         let pending = &mut self.pending;
         self.frontier.append(hash.unwrap_or(Hash::from_bytes([0; 32])), |node, hash| {
             if node.level > 0 {
                 pending.entry(node.level).or_default().push(hash);
             }
         });
-        if earlier == Some(self.frontier.size()) {
+        if earlier_size == Some(self.frontier.size()) {
             self.earlier_root = Some(self.frontier.root());
         }
     }
@@ -119,7 +119,7 @@ impl Tree {
     /// Compares the last computed hashes of an upper level with the tile that stores them.
     fn compare(&mut self, level: u8, stored: Option<&[Hash]>) {
         let computed = self.pending.remove(&level).unwrap_or_default();
-        let height = u32::from(level) * u32::from(HEIGHT);
+        let height = u32::from(level) * u32::from(TILE_HEIGHT);
         let first = (self.frontier.size() >> height) - computed.len() as u64;
         let differing = stored.into_iter().flatten().zip(&computed).zip(first..).filter(|((a, b), _)| a != b);
         for (_, index) in differing.take(FINDINGS_MAX.saturating_sub(self.findings.len())) {
@@ -127,53 +127,53 @@ impl Tree {
         }
     }
 
-    fn proves(&self, root: &Hash) -> bool {
-        !self.is_broken && self.frontier.root() == *root
+    fn has_root(&self, root: &Hash) -> bool {
+        !self.has_gaps && self.frontier.root() == *root
     }
 }
 
-impl<S: Source> Verifier<'_, S> {
+impl<S: AuditLogSource> Verifier<'_, S> {
     /// Reads one bundle and the tile of its hashes, and compares them.
-    fn bundle(&mut self, index: u64) -> Result<(), S::Error> {
-        let first = index * u64::from(WIDTH);
+    fn verify_bundle(&mut self, index: u64) -> Result<(), S::Error> {
+        let first = index * u64::from(TILE_WIDTH);
         // The signed checkpoint says which entries were removed. Their hashes still have to lead to its root.
-        let is_removed = first + u64::from(WIDTH) <= self.report.checkpoint.first();
-        let entries = if is_removed { Vec::new() } else { self.entries(index)? };
-        let stored = self.hashes(0, index)?;
-        let width = (self.size - first).min(u64::from(WIDTH)) as usize;
-        let earlier = self.earlier.as_ref().map(|checkpoint| checkpoint.size);
+        let is_purged = first + u64::from(TILE_WIDTH) <= self.report.checkpoint.first_index();
+        let entries = if is_purged { Vec::new() } else { self.verify_entries(index)? };
+        let stored = self.read_hashes(0, index)?;
+        let width = (self.size - first).min(u64::from(TILE_WIDTH)) as usize;
+        let earlier_size = self.earlier.as_ref().map(|checkpoint| checkpoint.size);
         for offset in 0..width {
             let stored = stored.as_ref().map(|hashes| hashes[offset]);
-            let entry = if is_removed { stored } else { entries.get(offset).copied() };
+            let entry = if is_purged { stored } else { entries.get(offset).copied() };
             // Records an entry that is missing or differs from its stored hash; `finish` decides which side is wrong.
             if entry.is_none() || stored.is_some_and(|stored| entry != Some(stored)) {
-                self.faults.note(first + offset as u64, entry);
+                self.mismatches.push(first + offset as u64, entry);
             }
-            self.of_entries.append(entry, earlier);
-            self.of_tiles.append(stored.or(entry), earlier);
+            self.entry_tree.append(entry, earlier_size);
+            self.tile_tree.append(stored.or(entry), earlier_size);
         }
-        self.compare_upper(|hashes| hashes.len() == usize::from(WIDTH))
+        self.compare_upper_levels(|hashes| hashes.len() == usize::from(TILE_WIDTH))
     }
 
     /// Compares the computed hashes of each upper level with the stored ones, if `is_ready` accepts them.
-    fn compare_upper(&mut self, ready: impl Fn(&[Hash]) -> bool) -> Result<(), S::Error> {
+    fn compare_upper_levels(&mut self, is_ready: impl Fn(&[Hash]) -> bool) -> Result<(), S::Error> {
         for level in 1..=LEVEL_MAX {
-            if !self.of_tiles.pending.get(&level).is_some_and(|hashes| ready(hashes)) {
+            if !self.tile_tree.pending.get(&level).is_some_and(|hashes| is_ready(hashes)) {
                 continue;
             }
-            let after = self.of_tiles.frontier.size() >> (u32::from(level) * u32::from(HEIGHT));
-            let stored = self.hashes(level, (after - 1) / u64::from(WIDTH))?;
-            self.of_entries.compare(level, stored.as_deref());
-            self.of_tiles.compare(level, stored.as_deref());
+            let level_size = self.tile_tree.frontier.size() >> (u32::from(level) * u32::from(TILE_HEIGHT));
+            let stored = self.read_hashes(level, (level_size - 1) / u64::from(TILE_WIDTH))?;
+            self.entry_tree.compare(level, stored.as_deref());
+            self.tile_tree.compare(level, stored.as_deref());
         }
         Ok(())
     }
 
     /// Returns the leaf hashes of a bundle's entries. Checks each entry on its own.
-    fn entries(&mut self, index: u64) -> Result<Vec<Hash>, S::Error> {
-        let first = index * u64::from(WIDTH);
-        let Some(tile) = Tile::at(Kind::Entries, index, self.size) else { return Ok(Vec::new()) };
-        let Some(bytes) = self.source.tile(tile)? else {
+    fn verify_entries(&mut self, index: u64) -> Result<Vec<Hash>, S::Error> {
+        let first = index * u64::from(TILE_WIDTH);
+        let Some(tile) = Tile::in_tree(TileKind::Entries, index, self.size) else { return Ok(Vec::new()) };
+        let Some(bytes) = self.source.read_tile(tile)? else {
             self.report.add(Finding::FileMissing { tile });
             return Ok(Vec::new());
         };
@@ -187,12 +187,12 @@ impl<S: Source> Verifier<'_, S> {
             entries.truncate(usize::from(tile.width()));
         }
         for (entry, index) in entries.iter().zip(first..) {
-            self.entry(index, entry)?;
+            self.verify_entry(index, entry)?;
         }
         Ok(entries.into_iter().map(leaf_hash).collect())
     }
 
-    fn entry(&mut self, index: u64, leaf: &[u8]) -> Result<(), S::Error> {
+    fn verify_entry(&mut self, index: u64, leaf: &[u8]) -> Result<(), S::Error> {
         self.report.entries += 1;
         let event = match AuditEvent::decode(leaf) {
             Ok(event) => event,
@@ -203,20 +203,20 @@ impl<S: Source> Verifier<'_, S> {
         };
         *self.report.actions.entry(event.action.as_str().to_owned()).or_default() += 1;
         if let Some(digest) = event.detail_digest {
-            match self.source.detail(index)? {
+            match self.source.read_detail(index)? {
                 None => self.report.details_erased += 1,
-                Some(detail) if DetailDigest::of(&detail) == digest => self.report.details_proven += 1,
-                Some(detail) if crate::Detail::is_shortened(&detail, &event.action) => self.report.details_erased += 1,
+                Some(detail) if DetailDigest::from_encoded(&detail) == digest => self.report.details_proven += 1,
+                Some(detail) if crate::Detail::is_redacted(&detail, &event.action) => self.report.details_erased += 1,
                 Some(_) => self.report.add(Finding::DetailForged { index }),
             }
         }
-        self.source.entry(index, &event);
+        self.source.visit_entry(index, &event);
         Ok(())
     }
 
-    fn hashes(&mut self, level: u8, index: u64) -> Result<Option<Vec<Hash>>, S::Error> {
-        let Some(tile) = Tile::at(Kind::Hashes { level }, index, self.size) else { return Ok(None) };
-        let Some(bytes) = self.source.tile(tile)? else {
+    fn read_hashes(&mut self, level: u8, index: u64) -> Result<Option<Vec<Hash>>, S::Error> {
+        let Some(tile) = Tile::in_tree(TileKind::Hashes { level }, index, self.size) else { return Ok(None) };
+        let Some(bytes) = self.source.read_tile(tile)? else {
             self.report.add(Finding::FileMissing { tile });
             return Ok(None);
         };
@@ -227,51 +227,53 @@ impl<S: Source> Verifier<'_, S> {
         Ok(hashes)
     }
 
-    fn finish(mut self) -> Result<Report, S::Error> {
-        self.compare_upper(|hashes| !hashes.is_empty())?;
+    fn finish(mut self) -> Result<VerifyReport, S::Error> {
+        self.compare_upper_levels(|hashes| !hashes.is_empty())?;
         let root = self.report.checkpoint.root;
-        let tiles_prove = self.of_tiles.proves(&root);
-        let entries_prove = self.of_entries.proves(&root);
-        let trusted = if entries_prove { &mut self.of_entries } else { &mut self.of_tiles };
+        let tiles_match_root = self.tile_tree.has_root(&root);
+        let entries_match_root = self.entry_tree.has_root(&root);
+        let trusted = if entries_match_root { &mut self.entry_tree } else { &mut self.tile_tree };
         std::mem::take(&mut trusted.findings).into_iter().for_each(|finding| self.report.add(finding));
-        if !tiles_prove && !entries_prove {
-            self.report.add(Finding::RootDiffers);
+        if !tiles_match_root && !entries_match_root {
+            self.report.add(Finding::RootMismatch);
         }
-        if entries_prove {
-            for index in self.faults.indices() {
+        if entries_match_root {
+            for index in self.mismatches.indices() {
                 self.report.add(Finding::TileForged { level: 0, index, first: index, count: 1 });
             }
-        } else if !self.faults.is_empty() {
-            let positions = self.positions()?;
-            self.faults.explain(&positions, &mut self.report);
+        } else if !self.mismatches.is_empty() {
+            let positions = self.find_stored_positions()?;
+            self.mismatches.explain(&positions, &mut self.report);
         }
-        self.compare_earlier(entries_prove);
+        self.check_consistency(entries_match_root);
         Ok(self.report)
     }
 
     /// Finds the right positions of misplaced entries by the stored hashes.
-    fn positions(&mut self) -> Result<BTreeMap<Hash, u64>, S::Error> {
-        let wanted = self.faults.hashes();
+    fn find_stored_positions(&mut self) -> Result<BTreeMap<Hash, u64>, S::Error> {
+        let misplaced = self.mismatches.hashes();
         let mut positions = BTreeMap::new();
-        for index in 0..self.size.div_ceil(u64::from(WIDTH)) {
-            let Some(tile) = Tile::at(Kind::Hashes { level: 0 }, index, self.size) else { continue };
-            let bytes = self.source.tile(tile)?.unwrap_or_default();
+        for index in 0..self.size.div_ceil(u64::from(TILE_WIDTH)) {
+            let Some(tile) = Tile::in_tree(TileKind::Hashes { level: 0 }, index, self.size) else { continue };
+            let bytes = self.source.read_tile(tile)?.unwrap_or_default();
             let hashes = decode_hashes(&bytes, tile.width()).unwrap_or_default();
-            for (hash, position) in hashes.into_iter().zip(tile.first()..).filter(|(hash, _)| wanted.contains(hash)) {
+            for (hash, position) in
+                hashes.into_iter().zip(tile.first_index()..).filter(|(hash, _)| misplaced.contains(hash))
+            {
                 positions.entry(hash).or_insert(position);
             }
         }
         Ok(positions)
     }
 
-    fn compare_earlier(&mut self, entries_prove: bool) {
+    fn check_consistency(&mut self, entries_match_root: bool) {
         let Some(earlier) = self.earlier.take() else { return };
-        let tree = if entries_prove { &self.of_entries } else { &self.of_tiles };
+        let tree = if entries_match_root { &self.entry_tree } else { &self.tile_tree };
         let root = if earlier.size == 0 { Some(crate::merkle::empty_root()) } else { tree.earlier_root };
         if earlier.size > self.size {
-            self.report.add(Finding::Shrunk { earlier: earlier.size });
+            self.report.add(Finding::Shrunk { earlier_size: earlier.size });
         } else if root != Some(earlier.root) {
-            self.report.add(Finding::Forked { earlier: earlier.size });
+            self.report.add(Finding::Forked { earlier_size: earlier.size });
         }
     }
 }

@@ -10,7 +10,7 @@ use keyring::{SigningKey, VerifyingKey};
 
 use super::note::{Note, NoteError, NoteKey};
 
-const COSIGNATURE: u8 = 4;
+const COSIGNATURE_TYPE: u8 = 4;
 
 /// The public audit key of a region, named `holdfast/<cluster>/<region>`. It verifies the region's cosignatures, and
 /// the checkpoints of its own logs.
@@ -18,10 +18,10 @@ const COSIGNATURE: u8 = 4;
 pub struct CosignerKey(NoteKey);
 
 /// Adds a cosignature with a time in Unix seconds. `public_key` must be the public half of `key`.
-pub fn cosign(note: Note, named: &CosignerKey, key: &SigningKey, time_seconds: u64) -> Note {
-    let signature = key.sign(message(&note, time_seconds).as_bytes());
-    let timed = [time_seconds.to_be_bytes().as_slice(), signature.as_bytes().as_slice()].concat();
-    note.with_signature(&named.0, COSIGNATURE, timed)
+pub fn cosign(note: Note, public_key: &CosignerKey, key: &SigningKey, time_seconds: u64) -> Note {
+    let signature = key.sign(signed_message(&note, time_seconds).as_bytes());
+    let timed_signature = [time_seconds.to_be_bytes().as_slice(), signature.as_bytes().as_slice()].concat();
+    note.with_signature(&public_key.0, COSIGNATURE_TYPE, timed_signature)
 }
 
 impl CosignerKey {
@@ -35,26 +35,26 @@ impl CosignerKey {
 
     /// Returns whether both have the same key, under whatever names.
     pub fn is_same_key(&self, other: &Self) -> bool {
-        self.0.public() == other.0.public()
+        self.0.verifying_key() == other.0.verifying_key()
     }
 
     /// Returns the same key under the name of a log.
-    pub fn of_log(&self, origin: &str) -> Result<NoteKey, NoteError> {
-        NoteKey::new(origin, *self.0.public())
+    pub fn to_log_key(&self, origin: &str) -> Result<NoteKey, NoteError> {
+        NoteKey::new(origin, *self.0.verifying_key())
     }
 
     /// Verifies the key's cosignature of a note, and returns its time in Unix seconds.
     pub fn verify(&self, note: &Note) -> Result<u64, NoteError> {
-        let timed = note.signature_of(&self.0, COSIGNATURE)?;
-        let (time, signature) = timed.split_first_chunk::<8>().ok_or(NoteError::BadSignature)?;
+        let timed_signature = note.find_signature(&self.0, COSIGNATURE_TYPE)?;
+        let (time, signature) = timed_signature.split_first_chunk::<8>().ok_or(NoteError::BadSignature)?;
         let time_seconds = u64::from_be_bytes(*time);
-        self.0.check(&message(note, time_seconds), signature).map(|()| time_seconds)
+        self.0.verify_signature(&signed_message(note, time_seconds), signature).map(|()| time_seconds)
     }
 }
 
 impl fmt::Display for CosignerKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.0.to_text(COSIGNATURE))
+        formatter.write_str(&self.0.to_text(COSIGNATURE_TYPE))
     }
 }
 
@@ -62,11 +62,11 @@ impl FromStr for CosignerKey {
     type Err = NoteError;
 
     fn from_str(text: &str) -> Result<Self, NoteError> {
-        NoteKey::parse(text, COSIGNATURE).map(Self)
+        NoteKey::parse(text, COSIGNATURE_TYPE).map(Self)
     }
 }
 
-fn message(note: &Note, time_seconds: u64) -> String {
+fn signed_message(note: &Note, time_seconds: u64) -> String {
     format!("cosignature/v1\ntime {time_seconds}\n{}", note.text())
 }
 
@@ -78,20 +78,20 @@ mod tests {
 
     /// Test vectors, computed as the specification says with Python's `cryptography`. The seed is 32 bytes of value 7.
     const KEY: &str = "holdfast/c/us+5f5fc780+BOpKbGPinFIKvvVQexMuxfmVR3auvr57kkIe6mkURtIs";
-    const LINE: &str =
+    const SIGNATURE: &str =
         "X1/HgAAAAABkGFDLyImO/kkLKIZua7YPYkJItWFqp1+UZfqQEot7MQVhGDjMVFKD8HnSzdkSK9k+k0RhhPySCFP6osY2kqLbEBEqBw==";
 
     #[test]
-    fn a_cosignature_is_that_of_another_program_and_no_signature_of_a_log() {
+    fn cosignature_matches_vector_and_cannot_sign_log() {
         let key = SigningKey::from_seed(Secret::from_bytes([7; 32]));
-        let named = CosignerKey::new("c", "us", key.verifying_key()).unwrap();
-        assert_eq!(named.to_string(), KEY);
-        assert_eq!(KEY.parse::<CosignerKey>().unwrap(), named);
-        let text = cosign(Note::new("log\n1\n".into()).unwrap(), &named, &key, 1_679_315_147).to_string();
-        assert_eq!(text, format!("log\n1\n\n— holdfast/c/us {LINE}\n"));
+        let public_key = CosignerKey::new("c", "us", key.verifying_key()).unwrap();
+        assert_eq!(public_key.to_string(), KEY);
+        assert_eq!(KEY.parse::<CosignerKey>().unwrap(), public_key);
+        let text = cosign(Note::new("log\n1\n".into()).unwrap(), &public_key, &key, 1_679_315_147).to_string();
+        assert_eq!(text, format!("log\n1\n\n— holdfast/c/us {SIGNATURE}\n"));
         let note = Note::parse(&text).unwrap();
-        assert_eq!(named.verify(&note), Ok(1_679_315_147));
-        assert_eq!(note.verify(&named.of_log(named.name()).unwrap()), Err(NoteError::NotSigned));
-        assert_eq!(named.verify(&Note::parse(&text.replacen('1', "2", 1)).unwrap()), Err(NoteError::BadSignature));
+        assert_eq!(public_key.verify(&note), Ok(1_679_315_147));
+        assert_eq!(note.verify(&public_key.to_log_key(public_key.name()).unwrap()), Err(NoteError::NotSigned));
+        assert_eq!(public_key.verify(&Note::parse(&text.replacen('1', "2", 1)).unwrap()), Err(NoteError::BadSignature));
     }
 }

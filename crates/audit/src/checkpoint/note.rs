@@ -15,7 +15,7 @@ pub const NOTE_SIZE_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of signature lines in a note.
 pub const SIGNATURES_MAX: usize = 100;
 
-const ED25519: u8 = 1;
+const ED25519_TYPE: u8 = 1;
 const LINE_PREFIX: &str = "— ";
 const ID_SIZE_BYTES: usize = 4;
 
@@ -71,15 +71,15 @@ pub enum NoteError {
 impl Note {
     /// Creates an unsigned note. The text must end with a line feed and have no control characters but line feeds.
     pub fn new(text: String) -> Result<Self, NoteError> {
-        let allowed = text.ends_with('\n') && text.len() <= NOTE_SIZE_BYTES_MAX && !has_control(&text);
-        if allowed { Ok(Self { text, signatures: Vec::new() }) } else { Err(NoteError::Malformed) }
+        let is_valid = text.ends_with('\n') && text.len() <= NOTE_SIZE_BYTES_MAX && !has_control_chars(&text);
+        if is_valid { Ok(Self { text, signatures: Vec::new() }) } else { Err(NoteError::Malformed) }
     }
 
     /// Adds a signature.
     #[must_use]
-    pub fn signed_by(self, signer: &NoteSigner) -> Self {
+    pub fn sign(self, signer: &NoteSigner) -> Self {
         let signature = signer.key.sign(self.text.as_bytes()).as_bytes().to_vec();
-        self.with_signature(&signer.key(), ED25519, signature)
+        self.with_signature(&signer.public_key(), ED25519_TYPE, signature)
     }
 
     /// Adds a signature line. `kind` is the signature type of the format.
@@ -90,7 +90,7 @@ impl Note {
 
     /// Parses a note, without verifying its signatures.
     pub fn parse(note: &str) -> Result<Self, NoteError> {
-        if note.len() > NOTE_SIZE_BYTES_MAX || has_control(note) {
+        if note.len() > NOTE_SIZE_BYTES_MAX || has_control_chars(note) {
             return Err(NoteError::Malformed);
         }
         // The text may contain blank lines itself, so the last one separates it from the signatures.
@@ -116,15 +116,15 @@ impl Note {
 
     /// Checks that exactly one signature is by the key, and that it verifies.
     pub fn verify(&self, key: &NoteKey) -> Result<(), NoteError> {
-        key.check(&self.text, self.signature_of(key, ED25519)?)
+        key.verify_signature(&self.text, self.find_signature(key, ED25519_TYPE)?)
     }
 
     /// Returns the key's signature of type `kind`, without verifying it. More than one such signature is an error.
-    pub(super) fn signature_of(&self, key: &NoteKey, kind: u8) -> Result<&[u8], NoteError> {
+    pub(super) fn find_signature(&self, key: &NoteKey, kind: u8) -> Result<&[u8], NoteError> {
         let id = key.id(kind);
-        let mut of_key = self.signatures.iter().filter(|line| line.name == key.name && line.id == id);
-        let line = of_key.next().ok_or(NoteError::NotSigned)?;
-        if of_key.next().is_some() {
+        let mut matching = self.signatures.iter().filter(|line| line.name == key.name && line.id == id);
+        let line = matching.next().ok_or(NoteError::NotSigned)?;
+        if matching.next().is_some() {
             return Err(NoteError::BadSignature);
         }
         Ok(&line.signature)
@@ -173,29 +173,29 @@ impl NoteKey {
         &self.name
     }
 
-    pub(super) fn public(&self) -> &VerifyingKey {
+    pub(super) fn verifying_key(&self) -> &VerifyingKey {
         &self.key
     }
 
-    pub(super) fn check(&self, message: &str, signature: &[u8]) -> Result<(), NoteError> {
+    pub(super) fn verify_signature(&self, message: &str, signature: &[u8]) -> Result<(), NoteError> {
         let signature = Signature::from_slice(signature).map_err(|_| NoteError::BadSignature)?;
         self.key.verify(message.as_bytes(), &signature).map_err(|_| NoteError::BadSignature)
     }
 
     /// Returns the text form for signatures of a type.
     pub(super) fn to_text(&self, kind: u8) -> String {
-        let typed = [&[kind], self.key.as_bytes().as_slice()].concat();
-        format!("{}+{}+{}", self.name, hex::encode(self.id(kind)), STANDARD.encode(typed))
+        let typed_key = [&[kind], self.key.as_bytes().as_slice()].concat();
+        format!("{}+{}+{}", self.name, hex::encode(self.id(kind)), STANDARD.encode(typed_key))
     }
 
     /// Parses the text form for signatures of a type.
     pub(super) fn parse(text: &str, kind: u8) -> Result<Self, NoteError> {
         let mut parts = text.trim_end().splitn(3, '+');
-        let (Some(name), Some(id), Some(typed)) = (parts.next(), parts.next(), parts.next()) else {
+        let (Some(name), Some(id), Some(typed_key)) = (parts.next(), parts.next(), parts.next()) else {
             return Err(NoteError::BadKey);
         };
-        let typed = STANDARD.decode(typed).map_err(|_| NoteError::BadKey)?;
-        let key = typed.strip_prefix(&[kind]).ok_or(NoteError::BadKey)?;
+        let typed_key = STANDARD.decode(typed_key).map_err(|_| NoteError::BadKey)?;
+        let key = typed_key.strip_prefix(&[kind]).ok_or(NoteError::BadKey)?;
         let key = Self::new(name, VerifyingKey::from_slice(key).map_err(|_| NoteError::BadKey)?)?;
         if hex::encode(key.id(kind)) == id { Ok(key) } else { Err(NoteError::BadKey) }
     }
@@ -213,7 +213,7 @@ impl NoteKey {
 
 impl fmt::Display for NoteKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.to_text(ED25519))
+        formatter.write_str(&self.to_text(ED25519_TYPE))
     }
 }
 
@@ -221,7 +221,7 @@ impl FromStr for NoteKey {
     type Err = NoteError;
 
     fn from_str(text: &str) -> Result<Self, NoteError> {
-        Self::parse(text, ED25519)
+        Self::parse(text, ED25519_TYPE)
     }
 }
 
@@ -233,17 +233,17 @@ impl NoteSigner {
     }
 
     /// Returns the public key, for those who verify.
-    pub fn key(&self) -> NoteKey {
+    pub fn public_key(&self) -> NoteKey {
         NoteKey { name: self.name.clone(), key: self.key.verifying_key() }
     }
 }
 
 fn check_name(name: &str) -> Result<(), NoteError> {
-    let allowed = |letter: char| !letter.is_whitespace() && !letter.is_control() && letter != '+';
-    if !name.is_empty() && name.chars().all(allowed) { Ok(()) } else { Err(NoteError::BadName) }
+    let is_allowed = |character: char| !character.is_whitespace() && !character.is_control() && character != '+';
+    if !name.is_empty() && name.chars().all(is_allowed) { Ok(()) } else { Err(NoteError::BadName) }
 }
 
-fn has_control(text: &str) -> bool {
+fn has_control_chars(text: &str) -> bool {
     text.bytes().any(|byte| byte < 0x20 && byte != b'\n')
 }
 
@@ -254,29 +254,29 @@ mod tests {
     use super::*;
 
     /// The example of the Go package `golang.org/x/mod/sumdb/note`, from which the format comes.
-    const PETER: &str = "PeterNeumann+c74f20a3+ARpc2QcUPDhMQegwxbzhKqiBfsVkmqq/LDE4izWy10TW";
-    const SIGNED: &str = "If you think cryptography is the answer to your problem,\nthen you don't know what your \
+    const EXAMPLE_KEY: &str = "PeterNeumann+c74f20a3+ARpc2QcUPDhMQegwxbzhKqiBfsVkmqq/LDE4izWy10TW";
+    const EXAMPLE_NOTE: &str = "If you think cryptography is the answer to your problem,\nthen you don't know what your \
         problem is.\n\n— PeterNeumann x08go/ZJkuBS9UG/SffcvIAQxVBtiFupLLr8pAcElZInNIuGUgYN1FFYC2pZSNXgKvqfqdngotpR\
         Zb6KE6RyyBwJnAM=\n";
 
     #[test]
-    fn note_of_another_program_verifies() {
-        let key: NoteKey = PETER.parse().unwrap();
-        assert_eq!(key.to_string(), PETER);
-        let note = Note::parse(SIGNED).unwrap();
+    fn go_example_note_verifies() {
+        let key: NoteKey = EXAMPLE_KEY.parse().unwrap();
+        assert_eq!(key.to_string(), EXAMPLE_KEY);
+        let note = Note::parse(EXAMPLE_NOTE).unwrap();
         assert_eq!(note.verify(&key), Ok(()));
-        assert_eq!(note.to_string(), SIGNED);
-        let changed = SIGNED.replace("cryptography", "cartography");
+        assert_eq!(note.to_string(), EXAMPLE_NOTE);
+        let changed = EXAMPLE_NOTE.replace("cryptography", "cartography");
         assert_eq!(Note::parse(&changed).unwrap().verify(&key), Err(NoteError::BadSignature));
     }
 
     #[test]
-    fn keys_with_another_id_or_type_are_refused() {
+    fn key_with_wrong_id_or_type_is_rejected() {
         for text in [
-            PETER.replace("c74f20a3", "c74f20a4"),
-            PETER.replace("ARpc", "Ahpc"),
-            PETER.replace("PeterNeumann", "Peter Neumann"),
-            PETER.replace('+', " "),
+            EXAMPLE_KEY.replace("c74f20a3", "c74f20a4"),
+            EXAMPLE_KEY.replace("ARpc", "Ahpc"),
+            EXAMPLE_KEY.replace("PeterNeumann", "Peter Neumann"),
+            EXAMPLE_KEY.replace('+', " "),
             String::new(),
         ] {
             assert!(text.parse::<NoteKey>().is_err(), "{text}");
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_notes_are_refused() {
+    fn malformed_notes_are_rejected() {
         for text in [
             "",
             "\n\n",
@@ -300,8 +300,8 @@ mod tests {
         ] {
             assert_eq!(Note::parse(text), Err(NoteError::Malformed), "{text:?}");
         }
-        let many = format!("text\n\n{}", "— name AAAAAAA=\n".repeat(SIGNATURES_MAX + 1));
-        assert_eq!(Note::parse(&many), Err(NoteError::Malformed));
+        let oversigned = format!("text\n\n{}", "— name AAAAAAA=\n".repeat(SIGNATURES_MAX + 1));
+        assert_eq!(Note::parse(&oversigned), Err(NoteError::Malformed));
     }
 
     proptest! {

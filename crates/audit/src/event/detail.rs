@@ -31,7 +31,7 @@ pub struct Detail {
 /// The error for bytes that are not an encoded detail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed audit detail")]
-pub struct NotADetail;
+pub struct DecodeDetailError;
 
 impl Detail {
     /// Encodes the detail as JSON, in the form to store.
@@ -39,18 +39,18 @@ impl Detail {
         serde_json::to_vec(self).expect("a detail always serializes to JSON")
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Self, NotADetail> {
-        serde_json::from_slice(bytes).map_err(|_| NotADetail)
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeDetailError> {
+        serde_json::from_slice(bytes).map_err(|_| DecodeDetailError)
     }
 
-    /// Returns the digest of the encoded detail. [`DetailDigest::of`] avoids encoding it again.
+    /// Returns the digest of the encoded detail. [`DetailDigest::from_encoded`] avoids encoding it again.
     pub fn digest(&self) -> DetailDigest {
-        DetailDigest::of(&self.encode())
+        DetailDigest::from_encoded(&self.encode())
     }
 }
 
 /// The prefix of `old` in a redacted list of keys. The numbers of the erasures that redacted it follow.
-const SHORTENED: &str = "without the keys of erasures";
+const REDACTED_PREFIX: &str = "without the keys of erasures";
 
 impl Detail {
     /// Removes the keys of an erasure from the list of records that a read returned. Returns `None` if no key remains,
@@ -58,34 +58,38 @@ impl Detail {
     ///
     /// The result no longer matches the entry's digest. Its salt is zeroed, because the original salt would let an
     /// attacker guess the removed keys from the digest.
-    pub fn shortened(&self, erasure: u64, is_erased: impl Fn(&str) -> bool) -> Option<Self> {
-        let listed = self.new.as_ref()?.as_array()?.iter().map(|item| item.as_str()?.rsplit_once('@').zip(Some(item)));
-        let listed = listed.collect::<Option<Vec<_>>>()?;
-        let left =
-            Vec::from_iter(listed.into_iter().filter(|((key, _), _)| !is_erased(key)).map(|(_, item)| item.clone()));
+    pub fn redact(&self, erasure: u64, is_erased: impl Fn(&str) -> bool) -> Option<Self> {
+        let items = self.new.as_ref()?.as_array()?.iter().map(|item| item.as_str()?.rsplit_once('@').zip(Some(item)));
+        let items = items.collect::<Option<Vec<_>>>()?;
+        let remaining =
+            Vec::from_iter(items.into_iter().filter(|((key, _), _)| !is_erased(key)).map(|(_, item)| item.clone()));
         let mut erasures = BTreeSet::from_iter(self.erasures());
         erasures.insert(erasure);
-        let old = erasures.iter().fold(SHORTENED.to_owned(), |text, number| format!("{text} {number}"));
-        (!left.is_empty()).then(|| Self { old: Some(old.into()), new: Some(left.into()), salt: Salt([0; 16]) })
+        let old = erasures.iter().fold(REDACTED_PREFIX.to_owned(), |text, number| format!("{text} {number}"));
+        (!remaining.is_empty()).then(|| Self {
+            old: Some(old.into()),
+            new: Some(remaining.into()),
+            salt: Salt([0; 16]),
+        })
     }
 
     /// Returns the numbers of the erasures that have redacted this list.
     pub fn erasures(&self) -> impl Iterator<Item = u64> {
-        let numbers = self.old.as_ref().and_then(|old| old.as_str()?.strip_prefix(SHORTENED));
+        let numbers = self.old.as_ref().and_then(|old| old.as_str()?.strip_prefix(REDACTED_PREFIX));
         numbers.unwrap_or_default().split(' ').filter_map(|number| number.parse().ok())
     }
 
     /// Returns whether `bytes`, the stored detail of an entry with this action, are a [redacted](Self::redact) list.
-    pub fn is_shortened(bytes: &[u8], action: &Action) -> bool {
+    pub fn is_redacted(bytes: &[u8], action: &Action) -> bool {
         let old = bytes.strip_prefix(br#"{"old":""#);
         matches!(action, Action::RecordQuery | Action::RecordingList | Action::RecordCheck)
-            && old.is_some_and(|old| old.starts_with(SHORTENED.as_bytes()))
+            && old.is_some_and(|old| old.starts_with(REDACTED_PREFIX.as_bytes()))
     }
 }
 
 impl DetailDigest {
     /// Returns the digest of stored bytes.
-    pub fn of(encoded: &[u8]) -> Self {
+    pub fn from_encoded(encoded: &[u8]) -> Self {
         Self(Sha256::digest(encoded).into())
     }
 
@@ -161,16 +165,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn detail_has_its_golden_form() {
+    fn detail_matches_golden_encoding() {
         let detail = Detail { old: None, new: Some(json!({"b": null, "a": [1]})), salt: Salt::from_bytes([0xAB; 16]) };
         let encoded = String::from_utf8(detail.encode()).unwrap();
         assert!(encoded.ends_with(r#","salt":"abababababababababababababababab"}"#), "{encoded}");
         assert_eq!(Detail::decode(encoded.as_bytes()), Ok(detail.clone()));
-        assert_eq!(detail.digest(), DetailDigest::of(encoded.as_bytes()));
+        assert_eq!(detail.digest(), DetailDigest::from_encoded(encoded.as_bytes()));
     }
 
     #[test]
-    fn null_is_a_value_and_absence_is_none() {
+    fn null_differs_from_absent_value() {
         for detail in [
             Detail { old: Some(json!(null)), new: None, salt: Salt::from_bytes([0; 16]) },
             Detail { old: None, new: Some(json!(null)), salt: Salt::from_bytes([0; 16]) },
@@ -180,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn salt_changes_the_digest() {
+    fn salt_changes_digest() {
         let detail = |salt| Detail { old: None, new: Some(json!(1)), salt: Salt::from_bytes([salt; 16]) };
         assert_ne!(detail(0).digest(), detail(1).digest());
     }

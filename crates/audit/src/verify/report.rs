@@ -14,16 +14,16 @@ pub const FINDINGS_MAX: usize = 1_000;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
     /// Neither the entries nor the stored hashes give the signed root.
-    RootDiffers,
+    RootMismatch,
     /// The log was larger when the earlier checkpoint was signed.
     Shrunk {
         /// The earlier size.
-        earlier: u64,
+        earlier_size: u64,
     },
     /// The log does not continue the earlier checkpoint: its history was rewritten.
     Forked {
         /// The size in the earlier checkpoint.
-        earlier: u64,
+        earlier_size: u64,
     },
     /// The entry was never in the log: it was changed or inserted.
     Forged { index: u64 },
@@ -39,14 +39,14 @@ pub enum Finding {
         /// The index of the copy.
         index: u64,
         /// The index of the original entry.
-        of: u64,
+        original: u64,
     },
     /// The entry is at a wrong position.
     Moved {
         /// The index at which the entry is.
         index: u64,
         /// The index at which it belongs.
-        belongs: u64,
+        correct_index: u64,
     },
     /// A bundle has more entries than the signed size allows.
     Surplus {
@@ -78,7 +78,7 @@ pub enum Finding {
 
 /// The result of a verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
+pub struct VerifyReport {
     /// The checkpoint that the log was verified against.
     pub checkpoint: Checkpoint,
     /// The number of entries that were read.
@@ -92,10 +92,10 @@ pub struct Report {
     /// The findings, at most [`FINDINGS_MAX`].
     pub findings: Vec<Finding>,
     /// The number of findings beyond that limit.
-    pub findings_left_out: u64,
+    pub findings_omitted: u64,
 }
 
-impl Report {
+impl VerifyReport {
     pub(super) fn new(checkpoint: Checkpoint) -> Self {
         Self {
             checkpoint,
@@ -104,7 +104,7 @@ impl Report {
             details_proven: 0,
             details_erased: 0,
             findings: Vec::new(),
-            findings_left_out: 0,
+            findings_omitted: 0,
         }
     }
 
@@ -117,7 +117,7 @@ impl Report {
         if self.findings.len() < FINDINGS_MAX {
             self.findings.push(finding);
         } else {
-            self.findings_left_out += 1;
+            self.findings_omitted += 1;
         }
     }
 }
@@ -125,16 +125,20 @@ impl Report {
 impl fmt::Display for Finding {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::RootDiffers => formatter.write_str("the root over the log is not the signed one"),
-            Self::Shrunk { earlier } => write!(formatter, "the log had {earlier} entries before: entries were cut off"),
-            Self::Forked { earlier } => {
-                write!(formatter, "the first {earlier} entries are not those signed before: history was rewritten")
+            Self::RootMismatch => formatter.write_str("the root over the log is not the signed one"),
+            Self::Shrunk { earlier_size } => {
+                write!(formatter, "the log had {earlier_size} entries before: entries were cut off")
+            }
+            Self::Forked { earlier_size } => {
+                write!(formatter, "the first {earlier_size} entries are not those signed before: history was rewritten")
             }
             Self::Forged { index } => write!(formatter, "entry {index} is forged: it never was in the log"),
             Self::Missing { index, count: 1 } => write!(formatter, "entry {index} is missing"),
             Self::Missing { index, count } => write!(formatter, "{count} entries from {index} on are missing"),
-            Self::Duplicated { index, of } => write!(formatter, "entry {index} is a copy of entry {of}"),
-            Self::Moved { index, belongs } => write!(formatter, "entry {index} was moved: it belongs at {belongs}"),
+            Self::Duplicated { index, original } => write!(formatter, "entry {index} is a copy of entry {original}"),
+            Self::Moved { index, correct_index } => {
+                write!(formatter, "entry {index} was moved: it belongs at {correct_index}")
+            }
             Self::Surplus { tile, count } => write!(formatter, "{tile}: {count} entries more than were signed for"),
             Self::NotAnEvent { index, error } => write!(formatter, "entry {index}: {error}"),
             Self::DetailForged { index } => {

@@ -6,7 +6,7 @@
 
 use crate::manifest::State;
 use audit::merkle::Hash;
-use audit::proof::{self, ProofError, Span};
+use audit::proof::{self, HashSpan, ProofError};
 use machine::keys;
 use std::io;
 use std::ops::Bound;
@@ -14,12 +14,12 @@ use storage::StateStore;
 
 /// Returns whether the audit log of a backup is a prefix of the group's; `None` if the group's is shorter.
 pub(super) fn has_log_of(space: &dyn StateStore, state: &State) -> io::Result<Option<bool>> {
-    let read = |Span { level, first, count }| {
-        let [from, to] = [first, first + u64::from(count)].map(|index| audit::Node { level, index }.to_key());
+    let read = |HashSpan { level, first, count }| {
+        let [from, to] = [first, first + u64::from(count)].map(|index| audit::TreeNode { level, index }.to_key());
         let rows = space.scan(keys::AUDIT_NODE, Bound::Included(&from), Bound::Excluded(&to), false, count.into())?;
         Ok(rows.iter().filter_map(|(_, hash)| Hash::from_slice(hash)).collect())
     };
-    match proof::root(state.audit_size, read) {
+    match proof::compute_root(state.audit_size, read) {
         Ok(root) => Ok(Some(state.audit_size == 0 || hex::encode(root.as_bytes()) == state.audit_root)),
         Err(ProofError::Read(error)) => Err(error),
         Err(ProofError::Missing(_) | ProofError::OutOfRange) => Ok(None),

@@ -186,7 +186,10 @@ pub async fn acknowledge_policy(client: &Client, id: &str, confirmation: &Confir
 
 /// Returns the SHA-256 of a file in hexadecimal.
 pub fn sha256(path: &Path) -> Result<String> {
-    std::fs::File::open(path).and_then(audit::sha256_of).map(hex::encode).with_context(|| path.display().to_string())
+    std::fs::File::open(path)
+        .and_then(audit::sha256_stream)
+        .map(hex::encode)
+        .with_context(|| path.display().to_string())
 }
 
 /// Returns the hash that a value such as `file:nda.pdf` stands for, if its field takes a SHA-256.

@@ -4,7 +4,7 @@ use crate::connection::{Remote, query};
 use crate::terminal::show::{self, parse_time, plain, time};
 use anyhow::{Context as _, Result, ensure};
 use audit::checkpoint::CosignerKey;
-use audit::evidence::Verdict;
+use audit::evidence::BundleVerdict;
 use clap::{Args, ValueEnum};
 use model::duration::{DAY_MS, SECOND_MS};
 use serde_json::json;
@@ -89,7 +89,7 @@ pub fn verify(remote: &Remote, arguments: &Verify) -> Result<()> {
     }
     let file = std::fs::read(&arguments.file).with_context(|| arguments.file.display().to_string())?;
     let verdict = audit::evidence::verify(&file, &keys);
-    let faults: Vec<String> = verdict.faults.iter().map(ToString::to_string).collect();
+    let faults: Vec<String> = verdict.errors.iter().map(ToString::to_string).collect();
     let rendered = faults.is_empty().then(|| controls::reports::of_bundle(&file, &verdict));
     let counts =
         rendered.iter().flatten().map(|(_, all)| format!("\n{}", super::status::counts(all))).collect::<String>();
@@ -99,7 +99,7 @@ pub fn verify(remote: &Remote, arguments: &Verify) -> Result<()> {
     }
     let text = if remote.json {
         let found = json!({"verified": faults.is_empty(), "faults": faults, "subject": verdict.subject,
-            "log": verdict.origin, "entry": verdict.entry, "countersigned_seconds": verdict.countersigned});
+            "log": verdict.origin, "entry": verdict.entry, "countersigned_seconds": verdict.countersignatures});
         format!("{found:#}")
     } else if faults.is_empty() {
         describe(&verdict) + &counts
@@ -125,7 +125,7 @@ fn add_keys(keys: &mut Vec<CosignerKey>, text: &str) -> Result<()> {
     Ok(())
 }
 
-fn describe(verdict: &Verdict) -> String {
+fn describe(verdict: &BundleVerdict) -> String {
     let mut lines = vec!["Verified: the evidence is as it was exported.".to_owned()];
     if let Some(subject) = &verdict.subject {
         let tenant = subject.tenant.as_ref().map(|tenant| format!("tenant {tenant} of ")).unwrap_or_default();
@@ -140,10 +140,10 @@ fn describe(verdict: &Verdict) -> String {
         let user = entry.user.as_deref().unwrap_or_default();
         lines.push(format!("Exported by {user} at {}, as signed in {}.", time(entry.time_ms), verdict.origin));
     }
-    for (name, seconds) in &verdict.countersigned {
+    for (name, seconds) in &verdict.countersignatures {
         lines.push(format!("Countersigned by {name} at {}.", time(seconds.saturating_mul(SECOND_MS))));
     }
-    if verdict.countersigned.is_empty() {
+    if verdict.countersignatures.is_empty() {
         lines.push("The cluster has one region, so nobody has countersigned it.".to_owned());
     }
     show::lines(lines)

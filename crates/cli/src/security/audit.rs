@@ -6,7 +6,7 @@ use crate::terminal::show::{self, cells, now_ms, parse_span, text, time, when};
 use anyhow::{Context, bail};
 use api::types::AuditEntry;
 use audit::checkpoint::NoteKey;
-use audit::verify::{Source, verify_log};
+use audit::verify::{AuditLogSource, verify_log};
 use audit::{AuditEvent, Tile};
 use clap::{Args, Subcommand};
 use iam::types::{AuditList, AuditLogView, AuditLogs, AuditVerification};
@@ -129,20 +129,20 @@ struct RemoteLog<'a> {
     listed: &'a mut Vec<(u64, AuditEntry)>,
 }
 
-impl Source for RemoteLog<'_> {
+impl AuditLogSource for RemoteLog<'_> {
     type Error = anyhow::Error;
 
-    fn tile(&mut self, tile: Tile) -> Result<Option<Vec<u8>>, Self::Error> {
+    fn read_tile(&mut self, tile: Tile) -> Result<Option<Vec<u8>>, Self::Error> {
         let path = format!("/v1/audit/logs/{}/{tile}", self.name);
         tokio::task::block_in_place(|| Handle::current().block_on(self.client.bytes(&path))).map(Some)
     }
 
     /// Returns nothing: only the node has the details (old and new values). It verifies them itself: see [`details`].
-    fn detail(&mut self, _index: u64) -> Result<Option<Vec<u8>>, Self::Error> {
+    fn read_detail(&mut self, _index: u64) -> Result<Option<Vec<u8>>, Self::Error> {
         Ok(None)
     }
 
-    fn entry(&mut self, index: u64, event: &AuditEvent) {
+    fn visit_entry(&mut self, index: u64, event: &AuditEvent) {
         if self.resource.is_some() && event.resource.as_deref() == self.resource {
             self.listed.push((
                 event.time_ms,
@@ -193,7 +193,7 @@ async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
     if remote.json {
         let logs: Vec<Value> = results
             .iter()
-            .map(|(name, report)| json!({"log": name, "first": report.checkpoint.first(), "entries": report.checkpoint.size, "root": report.checkpoint.root, "sound": report.is_proven(), "findings": report.findings.iter().map(ToString::to_string).collect::<Vec<_>>()}))
+            .map(|(name, report)| json!({"log": name, "first": report.checkpoint.first_index(), "entries": report.checkpoint.size, "root": report.checkpoint.root, "sound": report.is_proven(), "findings": report.findings.iter().map(ToString::to_string).collect::<Vec<_>>()}))
             .collect();
         println!("{:#}", json!({"verified": sound, "logs": logs, "details": details_json, "listed": listed}));
     } else {
@@ -202,7 +202,7 @@ async fn verify(remote: &Remote, resource: Option<&str>) -> anyhow::Result<()> {
         }
         for (name, report) in &results {
             let word = if report.is_proven() { "sound" } else { "NOT SOUND" };
-            let expired = match report.checkpoint.first() {
+            let expired = match report.checkpoint.first_index() {
                 0 => String::new(),
                 first => format!(" (those before {first} have expired)"),
             };

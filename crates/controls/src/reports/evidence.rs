@@ -8,7 +8,7 @@ use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Who;
 use audit::AuditEvent;
-use audit::evidence::{Bundle, FORMAT, Proof, Subject, commitment};
+use audit::evidence::{BUNDLE_FORMAT, EvidenceBundle, EvidenceScope, InclusionProof, commitment};
 use iam::audit::reader::LogReader;
 use machine::control::Control;
 use machine::draft::AuditDraft;
@@ -35,7 +35,7 @@ pub(super) fn content(node: &Node, reader: TenantId, tenant: Option<&Tenant>, do
     let register = control.register(owner);
     let own: Vec<&Arc<RegisterEntry>> =
         register.entries().filter(|entry| !OF_SUBJECTS.contains(&entry.content.kind.as_str())).collect();
-    let subject = Subject {
+    let subject = EvidenceScope {
         cluster: node.cluster().name.clone(),
         regions: node.cluster().regions.iter().map(|region| region.name.clone()).collect(),
         tenant: tenant.map(|tenant| tenant.name.clone()),
@@ -93,13 +93,13 @@ pub(super) async fn seal(node: &Arc<Node>, who: &Who, tenant: Option<&Tenant>, c
     let mut proofs = countersigned(node, group, index).await?;
     if proofs.is_empty() {
         let hashes = log.inclusion(index).await?;
-        proofs.push(Proof { checkpoint: log.signed(&node.audit_signer())?, hashes });
+        proofs.push(InclusionProof { checkpoint: log.signed(&node.audit_signer())?, hashes });
     }
-    Ok(Bundle { format: FORMAT.into(), content, leaf, index, proofs }.encode())
+    Ok(EvidenceBundle { format: BUNDLE_FORMAT.into(), content, leaf, index, proofs }.encode())
 }
 
 /// Returns a proof of an entry for each witness that signs in time.
-async fn countersigned(node: &Arc<Node>, group: GroupId, index: u64) -> ApiResult<Vec<Proof>> {
+async fn countersigned(node: &Arc<Node>, group: GroupId, index: u64) -> ApiResult<Vec<InclusionProof>> {
     let witnesses = witnesses(node);
     let mut requests = Vec::new();
     for witness in &witnesses {
@@ -108,7 +108,7 @@ async fn countersigned(node: &Arc<Node>, group: GroupId, index: u64) -> ApiResul
     let mut proofs = Vec::new();
     for response in futures::future::join_all(requests).await {
         if let Ok(Ok((log, checkpoint))) = response {
-            proofs.push(Proof { checkpoint, hashes: log.inclusion(index).await? });
+            proofs.push(InclusionProof { checkpoint, hashes: log.inclusion(index).await? });
         }
     }
     Ok(proofs)

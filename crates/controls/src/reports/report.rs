@@ -5,7 +5,7 @@ use super::html::Html;
 use super::words::{self, SAMPLE, day, minute, plain, span};
 use crate::status::NOT_ASSESSED;
 use crate::types::{Assessment, CheckState, MeasureGap, MeasureState, MeasureView};
-use audit::evidence::{Bundle, Verdict};
+use audit::evidence::{BundleVerdict, EvidenceBundle};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,8 +47,8 @@ const GAPS_MAX: usize = 25;
 pub(super) const PREVIEW: &str = "None: this is a preview. Ask for the report that is made from the signed bundle.";
 
 /// Renders a bundle that has passed its verification. Also returns the states in it.
-pub fn of_bundle(file: &[u8], verdict: &Verdict) -> serde_json::Result<(String, Assessment)> {
-    let mut dossier: Dossier = serde_json::from_str(serde_json::from_slice::<Bundle>(file)?.content.get())?;
+pub fn of_bundle(file: &[u8], verdict: &BundleVerdict) -> serde_json::Result<(String, Assessment)> {
+    let mut dossier: Dossier = serde_json::from_str(serde_json::from_slice::<EvidenceBundle>(file)?.content.get())?;
     if let Some(subject) = &verdict.subject {
         dossier.period_ms = subject.from_ms..subject.until_ms;
         dossier.assessment.sample = subject.sample;
@@ -59,8 +59,9 @@ pub fn of_bundle(file: &[u8], verdict: &Verdict) -> serde_json::Result<(String, 
         .measures
         .iter_mut()
         .for_each(|one| one.in_part = one.state == MeasureState::Satisfied && one.lowered.is_some());
-    let signers = Vec::from_iter([&verdict.origin].into_iter().chain(verdict.countersigned.keys()).map(String::as_str))
-        .join(", ");
+    let signers =
+        Vec::from_iter([&verdict.origin].into_iter().chain(verdict.countersignatures.keys()).map(String::as_str))
+            .join(", ");
     let proof = format!(
         "Made from the verified bundle with the SHA-256 {}, signed by {signers}.",
         hex::encode(keyring::mac::sha256(file))

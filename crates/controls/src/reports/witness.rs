@@ -97,7 +97,7 @@ pub async fn answer(node: &Node, from: RegionId, request: Request) -> Option<Res
     if key.is_same_key(&own_key(node).ok()?) {
         return Some(Response::Refused("both regions have the same audit key".into()));
     }
-    let of_log = key.of_log(&origin(&node.cluster().name, &region.name, request.group)).ok()?;
+    let of_log = key.to_log_key(&origin(&node.cluster().name, &region.name, request.group)).ok()?;
     let checkpoint = Checkpoint::open(&request.checkpoint, &of_log).ok()?;
     decide(node, region, &request, &checkpoint).await.ok()
 }

@@ -116,7 +116,7 @@ impl Auditor {
                 first: reader.first,
                 size: reader.size,
                 root: Hash::from_bytes(reader.root).to_base64(),
-                verifier: signer.key().to_string(),
+                verifier: signer.public_key().to_string(),
             })
         };
         Ok(AuditLogs { logs: readers.into_iter().map(view).collect::<ApiResult<_>>()? })
@@ -129,23 +129,23 @@ impl Auditor {
         match file {
             LogFile::Checkpoint => Ok(reader.signed(&self.node.audit_signer())?.into()),
             LogFile::Tile(tile) => {
-                let first = tile.first();
+                let first = tile.first_index();
                 let width = usize::from(tile.width());
                 let height = match tile.kind() {
-                    tile::Kind::Hashes { level } => u32::from(level) * u32::from(tile::HEIGHT),
-                    tile::Kind::Entries => 0,
+                    tile::TileKind::Hashes { level } => u32::from(level) * u32::from(tile::TILE_HEIGHT),
+                    tile::TileKind::Entries => 0,
                 };
                 // Retention purges entries, not hashes. A tile must end within its level's `size >> height` nodes.
-                let is_removed = tile.kind() == tile::Kind::Entries && first < reader.first;
+                let is_removed = tile.kind() == tile::TileKind::Entries && first < reader.first;
                 if is_removed || width as u64 > (reader.size >> height.min(63)).saturating_sub(first) {
                     return Err(Problem::not_found("tile"));
                 }
                 match tile.kind() {
-                    tile::Kind::Hashes { level } => {
+                    tile::TileKind::Hashes { level } => {
                         let hashes = reader.hashes(level, first, width).await.map_err(unreadable)?;
                         Ok(tile::encode_hashes(&hashes).into())
                     }
-                    tile::Kind::Entries => {
+                    tile::TileKind::Entries => {
                         let leaves = reader.leaves(first, width).await.map_err(unreadable)?;
                         release_leaves(&self.node, who, &leaves).await?;
                         let encoded = tile::encode_entries(&leaves);
@@ -179,7 +179,7 @@ impl Auditor {
             index,
             hashes: path.iter().map(Hash::to_base64).collect(),
             checkpoint: reader.checkpoint(&signer)?,
-            verifier: signer.key().to_string(),
+            verifier: signer.public_key().to_string(),
         })
     }
 

@@ -2,7 +2,7 @@
 
 use api::ApiResult;
 use audit::checkpoint::NoteSigner;
-use audit::proof::{self, Span};
+use audit::proof::{self, HashSpan};
 use audit::{AuditEvent, Checkpoint, Hash};
 use futures::FutureExt as _;
 use keyring::SigningKey;
@@ -47,7 +47,7 @@ pub(crate) enum StoredRoot {
 /// The stored hashes that a proof needs. A first run of the proof lists them, and a second one gets them.
 #[derive(Default)]
 struct Spans {
-    wanted: Vec<Span>,
+    wanted: Vec<HashSpan>,
     found: std::vec::IntoIter<Vec<Hash>>,
 }
 
@@ -94,17 +94,17 @@ impl LogReader {
     /// Returns the hashes that prove that an entry is in the log.
     pub async fn inclusion(&self, index: u64) -> ApiResult<Vec<Hash>> {
         let mut spans = Spans::default();
-        let _ = proof::inclusion(index, self.size, |span| spans.want(span));
+        let _ = proof::prove_inclusion(index, self.size, |span| spans.want(span));
         spans.read(self).await.map_err(unreadable)?;
-        let path = proof::inclusion(index, self.size, |_| spans.take());
+        let path = proof::prove_inclusion(index, self.size, |_| spans.take());
         path.map_err(|error| internal("cannot build an inclusion proof", &error))
     }
     /// Returns the hashes that prove that the log continues its first `earlier` entries.
     pub async fn consistency(&self, earlier: u64) -> ApiResult<Vec<Hash>> {
         let mut spans = Spans::default();
-        let _ = proof::consistency(earlier, self.size, |span| spans.want(span));
+        let _ = proof::prove_consistency(earlier, self.size, |span| spans.want(span));
         spans.read(self).await.map_err(unreadable)?;
-        let path = proof::consistency(earlier, self.size, |_| spans.take());
+        let path = proof::prove_consistency(earlier, self.size, |_| spans.take());
         path.map_err(|error| internal("cannot build a consistency proof", &error))
     }
     /// Returns whether the first `size` entries have this root, according to the stored hashes.
@@ -118,9 +118,9 @@ impl LogReader {
     /// Returns the root of the first `size` entries according to the stored hashes.
     pub(crate) async fn stored_root(&self, size: u64) -> io::Result<StoredRoot> {
         let mut spans = Spans::default();
-        let _ = proof::root(size, |span| spans.want(span));
+        let _ = proof::compute_root(size, |span| spans.want(span));
         spans.read(self).await?;
-        Ok(match proof::root(size, |_| spans.take()) {
+        Ok(match proof::compute_root(size, |_| spans.take()) {
             Ok(root) => StoredRoot::Computed(root),
             Err(error) => StoredRoot::Damaged(format!("{error:?}")),
         })
@@ -164,7 +164,7 @@ impl LogReader {
     }
     pub(super) fn checkpoint(&self, signer: &NoteSigner) -> ApiResult<String> {
         let checkpoint = Checkpoint::new(&self.origin, self.size, Hash::from_bytes(self.root));
-        let note = checkpoint.beginning_with(self.first).sign(signer);
+        let note = checkpoint.with_first_index(self.first).sign(signer);
         Ok(note.map_err(|error| internal("a checkpoint cannot be signed", &error))?.to_string())
     }
     /// Returns whether each read is a request to another node.
@@ -220,7 +220,7 @@ impl LogReader {
 
 impl Spans {
     /// Records a span, and returns placeholders for its hashes. The spans of a proof depend only on its sizes.
-    fn want(&mut self, span: Span) -> io::Result<Vec<Hash>> {
+    fn want(&mut self, span: HashSpan) -> io::Result<Vec<Hash>> {
         self.wanted.push(span);
         Ok(vec![Hash::from_bytes([0; 32]); span.count.into()])
     }

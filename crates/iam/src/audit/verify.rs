@@ -111,7 +111,7 @@ async fn step(log: &LogReader, frontier: &mut Frontier) -> io::Result<()> {
         let event = AuditEvent::decode(&leaf).map_err(|error| io::Error::other(format!("entry {index}: {error}")))?;
         if let Some((digest, start)) = details.get(&index)
             && Some(*digest) != event.detail_digest
-            && !audit::Detail::is_shortened(start, &event.action)
+            && !audit::Detail::is_redacted(start, &event.action)
         {
             return Err(io::Error::other(format!("entry {index}: old and new values do not match the digest")));
         }
@@ -127,10 +127,9 @@ async fn details(log: &LogReader, mut first: u64, end: u64) -> io::Result<BTreeM
     while first < end {
         let Scanned { rows, is_full } = log.scan(Scan::forwards(Part::Details, first..end, BATCH_ENTRIES), end).await?;
         first = rows.last().filter(|_| is_full).map_or(end, |(index, _)| index + 1);
-        digests.extend(
-            rows.iter()
-                .map(|(index, detail)| (*index, (DetailDigest::of(detail), detail[..detail.len().min(64)].to_vec()))),
-        );
+        digests.extend(rows.iter().map(|(index, detail)| {
+            (*index, (DetailDigest::from_encoded(detail), detail[..detail.len().min(64)].to_vec()))
+        }));
     }
     Ok(digests)
 }

@@ -153,7 +153,7 @@ pub fn full_state(
             && !is_imported(&ownerships, keyspace, key)
     };
     // The leaf hashes of truncated audit log entries are needed to compute the root.
-    let first = audit::Node { level: 0, index: first_entry(frozen)? }.to_key();
+    let first = audit::TreeNode { level: 0, index: first_entry(frozen)? }.to_key();
     rows(frozen, keys::AUDIT_NODE, Bound::Unbounded, Bound::Excluded(&first), |key, value| {
         emit((keys::AUDIT_NODE, key, Update::Put(value)))
     })?;

@@ -111,7 +111,7 @@ impl AuditLogWriter {
     /// stay, so that every proof still holds. Returns the first entry that is left.
     pub fn truncate(&self, view: &mut View, before: u64) -> u64 {
         let before = before.min(self.frontier.size().saturating_sub(1));
-        let first = before - before % u64::from(audit::tile::WIDTH);
+        let first = before - before % u64::from(audit::tile::TILE_WIDTH);
         for keyspace in [keys::AUDIT_LEAF, keys::AUDIT_DETAIL] {
             view.delete_range(keyspace, keys::number(0).into(), keys::number(first).into());
         }
@@ -140,7 +140,7 @@ impl AuditLogWriter {
             resource: draft.resource.clone(),
             fields: draft.fields.clone(),
             request_id: draft.request_id.clone(),
-            detail_digest: encoded.as_deref().map(DetailDigest::of),
+            detail_digest: encoded.as_deref().map(DetailDigest::from_encoded),
             count: detail.as_ref().filter(|_| action == Action::RecordQuery).and_then(records_read),
             ..AuditEvent::new(hlc.wall_ms(), self.region.as_str(), node, self.group.get(), action, outcome)
         };
@@ -204,7 +204,7 @@ mod tests {
                     resource: text(),
                     fields: vec!["a".into(), "b".into()],
                     request_id: text(),
-                    detail_digest: Some(DetailDigest::of(b"")),
+                    detail_digest: Some(DetailDigest::from_encoded(b"")),
                     count: Some(2),
                     ..event.clone()
                 };

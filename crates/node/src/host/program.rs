@@ -112,7 +112,7 @@ impl SearchProgram {
         let found = path.metadata().map_err(unread)?;
         let file = Some((found.ino(), found.ctime(), found.ctime_nsec()));
         if self.file != file {
-            let hash = tokio::task::spawn_blocking(move || audit::sha256_of(std::fs::File::open(path)?)).await;
+            let hash = tokio::task::spawn_blocking(move || audit::sha256_stream(std::fs::File::open(path)?)).await;
             self.sha256 = hex::encode(hash.map_err(|error| unread(error.into()))?.map_err(unread)?);
             self.file = file;
         }
@@ -154,7 +154,7 @@ fn release(node: &Node, sha256: &str) -> Option<Arc<RegisterEntry>> {
 /// Returns the hash of the file that this process runs, even if that was replaced since.
 async fn sha256() -> anyhow::Result<&'static str> {
     static HASH: OnceCell<String> = OnceCell::const_new();
-    let read = || audit::sha256_of(std::fs::File::open("/proc/self/exe")?).map(hex::encode);
+    let read = || audit::sha256_stream(std::fs::File::open("/proc/self/exe")?).map(hex::encode);
     let hash = HASH.get_or_try_init(|| async { tokio::task::spawn_blocking(read).await? }).await;
     Ok(hash.context("cannot read this node's binary")?.as_str())
 }

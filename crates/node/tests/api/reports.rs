@@ -2,7 +2,7 @@
 
 use crate::fixture::{Answer, Client, until};
 use audit::checkpoint::CosignerKey;
-use audit::evidence::{Fault, verify};
+use audit::evidence::{BundleVerifyError, verify};
 use controls::reports::countersign::round;
 use machine::command::Condition;
 use machine::control::ControlCommand;
@@ -117,12 +117,12 @@ async fn evidence_is_countersigned_once_the_other_region_is_reachable() {
     let (report, _) = controls::reports::of_bundle(&bundle, &verdict).unwrap();
     assert!(report.contains(&hex::encode(keyring::mac::sha256(&bundle))) && report.contains("or 0 % of the period"));
     assert!(!report.contains("holdfast ") && !report.contains("GET /"));
-    assert_eq!(verdict.faults, []);
-    assert_eq!(verdict.countersigned.into_keys().collect::<Vec<_>>(), ["holdfast/test/us"]);
+    assert_eq!(verdict.errors, []);
+    assert_eq!(verdict.countersignatures.into_keys().collect::<Vec<_>>(), ["holdfast/test/us"]);
     assert_eq!(verdict.entry.unwrap().user.as_deref(), Some("carol"));
     network.partition(&[eu.node.local.id], &[us.node.local.id]);
-    let faults = verify(&export(&eu, "evidence").await.bytes, &keys).faults;
-    assert_eq!(faults, [Fault::NotCountersigned("holdfast/test/us".into())]);
+    let faults = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
+    assert_eq!(faults, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
     network.heal_all();
     let finding = until(async || round(&eu.node, 0).await).await;
     assert_eq!(finding, Ok("its audit logs are countersigned by us".to_owned()));
@@ -148,8 +148,8 @@ async fn a_fork_is_refused_and_reported_once_unless_the_region_has_begun_anew() 
     signed["root"] = json!(audit::merkle::leaf_hash(b"another history"));
     let draft = || AuditDraft::new(audit::Action::AuditCountersign);
     us.node.keep_json(COUNTERSIGNATURES, "eu-0/us".into(), Condition::Nothing, &signed, draft()).await.unwrap();
-    let faults = verify(&export(&eu, "evidence").await.bytes, &keys).faults;
-    assert_eq!(faults, [Fault::NotCountersigned("holdfast/test/us".into())]);
+    let faults = verify(&export(&eu, "evidence").await.bytes, &keys).errors;
+    assert_eq!(faults, [BundleVerifyError::NotCountersigned("holdfast/test/us".into())]);
     assert!(until(async || round(&eu.node, 0).await).await.unwrap_err().starts_with("us refuses log 0: fork"));
     let alerts = us.get("/v1/audit/entries?action=audit.verify").await.json();
     assert_eq!(alerts["entries"].as_array().unwrap().len(), 1, "{alerts}");

@@ -47,7 +47,7 @@ impl Part {
     fn key(self, index: u64) -> Vec<u8> {
         match self {
             Self::Leaves | Self::Details => keys::number(index).to_vec(),
-            Self::Hashes(level) => audit::Node { level, index }.to_key().to_vec(),
+            Self::Hashes(level) => audit::TreeNode { level, index }.to_key().to_vec(),
         }
     }
 }

@@ -44,8 +44,9 @@ pub fn logs_verify(world: &World, may_be_erased: &dyn Fn(&AuditEvent) -> bool, f
                 frontier.append(leaf_hash(leaf), |_, _| {});
                 let event = AuditEvent::decode(leaf).ok();
                 let is_whole =
-                    |bytes: &&Vec<u8>| event.as_ref().is_none_or(|of| !audit::Detail::is_shortened(bytes, &of.action));
-                let digest = details.get(key).filter(is_whole).map(|detail| audit::event::DetailDigest::of(detail));
+                    |bytes: &&Vec<u8>| event.as_ref().is_none_or(|of| !audit::Detail::is_redacted(bytes, &of.action));
+                let digest =
+                    details.get(key).filter(is_whole).map(|detail| audit::event::DetailDigest::from_encoded(detail));
                 let is_erased = event.as_ref().is_some_and(may_be_erased);
                 // A missing detail is allowed only if its values may have been erased.
                 if digest != event.and_then(|event| event.detail_digest) && !(digest.is_none() && is_erased) {

@@ -5,7 +5,7 @@
 
 use super::round::{RetentionError, cutoff_at};
 use audit::AuditEvent;
-use audit::tile::WIDTH;
+use audit::tile::TILE_WIDTH;
 use machine::control::ControlCommand;
 use machine::control::retention::Kept;
 use machine::draft::AuditDraft;
@@ -63,7 +63,7 @@ fn first_kept(node: &Node, space: &dyn StateStore, size: u64, now_ms: u64) -> io
         let time_ms = leaf.and_then(|leaf| AuditEvent::decode(&leaf).ok()).map_or(u64::MAX, |event| event.time_ms);
         if time_ms < since_ms { low = middle + 1 } else { high = middle }
     }
-    Ok(Some(low).filter(|low| low - first >= u64::from(WIDTH)))
+    Ok(Some(low).filter(|low| low - first >= u64::from(TILE_WIDTH)))
 }
 
 fn draft(node: &Node) -> AuditDraft {

@@ -91,7 +91,7 @@ impl Join {
     pub async fn run(&self) -> Result<()> {
         let token = self.read_token()?;
         let folder = &self.folder;
-        let hash = hex::encode(audit::sha256_of(token.to_string().as_bytes())?);
+        let hash = hex::encode(audit::sha256_stream(token.to_string().as_bytes())?);
         let begun = std::fs::read_to_string(folder.join(TOKEN_HASH)).ok();
         // The configuration is written last.
         let is_complete = folder.join(CONFIG).exists();

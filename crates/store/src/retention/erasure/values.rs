@@ -78,8 +78,8 @@ impl Matcher {
         let resource = event.resource.as_deref()?;
         let table = resource.split('/').take(4).collect::<Vec<_>>().join("/");
         let is_erased = |key: &str| records.contains(&format!("{table}/records/{key}"));
-        let rest = Detail::decode(values).ok()?.shortened(self.shortens?, is_erased)?.encode();
-        Detail::is_shortened(&rest, &event.action).then_some(rest)
+        let rest = Detail::decode(values).ok()?.redact(self.shortens?, is_erased)?.encode();
+        Detail::is_redacted(&rest, &event.action).then_some(rest)
     }
 
     /// Returns whether an entry is about the erased data. `detail` reads its old and new values.
@@ -232,7 +232,7 @@ mod tests {
         let mut batch = Batch::default();
         let event = AuditEvent {
             tenant: Some("acme".into()),
-            detail_digest: Some(DetailDigest::of(b"")),
+            detail_digest: Some(DetailDigest::from_encoded(b"")),
             ..AuditEvent::new(1, "eu", "eu-1", 0, audit::Action::RecordPut, audit::Outcome::Success)
         };
         for index in 0..3 {

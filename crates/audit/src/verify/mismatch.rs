@@ -16,73 +16,73 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::report::{Finding, Report};
+use super::report::{Finding, VerifyReport};
 use crate::merkle::Hash;
 
 /// Maximum number of mismatches that are explained. Further ones are only counted.
-pub(super) const FAULTS_MAX: usize = 4_096;
+pub(super) const MISMATCHES_MAX: usize = 4_096;
 
 /// An index, and the hash of the entry there; `None` if the position is empty.
 type Mismatch = (u64, Option<Hash>);
 
 /// The positions, in order, at which the entry's hash differs from the stored one.
 #[derive(Default)]
-pub(super) struct Faults {
-    mismatches: Vec<Mismatch>,
-    /// The number of mismatches beyond [`FAULTS_MAX`].
-    left_out: u64,
+pub(super) struct Mismatches {
+    items: Vec<Mismatch>,
+    /// The number of mismatches beyond [`MISMATCHES_MAX`].
+    omitted: u64,
 }
 
-impl Faults {
-    pub(super) fn note(&mut self, index: u64, entry: Option<Hash>) {
-        if self.mismatches.len() < FAULTS_MAX {
-            self.mismatches.push((index, entry));
+impl Mismatches {
+    pub(super) fn push(&mut self, index: u64, entry: Option<Hash>) {
+        if self.items.len() < MISMATCHES_MAX {
+            self.items.push((index, entry));
         } else {
-            self.left_out += 1;
+            self.omitted += 1;
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.mismatches.is_empty()
+        self.items.is_empty()
     }
 
     pub(super) fn indices(&self) -> impl Iterator<Item = u64> + '_ {
-        self.mismatches.iter().map(|(index, _)| *index)
+        self.items.iter().map(|(index, _)| *index)
     }
 
     pub(super) fn hashes(&self) -> BTreeSet<Hash> {
-        self.mismatches.iter().filter_map(|(_, entry)| *entry).collect()
+        self.items.iter().filter_map(|(_, entry)| *entry).collect()
     }
 
     /// Adds the findings for the mismatches to `report`. `positions` has the index at which each hash is stored.
-    pub(super) fn explain(&self, positions: &BTreeMap<Hash, u64>, report: &mut Report) {
-        let mut walk = Walk::new(self, positions, report);
+    pub(super) fn explain(&self, positions: &BTreeMap<Hash, u64>, report: &mut VerifyReport) {
+        let mut walk = MismatchWalk::new(self, positions, report);
         let mut adjacent_index = None;
-        for (cursor, (index, entry)) in self.mismatches.iter().copied().enumerate() {
+        for (cursor, (index, entry)) in self.items.iter().copied().enumerate() {
             let is_adjacent = adjacent_index == Some(index);
             if !is_adjacent {
                 walk.end_run();
             }
             adjacent_index = index.checked_add(1);
             match entry {
-                Some(hash) => walk.explain_entry(index, hash, self.mismatches.get(cursor + 1).copied()),
+                Some(hash) => walk.explain_entry(index, hash, self.items.get(cursor + 1).copied()),
                 None => walk.explain_empty(index),
             }
         }
         walk.end_run();
-        report.findings_left_out += self.left_out;
+        report.findings_omitted += self.omitted;
     }
 }
 
 /// One pass over the mismatches, in order. A run is a series of them without an intact position in between.
-struct Walk<'a> {
+struct MismatchWalk<'a> {
     /// The index at which each hash is stored.
     positions: &'a BTreeMap<Hash, u64>,
     /// The indices of the mismatches.
     mismatched: BTreeSet<u64>,
     /// Whether more mismatches follow the last one that was kept.
     is_truncated: bool,
-    report: &'a mut Report,
+    report: &'a mut VerifyReport,
     /// The shift that the findings in this run account for: +1 after one dropped entry, -1 after an inserted one.
     shift: i128,
     /// The number of empty positions that this shift still accounts for.
@@ -91,10 +91,10 @@ struct Walk<'a> {
     missing: Option<(u64, u64)>,
 }
 
-impl<'a> Walk<'a> {
-    fn new(faults: &Faults, positions: &'a BTreeMap<Hash, u64>, report: &'a mut Report) -> Self {
-        let mismatched = faults.indices().collect();
-        let is_truncated = faults.left_out > 0;
+impl<'a> MismatchWalk<'a> {
+    fn new(mismatches: &Mismatches, positions: &'a BTreeMap<Hash, u64>, report: &'a mut VerifyReport) -> Self {
+        let mismatched = mismatches.indices().collect();
+        let is_truncated = mismatches.omitted > 0;
         Self { positions, mismatched, is_truncated, report, shift: 0, expected_empty: 0, missing: None }
     }
 
@@ -123,22 +123,22 @@ impl<'a> Walk<'a> {
     /// Explains an entry whose hash is not the one stored at its index. `next` is the mismatch after it.
     fn explain_entry(&mut self, index: u64, hash: Hash, next: Option<Mismatch>) {
         self.report_missing();
-        let Some(&stored_at) = self.positions.get(&hash) else {
+        let Some(&stored_index) = self.positions.get(&hash) else {
             self.report.add(Finding::Forged { index });
             return;
         };
-        let shift = shift_of(index, stored_at);
+        let shift = compute_shift(index, stored_index);
         let is_accounted_for = shift == self.shift;
         if is_accounted_for {
             return;
         }
         if self.shift_continues(index, shift, next) {
-            self.begin_shift(index, stored_at);
-        } else if self.is_intact(stored_at) {
+            self.start_shift(index, stored_index);
+        } else if self.is_intact(stored_index) {
             // The entry is also at its right position, so this one is a copy.
-            self.report.add(Finding::Duplicated { index, of: stored_at });
+            self.report.add(Finding::Duplicated { index, original: stored_index });
         } else {
-            self.report.add(Finding::Moved { index, belongs: stored_at });
+            self.report.add(Finding::Moved { index, correct_index: stored_index });
         }
     }
 
@@ -150,23 +150,25 @@ impl<'a> Walk<'a> {
             return false;
         }
         match next_entry {
-            Some(hash) => self.positions.get(&hash).is_some_and(|stored_at| shift_of(next_index, *stored_at) == shift),
+            Some(hash) => {
+                self.positions.get(&hash).is_some_and(|stored_index| compute_shift(next_index, *stored_index) == shift)
+            }
             // Only a shift to the front leaves empty positions behind it.
             None => shift > 0,
         }
     }
 
     /// Reports the cause of a new shift, whose first entry is at `index` and belongs at `stored_index`.
-    fn begin_shift(&mut self, index: u64, stored_at: u64) {
-        let shift = shift_of(index, stored_at);
+    fn start_shift(&mut self, index: u64, stored_index: u64) {
+        let shift = compute_shift(index, stored_index);
         if shift > self.shift {
             // The shift grows by the number of entries that were dropped just before this one.
             let count = (shift - self.shift) as u64;
-            self.report.add(Finding::Missing { index: stored_at - count, count });
-        } else if self.is_intact(stored_at) {
+            self.report.add(Finding::Missing { index: stored_index - count, count });
+        } else if self.is_intact(stored_index) {
             // The shift shrinks after an insertion, here of a copy. Other insertions, such as a forged entry, are
             // explained at their own index.
-            self.report.add(Finding::Duplicated { index, of: stored_at });
+            self.report.add(Finding::Duplicated { index, original: stored_index });
         }
         self.shift = shift;
         self.expected_empty = shift.max(0);
@@ -178,6 +180,6 @@ impl<'a> Walk<'a> {
 }
 
 /// Returns the shift of the entry at `index` whose hash is at `stored_index`: positive if it moved to the front.
-fn shift_of(index: u64, stored_at: u64) -> i128 {
-    i128::from(stored_at) - i128::from(index)
+fn compute_shift(index: u64, stored_index: u64) -> i128 {
+    i128::from(stored_index) - i128::from(index)
 }
