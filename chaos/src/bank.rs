@@ -10,7 +10,7 @@ use crate::access::Pass;
 use crate::check::Finding;
 use crate::check::bank::{Balances, Books, Page, Transfer, check_books, check_constraints, check_pages};
 use crate::client::{Client, Endpoint, call};
-use crate::history::Outcome;
+use crate::history::OperationOutcome;
 use crate::probe;
 use crate::process::POLL;
 use crate::tenancy::Site;
@@ -173,14 +173,14 @@ impl Bank {
             findings.push(check_constraints(&self.transfers, &self.pages, &found));
         }
         let count = |outcome| self.transfers.iter().filter(|transfer| transfer.outcome == outcome).count();
-        if count(Outcome::Ok) == 0 || self.pages.is_empty() {
-            bail!("too little data to check: {} transfers, {} pages", count(Outcome::Ok), self.pages.len());
+        if count(OperationOutcome::Ok) == 0 || self.pages.is_empty() {
+            bail!("too little data to check: {} transfers, {} pages", count(OperationOutcome::Ok), self.pages.len());
         }
         Ok(Statement {
             total: TOTAL,
-            acknowledged: count(Outcome::Ok),
-            failed: count(Outcome::Failed),
-            unknown: count(Outcome::Unknown),
+            acknowledged: count(OperationOutcome::Ok),
+            failed: count(OperationOutcome::Failed),
+            unknown: count(OperationOutcome::Unknown),
             unanswered: self.unanswered,
             pages: pages.examined,
             pages_wrong: pages.violated,

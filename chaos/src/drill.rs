@@ -6,16 +6,16 @@ use crate::check::{self, Finding, audit::Expected};
 use crate::client::Endpoint;
 use crate::cluster::{Lab, READY_WITHIN};
 use crate::fault::{Bite, Fault, Injected, Scene};
-use crate::history::{Act, Counts, Operation};
-use crate::measure::{self, Baseline, Loss, Recovery, SECOND_US, Window};
-use crate::phase::Clients;
+use crate::history::{Operation, OperationCounts, OperationKind};
+use crate::measure::{self, Baseline, DataLoss, MeasurementWindow, Recovery, SECOND_US};
+use crate::phase::ClientGroup;
 use crate::scenario::{Phases, Scenario};
 use crate::tenancy::{AGENT, MANAGER, Site};
-use crate::verdict::{self, Promise, Verdict};
+use crate::verdict::{self, Promise, RecoveryVerdict};
 use crate::workload::{Load, Prefixes, Settings, fields, prefixes, prepare};
 use crate::{access::Pass, probe};
 use anyhow::{Context as _, Result};
-use bia::{Bia, Target};
+use bia::{Bia, RecoveryTarget};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -57,14 +57,14 @@ pub struct Run {
     /// The service of the other regions after the fault.
     pub elsewhere: Recovery,
     /// Acknowledged writes that the other regions did not have during the fault. Only for faults that kill a region.
-    pub loss_during: Option<Loss>,
+    pub loss_during: Option<DataLoss>,
     /// Acknowledged writes that are lost in the end.
-    pub loss: Loss,
+    pub loss: DataLoss,
     /// The time from the end of the load until all replicas were equal.
     pub catch_up_ms: u64,
     /// The numbers of all operations.
     #[serde(rename = "tally")]
-    pub counts: Counts,
+    pub counts: OperationCounts,
     /// The errors and how often they occurred.
     pub errors: BTreeMap<String, u64>,
     /// The results of the checkers.
@@ -72,11 +72,11 @@ pub struct Run {
     /// The hash of each partition, equal in all regions.
     pub digests: BTreeMap<u64, String>,
     /// The verdict on the recovery time.
-    pub rto: Verdict,
+    pub rto: RecoveryVerdict,
     /// The verdict on the loss.
-    pub rpo: Verdict,
+    pub rpo: RecoveryVerdict,
     /// The verdict on the whole run.
-    pub verdict: Verdict,
+    pub verdict: RecoveryVerdict,
 }
 
 /// A running cluster with a tenant, ready for a load.
@@ -149,12 +149,18 @@ impl Story {
     }
 
     /// Waits until the planned end of a phase, and then until its recovery has a verdict. Returns the final window.
-    async fn outlast(&mut self, load: &Load, clients: Clients, planned: Window, target: Target) -> Window {
-        tokio::time::sleep_until((self.origin + Duration::from_micros(planned.asked_us.end)).into()).await;
+    async fn outlast(
+        &mut self,
+        load: &Load,
+        clients: ClientGroup,
+        planned: MeasurementWindow,
+        target: RecoveryTarget,
+    ) -> MeasurementWindow {
+        tokio::time::sleep_until((self.origin + Duration::from_micros(planned.invoked_us.end)).into()).await;
         loop {
             let now = Instant::now();
-            if let Some(window) = load.look(|history| clients.close(history, &planned, target, self.us(now))) {
-                let longer_s = (window.asked_us.end - planned.asked_us.end) / SECOND_US;
+            if let Some(window) = load.look(|history| clients.final_window(history, &planned, target, self.us(now))) {
+                let longer_s = (window.invoked_us.end - planned.invoked_us.end) / SECOND_US;
                 if longer_s > 0 {
                     self.tell(now, format!("the phase was extended by {longer_s} s to reach a verdict"));
                 }
@@ -169,9 +175,9 @@ impl Story {
 struct Record {
     story: Story,
     history: Vec<Operation>,
-    clients: Clients,
-    during: Window,
-    after: Window,
+    clients: ClientGroup,
+    during: MeasurementWindow,
+    after: MeasurementWindow,
     bite: Bite,
     /// The keys of a killed region that another region had right after the kill.
     surviving_keys: Option<Vec<String>>,
@@ -212,7 +218,7 @@ pub async fn run(
         }
         Err(error) => Err(error),
     };
-    if is_kept || !run.as_ref().is_ok_and(|run| run.verdict == Verdict::Met) {
+    if is_kept || !run.as_ref().is_ok_and(|run| run.verdict == RecoveryVerdict::Met) {
         lab.keep_files();
         println!("  the nodes' files and logs are kept in {}", lab.directory().display());
     }
@@ -225,7 +231,13 @@ fn write_history(directory: &Path, history: &[Operation]) -> Result<()> {
     std::fs::write(&path, json).with_context(|| format!("{}: cannot be written", path.display()))
 }
 
-async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, target: Target) -> Result<Record> {
+async fn perform(
+    lab: &mut Lab,
+    stage: &Stage,
+    fault: &Fault,
+    phases: Phases,
+    target: RecoveryTarget,
+) -> Result<Record> {
     let seconds = |count: u32| Duration::from_secs(u64::from(count));
     let load = Load::start(&stage.site, stage.settings.clone(), RUN);
     let mut story = Story { origin: load.origin(), milestones: Vec::new() };
@@ -247,16 +259,21 @@ async fn perform(lab: &mut Lab, stage: &Stage, fault: &Fault, phases: Phases, ta
         Instant::now(),
         format!("{}: {}", if bite.did_bite { "fault took effect" } else { "fault had no effect" }, bite.evidence),
     );
-    let clients = Clients { region, is_struck: true, fault_us: story.us(injected.at) };
-    let planned = Window::after(clients.fault_us, story.us(heal_at), u64::from(phases.fault_s) * SECOND_US / 2);
+    let clients = ClientGroup { region, is_in_faulty_region: true, fault_us: story.us(injected.at) };
+    let planned =
+        MeasurementWindow::after_event(clients.fault_us, story.us(heal_at), u64::from(phases.fault_s) * SECOND_US / 2);
     let during = story.outlast(&load, clients, planned, target).await;
     let healed = injected.heal(&mut scene)?;
     story.tell(healed, "healed".into());
     scene.lab.ready(READY_WITHIN).await?;
     story.tell(Instant::now(), "all nodes ready".into());
     // The second window begins where the first ended, so that no operation falls between them.
-    let asked_us = during.asked_us.end..story.us(healed + seconds(phases.settle_s));
-    let planned = Window { event_us: story.us(healed), asked_us, clean_us: u64::from(phases.clean_s) * SECOND_US };
+    let asked_us = during.invoked_us.end..story.us(healed + seconds(phases.settle_s));
+    let planned = MeasurementWindow {
+        event_us: story.us(healed),
+        invoked_us: asked_us,
+        stable_us: u64::from(phases.clean_s) * SECOND_US,
+    };
     let after = story.outlast(&load, clients, planned, target).await;
     scene.lab.check()?;
     let ended = Instant::now();
@@ -279,35 +296,37 @@ async fn held_elsewhere(site: &Site, settings: &Settings, gone: usize) -> Result
 
 async fn judge(stage: &Stage, promise: Promise, record: Record) -> Result<Run> {
     let Record { story, history, clients, during, after, bite, surviving_keys, catch_up, replicas } = record;
-    let Clients { region, fault_us, .. } = clients;
+    let ClientGroup { region, fault_us, .. } = clients;
     let (baseline, recovery) = clients.measure(&history, &during);
     let (_, healing) = clients.measure(&history, &after);
-    let both = Window::after(fault_us, after.asked_us.end, after.clean_us);
-    let (_, elsewhere) = Clients { is_struck: false, ..clients }.measure(&history, &both);
+    let both = MeasurementWindow::after_event(fault_us, after.invoked_us.end, after.stable_us);
+    let (_, elsewhere) = ClientGroup { is_in_faulty_region: false, ..clients }.measure(&history, &both);
     let (findings, held) = examine(stage, &history, &replicas).await?;
     let missing: BTreeSet<&str> =
         held.values().flat_map(|keys| check::loss::missing(&history, keys)).map(|one| one.act.key()).collect();
     let gone: Vec<&Operation> = history.iter().filter(|one| missing.contains(one.act.key())).collect();
-    let loss = measure::loss(&gone, fault_us);
+    let loss = measure::measure_loss(&gone, fault_us);
     let loss_during = surviving_keys.map(|keys| {
         let keys: BTreeSet<String> = keys.into_iter().collect();
         let before = |one: &&Operation| one.home == region && one.completed_us <= fault_us;
         let missing: Vec<&Operation> = check::loss::missing(&history, &keys).into_iter().filter(before).collect();
-        measure::loss(&missing, fault_us)
+        measure::measure_loss(&missing, fault_us)
     });
-    let rto = verdict::worst([&recovery, &healing].map(|recovery| verdict::recovery_time(promise.target, recovery)));
+    let rto =
+        verdict::worst_verdict([&recovery, &healing].map(|recovery| verdict::rto_verdict(promise.target, recovery)));
     let rpo = [
-        Some(verdict::recovery_point(promise.target, loss)),
-        loss_during.map(|loss| verdict::recovery_point(promise.target, loss)),
+        Some(verdict::rpo_verdict(promise.target, loss)),
+        loss_during.map(|loss| verdict::rpo_verdict(promise.target, loss)),
     ];
-    let rpo = if rpo.contains(&Some(Verdict::Breached)) { Verdict::Breached } else { Verdict::Met };
+    let rpo =
+        if rpo.contains(&Some(RecoveryVerdict::Breached)) { RecoveryVerdict::Breached } else { RecoveryVerdict::Met };
     let is_sound = findings.iter().all(Finding::holds);
     let verdict = match (bite.did_bite, is_sound, rto, rpo) {
-        (_, false, _, _) => Verdict::Breached,
-        (false, ..) => Verdict::Void,
-        (.., Verdict::Breached) | (_, _, Verdict::Breached, _) => Verdict::Breached,
-        (_, _, Verdict::Unproven, _) => Verdict::Unproven,
-        _ => Verdict::Met,
+        (_, false, _, _) => RecoveryVerdict::Breached,
+        (false, ..) => RecoveryVerdict::Void,
+        (.., RecoveryVerdict::Breached) | (_, _, RecoveryVerdict::Breached, _) => RecoveryVerdict::Breached,
+        (_, _, RecoveryVerdict::Unproven, _) => RecoveryVerdict::Unproven,
+        _ => RecoveryVerdict::Met,
     };
     let digests = replicas.values().flatten().map(|(partition, digest)| (*partition, digest.hash.clone())).collect();
     Ok(Run {
@@ -321,7 +340,7 @@ async fn judge(stage: &Stage, promise: Promise, record: Record) -> Result<Run> {
         loss_during,
         loss,
         catch_up_ms: u64::try_from(catch_up.as_millis()).unwrap_or(u64::MAX),
-        counts: Counts::of(&history),
+        counts: OperationCounts::from_operations(&history),
         errors: errors(&history),
         findings,
         digests,
@@ -382,8 +401,8 @@ pub async fn examine(
 pub fn expected(history: &[Operation]) -> Vec<Expected> {
     let of = |one: &Operation| {
         let actions: &[&str] = match one.act {
-            Act::Create { .. } => &["record.put"],
-            Act::RegisterRead { .. } | Act::RoamRead { .. } => &["record.view"],
+            OperationKind::Create { .. } => &["record.put"],
+            OperationKind::RegisterRead { .. } | OperationKind::RoamRead { .. } => &["record.view"],
             _ => &["record.patch"],
         };
         let resource = Some(format!("/records/{}", one.act.key()));

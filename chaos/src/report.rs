@@ -5,7 +5,7 @@
 
 use crate::drill::Run;
 use crate::scenario::Scenario;
-use crate::verdict::{Verdict, confidence};
+use crate::verdict::{RecoveryVerdict, reliability_lower_bound};
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 use std::fmt::Write as _;
@@ -63,7 +63,7 @@ pub struct Report {
     /// The probability in percent that the next run is clean, at 95 % confidence. It is 0 unless all runs were clean.
     pub confidence_percent: f64,
     /// The verdict of all runs together.
-    pub verdict: Verdict,
+    pub verdict: RecoveryVerdict,
     /// The role that is responsible for the findings.
     pub owner: String,
     /// The date by which findings must be repaired and tested again; `None` if there are none.
@@ -80,14 +80,14 @@ pub struct Before {
     pub id: String,
     /// The recovery times.
     pub rto_slo: Spread,
-    pub verdict: Verdict,
+    pub verdict: RecoveryVerdict,
 }
 
 impl Report {
     pub fn new(scenario: Scenario, is_short: bool, owner: String, build: String, runs: Vec<Run>) -> Self {
         let time_s = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let counted: Vec<&Run> = runs.iter().filter(|run| run.verdict != Verdict::Void).collect();
-        let clean = counted.iter().filter(|run| run.verdict == Verdict::Met).count();
+        let counted: Vec<&Run> = runs.iter().filter(|run| run.verdict != RecoveryVerdict::Void).collect();
+        let clean = counted.iter().filter(|run| run.verdict == RecoveryVerdict::Met).count();
         let verdict = together(&runs);
         let is_all_clean = clean == counted.len() && clean > 0;
         Self {
@@ -100,10 +100,14 @@ impl Report {
             abort_rules: "a node ends by itself; a node is not ready in time; the run is interrupted",
             rto_slo: spread(counted.iter().filter_map(|run| run.recovery.rto_slo_ms).collect()),
             rto_first: spread(counted.iter().filter_map(|run| run.recovery.rto_first_ms).collect()),
-            confidence_percent: if is_all_clean { confidence(u32::try_from(clean).unwrap_or(u32::MAX)) } else { 0.0 },
+            confidence_percent: if is_all_clean {
+                reliability_lower_bound(u32::try_from(clean).unwrap_or(u32::MAX))
+            } else {
+                0.0
+            },
             verdict,
             owner,
-            retest_by: (verdict != Verdict::Met).then(|| date(time_s + RETEST_DAYS * DAY_SECONDS)),
+            retest_by: (verdict != RecoveryVerdict::Met).then(|| date(time_s + RETEST_DAYS * DAY_SECONDS)),
             before: None,
             runs,
             scenario,
@@ -238,13 +242,13 @@ fn describe(text: &mut String, number: usize, run: &Run) {
 }
 
 /// Returns the worst verdict of all runs. Void runs count only if there are no others.
-fn together(runs: &[Run]) -> Verdict {
+fn together(runs: &[Run]) -> RecoveryVerdict {
     let has = |verdict| runs.iter().any(|run| run.verdict == verdict);
     match () {
-        () if has(Verdict::Breached) => Verdict::Breached,
-        () if has(Verdict::Unproven) => Verdict::Unproven,
-        () if has(Verdict::Met) => Verdict::Met,
-        () => Verdict::Void,
+        () if has(RecoveryVerdict::Breached) => RecoveryVerdict::Breached,
+        () if has(RecoveryVerdict::Unproven) => RecoveryVerdict::Unproven,
+        () if has(RecoveryVerdict::Met) => RecoveryVerdict::Met,
+        () => RecoveryVerdict::Void,
     }
 }
 

@@ -8,7 +8,7 @@ use crate::scenario::{self, Scenario};
 use crate::soak::{self, Soak};
 use crate::takeover::{self, Takeovers};
 use crate::upgrade::{self, Upgrade};
-use crate::verdict::Verdict;
+use crate::verdict::RecoveryVerdict;
 use crate::{drill, place};
 use anyhow::{Context as _, Result, bail};
 use clap::{Parser, Subcommand};
@@ -215,7 +215,7 @@ fn conclude(
     let mut report = Report::new(scenario, options.short, owner, build, runs);
     let path = report.write(&options.reports)?;
     println!("verdict: {}; report: {}", report.verdict, path.display());
-    Ok(if report.verdict == Verdict::Met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if report.verdict == RecoveryVerdict::Met { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Returns the version of the program under test.

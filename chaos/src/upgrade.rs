@@ -13,7 +13,7 @@ use crate::client::call;
 use crate::cluster::{Lab, READY_WITHIN};
 use crate::doors::{Forcing, House, Judged};
 use crate::drill::{Stage, examine};
-use crate::history::{Counts, Operation};
+use crate::history::{Operation, OperationCounts};
 use crate::process::POLL;
 use crate::tenancy::Site;
 use crate::workload::Load;
@@ -62,7 +62,7 @@ pub struct Upgrade {
 
 /// The result of the drill.
 struct Outcome {
-    counts: Counts,
+    counts: OperationCounts,
     /// The number of operations that a client had to retry.
     repeated: usize,
     judged: Judged,
@@ -176,7 +176,7 @@ async fn perform(house: &mut House, from: &Path, to: &Path, options: &Upgrade) -
     findings.extend(transfers.iter().flat_map(|transfers| transfers.findings.clone()).chain(of_upgrade));
     findings.push(answered);
     let repeated = history.iter().filter(|operation| operation.error.is_some()).count();
-    Ok(Outcome { counts: Counts::of(&history), repeated, judged, transfers, findings })
+    Ok(Outcome { counts: OperationCounts::from_operations(&history), repeated, judged, transfers, findings })
 }
 
 /// Upgrades a single node, checks that it is refused with advice on how to upgrade, and downgrades it again.

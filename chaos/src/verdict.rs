@@ -1,10 +1,10 @@
 //! The targets of the scenarios, and the verdicts on them.
 
 use anyhow::{Context as _, Result};
-use bia::{Bia, Disruption, Target};
+use bia::{Bia, Disruption, RecoveryTarget};
 use serde::Serialize;
 
-pub use bia::recovery::verdict::{Verdict, confidence, recovery_point, recovery_time, worst};
+pub use bia::recovery::verdict::{RecoveryVerdict, reliability_lower_bound, rpo_verdict, rto_verdict, worst_verdict};
 
 /// A recovery target of the business impact analysis.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -14,7 +14,7 @@ pub struct Promise {
     pub class: u8,
     pub disruption: &'static str,
     /// The recovery time and recovery point objectives.
-    pub target: Target,
+    pub target: RecoveryTarget,
 }
 
 /// Returns the target of an asset for a disruption.

@@ -8,7 +8,7 @@ mod attempt;
 mod compass;
 
 use crate::client::{Client, Endpoint, call};
-use crate::history::{Act, Operation, Outcome};
+use crate::history::{Operation, OperationKind, OperationOutcome};
 use crate::tenancy::Site;
 use anyhow::{Result, bail};
 use compass::Compass;
@@ -220,7 +220,7 @@ impl Shared {
     }
 
     /// Records the start of an operation. Returns its index in the history, and the operation in flight.
-    fn begin(&self, act: Act, home: usize) -> (usize, Operation) {
+    fn begin(&self, act: OperationKind, home: usize) -> (usize, Operation) {
         let mut history = self.history();
         let operation = Operation::in_flight(act, home, self.now_us());
         history.push(operation.clone());
@@ -237,11 +237,11 @@ impl Shared {
     fn shed(&self, home: usize) {
         let (place, begun) = self.begin(self.create(home, self.number.fetch_add(1, Ordering::Relaxed)), home);
         let error = Some(format!("{IN_FLIGHT_MAX} operations are in flight"));
-        self.end(place, Operation { outcome: Outcome::Failed, error, ..begun });
+        self.end(place, Operation { outcome: OperationOutcome::Failed, error, ..begun });
     }
 
-    fn create(&self, home: usize, number: u64) -> Act {
-        Act::Create { key: format!("u{}-{}-{number:07}", self.run, self.settings.regions[home]) }
+    fn create(&self, home: usize, number: u64) -> OperationKind {
+        OperationKind::Create { key: format!("u{}-{}-{number:07}", self.run, self.settings.regions[home]) }
     }
 
     async fn one(&self, home: usize) {
@@ -253,10 +253,10 @@ impl Shared {
         let register = register(self.run, region, (draw >> 16) % REGISTERS);
         let act = match draw % 100 {
             0..40 => self.create(home, number),
-            40..60 => Act::RegisterWrite { key: register, value },
-            60..82 => Act::RegisterRead { key: register, value: None },
-            82..90 => Act::Add { key: counter(self.run, (draw >> 16) % COUNTERS) },
-            90..95 => Act::HotWrite { key: hot(self.run, (draw >> 16) % HOT), value },
+            40..60 => OperationKind::RegisterWrite { key: register, value },
+            60..82 => OperationKind::RegisterRead { key: register, value: None },
+            82..90 => OperationKind::Add { key: counter(self.run, (draw >> 16) % COUNTERS) },
+            90..95 => OperationKind::HotWrite { key: hot(self.run, (draw >> 16) % HOT), value },
             _ => return self.roam(home, number).await,
         };
         self.carry_out(Errand { act, home, seen: None, number, may_leave: true }).await;
@@ -271,12 +271,12 @@ impl Shared {
             return;
         };
         roamer.last += 1;
-        let act = Act::RoamWrite { key: roamer.key.clone(), value: roamer.last };
+        let act = OperationKind::RoamWrite { key: roamer.key.clone(), value: roamer.last };
         let errand = Errand { act, home: roamer.region, seen: roamer.seen.clone(), number, may_leave: false };
         roamer.seen = self.carry_out(errand).await.or(roamer.seen);
         roamer.region = (roamer.region + 1) % self.settings.regions.len();
         if roamer.seen.is_some() {
-            let act = Act::RoamRead { key: roamer.key.clone(), value: None };
+            let act = OperationKind::RoamRead { key: roamer.key.clone(), value: None };
             let errand = Errand { act, home: roamer.region, seen: roamer.seen.clone(), number, may_leave: false };
             roamer.seen = self.carry_out(errand).await.or(roamer.seen);
         }
@@ -294,7 +294,7 @@ pub(crate) const fn mix(number: u64) -> u64 {
 
 /// An operation for a client to execute.
 struct Errand {
-    act: Act,
+    act: OperationKind,
     /// The client's region.
     home: usize,
     /// The session's consistency token.

@@ -3,7 +3,7 @@
 use super::{ACCOUNT_COUNT, ACCOUNTS, RECEIPTS, Rules, Shared, TOTAL, account};
 use crate::check::bank::{Page, Transfer};
 use crate::client::{CALL_WITHIN, Endpoint, call};
-use crate::history::Outcome;
+use crate::history::OperationOutcome;
 use crate::process::POLL;
 use crate::workload::mix;
 use holdfast_client::{Failure, Method, Request};
@@ -60,7 +60,7 @@ impl Shared {
         let to = account(from + step);
         let from = account(from);
         let receipt = format!("t-{number:07}");
-        Transfer { receipt, serial, from, to, amount, outcome: Outcome::Failed }
+        Transfer { receipt, serial, from, to, amount, outcome: OperationOutcome::Failed }
     }
 
     /// Tries the nodes of a region, starting at index `first`, and records the outcome in the transfer. Returns whether
@@ -71,11 +71,11 @@ impl Shared {
         for turn in first.. {
             match self.client.send(self.node(region, turn), &request).await.map(|answer| answer.status) {
                 Ok(200..300) => {
-                    transfer.outcome = Outcome::Ok;
+                    transfer.outcome = OperationOutcome::Ok;
                     return true;
                 }
                 Ok(425 | 429) | Err(Failure::NotSent { .. }) => {}
-                Ok(500..) | Err(Failure::Lost(_)) => transfer.outcome = Outcome::Unknown,
+                Ok(500..) | Err(Failure::Lost(_)) => transfer.outcome = OperationOutcome::Unknown,
                 // An earlier attempt that was lost may still take effect, so its outcome stays.
                 Ok(status) => return status == 409,
             }

@@ -1,7 +1,7 @@
 //! Checks that transfers are atomic: no page shows part of one, and in the end each was applied once or not at all.
 
 use super::Finding;
-use crate::history::Outcome;
+use crate::history::OperationOutcome;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Balances by account.
@@ -20,7 +20,7 @@ pub struct Transfer {
     pub to: String,
     pub amount: i64,
     /// The outcome, as the client knows it.
-    pub outcome: Outcome,
+    pub outcome: OperationOutcome,
 }
 
 /// All balances, as one response returned them.
@@ -67,10 +67,12 @@ pub fn check_books(opening: &Balances, transfers: &[Transfer], found: &BTreeMap<
                 *balances.entry(to.clone()).or_default() += amount;
             }
             match (outcome, has_counted) {
-                (Outcome::Ok, false) => {
+                (OperationOutcome::Ok, false) => {
                     finding.violate(|| format!("{receipt} was acknowledged and is not in {region}"))
                 }
-                (Outcome::Failed, true) => finding.violate(|| format!("{receipt} was refused and is in {region}")),
+                (OperationOutcome::Failed, true) => {
+                    finding.violate(|| format!("{receipt} was refused and is in {region}"))
+                }
                 _ => {}
             }
         }
@@ -115,7 +117,7 @@ mod tests {
     fn page(balances: Balances) -> Page {
         Page { node: "eu-1".into(), balances }
     }
-    fn transfer(receipt: &str, amount: i64, outcome: Outcome) -> Transfer {
+    fn transfer(receipt: &str, amount: i64, outcome: OperationOutcome) -> Transfer {
         Transfer { receipt: receipt.into(), serial: 1, from: "a".into(), to: "b".into(), amount, outcome }
     }
     fn books(balances: Balances, receipts: &[&str]) -> BTreeMap<String, Books> {
@@ -133,8 +135,11 @@ mod tests {
 
     #[test]
     fn a_lost_a_doubled_and_a_refused_transfer_are_rejected() {
-        let transfers =
-            [transfer("ok", 1, Outcome::Ok), transfer("open", 2, Outcome::Unknown), transfer("no", 4, Outcome::Failed)];
+        let transfers = [
+            transfer("ok", 1, OperationOutcome::Ok),
+            transfer("open", 2, OperationOutcome::Unknown),
+            transfer("no", 4, OperationOutcome::Failed),
+        ];
         let holds =
             |a, b, receipts| check_books(&balances(10, 10), &transfers, &books(balances(a, b), receipts)).holds();
         assert!(holds(9, 11, &["ok"]) && holds(7, 13, &["ok", "open"]));
@@ -147,7 +152,7 @@ mod tests {
 
     #[test]
     fn an_overdraft_and_a_number_used_twice_are_rejected() {
-        let transfers = [transfer("one", 1, Outcome::Ok), transfer("two", 1, Outcome::Unknown)];
+        let transfers = [transfer("one", 1, OperationOutcome::Ok), transfer("two", 1, OperationOutcome::Unknown)];
         let holds = |shown, end, receipts| check_constraints(&transfers, &[page(shown)], &books(end, receipts)).holds();
         assert!(holds(balances(0, 2), balances(0, 2), &["one"]));
         assert!(!holds(balances(-1, 3), balances(0, 2), &["one"]));

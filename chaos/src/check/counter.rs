@@ -1,7 +1,7 @@
 //! Counters are exact: each acknowledged increment counts once, and each unknown one at most once.
 
 use super::Finding;
-use crate::history::{Act, Operation, Outcome};
+use crate::history::{Operation, OperationKind, OperationOutcome};
 use std::collections::BTreeMap;
 
 /// Checks the counters' values in every region against the increments.
@@ -9,15 +9,15 @@ pub fn check(history: &[Operation], found: &BTreeMap<String, BTreeMap<String, i6
     let mut finding = Finding::new("counters exact");
     let mut added: BTreeMap<&str, (i64, i64)> = BTreeMap::new();
     for operation in history {
-        let Act::Add { key } = &operation.act else { continue };
+        let OperationKind::Add { key } = &operation.act else { continue };
         let (least, most) = added.entry(key).or_default();
         match operation.outcome {
-            Outcome::Ok => {
+            OperationOutcome::Ok => {
                 *least += 1;
                 *most += 1;
             }
-            Outcome::Unknown => *most += 1,
-            Outcome::Failed => {}
+            OperationOutcome::Unknown => *most += 1,
+            OperationOutcome::Failed => {}
         }
     }
     for (key, (least, most)) in added {
@@ -35,13 +35,18 @@ pub fn check(history: &[Operation], found: &BTreeMap<String, BTreeMap<String, i6
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::made::operation;
+    use crate::history::fixtures::operation;
 
-    fn add(outcome: Outcome) -> Operation {
-        operation(Act::Add { key: "n".into() }, 1, 2, outcome)
+    fn add(outcome: OperationOutcome) -> Operation {
+        operation(OperationKind::Add { key: "n".into() }, 1, 2, outcome)
     }
     fn holds(value: i64) -> bool {
-        let history = [add(Outcome::Ok), add(Outcome::Ok), add(Outcome::Unknown), add(Outcome::Failed)];
+        let history = [
+            add(OperationOutcome::Ok),
+            add(OperationOutcome::Ok),
+            add(OperationOutcome::Unknown),
+            add(OperationOutcome::Failed),
+        ];
         let found = BTreeMap::from([("eu".to_owned(), BTreeMap::from([("n".to_owned(), value)]))]);
         check(&history, &found).holds()
     }
@@ -60,6 +65,6 @@ mod tests {
     #[test]
     fn a_counter_that_is_not_there_is_rejected() {
         let found = BTreeMap::from([("eu".to_owned(), BTreeMap::new())]);
-        assert!(!check(&[add(Outcome::Ok)], &found).holds());
+        assert!(!check(&[add(OperationOutcome::Ok)], &found).holds());
     }
 }

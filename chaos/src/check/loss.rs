@@ -3,7 +3,7 @@
 //! Invariant: no acknowledged write is lost, and no record exists that no client wrote.
 
 use super::Finding;
-use crate::history::{Act, Operation, Outcome};
+use crate::history::{Operation, OperationKind, OperationOutcome};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks the final contents of each region against the writes that were acknowledged in any region.
@@ -11,8 +11,8 @@ pub fn check(history: &[Operation], found: &BTreeMap<String, BTreeSet<String>>) 
     let mut finding = Finding::new("no acknowledged write lost");
     let mut possible = BTreeSet::new();
     for operation in history {
-        let Act::Create { key } = &operation.act else { continue };
-        if operation.outcome != Outcome::Failed {
+        let OperationKind::Create { key } = &operation.act else { continue };
+        if operation.outcome != OperationOutcome::Failed {
             possible.insert(key.as_str());
         }
         if operation.is_ok() {
@@ -34,7 +34,7 @@ pub fn check(history: &[Operation], found: &BTreeMap<String, BTreeSet<String>>) 
 
 /// Returns the acknowledged creations of records that are not in `held`.
 pub fn missing<'a>(history: &'a [Operation], held: &BTreeSet<String>) -> Vec<&'a Operation> {
-    let is_missing = |operation: &&Operation| matches!(&operation.act, Act::Create { key } if operation.is_ok() && !held.contains(key));
+    let is_missing = |operation: &&Operation| matches!(&operation.act, OperationKind::Create { key } if operation.is_ok() && !held.contains(key));
     history.iter().filter(is_missing).collect()
 }
 
@@ -44,7 +44,7 @@ pub fn check_hot(history: &[Operation], found: &BTreeMap<String, BTreeMap<String
     let mut finding = Finding::new("one last writer");
     let mut writes: BTreeMap<&str, BTreeMap<u64, &Operation>> = BTreeMap::new();
     for operation in history {
-        if let Act::HotWrite { key, value } = &operation.act {
+        if let OperationKind::HotWrite { key, value } = &operation.act {
             writes.entry(key).or_default().insert(*value, operation);
         }
     }
@@ -73,11 +73,11 @@ fn objection(last: Option<u64>, writes: &BTreeMap<u64, &Operation>) -> Option<St
     };
     let Some(write) = writes.get(&last) else { return Some(format!("{last}, which nobody wrote")) };
     match write.outcome {
-        Outcome::Failed => Some(format!("{last}, whose write was refused")),
+        OperationOutcome::Failed => Some(format!("{last}, whose write was refused")),
         // It may have taken effect at any later time.
-        Outcome::Unknown => None,
+        OperationOutcome::Unknown => None,
         // Between regions the clocks decide, which need not follow real time.
-        Outcome::Ok => acknowledged
+        OperationOutcome::Ok => acknowledged
             .find(|(_, later)| later.served == write.served && later.invoked_us > write.completed_us)
             .map(|(value, _)| format!("{last}, which {value} replaced in the same region")),
     }
@@ -86,7 +86,7 @@ fn objection(last: Option<u64>, writes: &BTreeMap<u64, &Operation>) -> Option<St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::made::{create, operation};
+    use crate::history::fixtures::{create, operation};
 
     fn held(keys: &[&str]) -> BTreeMap<String, BTreeSet<String>> {
         BTreeMap::from([("eu".to_owned(), keys.iter().map(|key| (*key).to_owned()).collect())])
@@ -94,7 +94,11 @@ mod tests {
 
     #[test]
     fn a_history_without_loss_holds() {
-        let history = [create("a", 1, Outcome::Ok), create("b", 2, Outcome::Unknown), create("c", 3, Outcome::Failed)];
+        let history = [
+            create("a", 1, OperationOutcome::Ok),
+            create("b", 2, OperationOutcome::Unknown),
+            create("c", 3, OperationOutcome::Failed),
+        ];
         assert!(check(&history, &held(&["a"])).holds());
         assert!(check(&history, &held(&["a", "b"])).holds(), "unknown stays possible");
     }
@@ -102,7 +106,7 @@ mod tests {
     // Invariant (durability): No acknowledged write is lost.
     #[test]
     fn a_lost_write_is_rejected() {
-        let history = [create("a", 1, Outcome::Ok), create("b", 2, Outcome::Ok)];
+        let history = [create("a", 1, OperationOutcome::Ok), create("b", 2, OperationOutcome::Ok)];
         assert!(!check(&history, &held(&["a"])).holds());
         assert_eq!(missing(&history, &held(&["a"])["eu"]).len(), 1);
         let mut both = held(&["a", "b"]);
@@ -112,12 +116,15 @@ mod tests {
 
     #[test]
     fn what_nobody_wrote_is_rejected() {
-        assert!(!check(&[create("a", 1, Outcome::Ok)], &held(&["a", "ghost"])).holds());
-        assert!(!check(&[create("a", 1, Outcome::Failed)], &held(&["a"])).holds(), "a refused write took effect");
+        assert!(!check(&[create("a", 1, OperationOutcome::Ok)], &held(&["a", "ghost"])).holds());
+        assert!(
+            !check(&[create("a", 1, OperationOutcome::Failed)], &held(&["a"])).holds(),
+            "a refused write took effect"
+        );
     }
 
-    fn hot(value: u64, outcome: Outcome) -> Operation {
-        operation(Act::HotWrite { key: "h".into(), value }, 1, 2, outcome)
+    fn hot(value: u64, outcome: OperationOutcome) -> Operation {
+        operation(OperationKind::HotWrite { key: "h".into(), value }, 1, 2, outcome)
     }
     fn values(values: &[(&str, Option<u64>)]) -> BTreeMap<String, BTreeMap<String, Option<u64>>> {
         let one = |value: &Option<u64>| BTreeMap::from([("h".to_owned(), *value)]);
@@ -126,27 +133,36 @@ mod tests {
 
     #[test]
     fn one_last_writer_everywhere_holds() {
-        let history = [hot(1, Outcome::Ok), hot(2, Outcome::Unknown)];
+        let history = [hot(1, OperationOutcome::Ok), hot(2, OperationOutcome::Unknown)];
         assert!(check_hot(&history, &values(&[("eu", Some(1)), ("us", Some(1))])).holds());
         assert!(check_hot(&history, &values(&[("eu", Some(2)), ("us", Some(2))])).holds());
     }
 
     #[test]
     fn a_value_that_a_later_write_of_its_region_replaced_is_rejected() {
-        let holds = |first: Outcome, later: Operation| {
+        let holds = |first: OperationOutcome, later: Operation| {
             check_hot(&[hot(1, first), later], &values(&[("eu", Some(1)), ("us", Some(1))])).holds()
         };
         let later = |outcome| Operation { invoked_us: 3, completed_us: 4, ..hot(2, outcome) };
-        assert!(!holds(Outcome::Ok, later(Outcome::Ok)));
-        assert!(holds(Outcome::Ok, Operation { invoked_us: 2, ..later(Outcome::Ok) }), "they overlap");
-        assert!(holds(Outcome::Ok, Operation { served: Some(1), ..later(Outcome::Ok) }), "in another region");
-        assert!(holds(Outcome::Ok, later(Outcome::Unknown)) && holds(Outcome::Ok, later(Outcome::Failed)));
-        assert!(holds(Outcome::Unknown, later(Outcome::Ok)), "the first may have arrived last");
+        assert!(!holds(OperationOutcome::Ok, later(OperationOutcome::Ok)));
+        assert!(
+            holds(OperationOutcome::Ok, Operation { invoked_us: 2, ..later(OperationOutcome::Ok) }),
+            "they overlap"
+        );
+        assert!(
+            holds(OperationOutcome::Ok, Operation { served: Some(1), ..later(OperationOutcome::Ok) }),
+            "in another region"
+        );
+        assert!(
+            holds(OperationOutcome::Ok, later(OperationOutcome::Unknown))
+                && holds(OperationOutcome::Ok, later(OperationOutcome::Failed))
+        );
+        assert!(holds(OperationOutcome::Unknown, later(OperationOutcome::Ok)), "the first may have arrived last");
     }
 
     #[test]
     fn regions_that_differ_and_values_from_nowhere_are_rejected() {
-        let history = [hot(1, Outcome::Ok), hot(2, Outcome::Ok), hot(3, Outcome::Failed)];
+        let history = [hot(1, OperationOutcome::Ok), hot(2, OperationOutcome::Ok), hot(3, OperationOutcome::Failed)];
         assert!(!check_hot(&history, &values(&[("eu", Some(1)), ("us", Some(2))])).holds());
         assert!(!check_hot(&history, &values(&[("eu", Some(9))])).holds());
         assert!(!check_hot(&history, &values(&[("eu", Some(3))])).holds());

@@ -6,7 +6,7 @@
 //! clusters must each precede the other (Gibbons and Korach, Testing Shared Memories, 1997).
 
 use super::Finding;
-use crate::history::{Act, Operation, Outcome};
+use crate::history::{Operation, OperationKind, OperationOutcome};
 use std::collections::BTreeMap;
 
 /// A write and the reads of its value.
@@ -28,7 +28,7 @@ pub fn check(history: &[Operation]) -> Finding {
     let mut finding = Finding::new("linearizable in a region");
     let mut registers: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
     for operation in history {
-        if let Act::RegisterWrite { key, .. } | Act::RegisterRead { key, .. } = &operation.act {
+        if let OperationKind::RegisterWrite { key, .. } | OperationKind::RegisterRead { key, .. } = &operation.act {
             registers.entry(key).or_default().push(operation);
         }
     }
@@ -42,8 +42,8 @@ pub fn check(history: &[Operation]) -> Finding {
 fn check_register(key: &str, operations: &[&Operation], finding: &mut Finding) {
     let mut clusters = written(operations);
     for operation in operations {
-        let Act::RegisterRead { value, .. } = &operation.act else { continue };
-        if operation.outcome != Outcome::Ok {
+        let OperationKind::RegisterRead { value, .. } = &operation.act else { continue };
+        if operation.outcome != OperationOutcome::Ok {
             continue;
         }
         let Some(cluster) = clusters.get_mut(value) else {
@@ -80,9 +80,9 @@ fn written(operations: &[&Operation]) -> BTreeMap<Option<u64>, Cluster> {
         Cluster { value: None, began_us: 0, first_end_us: 0, last_begin_us: 0, was_read: false, is_unknown: false };
     let mut clusters = BTreeMap::from([(None, first)]);
     for operation in operations {
-        let Act::RegisterWrite { value, .. } = &operation.act else { continue };
-        let is_unknown = operation.outcome == Outcome::Unknown;
-        if operation.outcome == Outcome::Failed {
+        let OperationKind::RegisterWrite { value, .. } = &operation.act else { continue };
+        let is_unknown = operation.outcome == OperationOutcome::Unknown;
+        if operation.outcome == OperationOutcome::Failed {
             continue;
         }
         let cluster = Cluster {
@@ -101,7 +101,7 @@ fn written(operations: &[&Operation]) -> BTreeMap<Option<u64>, Cluster> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::made::{lost_write, operation, read, write};
+    use crate::history::fixtures::{operation, read, unacknowledged_write, write};
     use proptest::prelude::*;
 
     fn holds(history: &[Operation]) -> bool {
@@ -149,7 +149,8 @@ mod tests {
     #[test]
     fn a_read_of_nothing_written_is_rejected() {
         assert!(!holds(&[write(1, 1, 2), read(Some(7), 3, 4)]));
-        let failed = operation(Act::RegisterWrite { key: "r".into(), value: 7 }, 1, 2, Outcome::Failed);
+        let failed =
+            operation(OperationKind::RegisterWrite { key: "r".into(), value: 7 }, 1, 2, OperationOutcome::Failed);
         assert!(!holds(&[failed, read(Some(7), 3, 4)]), "a write that certainly failed was read");
     }
 
@@ -160,9 +161,9 @@ mod tests {
 
     #[test]
     fn an_unknown_write_may_happen_late_or_never_but_not_both() {
-        assert!(holds(&[write(1, 1, 2), lost_write(2, 3), read(Some(1), 20, 21)]));
-        assert!(holds(&[write(1, 1, 2), lost_write(2, 3), read(Some(1), 20, 21), read(Some(2), 22, 23)]));
-        assert!(!holds(&[write(1, 1, 2), lost_write(2, 3), read(Some(2), 20, 21), read(Some(1), 22, 23)]));
+        assert!(holds(&[write(1, 1, 2), unacknowledged_write(2, 3), read(Some(1), 20, 21)]));
+        assert!(holds(&[write(1, 1, 2), unacknowledged_write(2, 3), read(Some(1), 20, 21), read(Some(2), 22, 23)]));
+        assert!(!holds(&[write(1, 1, 2), unacknowledged_write(2, 3), read(Some(2), 20, 21), read(Some(1), 22, 23)]));
     }
 
     /// The reference implementation: tries every order, which is correct by definition but slow.
@@ -174,22 +175,22 @@ mod tests {
                 return false;
             }
             let next = match &operation.act {
-                Act::RegisterWrite { value, .. } => Some(*value),
-                Act::RegisterRead { value: seen, .. } if *seen == value => value,
+                OperationKind::RegisterWrite { value, .. } => Some(*value),
+                OperationKind::RegisterRead { value: seen, .. } if *seen == value => value,
                 _ => return false,
             };
             let mut rest = history.to_vec();
             rest.remove(index);
             is_linearizable(&rest, next)
-        }) || history.iter().any(|operation| operation.outcome == Outcome::Unknown) && {
-            let index = history.iter().position(|operation| operation.outcome == Outcome::Unknown);
+        }) || history.iter().any(|operation| operation.outcome == OperationOutcome::Unknown) && {
+            let index = history.iter().position(|operation| operation.outcome == OperationOutcome::Unknown);
             let mut rest = history.to_vec();
             rest.remove(index.expect("an operation has an unknown outcome"));
             is_linearizable(&rest, value)
         }
     }
     fn end(operation: &Operation) -> u64 {
-        if operation.outcome == Outcome::Unknown { u64::MAX } else { operation.completed_us }
+        if operation.outcome == OperationOutcome::Unknown { u64::MAX } else { operation.completed_us }
     }
 
     proptest! {
@@ -202,7 +203,7 @@ mod tests {
                 .enumerate()
                 .map(|(index, (kind, begin, length, seen))| match kind {
                     0 | 1 => write(index as u64, *begin, begin + length),
-                    2 => lost_write(index as u64, *begin),
+                    2 => unacknowledged_write(index as u64, *begin),
                     _ => read(if *seen == 3 { None } else { Some(*seen) }, *begin, begin + length),
                 })
                 .collect();

@@ -6,7 +6,7 @@ use super::tour::{Outage, Tour};
 use crate::client::call;
 use crate::place;
 use crate::tenancy::Site;
-use crate::verdict::worst;
+use crate::verdict::worst_verdict;
 use anyhow::{Context as _, Result, ensure};
 use holdfast_client::Method;
 use serde_json::json;
@@ -69,7 +69,7 @@ fn is_count(line: &str) -> bool {
 /// Writes the measurements of an outage as the report of a short drill, and returns its path.
 fn drill_report(outage: &Outage, directory: &Path) -> Result<PathBuf> {
     let name = format!("demo-{}", outage.promise.disruption.replace('_', "-"));
-    let verdict = worst([outage.rto, outage.rpo]);
+    let verdict = worst_verdict([outage.rto, outage.rpo]);
     let report = json!({
         "time_s": SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs()),
         "build": concat!("holdfast ", env!("CARGO_PKG_VERSION")),

@@ -6,10 +6,10 @@ use crate::bank::Bank;
 use crate::client::Endpoint;
 use crate::cluster::READY_WITHIN;
 use crate::drill::expected;
-use crate::history::{Counts, Operation};
-use crate::measure::{self, Loss, Window};
-use crate::phase::Clients;
-use crate::verdict::{promise, recovery_point, recovery_time, worst};
+use crate::history::{Operation, OperationCounts};
+use crate::measure::{self, DataLoss, MeasurementWindow};
+use crate::phase::ClientGroup;
+use crate::verdict::{promise, rpo_verdict, rto_verdict, worst_verdict};
 use crate::workload::{Load, Settings, prefixes, prepare};
 use crate::{check, probe};
 use anyhow::{Context as _, Result};
@@ -62,12 +62,13 @@ async fn begin(tour: &Tour, bank: &mut Bank, run: u64) -> Result<Load> {
 async fn settle(tour: &Tour, load: &Load, region: usize, down: Range<Instant>, disruption: Disruption) -> Result<u64> {
     let origin = load.origin();
     let target = promise(&tour.bia, "orders", disruption)?.target;
-    let clients = Clients { region, is_struck: true, fault_us: us(origin, down.start) };
-    let planned = Window::after(us(origin, down.end), us(origin, Instant::now() + SETTLE), CLEAN_US);
+    let clients = ClientGroup { region, is_in_faulty_region: true, fault_us: us(origin, down.start) };
+    let planned = MeasurementWindow::after_event(us(origin, down.end), us(origin, Instant::now() + SETTLE), CLEAN_US);
     loop {
-        if let Some(window) = load.look(|history| clients.close(history, &planned, target, us(origin, Instant::now())))
+        if let Some(window) =
+            load.look(|history| clients.final_window(history, &planned, target, us(origin, Instant::now())))
         {
-            return Ok(window.asked_us.end);
+            return Ok(window.invoked_us.end);
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
@@ -209,8 +210,8 @@ fn judge(
     survived: Option<&BTreeSet<String>>,
 ) -> Result<Outage> {
     let measured = |is_struck, event_us, until_us| {
-        let clients = Clients { region: watch.struck, is_struck, fault_us: watch.fault_us };
-        clients.measure(&watch.history, &Window::after(event_us, until_us, CLEAN_US)).1
+        let clients = ClientGroup { region: watch.struck, is_in_faulty_region: is_struck, fault_us: watch.fault_us };
+        clients.measure(&watch.history, &MeasurementWindow::after_event(event_us, until_us, CLEAN_US)).1
     };
     let recovery = measured(true, watch.fault_us, watch.healed_us);
     let healing = measured(true, watch.healed_us, watch.end_us);
@@ -224,17 +225,17 @@ fn judge(
         }
         None => watch.held.iter().flat_map(|held| check::loss::missing(&watch.history, held)).collect(),
     };
-    let loss = measure::loss(&missing, watch.fault_us);
+    let loss = measure::measure_loss(&missing, watch.fault_us);
     let promise = promise(&tour.bia, "orders", disruption)?;
     // The measures apply the same target to the recovery after the nodes' restart.
-    let rto = worst([&recovery, &healing].map(|phase| recovery_time(promise.target, phase)));
-    let rpo = recovery_point(promise.target, loss);
+    let rto = worst_verdict([&recovery, &healing].map(|phase| rto_verdict(promise.target, phase)));
+    let rpo = rpo_verdict(promise.target, loss);
     Ok(Outage { what, promise, recovery, healing, elsewhere, loss, rto, rpo })
 }
 
 /// Prints the outcomes of the writes, checks the history, and records the operations that must be in the audit log.
 fn tell(tour: &mut Tour, outage: &Outage, watch: &Watch) {
-    let counts = Counts::of(&watch.history);
+    let counts = OperationCounts::from_operations(&watch.history);
     let mut gone: BTreeSet<&str> = BTreeSet::new();
     for held in &watch.held {
         gone.extend(check::loss::missing(&watch.history, held).iter().map(|one| one.act.key()));
@@ -256,7 +257,7 @@ fn tell(tour: &mut Tour, outage: &Outage, watch: &Watch) {
     if !gone.is_empty() {
         tour.fall_short(format!("{} acknowledged writes are lost, such as {:?}", gone.len(), gone.first()));
     }
-    if outage.loss != Loss::default() {
+    if outage.loss != DataLoss::default() {
         tour.say(format!(
             "had the region not returned, {} writes of its last {} ms would be lost",
             outage.loss.writes, outage.loss.window_ms

@@ -2,7 +2,7 @@
 
 use super::tour::Tour;
 use crate::report::{date, machine};
-use crate::verdict::Verdict;
+use crate::verdict::RecoveryVerdict;
 use anyhow::{Context as _, Result};
 use model::duration;
 use serde_json::json;
@@ -35,7 +35,7 @@ pub(super) fn step(tour: &mut Tour, elapsed: Duration) {
     let breached: Vec<&str> = tour
         .outages
         .iter()
-        .filter(|one| one.rto != Verdict::Met || one.rpo != Verdict::Met)
+        .filter(|one| one.rto != RecoveryVerdict::Met || one.rpo != RecoveryVerdict::Met)
         .map(|one| one.what)
         .collect();
     for what in breached {

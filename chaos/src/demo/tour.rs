@@ -4,9 +4,9 @@ use crate::access::Pass;
 use crate::bank::Statement;
 use crate::check::audit::Expected;
 use crate::cluster::Lab;
-use crate::measure::{Loss, Recovery};
+use crate::measure::{DataLoss, Recovery};
 use crate::tenancy::Site;
-use crate::verdict::{Promise, Verdict};
+use crate::verdict::{Promise, RecoveryVerdict};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::net::SocketAddr;
@@ -33,9 +33,9 @@ pub(super) struct Outage {
     pub(super) healing: Recovery,
     /// The service of the other regions during the outage.
     pub(super) elsewhere: Recovery,
-    pub(super) loss: Loss,
-    pub(super) rto: Verdict,
-    pub(super) rpo: Verdict,
+    pub(super) loss: DataLoss,
+    pub(super) rto: RecoveryVerdict,
+    pub(super) rpo: RecoveryVerdict,
 }
 
 /// The state that all steps share.

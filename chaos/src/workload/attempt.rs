@@ -2,7 +2,7 @@
 
 use super::{Errand, Shared};
 use crate::client::{Answer, CALL_WITHIN, WAITING_CALL_WITHIN, call};
-use crate::history::{Act, Operation, Outcome};
+use crate::history::{Operation, OperationKind, OperationOutcome};
 use holdfast_client::{Failure, Method, Request};
 use serde_json::json;
 use std::time::Duration;
@@ -31,10 +31,12 @@ impl Shared {
         operation.act = errand.act;
         let mut seen = None;
         if let Some((index, answer)) = answered {
-            if let Act::RegisterRead { value, .. } | Act::RoamRead { value, .. } = &mut operation.act {
+            if let OperationKind::RegisterRead { value, .. } | OperationKind::RoamRead { value, .. } =
+                &mut operation.act
+            {
                 *value = answer.body["fields"]["value"].as_u64();
             }
-            operation.outcome = Outcome::Ok;
+            operation.outcome = OperationOutcome::Ok;
             operation.served = Some(self.endpoint(index).region);
             operation.request = Some(answer.request);
             operation.is_replayed = answer.is_replayed;
@@ -49,9 +51,9 @@ impl Shared {
     async fn repeat(&self, errand: &mut Errand, operation: &mut Operation) -> Option<(usize, Box<Answer>)> {
         let give_up_us = operation.invoked_us + OPERATION_WITHIN_US;
         let mut region = errand.home;
-        operation.outcome = Outcome::Failed;
+        operation.outcome = OperationOutcome::Failed;
         while self.now_us() < give_up_us {
-            if errand.may_leave && operation.outcome == Outcome::Failed && self.compass.is_gone(region) {
+            if errand.may_leave && operation.outcome == OperationOutcome::Failed && self.compass.is_gone(region) {
                 region = (region + 1) % self.settings.regions.len();
                 self.leave(errand);
             }
@@ -65,7 +67,7 @@ impl Shared {
                     Attempt::Elsewhere(why) => operation.error = Some(why),
                     Attempt::Lost(why) => {
                         if errand.act.is_write() {
-                            operation.outcome = Outcome::Unknown;
+                            operation.outcome = OperationOutcome::Unknown;
                         }
                         operation.error = Some(why);
                     }
@@ -74,7 +76,7 @@ impl Shared {
                     break;
                 }
             }
-            if operation.outcome == Outcome::Unknown || !errand.may_leave || !self.compass.is_gone(region) {
+            if operation.outcome == OperationOutcome::Unknown || !errand.may_leave || !self.compass.is_gone(region) {
                 tokio::time::sleep(ROUND_PAUSE).await;
             }
         }
@@ -84,7 +86,7 @@ impl Shared {
     /// Replaces an operation on a register by a creation when the client fails over, because registers are linearizable
     /// only in their home region.
     fn leave(&self, errand: &mut Errand) {
-        if matches!(errand.act, Act::RegisterRead { .. } | Act::RegisterWrite { .. }) {
+        if matches!(errand.act, OperationKind::RegisterRead { .. } | OperationKind::RegisterWrite { .. }) {
             errand.act = self.create(errand.home, errand.number);
         }
     }
@@ -120,16 +122,17 @@ impl Shared {
     fn call(&self, errand: &Errand) -> Request {
         let path = format!("{}/records/{}", self.settings.table, errand.act.key());
         let (method, query, body) = match &errand.act {
-            Act::Create { .. } => (Method::PUT, "", Some(json!({"fields": {"value": errand.number}}))),
-            Act::RegisterWrite { value, .. } | Act::HotWrite { value, .. } | Act::RoamWrite { value, .. } => {
-                (Method::PATCH, "", Some(json!({"set": {"value": value}})))
-            }
-            Act::Add { .. } => (Method::PATCH, "", Some(json!({"increment": {"count": 1}}))),
-            Act::RegisterRead { .. } => (Method::GET, "?level=linearizable", None),
-            Act::RoamRead { .. } => (Method::GET, "?level=session", None),
+            OperationKind::Create { .. } => (Method::PUT, "", Some(json!({"fields": {"value": errand.number}}))),
+            OperationKind::RegisterWrite { value, .. }
+            | OperationKind::HotWrite { value, .. }
+            | OperationKind::RoamWrite { value, .. } => (Method::PATCH, "", Some(json!({"set": {"value": value}}))),
+            OperationKind::Add { .. } => (Method::PATCH, "", Some(json!({"increment": {"count": 1}}))),
+            OperationKind::RegisterRead { .. } => (Method::GET, "?level=linearizable", None),
+            OperationKind::RoamRead { .. } => (Method::GET, "?level=session", None),
         };
         let is_patch = method == Method::PATCH;
-        let within = if matches!(errand.act, Act::RoamRead { .. }) { WAITING_CALL_WITHIN } else { CALL_WITHIN };
+        let within =
+            if matches!(errand.act, OperationKind::RoamRead { .. }) { WAITING_CALL_WITHIN } else { CALL_WITHIN };
         let mut call = call(method, format!("{path}{query}"), &self.settings.token).within(within);
         if let Some(body) = body {
             let home = &self.settings.regions[errand.home];

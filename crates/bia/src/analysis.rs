@@ -1,7 +1,7 @@
 //! An analysis and its assets.
 
-use super::entries::{Covers, DerivedMeasure, Flow, Scope, Status, Threat, Zone};
-use super::terms::{Class, Disruption, Impacts, Minimum, Target};
+use super::entries::{AssetCoverage, BiaScope, DerivedMeasure, EntryStatus, Flow, Threat, Zone};
+use super::terms::{ContinuityClass, Disruption, Impacts, MinimumService, RecoveryTarget};
 use model::Tenant;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -14,18 +14,18 @@ pub struct Asset {
     pub description: String,
     /// The role that is responsible for the asset.
     pub owner: String,
-    pub status: Status,
-    pub covers: Covers,
-    pub class: Class,
+    pub status: EntryStatus,
+    pub covers: AssetCoverage,
+    pub class: ContinuityClass,
     pub impacts: Impacts,
     /// Maximum tolerable period of disruption, in milliseconds.
     pub mtpd_ms: u64,
     /// The least service during a disruption.
-    pub mbco: Minimum,
+    pub mbco: MinimumService,
     /// The assets that this one needs, each at least as urgent.
     pub depends_on: Vec<String>,
     /// The asset's own targets, which are stricter than those of its class.
-    pub(super) targets: BTreeMap<Disruption, Target>,
+    pub(super) targets: BTreeMap<Disruption, RecoveryTarget>,
     /// The byte offset of its name in the file.
     #[serde(skip)]
     pub(super) offset: usize,
@@ -35,7 +35,7 @@ impl Asset {
     fn covers_table_of(&self, tenant: &Tenant) -> bool {
         let is_match = |pattern: &str, name: &str| pattern == "*" || pattern == name;
         self.covers.tables.iter().filter_map(|pattern| pattern.get_ref().split_once('/')).any(|(owner, table)| {
-            is_match(owner, &tenant.name) && tenant.tables.iter().any(|one| is_match(table, &one.name))
+            is_match(owner, &tenant.name) && tenant.tables.iter().any(|candidate| is_match(table, &candidate.name))
         })
     }
 }
@@ -45,10 +45,10 @@ impl Asset {
 pub struct Bia {
     #[serde(skip)]
     pub(super) sha256: String,
-    pub(super) class_names: [String; Class::COUNT],
+    pub(super) class_names: [String; ContinuityClass::COUNT],
     #[serde(skip)]
-    pub(super) targets: BTreeMap<(Class, Disruption), Target>,
-    pub(super) scope: Scope,
+    pub(super) targets: BTreeMap<(ContinuityClass, Disruption), RecoveryTarget>,
+    pub(super) scope: BiaScope,
     pub(super) assets: Vec<Asset>,
     pub(super) zones: Vec<Zone>,
     pub(super) flows: Vec<Flow>,
@@ -62,25 +62,25 @@ impl Bia {
         &self.sha256
     }
 
-    pub fn target(&self, class: Class, disruption: Disruption) -> Target {
+    pub fn target(&self, class: ContinuityClass, disruption: Disruption) -> RecoveryTarget {
         self.targets[&(class, disruption)]
     }
 
     /// Returns the target of an asset for a disruption: its own, or else that of its class.
-    pub fn asset_target(&self, asset: &Asset, disruption: Disruption) -> Target {
+    pub fn asset_target(&self, asset: &Asset, disruption: Disruption) -> RecoveryTarget {
         asset.targets.get(&disruption).copied().unwrap_or_else(|| self.target(asset.class, disruption))
     }
 
     /// Returns the strictest recovery point of these tenants' classes, in milliseconds; `None` without tenants.
     pub fn class_rpo_ms(&self, tenants: &[&Tenant], disruption: Disruption) -> Option<u64> {
-        let is_used = |class: &Class| tenants.iter().any(|tenant| tenant.continuity_class == class.number());
-        Class::ALL.into_iter().filter(is_used).map(|class| self.target(class, disruption).rpo_ms).min()
+        let is_used = |class: &ContinuityClass| tenants.iter().any(|tenant| tenant.continuity_class == class.number());
+        ContinuityClass::ALL.into_iter().filter(is_used).map(|class| self.target(class, disruption).rpo_ms).min()
     }
 
     /// Like [`Self::class_rpo_ms`], and also counts the existing assets that cover a table of these tenants.
     pub fn strictest_rpo_ms(&self, tenants: &[&Tenant], disruption: Disruption) -> Option<u64> {
         let mut strictest_ms = self.class_rpo_ms(tenants, disruption)?;
-        for asset in self.assets.iter().filter(|asset| asset.status == Status::Existing) {
+        for asset in self.assets.iter().filter(|asset| asset.status == EntryStatus::Existing) {
             let rpo_ms = self.asset_target(asset, disruption).rpo_ms;
             if rpo_ms < strictest_ms && tenants.iter().any(|tenant| asset.covers_table_of(tenant)) {
                 strictest_ms = rpo_ms;
@@ -91,16 +91,16 @@ impl Bia {
 
     /// Returns two RPOs in milliseconds for each class: that for logical corruption, which sets the backup schedule,
     /// and that for a destroyed region, which sets the replication target.
-    pub fn recovery_points(&self) -> [[u64; 2]; Class::COUNT] {
-        let used = [Disruption::LogicalCorruption, Disruption::RegionDestroyed];
-        Class::ALL.map(|class| used.map(|disruption| self.target(class, disruption).rpo_ms))
+    pub fn recovery_points(&self) -> [[u64; 2]; ContinuityClass::COUNT] {
+        let disruptions = [Disruption::LogicalCorruption, Disruption::RegionDestroyed];
+        ContinuityClass::ALL.map(|class| disruptions.map(|disruption| self.target(class, disruption).rpo_ms))
     }
 
-    pub fn class_name(&self, class: Class) -> &str {
+    pub fn class_name(&self, class: ContinuityClass) -> &str {
         &self.class_names[usize::from(class.number())]
     }
 
-    pub fn scope(&self) -> &Scope {
+    pub fn scope(&self) -> &BiaScope {
         &self.scope
     }
 

@@ -1,21 +1,21 @@
 //! The entries of an analysis beside its assets: scope, zones, flows, threats and derived measures.
 
-use super::terms::Property;
+use super::terms::SecurityProperty;
 use model::cluster::{Node, PROTECTED_ZONE};
 use model::network::{Network, ParseNetworkError};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The service that nodes call on each other.
-pub(super) const LINK: &str = "link";
+pub(super) const LINK_SERVICE: &str = "link";
 
 /// A name with its byte range in the file.
-pub type Name = toml::Spanned<String>;
+pub type SpannedName = toml::Spanned<String>;
 
 /// The part of the business that is analysed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Scope {
+pub struct BiaScope {
     pub description: String,
     /// The things that are left out, in words.
     #[serde(default)]
@@ -24,7 +24,7 @@ pub struct Scope {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Status {
+pub enum EntryStatus {
     #[default]
     Existing,
     Planned,
@@ -33,19 +33,19 @@ pub enum Status {
 /// The parts of a cluster that an asset consists of. `*` stands for any name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Covers {
-    pub nodes: Vec<Name>,
+pub struct AssetCoverage {
+    pub nodes: Vec<SpannedName>,
     /// Each as `TENANT/TABLE`.
-    pub tables: Vec<Name>,
+    pub tables: Vec<SpannedName>,
     /// Each by its service: `link`, `api`, `metrics`, `s3` or `sources.NAME`.
-    pub listeners: Vec<Name>,
+    pub listeners: Vec<SpannedName>,
 }
 
 /// A security zone. The zone `protected` always exists, and has the cluster's nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Zone {
-    pub name: Name,
+    pub name: SpannedName,
     #[serde(default)]
     pub description: String,
     #[serde(default)]
@@ -68,21 +68,21 @@ pub enum FlowKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Flow {
-    pub name: Name,
+    pub name: SpannedName,
     #[serde(default)]
     pub description: String,
     pub kind: FlowKind,
     #[serde(default)]
-    pub status: Status,
-    pub from: Name,
-    pub to: Name,
-    /// A listener of the nodes (see [`Covers::listeners`]), or any other name, such as `ssh`.
+    pub status: EntryStatus,
+    pub from: SpannedName,
+    pub to: SpannedName,
+    /// A listener of the nodes (see [`AssetCoverage::listeners`]), or any other name, such as `ssh`.
     pub service: String,
     /// The port. For `link`, `api` and `metrics` the default is that of the cluster's description.
     pub port: Option<Port>,
     /// The assets that it carries or controls.
     #[serde(default)]
-    pub assets: Vec<Name>,
+    pub assets: Vec<SpannedName>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -125,22 +125,22 @@ pub enum ThreatSource {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Threat {
-    pub name: Name,
+    pub name: SpannedName,
     pub description: String,
     #[serde(rename = "type")]
     pub kind: ThreatType,
     pub source: ThreatSource,
-    pub assets: Vec<Name>,
+    pub assets: Vec<SpannedName>,
 }
 
 /// The measures that follow from the loss of one property of some assets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DerivedMeasure {
-    pub impact: Property,
-    pub assets: Vec<Name>,
+    pub impact: SecurityProperty,
+    pub assets: Vec<SpannedName>,
     /// Ids of the catalogue, such as `tom-2.5`.
-    pub controls: Vec<Name>,
+    pub controls: Vec<SpannedName>,
     #[serde(default)]
     pub reason: String,
 }
@@ -157,14 +157,14 @@ impl Flow {
     }
 
     /// Returns whether the flow's port follows from the cluster's description.
-    pub(super) fn is_described(&self) -> bool {
-        self.is_inbound() && [LINK, "api", "metrics", "s3"].contains(&self.service.as_str())
+    pub(super) fn has_default_port(&self) -> bool {
+        self.is_inbound() && [LINK_SERVICE, "api", "metrics", "s3"].contains(&self.service.as_str())
     }
 
     /// Returns the flow's port on a node: the explicit one, or else the default from the cluster's description.
     pub(super) fn port_at(&self, node: &Node) -> Option<Port> {
         self.port.or(match self.service.as_str() {
-            LINK => Some(Port { protocol: Protocol::Udp, number: node.link.port }),
+            LINK_SERVICE => Some(Port { protocol: Protocol::Udp, number: node.link.port }),
             "api" => Some(Port { protocol: Protocol::Tcp, number: node.api.port }),
             "metrics" => Some(Port { protocol: Protocol::Tcp, number: node.metrics.port }),
             // The S3 port is only in the node's own configuration. This is its default on a machine with one node.
@@ -192,14 +192,14 @@ impl TryFrom<String> for Port {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, &'static str> {
-        const FORM: &str = "a port is tcp or udp and a number from 1 to 65535, such as tcp/443";
+        const EXPECTED_FORMAT: &str = "a port is tcp or udp and a number from 1 to 65535, such as tcp/443";
         let text = text.trim().to_ascii_lowercase();
-        let (protocol, number) = match text.split_once('/').ok_or(FORM)? {
+        let (protocol, number) = match text.split_once('/').ok_or(EXPECTED_FORMAT)? {
             ("tcp", number) | (number, "tcp") => (Protocol::Tcp, number),
             ("udp", number) | (number, "udp") => (Protocol::Udp, number),
-            _ => return Err(FORM),
+            _ => return Err(EXPECTED_FORMAT),
         };
-        let number = number.parse::<u16>().ok().filter(|number| *number > 0).ok_or(FORM)?;
+        let number = number.parse::<u16>().ok().filter(|number| *number > 0).ok_or(EXPECTED_FORMAT)?;
         Ok(Self { protocol, number })
     }
 }

@@ -19,12 +19,12 @@ mod terms;
 mod tests;
 
 pub use analysis::{Asset, Bia};
-pub use diff::{Difference, Inventory, Listener, Subject, diff};
+pub use diff::{ClusterInventory, Difference, DifferenceSubject, Listener, diff};
 pub use entries::{
-    Cidr, Covers, DerivedMeasure, Flow, FlowKind, Name, Port, Protocol, Scope, Status, Threat, ThreatSource,
-    ThreatType, Zone,
+    AssetCoverage, BiaScope, Cidr, DerivedMeasure, EntryStatus, Flow, FlowKind, Port, Protocol, SpannedName, Threat,
+    ThreatSource, ThreatType, Zone,
 };
-pub use error::{ASSETS_MAX, BiaError, Rule, TEXT_SIZE_BYTES_MAX};
-pub use firewall::{CLOSED_PORT, firewall, open_ports};
+pub use error::{ASSETS_MAX, BiaError, BiaViolation, TEXT_SIZE_BYTES_MAX};
+pub use firewall::{CLOSED_PORT, firewall_rules, open_ports};
 pub use lint::lint;
-pub use terms::{Class, Disruption, Impact, Impacts, Minimum, Property, Target};
+pub use terms::{ContinuityClass, Disruption, Impact, Impacts, MinimumService, RecoveryTarget, SecurityProperty};

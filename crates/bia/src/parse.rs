@@ -1,10 +1,10 @@
 //! Reads an analysis, and checks the rules of its classes and assets.
 
 use super::analysis::{Asset, Bia};
-use super::entries::{Covers, DerivedMeasure, Flow, Name, Scope, Status, Threat, Zone};
-use super::error::{ASSETS_MAX, BiaError, Rule, TEXT_SIZE_BYTES_MAX, Violations, located};
+use super::entries::{AssetCoverage, BiaScope, DerivedMeasure, EntryStatus, Flow, SpannedName, Threat, Zone};
+use super::error::{ASSETS_MAX, BiaError, BiaViolation, TEXT_SIZE_BYTES_MAX, Violations, to_line_errors};
 use super::references;
-use super::terms::{Class, Disruption, Impact, Impacts, Minimum, Target};
+use super::terms::{ContinuityClass, Disruption, Impact, Impacts, MinimumService, RecoveryTarget};
 use model::duration;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use toml::Spanned;
 #[serde(deny_unknown_fields)]
 struct RawBia {
     #[serde(default)]
-    scope: Scope,
+    scope: BiaScope,
     class: Spanned<Vec<RawClass>>,
     #[serde(default)]
     asset: Vec<RawAsset>,
@@ -32,7 +32,7 @@ struct RawBia {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawClass {
-    number: Spanned<Class>,
+    number: Spanned<ContinuityClass>,
     name: String,
     targets: BTreeMap<Disruption, Spanned<RawTarget>>,
 }
@@ -48,30 +48,30 @@ struct RawTarget {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawAsset {
-    name: Name,
+    name: SpannedName,
     description: String,
     owner: String,
     #[serde(default)]
-    status: Status,
+    status: EntryStatus,
     #[serde(default)]
-    covers: Covers,
-    class: Spanned<Class>,
+    covers: AssetCoverage,
+    class: Spanned<ContinuityClass>,
     impacts: Impacts,
     mtpd: Spanned<String>,
-    mbco: Spanned<Minimum>,
+    mbco: Spanned<MinimumService>,
     #[serde(default)]
-    depends_on: Vec<Name>,
+    depends_on: Vec<SpannedName>,
     #[serde(default)]
     targets: BTreeMap<Disruption, Spanned<RawTarget>>,
 }
 
-type Targets = BTreeMap<(Class, Disruption), Target>;
+type ClassTargets = BTreeMap<(ContinuityClass, Disruption), RecoveryTarget>;
 
 impl Bia {
     /// Parses `bia.toml` and checks its rules. The error has the line and the reason of the first violation.
     pub fn parse(text: &str) -> Result<Self, BiaError> {
-        let (bia, found) = read(text);
-        match located(text, found).into_iter().next() {
+        let (bia, violations) = parse_with_violations(text);
+        match to_line_errors(text, violations).into_iter().next() {
             Some(error) => Err(error),
             None => Ok(bia.expect("parsing without violations yields an analysis")),
         }
@@ -80,22 +80,25 @@ impl Bia {
 
 /// Returns as much of an analysis as can be parsed, and all violations. An analysis with violations must not leave this
 /// crate.
-pub(super) fn read(text: &str) -> (Option<Bia>, Violations) {
+pub(super) fn parse_with_violations(text: &str) -> (Option<Bia>, Violations) {
     if text.len() > TEXT_SIZE_BYTES_MAX {
-        return (None, vec![(0, Rule::Size)]);
+        return (None, vec![(0, BiaViolation::TooLarge)]);
     }
     let raw: RawBia = match toml::from_str(text) {
         Ok(raw) => raw,
         Err(error) => {
-            return (None, vec![(error.span().map_or(0, |span| span.start), Rule::Syntax(error.message().into()))]);
+            return (
+                None,
+                vec![(error.span().map_or(0, |span| span.start), BiaViolation::Syntax(error.message().into()))],
+            );
         }
     };
     if let Some(excess) = raw.asset.get(ASSETS_MAX) {
-        return (None, vec![(excess.name.span().start, Rule::AssetCount)]);
+        return (None, vec![(excess.name.span().start, BiaViolation::TooManyAssets)]);
     }
-    let mut found = Violations::new();
-    let (class_names, targets) = classes(raw.class, &mut found);
-    let assets = assets(&raw.asset, &targets, &mut found);
+    let mut violations = Violations::new();
+    let (class_names, targets) = parse_classes(raw.class, &mut violations);
+    let assets = parse_assets(&raw.asset, &targets, &mut violations);
     let bia = Bia {
         sha256: hex::encode(keyring::mac::sha256(text.as_bytes())),
         class_names,
@@ -107,72 +110,82 @@ pub(super) fn read(text: &str) -> (Option<Bia>, Violations) {
         threats: raw.threat,
         measures: raw.measure,
     };
-    references::check(&bia, &mut found);
-    (Some(bia), found)
+    references::check_references(&bia, &mut violations);
+    (Some(bia), violations)
 }
 
-fn classes(raw: Spanned<Vec<RawClass>>, found: &mut Violations) -> ([String; Class::COUNT], Targets) {
-    let mut names: [String; Class::COUNT] = Default::default();
-    let mut targets = Targets::new();
+fn parse_classes(
+    raw: Spanned<Vec<RawClass>>,
+    violations: &mut Violations,
+) -> ([String; ContinuityClass::COUNT], ClassTargets) {
+    let mut names: [String; ContinuityClass::COUNT] = Default::default();
+    let mut targets = ClassTargets::new();
     let mut offsets = BTreeMap::new();
     for class in raw.get_ref() {
-        let at = class.number.span().start;
+        let offset = class.number.span().start;
         let number = *class.number.get_ref();
-        if offsets.insert(number, at).is_some() {
-            found.push((at, Rule::Classes));
+        if offsets.insert(number, offset).is_some() {
+            violations.push((offset, BiaViolation::InvalidClassSet));
             continue;
         }
         names[usize::from(number.number())].clone_from(&class.name);
         for disruption in Disruption::ALL {
-            match class.targets.get(&disruption).map(|raw| target(disruption, raw)) {
+            match class.targets.get(&disruption).map(|raw| parse_target(disruption, raw)) {
                 Some(Ok(target)) => targets.extend([((number, disruption), target)]),
-                Some(Err(violation)) => found.push(violation),
-                None => found.push((at, Rule::TargetMissing(number, disruption))),
+                Some(Err(violation)) => violations.push(violation),
+                None => violations.push((offset, BiaViolation::MissingTarget(number, disruption))),
             }
         }
     }
-    if offsets.len() != Class::COUNT {
-        found.push((raw.span().start, Rule::Classes));
+    if offsets.len() != ContinuityClass::COUNT {
+        violations.push((raw.span().start, BiaViolation::InvalidClassSet));
     }
     for (&(class, disruption), target) in &targets {
-        let before = class.number().checked_sub(1).and_then(Class::new);
-        if before.and_then(|before| targets.get(&(before, disruption))).is_some_and(|it| !is_as_strict(it, target)) {
-            found.push((offsets[&class], Rule::ClassOrder(class, disruption)));
+        let previous_class = class.number().checked_sub(1).and_then(ContinuityClass::new);
+        if previous_class
+            .and_then(|previous_class| targets.get(&(previous_class, disruption)))
+            .is_some_and(|previous| !is_as_strict(previous, target))
+        {
+            violations.push((offsets[&class], BiaViolation::ClassOrder(class, disruption)));
         }
     }
     (names, targets)
 }
 
-fn target(disruption: Disruption, raw: &Spanned<RawTarget>) -> Result<Target, (usize, Rule)> {
-    let at = raw.span().start;
+fn parse_target(disruption: Disruption, raw: &Spanned<RawTarget>) -> Result<RecoveryTarget, (usize, BiaViolation)> {
+    let offset = raw.span().start;
     let raw = raw.get_ref();
-    let duration = |text: &str| duration::parse(text).map_err(|error| (at, Rule::Duration(error)));
-    let rpo_ms = duration(&raw.rpo)?;
-    let rpo_remote_ms = raw.rpo_remote.as_deref().map_or(Ok(rpo_ms), duration)?;
+    let parse_duration =
+        |text: &str| duration::parse(text).map_err(|error| (offset, BiaViolation::InvalidDuration(error)));
+    let rpo_ms = parse_duration(&raw.rpo)?;
+    let rpo_remote_ms = raw.rpo_remote.as_deref().map_or(Ok(rpo_ms), parse_duration)?;
     if rpo_remote_ms > rpo_ms {
-        return Err((at, Rule::Remote(disruption)));
+        return Err((offset, BiaViolation::RemoteRpoTooLarge(disruption)));
     }
-    Ok(Target { rto_ms: duration(&raw.rto)?, rpo_ms, rpo_remote_ms })
+    Ok(RecoveryTarget { rto_ms: parse_duration(&raw.rto)?, rpo_ms, rpo_remote_ms })
 }
 
-fn assets(all: &[RawAsset], of_classes: &Targets, found: &mut Violations) -> Vec<Asset> {
+fn parse_assets(raw_assets: &[RawAsset], class_targets: &ClassTargets, violations: &mut Violations) -> Vec<Asset> {
     let mut assets = Vec::new();
     let mut names = BTreeSet::new();
-    for raw in all {
+    for raw in raw_assets {
         if !names.insert(raw.name.get_ref()) {
-            found.push((raw.name.span().start, Rule::AssetTwice(raw.name.get_ref().as_str().into())));
+            violations.push((raw.name.span().start, BiaViolation::DuplicateAsset(raw.name.get_ref().as_str().into())));
         }
-        assets.push(asset(raw, of_classes, found));
+        assets.push(parse_asset(raw, class_targets, violations));
     }
-    let classes: BTreeMap<&String, Class> = all.iter().map(|raw| (raw.name.get_ref(), *raw.class.get_ref())).collect();
-    for raw in all {
-        for needed in &raw.depends_on {
-            let own: Box<str> = raw.name.get_ref().as_str().into();
-            let other: Box<str> = needed.get_ref().as_str().into();
-            let at = needed.span().start;
-            match classes.get(needed.get_ref()) {
-                None => found.push((at, Rule::DependencyUnknown(own, other))),
-                Some(class) if class > raw.class.get_ref() => found.push((at, Rule::DependencyClass(own, other))),
+    let classes: BTreeMap<&String, ContinuityClass> =
+        raw_assets.iter().map(|raw| (raw.name.get_ref(), *raw.class.get_ref())).collect();
+    for raw in raw_assets {
+        for dependency in &raw.depends_on {
+            let asset_name: Box<str> = raw.name.get_ref().as_str().into();
+            let dependency_name: Box<str> = dependency.get_ref().as_str().into();
+            let offset = dependency.span().start;
+            match classes.get(dependency.get_ref()) {
+                None => violations.push((offset, BiaViolation::UnknownDependency(asset_name, dependency_name))),
+                Some(class) if class > raw.class.get_ref() => {
+                    violations.push((offset, BiaViolation::LessUrgentDependency(asset_name, dependency_name)))
+                }
                 Some(_) => {}
             }
         }
@@ -180,40 +193,49 @@ fn assets(all: &[RawAsset], of_classes: &Targets, found: &mut Violations) -> Vec
     assets
 }
 
-fn asset(raw: &RawAsset, of_classes: &Targets, found: &mut Violations) -> Asset {
+fn parse_asset(raw: &RawAsset, class_targets: &ClassTargets, violations: &mut Violations) -> Asset {
     let name = raw.name.get_ref();
     let offset = raw.name.span().start;
     let class = *raw.class.get_ref();
-    let boxed = || Box::<str>::from(name.as_str());
-    if !references::is_name(name) {
-        found.push((offset, Rule::AssetName));
+    let boxed_name = || Box::<str>::from(name.as_str());
+    if !references::is_valid_name(name) {
+        violations.push((offset, BiaViolation::InvalidAssetName));
     }
     if raw.impacts.availability == Impact::Critical && class.number() > 1 {
-        found.push((raw.class.span().start, Rule::CriticalClass(boxed())));
+        violations.push((raw.class.span().start, BiaViolation::CriticalAssetInLowClass(boxed_name())));
     }
     if !(1..=100).contains(&raw.mbco.get_ref().percent) {
-        found.push((raw.mbco.span().start, Rule::Minimum(boxed())));
+        violations.push((raw.mbco.span().start, BiaViolation::InvalidMbcoPercent(boxed_name())));
     }
-    let mut targets = BTreeMap::<Disruption, Target>::new();
-    for (&disruption, given) in &raw.targets {
-        match target(disruption, given) {
-            Ok(own) if of_classes.get(&(class, disruption)).is_some_and(|other| !is_as_strict(&own, other)) => {
-                found.push((given.span().start, Rule::WeakerTarget(boxed(), disruption)));
+    let mut targets = BTreeMap::<Disruption, RecoveryTarget>::new();
+    for (&disruption, raw_target) in &raw.targets {
+        match parse_target(disruption, raw_target) {
+            Ok(asset_target)
+                if class_targets
+                    .get(&(class, disruption))
+                    .is_some_and(|class_target| !is_as_strict(&asset_target, class_target)) =>
+            {
+                violations.push((raw_target.span().start, BiaViolation::WeakerTarget(boxed_name(), disruption)));
             }
-            Ok(own) => targets.extend([(disruption, own)]),
-            Err(violation) => found.push(violation),
+            Ok(asset_target) => targets.extend([(disruption, asset_target)]),
+            Err(violation) => violations.push(violation),
         }
     }
-    let mtpd_at = raw.mtpd.span().start;
+    let mtpd_offset = raw.mtpd.span().start;
     let mtpd_ms = duration::parse(raw.mtpd.get_ref()).unwrap_or_else(|error| {
-        found.push((mtpd_at, Rule::Duration(error)));
+        violations.push((mtpd_offset, BiaViolation::InvalidDuration(error)));
         u64::MAX
     });
     let is_too_slow = |disruption: &Disruption| {
-        let target = targets.get(disruption).or(of_classes.get(&(class, *disruption)));
+        let target = targets.get(disruption).or(class_targets.get(&(class, *disruption)));
         target.is_some_and(|target| target.rto_ms > mtpd_ms)
     };
-    found.extend(Disruption::ALL.into_iter().find(is_too_slow).map(|slow| (mtpd_at, Rule::Mtpd(boxed(), slow))));
+    violations.extend(
+        Disruption::ALL
+            .into_iter()
+            .find(is_too_slow)
+            .map(|slow| (mtpd_offset, BiaViolation::RtoExceedsMtpd(boxed_name(), slow))),
+    );
     Asset {
         name: name.clone(),
         description: raw.description.clone(),
@@ -224,12 +246,12 @@ fn asset(raw: &RawAsset, of_classes: &Targets, found: &mut Violations) -> Asset 
         impacts: raw.impacts,
         mtpd_ms,
         mbco: raw.mbco.get_ref().clone(),
-        depends_on: raw.depends_on.iter().map(|needed| needed.get_ref().clone()).collect(),
+        depends_on: raw.depends_on.iter().map(|dependency| dependency.get_ref().clone()).collect(),
         targets,
         offset,
     }
 }
 
-fn is_as_strict(target: &Target, other: &Target) -> bool {
+fn is_as_strict(target: &RecoveryTarget, other: &RecoveryTarget) -> bool {
     target.rto_ms <= other.rto_ms && target.rpo_ms <= other.rpo_ms && target.rpo_remote_ms <= other.rpo_remote_ms
 }

@@ -6,7 +6,7 @@ use std::fmt;
 /// The urgency of an asset: 0 real time, 1 mission critical, 2 business critical, 3 supporting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "u8", into = "u8")]
-pub struct Class(u8);
+pub struct ContinuityClass(u8);
 
 /// A kind of disruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,7 +58,7 @@ pub struct Impacts {
 
 /// The recovery objectives for a disruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct Target {
+pub struct RecoveryTarget {
     /// Recovery time objective, in milliseconds.
     pub rto_ms: u64,
     /// Recovery point objective, in milliseconds of acknowledged writes. With 0 none may be lost.
@@ -70,7 +70,7 @@ pub struct Target {
 /// The minimum business continuity objective (MBCO): the least service during a disruption.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Minimum {
+pub struct MinimumService {
     /// Share of the normal load, 1 to 100.
     pub percent: u8,
     /// The service that must still work, in words.
@@ -80,7 +80,7 @@ pub struct Minimum {
 /// A property whose loss has an impact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Property {
+pub enum SecurityProperty {
     Confidentiality,
     Integrity,
     Authenticity,
@@ -89,18 +89,18 @@ pub enum Property {
 
 impl Impacts {
     /// Returns the properties whose loss is high or critical. Each needs a measure.
-    pub fn high(self) -> impl Iterator<Item = Property> {
-        let all = [
-            (Property::Confidentiality, self.confidentiality),
-            (Property::Integrity, self.integrity),
-            (Property::Authenticity, self.authenticity),
-            (Property::Availability, self.availability),
+    pub fn high_impact_properties(self) -> impl Iterator<Item = SecurityProperty> {
+        let impacts = [
+            (SecurityProperty::Confidentiality, self.confidentiality),
+            (SecurityProperty::Integrity, self.integrity),
+            (SecurityProperty::Authenticity, self.authenticity),
+            (SecurityProperty::Availability, self.availability),
         ];
-        all.into_iter().filter(|(_, impact)| *impact >= Impact::High).map(|(property, _)| property)
+        impacts.into_iter().filter(|(_, impact)| *impact >= Impact::High).map(|(property, _)| property)
     }
 }
 
-impl fmt::Display for Property {
+impl fmt::Display for SecurityProperty {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(match self {
             Self::Confidentiality => "confidentiality",
@@ -111,7 +111,7 @@ impl fmt::Display for Property {
     }
 }
 
-impl Class {
+impl ContinuityClass {
     /// The number of classes.
     pub const COUNT: usize = 4;
     /// Every class, the most urgent first.
@@ -151,7 +151,7 @@ impl Disruption {
     }
 }
 
-impl TryFrom<u8> for Class {
+impl TryFrom<u8> for ContinuityClass {
     type Error = &'static str;
 
     fn try_from(number: u8) -> Result<Self, Self::Error> {
@@ -159,13 +159,13 @@ impl TryFrom<u8> for Class {
     }
 }
 
-impl From<Class> for u8 {
-    fn from(class: Class) -> Self {
+impl From<ContinuityClass> for u8 {
+    fn from(class: ContinuityClass) -> Self {
         class.0
     }
 }
 
-impl fmt::Display for Class {
+impl fmt::Display for ContinuityClass {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(formatter)
     }
@@ -189,10 +189,10 @@ impl<'de> Deserialize<'de> for Impact {
             }
 
             fn visit_i64<E: serde::de::Error>(self, number: i64) -> Result<Impact, E> {
-                let all = [Impact::None, Impact::Low, Impact::Medium, Impact::High, Impact::Critical];
-                let index = usize::try_from(number).ok().filter(|index| *index < all.len());
+                let levels = [Impact::None, Impact::Low, Impact::Medium, Impact::High, Impact::Critical];
+                let index = usize::try_from(number).ok().filter(|index| *index < levels.len());
                 index
-                    .map(|index| all[index])
+                    .map(|index| levels[index])
                     .ok_or_else(|| E::invalid_value(serde::de::Unexpected::Signed(number), &self))
             }
 

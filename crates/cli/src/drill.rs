@@ -18,7 +18,7 @@ mod stage;
 use crate::connection::{Client, Remote};
 use crate::terminal::show::{list, plain};
 use anyhow::{Context as _, Result, ensure};
-use bia::recovery::verdict::Verdict;
+use bia::recovery::verdict::RecoveryVerdict;
 use bia::{Asset, Bia, Disruption};
 use commands::{Interrupt, say};
 use controls::types::{DrillList, NewDrills};
@@ -82,7 +82,9 @@ pub async fn run(options: &Options) -> Result<()> {
         say(&format!("  {}: see {}", outcome.verdict, file.with_extension("md").display()));
         let stored = admin.post(DRILLS, &NewDrills { reports: vec![json] }).await;
         stored.with_context(|| format!("not stored: run `holdfast bia drills import {}`", file.display()))?;
-        unmet.extend((outcome.verdict != Verdict::Met).then(|| format!("{} is {}", drill.name, outcome.verdict)));
+        unmet.extend(
+            (outcome.verdict != RecoveryVerdict::Met).then(|| format!("{} is {}", drill.name, outcome.verdict)),
+        );
     }
     options.remote.print(&admin.get(DRILLS).await?, |all: DrillList| crate::controls::bia::drills(all))?;
     ensure!(unmet.is_empty(), "{}", list(&unmet));

@@ -4,7 +4,7 @@
 //! because change control covers that setting, whereas one administrator applies an analysis.
 
 use super::destination::{CONTINUITY, Destination};
-use bia::{Bia, Class, Disruption};
+use bia::{Bia, ContinuityClass, Disruption};
 use model::Tenant;
 use std::sync::{Arc, LazyLock};
 use store::records::recovery_point::Analysis;
@@ -38,12 +38,12 @@ impl Objectives {
         applied.into_iter().chain(self.own().and_then(|bia| bia.class_rpo_ms(tenants, disruption))).min()
     }
 
-    pub(super) fn class_rpo_ms(&self, class: Class, disruption: Disruption) -> u64 {
+    pub(super) fn class_rpo_ms(&self, class: ContinuityClass, disruption: Disruption) -> u64 {
         let all = self.applied().into_iter().chain(self.own());
         all.map(|bia| bia.target(class, disruption).rpo_ms).min().expect("at least one analysis applies")
     }
 
-    pub(super) fn class_name(&self, class: Class) -> &str {
+    pub(super) fn class_name(&self, class: ContinuityClass) -> &str {
         self.applied().unwrap_or_else(|| self.configured()).class_name(class)
     }
 

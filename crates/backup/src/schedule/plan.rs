@@ -4,7 +4,7 @@
 //! next backup.
 
 use super::objectives::Objectives;
-use bia::{Class, Disruption};
+use bia::{ContinuityClass, Disruption};
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId};
 use replica::Node;
@@ -20,7 +20,7 @@ pub struct Plan {
     /// The interval between two backups while there is something new.
     pub every: Duration,
     /// Each continuity class, with its RPO and the number of its tenants in this region.
-    pub classes: Vec<(Class, Duration, usize)>,
+    pub classes: Vec<(ContinuityClass, Duration, usize)>,
 }
 
 impl Plan {
@@ -36,8 +36,9 @@ impl Plan {
 
     fn for_tenants(objectives: &Objectives, tenants: &[&Tenant]) -> Self {
         let point = |class| Duration::from_millis(objectives.class_rpo_ms(class, Disruption::LogicalCorruption));
-        let count = |class: Class| tenants.iter().filter(|tenant| tenant.continuity_class == class.number()).count();
-        let classes = Class::ALL.map(|class| (class, point(class), count(class))).into();
+        let count =
+            |class: ContinuityClass| tenants.iter().filter(|tenant| tenant.continuity_class == class.number()).count();
+        let classes = ContinuityClass::ALL.map(|class| (class, point(class), count(class))).into();
         let strictest = objectives.rpo_ms(tenants, Disruption::LogicalCorruption).map(Duration::from_millis);
         // A change just after a backup waits for a whole interval, and the next backup takes some time too.
         let every = strictest.map_or(EVERY_MAX, |point| point / 2).clamp(EVERY_MIN, EVERY_MAX);

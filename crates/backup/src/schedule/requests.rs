@@ -43,7 +43,7 @@ impl Scheduler {
         let plan = Plan::of(&self.node, &objectives);
         let config = &to.config;
         let lock = upkeep::lock(&self.node);
-        let class = |(class, point, tenants): &(bia::Class, Duration, usize)| BackupClass {
+        let class = |(class, point, tenants): &(bia::ContinuityClass, Duration, usize)| BackupClass {
             class: class.number(),
             name: objectives.class_name(*class).to_owned(),
             recovery_point_seconds: point.as_secs(),

@@ -5,7 +5,7 @@ use serde::Serialize;
 /// The outcome of an operation, as its client knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum OperationOutcome {
     /// The operation was acknowledged.
     Ok,
     /// The operation was certainly not carried out.
@@ -17,7 +17,7 @@ pub enum Outcome {
 /// The kind of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Act {
+pub enum OperationKind {
     /// Creates a new record.
     Create {
         /// The key, used once.
@@ -65,7 +65,7 @@ pub enum Act {
     },
 }
 
-impl Act {
+impl OperationKind {
     /// Returns the record's key.
     pub fn key(&self) -> &str {
         match self {
@@ -89,7 +89,7 @@ impl Act {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Operation {
     /// The kind.
-    pub act: Act,
+    pub act: OperationKind,
     /// The region of the client.
     pub home: usize,
     /// The region that responded.
@@ -98,7 +98,7 @@ pub struct Operation {
     pub invoked_us: u64,
     /// The time of the response, or the time at which the client gave up.
     pub completed_us: u64,
-    pub outcome: Outcome,
+    pub outcome: OperationOutcome,
     /// The server's id of the successful request.
     pub request: Option<String>,
     /// Whether the response is the stored one of an earlier attempt.
@@ -109,14 +109,14 @@ pub struct Operation {
 
 impl Operation {
     /// Returns an operation that has started and not completed.
-    pub const fn in_flight(act: Act, home: usize, invoked_us: u64) -> Self {
+    pub const fn in_flight(act: OperationKind, home: usize, invoked_us: u64) -> Self {
         Self {
             act,
             home,
             served: None,
             invoked_us,
             completed_us: u64::MAX,
-            outcome: Outcome::Unknown,
+            outcome: OperationOutcome::Unknown,
             request: None,
             is_replayed: false,
             error: None,
@@ -124,7 +124,7 @@ impl Operation {
     }
     /// Whether the operation was acknowledged.
     pub fn is_ok(&self) -> bool {
-        self.outcome == Outcome::Ok
+        self.outcome == OperationOutcome::Ok
     }
     pub fn is_acknowledged_write(&self) -> bool {
         self.is_ok() && self.act.is_write()
@@ -137,7 +137,7 @@ impl Operation {
 
 /// The numbers of operations by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Counts {
+pub struct OperationCounts {
     pub operations: u64,
     /// Acknowledged operations.
     pub ok: u64,
@@ -149,16 +149,16 @@ pub struct Counts {
     pub writes: u64,
 }
 
-impl Counts {
+impl OperationCounts {
     /// Counts operations.
-    pub fn of<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Self {
+    pub fn from_operations<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> Self {
         let mut counts = Self::default();
         for operation in operations {
             counts.operations += 1;
             match operation.outcome {
-                Outcome::Ok => counts.ok += 1,
-                Outcome::Failed => counts.failed += 1,
-                Outcome::Unknown => counts.unknown += 1,
+                OperationOutcome::Ok => counts.ok += 1,
+                OperationOutcome::Failed => counts.failed += 1,
+                OperationOutcome::Unknown => counts.unknown += 1,
             }
             counts.writes += u64::from(operation.is_acknowledged_write());
         }
@@ -166,12 +166,12 @@ impl Counts {
     }
 }
 
-pub mod made {
+pub mod fixtures {
     //! Short constructors of operations for the tests of measurements and checkers.
 
     use super::*;
 
-    pub fn operation(act: Act, invoked_us: u64, completed_us: u64, outcome: Outcome) -> Operation {
+    pub fn operation(act: OperationKind, invoked_us: u64, completed_us: u64, outcome: OperationOutcome) -> Operation {
         Operation {
             act,
             home: 0,
@@ -185,15 +185,30 @@ pub mod made {
         }
     }
     pub fn write(value: u64, invoked_us: u64, completed_us: u64) -> Operation {
-        operation(Act::RegisterWrite { key: "r".into(), value }, invoked_us, completed_us, Outcome::Ok)
+        operation(
+            OperationKind::RegisterWrite { key: "r".into(), value },
+            invoked_us,
+            completed_us,
+            OperationOutcome::Ok,
+        )
     }
-    pub fn lost_write(value: u64, invoked_us: u64) -> Operation {
-        operation(Act::RegisterWrite { key: "r".into(), value }, invoked_us, invoked_us + 5, Outcome::Unknown)
+    pub fn unacknowledged_write(value: u64, invoked_us: u64) -> Operation {
+        operation(
+            OperationKind::RegisterWrite { key: "r".into(), value },
+            invoked_us,
+            invoked_us + 5,
+            OperationOutcome::Unknown,
+        )
     }
     pub fn read(value: Option<u64>, invoked_us: u64, completed_us: u64) -> Operation {
-        operation(Act::RegisterRead { key: "r".into(), value }, invoked_us, completed_us, Outcome::Ok)
+        operation(
+            OperationKind::RegisterRead { key: "r".into(), value },
+            invoked_us,
+            completed_us,
+            OperationOutcome::Ok,
+        )
     }
-    pub fn create(key: &str, completed_us: u64, outcome: Outcome) -> Operation {
-        operation(Act::Create { key: key.into() }, completed_us.saturating_sub(1), completed_us, outcome)
+    pub fn create(key: &str, completed_us: u64, outcome: OperationOutcome) -> Operation {
+        operation(OperationKind::Create { key: key.into() }, completed_us.saturating_sub(1), completed_us, outcome)
     }
 }

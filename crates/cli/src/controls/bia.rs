@@ -150,7 +150,7 @@ fn report(path: &Path) -> Result<String> {
 /// Parses an analysis that must be complete. The error has one line for each violation.
 fn complete(path: &Path, text: &str) -> Result<Bia> {
     continuity::lint(text).map_err(|faults| {
-        let lines = faults.iter().map(|fault| format!("{}:{}: {}", path.display(), fault.line, fault.rule));
+        let lines = faults.iter().map(|fault| format!("{}:{}: {}", path.display(), fault.line, fault.violation));
         anyhow!("the analysis has faults:\n{}", show::lines(lines))
     })
 }
@@ -160,7 +160,7 @@ fn lint(remote: &Remote, file: Option<&Path>) -> Result<()> {
     let path = file.unwrap_or(Path::new("the built-in analysis"));
     if remote.json {
         let faults = continuity::lint(&text).err().unwrap_or_default();
-        let faults = faults.iter().map(|fault| json!({"line": fault.line, "reason": fault.rule.to_string()}));
+        let faults = faults.iter().map(|fault| json!({"line": fault.line, "reason": fault.violation.to_string()}));
         println!("{:#}", json!({"faults": faults.collect::<Vec<_>>()}));
     }
     let bia = complete(path, &text)?;
@@ -177,7 +177,7 @@ fn lint(remote: &Remote, file: Option<&Path>) -> Result<()> {
 fn firewalls(cluster: &Path, bia: &Path) -> Result<BiaFirewalls> {
     let bia = complete(bia, &read(bia)?)?;
     let cluster = Cluster::parse(&read(cluster)?).with_context(|| cluster.display().to_string())?;
-    let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), bia::firewall(&bia, &cluster, node)));
+    let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), bia::firewall_rules(&bia, &cluster, node)));
     Ok(BiaFirewalls { nodes: nodes.collect() })
 }
 

@@ -12,7 +12,7 @@ use crate::backups::options::{Backups, Opening};
 use anyhow::{Context as _, Result, ensure};
 use backup::restore::Source;
 use backup::restore::scratch::Scratch;
-use bia::recovery::measure::{Recovery, Window};
+use bia::recovery::measure::{MeasurementWindow, Recovery};
 use clap::Parser;
 use serde_json::Value;
 use std::path::Path;
@@ -57,7 +57,7 @@ pub async fn run(stage: &Stage<'_>) -> Result<Outcome> {
     let outage_ms = (load.now_us() - fault_us) / 1_000;
     let (history, timeline) = load.stop().await;
 
-    let (baseline, _) = clients(fault_us).measure(&history, &Window::after(fault_us, fault_us, 0));
+    let (baseline, _) = clients(fault_us).measure(&history, &MeasurementWindow::after_event(fault_us, fault_us, 0));
     let recovery = Recovery { rto_slo_ms: Some(outage_ms), outage_ms, ..Recovery::default() };
     let healing = Recovery { rto_slo_ms: Some(0), ..Recovery::default() };
     let mut measured = Measured { bite, baseline, recovery, healing, ..Measured::default() };

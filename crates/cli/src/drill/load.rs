@@ -8,7 +8,7 @@ use super::outcome::Mark;
 use super::stage::{self, Stage};
 use crate::terminal::show::now_ms;
 use anyhow::{Result, ensure};
-use bia::recovery::history::{Act, Operation, Outcome};
+use bia::recovery::history::{Operation, OperationKind, OperationOutcome};
 use bia::recovery::measure::SECOND_US;
 use controls::types::DrillAccess;
 use holdfast_client::Cluster;
@@ -125,7 +125,7 @@ async fn generate(shared: Arc<Shared>, rate: u32) {
             break;
         }
         let key = format!("{}{index:08}", shared.prefix);
-        shared.history().push(Operation::in_flight(Act::Create { key: key.clone() }, 0, planned_us));
+        shared.history().push(Operation::in_flight(OperationKind::Create { key: key.clone() }, 0, planned_us));
         writes.spawn(write(Arc::clone(&shared), index, key));
         while writes.try_join_next().is_some() {}
     }
@@ -151,7 +151,7 @@ async fn write(shared: Arc<Shared>, index: usize, key: String) {
     let operation = &mut history[index];
     if error.is_none() {
         client.place.store(place, Relaxed);
-        operation.outcome = Outcome::Ok;
+        operation.outcome = OperationOutcome::Ok;
     }
     operation.completed_us = micros(shared.origin.elapsed());
     operation.error = error;

@@ -7,7 +7,7 @@ use super::stage::{LOOK, PAUSE, STATUS, Stage, within};
 use anyhow::{Context as _, Result, ensure};
 use bia::Disruption;
 use bia::recovery::history::Operation;
-use bia::recovery::measure::Window;
+use bia::recovery::measure::MeasurementWindow;
 use futures::future::join_all;
 use node::types::ClusterStatus;
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ struct Struck {
     /// The time at which the last command of the injection had ended.
     struck_us: u64,
     bite: Option<String>,
-    window: Window,
+    window: MeasurementWindow,
     /// The keys that a surviving region had, if a region was destroyed.
     survived: Option<BTreeSet<String>>,
 }
@@ -72,7 +72,7 @@ async fn endure(stage: &Stage<'_>, load: &mut Load, fault_us: u64) -> Result<Str
     let hold = stage.drill.hold.0.max(stage.pace.clean.0);
     let bite = within(hold.max(BITE_WITHIN), async || bite(stage, witness).await).await;
     load.mark(bite.as_ref().map_or_else(|error| format!("no effect {error:#}"), String::clone));
-    let planned = Window::after(fault_us, struck_us + micros(hold), micros(stage.pace.clean.0));
+    let planned = MeasurementWindow::after_event(fault_us, struck_us + micros(hold), micros(stage.pace.clean.0));
     let window = outlast(stage, load, fault_us, |_, _| planned.clone()).await;
     let survived = match stage.drill.disruption {
         Disruption::RegionDestroyed => Some(stage.intact(witness, load.prefix()).await?.keys),
@@ -103,12 +103,12 @@ async fn outlast(
     stage: &Stage<'_>,
     load: &Load,
     fault_us: u64,
-    planned: impl Fn(&[Operation], u64) -> Window,
-) -> Window {
+    planned: impl Fn(&[Operation], u64) -> MeasurementWindow,
+) -> MeasurementWindow {
     loop {
         let now_us = load.now_us();
-        let closed =
-            load.look(|history| clients(fault_us).close(history, &planned(history, now_us), stage.target, now_us));
+        let closed = load
+            .look(|history| clients(fault_us).final_window(history, &planned(history, now_us), stage.target, now_us));
         match closed {
             Some(window) => return window,
             None => tokio::time::sleep(PAUSE).await,
@@ -122,14 +122,14 @@ async fn settle(stage: &Stage<'_>, mut load: Load, fault_us: u64, struck: Struck
     stage.ready().await.context("THE CLUSTER HAS NOT RECOVERED from the drill")?;
     let ready_us = load.mark("all nodes ready".into());
     let clean_us = micros(stage.pace.clean.0);
-    let slow_us = load.look(|history| clients(fault_us).measure(history, &window).0.slow_us());
-    let from_us = window.asked_us.end;
+    let slow_us = load.look(|history| clients(fault_us).measure(history, &window).0.slow_threshold_us());
+    let from_us = window.invoked_us.end;
     let after = outlast(stage, &load, fault_us, |history, now_us| {
         // A node may copy data for minutes before it disturbs anybody, so this outage counts from its first sign.
         let is_late = |one: &&Operation| one.completed_us.min(now_us).saturating_sub(one.invoked_us) > slow_us;
         let first = history.iter().filter(|one| one.invoked_us >= from_us).find(is_late);
         let event_us = first.map_or(ready_us, |one| one.invoked_us);
-        Window { event_us, asked_us: from_us..ready_us + clean_us, clean_us }
+        MeasurementWindow { event_us, invoked_us: from_us..ready_us + clean_us, stable_us: clean_us }
     })
     .await;
     let prefix = load.prefix().to_owned();

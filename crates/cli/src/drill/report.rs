@@ -6,7 +6,7 @@ use super::plot;
 use super::stage::Stage;
 use crate::terminal::show::{list, now_ms, plain, time};
 use anyhow::{Context as _, Result};
-use bia::recovery::measure::{Loss, Recovery};
+use bia::recovery::measure::{DataLoss, Recovery};
 use node::types::ClusterStatus;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
@@ -78,7 +78,7 @@ impl Report<'_> {
             Some(ms) => format!("{ms} ms"),
             None => format!("at least {} ms", one.outage_ms),
         };
-        let lost = |loss: Loss| format!("{} writes, {} ms", loss.writes, loss.window_ms);
+        let lost = |loss: DataLoss| format!("{} writes, {} ms", loss.writes, loss.window_ms);
         let (ok, errors) = seconds.iter().fold((0, 0), |(ok, errors), one| (ok + one.ok, errors + one.errors));
         let [p50_ms, p99_ms] = [measured.baseline.p50_us, measured.baseline.p99_us].map(|us| us as f64 / 1e3);
         let short = match self.is_short() {

@@ -3,7 +3,7 @@
 use super::plan::{Drill, Pace};
 use crate::connection::{Client, query};
 use anyhow::{Context as _, Result, bail, ensure};
-use bia::{Disruption, Target};
+use bia::{Disruption, RecoveryTarget};
 use controls::types::DrillAccess;
 use holdfast_client::{Method, Request};
 use node::types::ClusterStatus;
@@ -24,7 +24,7 @@ pub const LOOK: Duration = Duration::from_secs(10);
 pub struct Stage<'a> {
     pub drill: &'a Drill,
     pub pace: Pace,
-    pub target: Target,
+    pub target: RecoveryTarget,
     /// The client of the person who runs the drill.
     pub admin: &'a Client,
     pub access: DrillAccess,
@@ -56,7 +56,7 @@ struct Row {
 
 impl<'a> Stage<'a> {
     /// Obtains access to the tenant, and waits until every node serves it.
-    pub async fn set(admin: &'a Client, drill: &'a Drill, pace: Pace, target: Target) -> Result<Self> {
+    pub async fn set(admin: &'a Client, drill: &'a Drill, pace: Pace, target: RecoveryTarget) -> Result<Self> {
         let access: DrillAccess = admin.trigger("/v1/bia/drills/access").await?.read()?;
         let writer = admin.with(&access.secret);
         let NodeList { nodes, .. } = within(LOOK, async || writer.read::<NodeList>(NODES).await).await?;

@@ -3,7 +3,7 @@
 use super::stored::{self, Applied, NodeReport};
 use crate::types::BiaInUse;
 use api::ApiResult;
-use bia::{Bia, Difference, Inventory, Subject};
+use bia::{Bia, ClusterInventory, Difference, DifferenceSubject};
 use machine::control::platform::CONTINUITY;
 use replica::Node;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ const SILENT: &str = "has not reported its listeners; a node that runs does so w
 /// Returns all differences. A missing report of a node counts as one, so that it cannot hide others.
 pub(super) fn differences(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<Difference>> {
     let control = node.control();
-    let mut real = Inventory::default();
+    let mut real = ClusterInventory::default();
     let mut silent = Vec::new();
     for tenant in control.tenants.values() {
         if !control.is_deleted(tenant.id) && ![control.probe_tenant, control.drill_tenant].contains(&Some(tenant.id)) {
@@ -25,12 +25,14 @@ pub(super) fn differences(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<
         real.nodes.insert(name.clone());
         match report {
             Some(report) => real.listeners.extend(report.listeners.into_iter().map(|one| (name.clone(), one))),
-            None => silent.push(Difference { subject: Subject::Node, name, detail: SILENT.to_owned() }),
+            None => silent.push(Difference { subject: DifferenceSubject::Node, name, detail: SILENT.to_owned() }),
         }
     }
     let mut found = bia::diff(bia, &real);
     // Without any report, every listener would seem to be missing.
-    found.retain(|one| !real.listeners.is_empty() || matches!(one.subject, Subject::Node | Subject::Table));
+    found.retain(|one| {
+        !real.listeners.is_empty() || matches!(one.subject, DifferenceSubject::Node | DifferenceSubject::Table)
+    });
     // A copy or a restore of a table belongs to the asset of its source.
     let differing: BTreeSet<String> = found.iter().map(|one| one.name.clone()).collect();
     let has_covered_relative = |name: &str| {
@@ -40,7 +42,7 @@ pub(super) fn differences(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<
         let mut tables = tenant.tables.iter().filter(|table| relatives.contains(&table.id));
         Some(tables.any(|table| !differing.contains(&format!("{}/{}", tenant.name, table.name))))
     };
-    found.retain(|one| one.subject != Subject::Table || has_covered_relative(&one.name) != Some(true));
+    found.retain(|one| one.subject != DifferenceSubject::Table || has_covered_relative(&one.name) != Some(true));
     silent.extend(found);
     Ok(silent)
 }
@@ -69,6 +71,6 @@ pub(super) fn in_use(node: &Node, bia: &Bia, now_ms: u64) -> ApiResult<Vec<BiaIn
 
 /// Returns the tenants whose tables differ.
 pub(super) fn tenants_of(differences: &[Difference]) -> BTreeSet<String> {
-    let tables = differences.iter().filter(|one| one.subject == Subject::Table);
+    let tables = differences.iter().filter(|one| one.subject == DifferenceSubject::Table);
     tables.filter_map(|one| Some(one.name.split_once('/')?.0.to_owned())).collect()
 }

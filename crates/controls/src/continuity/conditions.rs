@@ -5,7 +5,7 @@ use crate::condition::{Condition, Facts, Finding, Test};
 use crate::signed_report;
 use crate::types::DrillReport;
 use api::ApiResult;
-use bia::{Bia, Disruption, FlowKind, Status, Subject};
+use bia::{Bia, DifferenceSubject, Disruption, EntryStatus, FlowKind};
 use model::TenantId;
 use model::cluster::{Environment, PROTECTED_ZONE};
 use model::duration::DAY_MS;
@@ -114,7 +114,7 @@ fn is_template(text: &str) -> bool {
 }
 
 /// Passes with `detail` if the analysis and the cluster do not differ in these subjects.
-fn compared(facts: &Facts<'_>, bia: &Bia, subjects: &[Subject], detail: String) -> ApiResult<Finding> {
+fn compared(facts: &Facts<'_>, bia: &Bia, subjects: &[DifferenceSubject], detail: String) -> ApiResult<Finding> {
     let all = comparison::differences(facts.node, bia, facts.now_ms)?;
     let count = all.iter().filter(|one| !comparison::is_silence(one) && subjects.contains(&one.subject)).count();
     Ok(match all.iter().find(|one| comparison::is_silence(one)) {
@@ -125,9 +125,9 @@ fn compared(facts: &Facts<'_>, bia: &Bia, subjects: &[Subject], detail: String) 
 }
 
 fn assets(facts: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
-    let planned = bia.assets().iter().filter(|asset| asset.status == Status::Planned).count();
+    let planned = bia.assets().iter().filter(|asset| asset.status == EntryStatus::Planned).count();
     let detail = format!("{} assets with owners, {planned} of them planned", bia.assets().len());
-    compared(facts, bia, &[Subject::Node, Subject::Listener], detail)
+    compared(facts, bia, &[DifferenceSubject::Node, DifferenceSubject::Listener], detail)
 }
 
 fn tables(facts: &Facts<'_>, tenant: &model::Tenant) -> Finding {
@@ -145,9 +145,9 @@ fn tables(facts: &Facts<'_>, tenant: &model::Tenant) -> Finding {
 
 fn flows(facts: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
     let data = bia.flows().iter().filter(|flow| flow.kind == FlowKind::Data).count();
-    let planned = bia.flows().iter().filter(|flow| flow.status == Status::Planned).count();
+    let planned = bia.flows().iter().filter(|flow| flow.status == EntryStatus::Planned).count();
     let detail = format!("{data} data and {} control flows, {planned} of them planned", bia.flows().len() - data);
-    compared(facts, bia, &[Subject::Flow], detail)
+    compared(facts, bia, &[DifferenceSubject::Flow], detail)
 }
 
 fn threats(_: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
@@ -155,7 +155,7 @@ fn threats(_: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
 }
 
 fn impacts(_: &Facts<'_>, bia: &Bia) -> ApiResult<Finding> {
-    let high = bia.assets().iter().flat_map(|asset| asset.impacts.high()).count();
+    let high = bia.assets().iter().flat_map(|asset| asset.impacts.high_impact_properties()).count();
     Ok(Finding::passed(format!("{} assets are rated; {high} impacts are high or critical", bia.assets().len())))
 }
 

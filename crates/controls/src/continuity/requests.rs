@@ -60,7 +60,7 @@ impl Continuity {
     pub(super) async fn firewalls(&self, who: &Who) -> ApiResult<BiaFirewalls> {
         let (_, bia) = self.read(who, "bia/firewalls").await?.ok_or(Problem::not_found("analysis"))?;
         let cluster = &self.node.cluster();
-        let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), bia::firewall(&bia, cluster, node)));
+        let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), bia::firewall_rules(&bia, cluster, node)));
         Ok(BiaFirewalls { nodes: nodes.collect() })
     }
 

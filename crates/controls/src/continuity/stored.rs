@@ -6,7 +6,7 @@ use crate::types::DrillReport;
 use api::ApiResult;
 use api::problem::Problem;
 use backup::schedule::objectives::Objectives;
-use bia::{Bia, BiaError, Class, Disruption, Listener};
+use bia::{Bia, BiaError, ContinuityClass, Disruption, Listener};
 use machine::command::Condition;
 use machine::control::platform::CONTINUITY;
 use machine::draft::AuditDraft;
@@ -40,7 +40,7 @@ pub(super) struct NodeReport {
     pub listeners: Vec<Listener>,
     /// The SHA-256 of the analysis in its configuration.
     pub sha256: String,
-    pub recovery_points: [[u64; 2]; Class::COUNT],
+    pub recovery_points: [[u64; 2]; ContinuityClass::COUNT],
     /// Whether its configuration names that analysis; `None` from an earlier release, which follows no applied one.
     #[serde(default)]
     pub is_named: Option<bool>,
