@@ -1,8 +1,8 @@
 //! Frames of syslog over TCP: the same bytes give the same frames, in whatever pieces they arrive.
 #![no_main]
 
-use events::source::framing::Framer;
-use events::source::ndjson::{LINES_MAX, read};
+use events::source::framing::SyslogFramer;
+use events::source::ndjson::{LINES_MAX, parse_body};
 use libfuzzer_sys::fuzz_target;
 
 const SIZE_BYTES_MAX: usize = 64;
@@ -10,7 +10,7 @@ const SIZE_BYTES_MAX: usize = 64;
 fuzz_target!(|input: (u8, &[u8])| {
     let (piece, bytes) = input;
     let split = |piece: usize| {
-        let mut framer = Framer::syslog(SIZE_BYTES_MAX);
+        let mut framer = SyslogFramer::new(SIZE_BYTES_MAX);
         let mut frames = Vec::new();
         bytes.chunks(piece).for_each(|piece| framer.push(piece, &mut frames));
         frames.extend(framer.finish());
@@ -22,5 +22,5 @@ fuzz_target!(|input: (u8, &[u8])| {
     for frame in &whole {
         let _ = events::source::syslog::parse(frame, 1_795_467_600_000);
     }
-    assert!(read(&bytes.to_vec().into(), LINES_MAX).iter().all(|line| !line.bytes.is_empty()));
+    assert!(parse_body(&bytes.to_vec().into(), LINES_MAX).iter().all(|line| !line.bytes.is_empty()));
 });

@@ -93,7 +93,7 @@ fn batch(rows: &[&Row], with_lines: bool) -> RecordBatch {
     let mut raw = StringBuilder::new();
     for row in rows {
         uid.append_value(row.entry.event.id.to_string());
-        raw.append_option(row.line.as_ref().filter(|_| with_lines).map(|line| text::line(line)));
+        raw.append_option(row.line.as_ref().filter(|_| with_lines).map(|line| text::decode_line(line)));
     }
     let named = inner.schema();
     let kept = named.fields().iter().zip(inner.columns()).filter(|(field, _)| field.name() != RAW);

@@ -15,7 +15,7 @@ use events::event::ORIGINAL_MEMBER;
 use events::normalise::OWN_PRODUCT;
 use events::normalise::audit::{AuditFields, SERVICE};
 use events::source::{audit, text};
-use events::{Event, Owner, Position, RawEvent, SourceKind};
+use events::{Event, EventOwner, Position, RawEvent, SourceKind};
 use std::borrow::{Borrow, Cow};
 use std::sync::{Arc, LazyLock};
 
@@ -80,7 +80,7 @@ const TEXTS: [(&str, for<'a> fn(&Parts<'a>) -> Option<Cow<'a, str>>); 14] = [
     ("message", |parts| non_empty(parts, "message")),
     ("fields", |parts| Some(parts.fields.into())),
     // The line is stored as the parsers decode it, so that reading it back gives the same event.
-    ("raw", |parts| Some(text::line(parts.raw))),
+    ("raw", |parts| Some(text::decode_line(parts.raw))),
 ];
 const NUMBERS: [&str; 3] = ["class_uid", "activity_id", "severity_id"];
 /// The usual size of an event's fields as JSON, in bytes.
@@ -139,7 +139,7 @@ impl Row {
     /// empty to save space; [`fill_audit_fields`] recomputes it from `raw`.
     pub(crate) fn of_audit(raw: &RawEvent, exists: impl Fn(&str) -> bool, is_short: bool) -> Option<Self> {
         let event = audit::parse(&raw.bytes).ok()?;
-        let fields = AuditFields::of(&event);
+        let fields = AuditFields::new(&event);
         let mut json = Vec::new();
         // `raw` may encode non-ASCII characters differently, so `fields` could not be recomputed from it.
         if !is_short || !raw.bytes.is_ascii() {
@@ -213,7 +213,7 @@ pub(crate) fn completed(batch: RecordBatch) -> Result<RecordBatch, ArrowError> {
         stored.as_bytes().clone_into(&mut json);
         if stored.is_empty() {
             let event = audit::parse(raw.as_bytes()).map_err(|reason| ArrowError::ParseError(reason.to_string()))?;
-            AuditFields::of(&event).write_json(&mut json);
+            AuditFields::new(&event).write_json(&mut json);
         }
         whole.append_value(std::str::from_utf8(&json)?);
     }
@@ -260,14 +260,16 @@ const fn source_name(source: SourceKind) -> &'static str {
         SourceKind::Otlp => "otlp",
         SourceKind::Badge => "badge",
         SourceKind::Parsed => "parsed",
-        SourceKind::Tuple => "tuple",
+        SourceKind::MatchRecord => "tuple",
         SourceKind::SyslogFrom => "syslog_from",
     }
 }
 
 fn source_of(name: &str) -> Option<SourceKind> {
-    use SourceKind::{Audit, Badge, Ndjson, Otlp, Parsed, Syslog, SyslogFrom, Tuple};
-    [Audit, Syslog, Ndjson, Otlp, Badge, Parsed, Tuple, SyslogFrom].into_iter().find(|kind| source_name(*kind) == name)
+    use SourceKind::{Audit, Badge, MatchRecord, Ndjson, Otlp, Parsed, Syslog, SyslogFrom};
+    [Audit, Syslog, Ndjson, Otlp, Badge, Parsed, MatchRecord, SyslogFrom]
+        .into_iter()
+        .find(|kind| source_name(*kind) == name)
 }
 
 /// Returns the type of timestamps: milliseconds, UTC.
@@ -341,11 +343,11 @@ pub struct ArchivedEvent {
 
 impl ArchivedEvent {
     /// Returns the owner as live detection saw it.
-    pub fn owner(&self) -> Owner<'_> {
+    pub fn owner(&self) -> EventOwner<'_> {
         match self.raw.source {
-            SourceKind::Audit => Owner::Itself,
-            _ if &*self.tenant == PLATFORM => Owner::Nobody,
-            _ => Owner::Tenant(&self.tenant),
+            SourceKind::Audit => EventOwner::FromEvent,
+            _ if &*self.tenant == PLATFORM => EventOwner::NoTenant,
+            _ => EventOwner::Tenant(&self.tenant),
         }
     }
     /// Returns the sort key, as [`Entry::order`] does.
@@ -383,7 +385,7 @@ pub fn raw_events(batch: &RecordBatch) -> Option<Vec<ArchivedEvent>> {
             let received_ms = received.value(row).cast_unsigned();
             let mut raw = RawEvent { source: source_of(source.value(row))?, received_ms, position, bytes };
             if raw.source == SourceKind::SyslogFrom {
-                raw = raw.sent_by(host.value(row));
+                raw = raw.with_sender(host.value(row));
             }
             if raw.source == SourceKind::Parsed {
                 raw.bytes = parsed(fields.value(row), &raw.bytes)?;
@@ -396,7 +398,7 @@ pub fn raw_events(batch: &RecordBatch) -> Option<Vec<ArchivedEvent>> {
 /// Rebuilds the bytes of an event that a pipeline had parsed, from its fields and the original line in `raw`.
 fn parsed(fields: &str, original: &[u8]) -> Option<Bytes> {
     let mut object: serde_json::Map<String, serde_json::Value> = serde_json::from_str(fields).ok()?;
-    object.insert(ORIGINAL_MEMBER.to_owned(), text::line(original).into());
+    object.insert(ORIGINAL_MEMBER.to_owned(), text::decode_line(original).into());
     Some(json(&object).into())
 }
 
@@ -419,7 +421,7 @@ pub(crate) mod tests {
         {
             let bytes = line.to_vec().into();
             let raw = RawEvent { source: SourceKind::Syslog, received_ms: 1_781_489_099_000, position: None, bytes };
-            let raw = raw.sent_by("192.0.2.7");
+            let raw = raw.with_sender("192.0.2.7");
             let entry = Entry { tenant: "acme".into(), source: raw.source, event: normalise(&raw).unwrap() };
             let back = raw_events(&batch([&entry].into_iter())).unwrap().remove(0);
             let back = normalise(&back.raw).unwrap();

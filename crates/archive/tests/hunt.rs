@@ -12,7 +12,7 @@ use detection::AlertId;
 use detection::engine::{Detector, Effect, Input, Options};
 use detection::rules::{RuleSet, load_texts};
 use events::normalise::normalise_for;
-use events::{Event, Owner, Position, RawEvent, SourceKind};
+use events::{Event, EventOwner, Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,7 +95,7 @@ fn events(acts: &[Act]) -> Vec<(u64, RawEvent)> {
 const OWNER: &str = "acme";
 
 fn owned(raw: &RawEvent) -> Event {
-    normalise_for(raw, Owner::Tenant(OWNER)).unwrap()
+    normalise_for(raw, EventOwner::Tenant(OWNER)).unwrap()
 }
 
 fn options() -> Options {

@@ -6,7 +6,7 @@ pub use crate::entity::{Entity, EntityCache, EntityKind, SUMMARY_TEXT_CHARACTERS
 pub use crate::summary::EventSummary;
 
 use crate::entity_counts::EntityCounts;
-use crate::id::{AlertId, Digest, EventId, SemanticHash};
+use crate::id::{AlertId, EventId, IdHasher, SemanticHash};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -106,18 +106,18 @@ impl Alert {
         events: impl IntoIterator<Item = impl Into<Arc<EventSummary>>>,
     ) -> Self {
         let events: Vec<Arc<EventSummary>> = events.into_iter().map(Into::into).collect();
-        let mut hash = Digest::new("holdfast alert 1");
-        hash.part(tenant.as_bytes()).part(rule.id.as_bytes()).part(rule.semantic_hash.as_bytes());
+        let mut hash = IdHasher::new("holdfast alert 1");
+        hash.add_part(tenant.as_bytes()).add_part(rule.id.as_bytes()).add_part(rule.semantic_hash.as_bytes());
         for (field, value) in &group_key {
-            hash.part(field.as_bytes()).part(value.as_bytes());
+            hash.add_part(field.as_bytes()).add_part(value.as_bytes());
         }
         let mut ids: Vec<EventId> = events.iter().map(|event| event.id).collect();
         // The id must not depend on the order or on duplicates of the events.
         ids.sort_unstable();
         ids.dedup();
-        hash.part(b"events");
+        hash.add_part(b"events");
         for id in &ids {
-            hash.part(id.as_bytes());
+            hash.add_part(id.as_bytes());
         }
         Self {
             id: AlertId::from_hasher(hash),

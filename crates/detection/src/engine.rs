@@ -43,7 +43,7 @@ use crate::rules::{Feed, Origin, RuleSet, to_fixed};
 use crate::summary::EventSummary;
 use events::Event;
 use events::event::TENANT_FIELD;
-use events::match_record::{MatchRecord, SENT};
+use events::match_record::{MatchRecord, SENT_ACTION};
 use quota::Quotas;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -299,9 +299,9 @@ impl Detector {
             let rule = &rules.rules[index];
             self.counts.matches += 1;
             // A rule has exported fields if it feeds a correlation across regions. The audit event about a sent match
-            // record (`SENT`) must not cause another one.
+            // record (`SENT_ACTION`) must not cause another one.
             if let (Some(carries), Some(match_records)) = (&rule.carries, &mut self.match_records)
-                && event.text("api.operation") != Some(SENT)
+                && event.text("api.operation") != Some(SENT_ACTION)
             {
                 match_records.push(match_record(&rule.header.reference.id, event, carries, &summary.text));
             }

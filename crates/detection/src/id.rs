@@ -1,7 +1,7 @@
 //! Ids of alerts and incidents, and the semantic hash of rules. All are content hashes, so a replay computes the same
 //! ids.
 
-pub use events::id::{Digest, EventId, NotAnId};
+pub use events::id::{EventId, IdHasher, ParseIdError};
 
 use events::hashed_id;
 

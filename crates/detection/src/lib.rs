@@ -25,8 +25,9 @@ mod summary;
 pub use alert::{Alert, Entity, EntityKind, EventSummary, RuleReference, Severity};
 pub use entity_counts::EntityCounts;
 pub use events::{
-    Event, LogSource, MatchRecord, Owner, Position, RawEvent, Reject, RejectReason, SourceKind, normalise, source,
+    Event, EventOwner, LogSource, MatchRecord, Position, RawEvent, RejectReason, RejectedEvent, SourceKind, normalise,
+    source,
 };
 pub use id::{
-    AlertId, ChangeId, EventId, IncidentId, MuteId, NotAnId, NotificationId, SemanticHash, TicketId, VersionId,
+    AlertId, ChangeId, EventId, IncidentId, MuteId, NotificationId, ParseIdError, SemanticHash, TicketId, VersionId,
 };

@@ -1,6 +1,6 @@
 //! An event that a rule has matched, as alerts and correlations read it.
 
-use crate::id::{Digest, EventId};
+use crate::id::{EventId, IdHasher};
 use crate::sigma::view::whole;
 use events::Event;
 use events::normalise::products::ignores_case;
@@ -65,8 +65,8 @@ pub(crate) fn text_of(event: &impl Matched, name: &str) -> Option<String> {
     if text.len() <= TEXT_BYTES_MAX {
         return Some(text);
     }
-    let mut hash = Digest::new("holdfast long text 1");
-    hash.part(text.as_bytes());
+    let mut hash = IdHasher::new("holdfast long text 1");
+    hash.add_part(text.as_bytes());
     let begin = &text[..text.floor_char_boundary(TEXT_BYTES_MAX / 2)];
     Some(format!("{begin}\u{2026}{}", EventId::from_hasher(hash)))
 }

@@ -30,7 +30,7 @@ pub(crate) use files::{read_file, read_folder};
 pub(crate) use fingerprint::key_of;
 pub(crate) use tenancy::{Tenancy, View};
 
-use crate::id::{Digest, SemanticHash};
+use crate::id::{IdHasher, SemanticHash};
 use crate::program::Program;
 use crate::sigma::{Correlation, FieldNames, Filter, Header, Reason, Rule, RuleError};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -397,17 +397,17 @@ fn plan(set: &mut RuleSet, correlation: Correlation, origins: &[Origin]) -> Resu
             value_fields: values.iter().map(field).collect(),
         });
     }
-    let mut hash = Digest::new("holdfast sigma correlation resolved 2");
-    hash.part(header.reference.semantic_hash.as_bytes());
+    let mut hash = IdHasher::new("holdfast sigma correlation resolved 2");
+    hash.add_part(header.reference.semantic_hash.as_bytes());
     for origin in origins {
-        hash.part(set.header_at(*origin).reference.semantic_hash.as_bytes());
+        hash.add_part(set.header_at(*origin).reference.semantic_hash.as_bytes());
     }
     // A pipeline may rename fields, which is not visible in the document.
     for feed in &feeds {
         for names in feed.group_fields.iter().chain(&feed.value_fields) {
-            hash.part(&(names.len() as u64).to_be_bytes());
+            hash.add_part(&(names.len() as u64).to_be_bytes());
             for name in names {
-                hash.part(name.as_bytes());
+                hash.add_part(name.as_bytes());
             }
         }
     }

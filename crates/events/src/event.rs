@@ -2,7 +2,7 @@
 //!
 //! The module holds pure data and reads no clock.
 
-use crate::id::{Digest, EventId};
+use crate::id::{EventId, IdHasher};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -47,7 +47,8 @@ pub enum SourceKind {
     /// An event that a pipeline has parsed: a flat JSON object with OCSF field names and its log source.
     Parsed,
     /// A match record for correlations across regions: a [`crate::MatchRecord`].
-    Tuple,
+    #[serde(rename = "tuple")]
+    MatchRecord,
     /// A syslog line that names no host, preceded by the sender's address and a space.
     SyslogFrom,
 }
@@ -75,7 +76,7 @@ pub struct RawEvent {
 
 impl RawEvent {
     /// Adds the sender to a syslog line that names no host, so that the sender counts as the host.
-    pub fn sent_by(self, sender: &str) -> Self {
+    pub fn with_sender(self, sender: &str) -> Self {
         let bytes = [sender.as_bytes(), b" ", &self.bytes].concat().into();
         Self { source: SourceKind::SyslogFrom, bytes, ..self }
     }
@@ -88,30 +89,30 @@ impl RawEvent {
 
     /// Returns the event's id: a hash of its stream and position, or of its content.
     pub fn id(&self) -> EventId {
-        let mut hash = Digest::new("holdfast event 1");
+        let mut hasher = IdHasher::new("holdfast event 1");
         match &self.position {
-            Some(position) => hash.part(position.stream.as_bytes()).part(&position.sequence.to_le_bytes()),
-            None => hash.part(&[self.source as u8]).part(&self.bytes),
+            Some(position) => hasher.add_part(position.stream.as_bytes()).add_part(&position.sequence.to_le_bytes()),
+            None => hasher.add_part(&[self.source as u8]).add_part(&self.bytes),
         };
-        EventId::from_hasher(hash)
+        EventId::from_hasher(hasher)
     }
 }
 
 /// The owner of an event, according to the source that delivered it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Owner<'a> {
+pub enum EventOwner<'a> {
     /// The event names its tenant itself, as the platform's own events do.
     #[default]
-    Itself,
+    FromEvent,
     /// No tenant owns the event. A tenant that it names is ignored.
-    Nobody,
+    NoTenant,
     /// This tenant owns the event, whatever the event says.
     Tenant(&'a str),
 }
 
 /// A dead letter: a raw event that could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reject {
+pub struct RejectedEvent {
     pub source: SourceKind,
     /// The time of receipt in milliseconds since 1970.
     pub received_ms: u64,
@@ -125,9 +126,9 @@ pub struct Reject {
 /// The maximum number of bytes of a rejected event that its dead letter keeps.
 pub const REJECT_SAMPLE_BYTES_MAX: usize = 512;
 
-impl Reject {
+impl RejectedEvent {
     /// Returns the dead letter of a raw event.
-    pub fn of(raw: &RawEvent, reason: RejectReason) -> Self {
+    pub fn new(raw: &RawEvent, reason: RejectReason) -> Self {
         Self {
             source: raw.source,
             received_ms: raw.received_ms,
@@ -283,8 +284,8 @@ mod tests {
     use model::codec::encode;
 
     #[test]
-    fn variants_keep_their_numbers() {
+    fn source_kind_encoding_is_stable() {
         let sources = (Source::Audit, Source::Syslog, Source::Ndjson, Source::Otlp, Source::Badge, Source::Parsed);
-        assert_eq!(encode(&(sources, Source::Tuple, Source::SyslogFrom)), [1, 0, 1, 2, 3, 4, 5, 6, 7]);
+        assert_eq!(encode(&(sources, Source::MatchRecord, Source::SyslogFrom)), [1, 0, 1, 2, 3, 4, 5, 6, 7]);
     }
 }

@@ -5,9 +5,9 @@
 /// A string that is not the lower-case hexadecimal form of an identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid id: expected lower-case hexadecimal of the id's length")]
-pub struct NotAnId;
+pub struct ParseIdError;
 
-/// Defines an identifier that is a [`Digest`] cut to a number of bytes, written in lower-case hexadecimal.
+/// Defines an identifier that is a [`IdHasher`] cut to a number of bytes, written in lower-case hexadecimal.
 #[macro_export]
 macro_rules! hashed_id {
     ($(#[$doc:meta])* $name:ident, $size:literal) => {
@@ -23,8 +23,8 @@ macro_rules! hashed_id {
                 &self.0
             }
             /// Finishes a hash, and truncates it to the size of the identifier.
-            pub fn from_hasher(hasher: $crate::id::Digest) -> Self {
-                Self(hasher.first())
+            pub fn from_hasher(hasher: $crate::id::IdHasher) -> Self {
+                Self(hasher.finalize_truncated())
             }
         }
         impl std::fmt::Display for $name {
@@ -40,7 +40,7 @@ macro_rules! hashed_id {
             }
         }
         impl std::str::FromStr for $name {
-            type Err = $crate::id::NotAnId;
+            type Err = $crate::id::ParseIdError;
             fn from_str(text: &str) -> Result<Self, Self::Err> {
                 $crate::id::parse_hex(text).map(Self)
             }
@@ -64,42 +64,42 @@ hashed_id!(
 );
 
 /// Parses exactly `N` bytes in lower-case hexadecimal.
-pub fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], NotAnId> {
+pub fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], ParseIdError> {
     if text.len() != 2 * N {
-        return Err(NotAnId);
+        return Err(ParseIdError);
     }
     let mut bytes = [0; N];
     for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        *byte = nibble(pair[0])? << 4 | nibble(pair[1])?;
+        *byte = parse_nibble(pair[0])? << 4 | parse_nibble(pair[1])?;
     }
     Ok(bytes)
 }
 
-fn nibble(digit: u8) -> Result<u8, NotAnId> {
+fn parse_nibble(digit: u8) -> Result<u8, ParseIdError> {
     match digit {
         b'0'..=b'9' => Ok(digit - b'0'),
         b'a'..=b'f' => Ok(digit - b'a' + 10),
-        _ => Err(NotAnId),
+        _ => Err(ParseIdError),
     }
 }
 
 /// A BLAKE3 hash of parts, each with its length, so that no two lists of parts collide.
-pub struct Digest(blake3::Hasher);
+pub struct IdHasher(blake3::Hasher);
 
-impl Digest {
+impl IdHasher {
     /// Returns a new hash. `domain` separates hashes for different purposes.
     pub fn new(domain: &str) -> Self {
-        let mut hash = Self(blake3::Hasher::new());
-        hash.part(domain.as_bytes());
-        hash
+        let mut hasher = Self(blake3::Hasher::new());
+        hasher.add_part(domain.as_bytes());
+        hasher
     }
-    pub fn part(&mut self, bytes: &[u8]) -> &mut Self {
+    pub fn add_part(&mut self, bytes: &[u8]) -> &mut Self {
         self.0.update(&(bytes.len() as u64).to_le_bytes());
         self.0.update(bytes);
         self
     }
     /// Returns the first `N` bytes of the hash so far, at most 32.
-    pub fn first<const N: usize>(&self) -> [u8; N] {
+    pub fn finalize_truncated<const N: usize>(&self) -> [u8; N] {
         let mut bytes = [0; N];
         bytes.copy_from_slice(&self.0.finalize().as_bytes()[..N]);
         bytes
@@ -111,9 +111,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_survives_its_text() {
-        let id = EventId::from_hasher(Digest::new("test"));
+    fn id_round_trips_through_hex() {
+        let id = EventId::from_hasher(IdHasher::new("test"));
         assert_eq!(id.to_string().parse(), Ok(id));
-        assert_eq!("zz".parse::<EventId>(), Err(NotAnId));
+        assert_eq!("zz".parse::<EventId>(), Err(ParseIdError));
     }
 }

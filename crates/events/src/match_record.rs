@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The audit action for a sent match record. No match record is sent for such an audit event.
-pub const SENT: &str = "tuple.sent";
+pub const SENT_ACTION: &str = "tuple.sent";
 /// The field that holds the id of the matching rule.
 pub const RULE_FIELD: &str = "unmapped.matched_rule";
 

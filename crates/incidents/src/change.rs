@@ -8,7 +8,7 @@ use crate::status::{Priority, Status};
 use crate::{CHANGE_SIZE_BYTES_MAX, REASON_SIZE_BYTES_MAX, TEXT_SIZE_BYTES_MAX};
 use detection::alert::{Entity, Severity};
 use detection::entity_counts::EntityCounts;
-use detection::id::{AlertId, ChangeId, Digest, IncidentId, NotificationId};
+use detection::id::{AlertId, ChangeId, IdHasher, IncidentId, NotificationId};
 use model::{Hlc, RegionId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -237,9 +237,9 @@ pub enum ChangeError {
 impl Change {
     /// Returns the change's id: a hash of its content.
     pub fn id(&self) -> ChangeId {
-        let mut hash = Digest::new("holdfast incident change 1");
+        let mut hash = IdHasher::new("holdfast incident change 1");
         let json = serde_json::to_vec(self).expect("change has only string keys and finite numbers");
-        hash.part(&json);
+        hash.add_part(&json);
         ChangeId::from_hasher(hash)
     }
     /// Records the commit time. If the change's clock was more than [`AHEAD_MS_MAX`] ahead of it, the commit time is

@@ -18,7 +18,7 @@ use crate::status::Status;
 use crate::{ALERTS_MAX, ALERTS_MERGED_MAX, ENTITIES_MAX, HISTORY_MAX, LOG_MAX, SPAN_MAX_MS};
 use detection::alert::{Alert, Entity, EntityKind, Severity};
 use detection::entity_counts::EntityCounts;
-use detection::id::{AlertId, ChangeId, Digest, IncidentId};
+use detection::id::{AlertId, ChangeId, IdHasher, IncidentId};
 use model::{Hlc, RegionId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -382,7 +382,7 @@ fn replaced(incident: &Incident, kind: &ChangeKind) -> Option<String> {
 
 /// Returns the id of the incident that an alert opens.
 fn incident_id_for(alert: AlertId) -> IncidentId {
-    let mut hash = Digest::new("holdfast incident 1");
-    hash.part(alert.as_bytes());
+    let mut hash = IdHasher::new("holdfast incident 1");
+    hash.add_part(alert.as_bytes());
     IncidentId::from_hasher(hash)
 }

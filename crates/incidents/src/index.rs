@@ -12,7 +12,7 @@ use crate::change::{Change, ChangeKind, Order};
 use crate::fold::{Folded, fold};
 use crate::refusal::Refusal;
 use crate::state::{Entry, Incident};
-use detection::id::{AlertId, Digest, IncidentId, VersionId};
+use detection::id::{AlertId, IdHasher, IncidentId, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -99,7 +99,7 @@ impl IncidentIndex {
     /// Returns a hash that changes with the incident or the one it was merged into, to detect concurrent edits.
     /// Notifications and continued bursts do not change it.
     pub fn version(&self, id: IncidentId) -> Option<VersionId> {
-        let mut hash = Digest::new("holdfast incident version 1");
+        let mut hash = IdHasher::new("holdfast incident version 1");
         self.get(id)?.add_to(&mut hash);
         self.survivor(id)?.add_to(&mut hash);
         Some(VersionId::from_hasher(hash))

@@ -8,7 +8,7 @@ use crate::state::Incident;
 use crate::{REASON_SIZE_BYTES_MAX, SUPPRESSION_MAX_MS};
 use detection::alert::{Entity, EntityKind, Severity};
 use detection::entity;
-use detection::id::{Digest, MuteId};
+use detection::id::{IdHasher, MuteId};
 use model::Network;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -65,12 +65,12 @@ pub enum NotMuted {
 impl Mute {
     /// Returns the id, which depends on subject and tenant only, so that a later mute replaces an earlier one.
     pub fn id(&self) -> MuteId {
-        let mut hash = Digest::new("holdfast mute 1");
+        let mut hash = IdHasher::new("holdfast mute 1");
         match &self.subject {
-            Subject::Entity(entity) => hash.part(b"entity").part(entity::text(entity).as_bytes()),
-            Subject::Rule(rule) => hash.part(b"rule").part(rule.as_bytes()),
+            Subject::Entity(entity) => hash.add_part(b"entity").add_part(entity::text(entity).as_bytes()),
+            Subject::Rule(rule) => hash.add_part(b"rule").add_part(rule.as_bytes()),
         };
-        hash.part(self.tenant.as_deref().unwrap_or_default().as_bytes());
+        hash.add_part(self.tenant.as_deref().unwrap_or_default().as_bytes());
         MuteId::from_hasher(hash)
     }
 

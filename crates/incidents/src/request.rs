@@ -4,7 +4,7 @@ use crate::change::ChangeKind;
 use crate::command::IncidentCommand;
 use crate::refusal::Refusal;
 use crate::status::Status;
-use detection::id::{Digest, IncidentId};
+use detection::id::{IdHasher, IncidentId};
 use model::Hlc;
 
 impl IncidentCommand {
@@ -53,10 +53,10 @@ impl IncidentCommand {
             Self::Close { post_mortem } => ChangeKind::Closed { post_mortem },
             Self::Merge { from } => ChangeKind::Merged { from },
             Self::Split { alerts } => {
-                let mut hash = Digest::new("holdfast incident split 1");
-                hash.part(id.as_bytes()).part(&hlc.bits().to_le_bytes());
+                let mut hash = IdHasher::new("holdfast incident split 1");
+                hash.add_part(id.as_bytes()).add_part(&hlc.bits().to_le_bytes());
                 for alert in &alerts {
-                    hash.part(alert.as_bytes());
+                    hash.add_part(alert.as_bytes());
                 }
                 ChangeKind::Split { alerts, into: IncidentId::from_hasher(hash) }
             }

@@ -10,7 +10,7 @@ use crate::refusal::Refusal;
 use detection::alert::{Entity, EntityKind, EventSummary, Severity};
 use detection::entity::is_public_address;
 use detection::entity_counts::EntityCounts;
-use detection::id::{AlertId, ChangeId, Digest, IncidentId, NotificationId};
+use detection::id::{AlertId, ChangeId, IdHasher, IncidentId, NotificationId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -194,14 +194,14 @@ impl Incident {
     }
 
     /// Adds everything that people can see of the incident to a hash.
-    pub(super) fn add_to(&self, hash: &mut Digest) {
+    pub(super) fn add_to(&self, hash: &mut IdHasher) {
         // The history alone is not enough: a change addressed to an absorbed incident is recorded only in that one.
         let set = (self.status, self.severity_set, self.priority_set, &self.assignee, &self.post_mortem);
         let rest = (&self.merged_into, &self.absorbed, &self.clocks, &self.suppression, &self.alarm);
         let json = serde_json::to_vec(&(set, rest)).expect("incident state has only string keys");
-        hash.part(&json);
+        hash.add_part(&json);
         for alert in self.alerts.keys() {
-            hash.part(alert.as_bytes());
+            hash.add_part(alert.as_bytes());
         }
         let is_visible = |entry: &&Entry| {
             let kind = &entry.change.kind;
@@ -211,7 +211,7 @@ impl Incident {
             )
         };
         for entry in self.history.iter().filter(is_visible) {
-            hash.part(entry.id.as_bytes());
+            hash.add_part(entry.id.as_bytes());
         }
     }
 

@@ -130,7 +130,7 @@ fn compare(sink: &str, expected: &[Map<String, Value>], arrived: &[Record], diff
     for (number, (expected, record)) in (1..).zip(expected.iter().zip(arrived)) {
         for (field, value) in expected {
             let actual = match (field.as_str(), &record.fields) {
-                ("raw", _) => Some(text::line(&record.raw).into()),
+                ("raw", _) => Some(text::decode_line(&record.raw).into()),
                 (field, Some(fields)) => fields.get(field).cloned().or_else(|| nested(fields).remove(field)),
                 (_, None) => None,
             };

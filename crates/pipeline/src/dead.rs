@@ -14,7 +14,7 @@ use crate::transform::Refusal;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use encryption::{FileCipher, RecordCipher};
-use events::{Reject, SourceKind};
+use events::{RejectedEvent, SourceKind};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
@@ -65,8 +65,8 @@ impl DeadLetter {
     }
 
     /// Creates a dead letter from input that could not be split into events; it holds only a sample.
-    pub fn of_reject(at_ms: u64, component: &Arc<str>, reject: Reject) -> Self {
-        let Reject { source, received_ms, position, reason, sample } = reject;
+    pub fn of_reject(at_ms: u64, component: &Arc<str>, reject: RejectedEvent) -> Self {
+        let RejectedEvent { source, received_ms, position, reason, sample } = reject;
         let record = Record { source, received_ms, position, tenant: None, raw: sample, fields: None };
         Self { is_sample: true, ..Self::of(at_ms, component, &record, &Refusal::Rejected(reason)) }
     }

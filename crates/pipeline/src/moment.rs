@@ -29,7 +29,7 @@ impl TimeParser {
     pub(crate) fn read(&self, value: &Value, received_ms: u64) -> Option<u64> {
         match (&self.format, value) {
             (Some(format), Value::String(text)) => self.parse_formatted(format, text),
-            _ => time::of_value(value, TimeContext { received_ms, zone: Some(&self.zone) }),
+            _ => time::parse_value(value, TimeContext { received_ms, zone: Some(&self.zone) }),
         }
     }
 

@@ -16,7 +16,7 @@ use detection::Severity;
 use events::event::{Fields, TENANT_FIELD};
 use events::normalise::class;
 use events::source::text;
-use events::{EventId, Owner, Position, RawEvent, SourceKind};
+use events::{EventId, EventOwner, Position, RawEvent, SourceKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::borrow::Cow;
@@ -74,12 +74,12 @@ impl Record {
     }
 
     /// Returns the owner of the event, which the source determines.
-    pub fn owner(&self) -> Owner<'_> {
+    pub fn owner(&self) -> EventOwner<'_> {
         match (self.source, self.tenant.as_deref()) {
             // The platform's own events name their tenant themselves.
-            (SourceKind::Audit, _) => Owner::Itself,
-            (_, Some(tenant)) => Owner::Tenant(tenant),
-            (_, None) => Owner::Nobody,
+            (SourceKind::Audit, _) => EventOwner::FromEvent,
+            (_, Some(tenant)) => EventOwner::Tenant(tenant),
+            (_, None) => EventOwner::NoTenant,
         }
     }
 
@@ -119,7 +119,7 @@ impl Record {
             SourceKind::Audit => text(TENANT_FIELD).or_else(|| text("tenant")),
             _ => self.tenant.as_deref(),
         };
-        let line = text::line(&self.raw);
+        let line = text::decode_line(&self.raw);
         let subject = self.text("message").unwrap_or(&line).chars().take(SUBJECT_CHARACTERS_MAX);
         let subject = subject.map(|character| if character.is_control() { ' ' } else { character }).collect();
         let body = match &self.fields {

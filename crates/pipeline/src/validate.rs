@@ -4,7 +4,7 @@
 
 use crate::record::Record;
 use crate::transform::Refusal;
-use events::normalise::Unread;
+use events::normalise::MissingParts;
 use events::{Event, RawEvent, SourceKind};
 
 /// Returns the event as passed to detection, and which parts could not be read. A tenant that the event names is
@@ -12,7 +12,7 @@ use events::{Event, RawEvent, SourceKind};
 ///
 /// # Errors
 /// The reason why detection will never accept the event.
-pub(crate) fn validate(record: &Record) -> Result<(RawEvent, Unread), Refusal> {
+pub(crate) fn validate(record: &Record) -> Result<(RawEvent, MissingParts), Refusal> {
     validate_and_show(record, |_| {})
 }
 
@@ -20,7 +20,7 @@ pub(crate) fn validate(record: &Record) -> Result<(RawEvent, Unread), Refusal> {
 pub(crate) fn validate_and_show(
     record: &Record,
     show: impl FnOnce(Option<&Event>),
-) -> Result<(RawEvent, Unread), Refusal> {
+) -> Result<(RawEvent, MissingParts), Refusal> {
     let read = record.event();
     show(read.as_ref().ok().map(|(_, event, _)| event));
     let (raw, _, unread) = read?;
@@ -38,7 +38,7 @@ pub(crate) fn source_of(record: &Record) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use events::Owner;
+    use events::EventOwner;
     use events::normalise::normalise_for;
     use serde_json::json;
 
@@ -97,9 +97,9 @@ mod tests {
     fn nobody_speaks_in_another_tenants_name() {
         let named = json!({"metadata": {"tenant_uid": "72f988bf"}}).to_string();
         for (owner, tenant) in [
-            (Owner::Nobody, None),
-            (Owner::Tenant("acme"), Some("acme")),
-            (Owner::Tenant("72f988bf"), Some("72f988bf")),
+            (EventOwner::NoTenant, None),
+            (EventOwner::Tenant("acme"), Some("acme")),
+            (EventOwner::Tenant("72f988bf"), Some("72f988bf")),
         ] {
             let record = Record { tenant: tenant.map(Into::into), ..record(SourceKind::Ndjson, &named) };
             let event = normalise_for(&validate(&record).unwrap().0, owner).unwrap();

@@ -40,7 +40,7 @@ impl Encoding {
     pub fn detect(mut from: impl Read) -> io::Result<Self> {
         let mut line = Vec::new();
         (&mut from).take(4).read_to_end(&mut line)?;
-        match text::Encoding::of(&line) {
+        match text::Encoding::detect(&line) {
             text::Encoding::Utf16Le => return Ok(Self(Some(UTF_16LE))),
             text::Encoding::Utf16Be => return Ok(Self(Some(UTF_16BE))),
             text::Encoding::Bytes => {}

@@ -3,7 +3,7 @@
 //!
 //! Pure: computes a length from bytes.
 
-use events::source::ndjson::first_value;
+use events::source::ndjson::first_value_len;
 
 /// The delimiters that are always recognised in tables, whatever the settings say.
 pub const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -74,7 +74,7 @@ fn object_end(bytes: &[u8]) -> Option<usize> {
         return Some(line);
     }
     // Waits for the rest of an incomplete object. Of an invalid one, the first line is a record of its own.
-    match first_value(&bytes[begin..]) {
+    match first_value_len(&bytes[begin..]) {
         Ok(size) => Some(begin + size + line_end(&bytes[begin + size..])?),
         Err(error) if error.is_eof() => None,
         Err(_) => Some(line),
@@ -82,7 +82,7 @@ fn object_end(bytes: &[u8]) -> Option<usize> {
 }
 
 fn is_unfinished(object: &[u8]) -> bool {
-    first_value(object).is_err_and(|error| error.is_eof())
+    first_value_len(object).is_err_and(|error| error.is_eof())
 }
 
 /// Returns the number of line ends in a record.

@@ -50,7 +50,7 @@ thread_local! {
 
 /// Returns the cells of a row; none if it is empty.
 pub fn cells(row: &[u8], delimiter: u8) -> csv::StringRecord {
-    let text = text::line(row);
+    let text = text::decode_line(row);
     PARSER.with_borrow_mut(|(cached, parser)| {
         if *cached != delimiter {
             *cached = delimiter;

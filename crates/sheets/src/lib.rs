@@ -14,13 +14,13 @@ mod western;
 pub mod workbook;
 
 use crate::framing::DELIMITERS;
-use events::source::text::line;
+use events::source::text::decode_line;
 use split::{Cell, Split, split};
 use std::io::{self, Read};
 use text::Text;
 
 pub use encoding::Encoding;
-pub use events::source::text::document;
+pub use events::source::text::decode_document;
 
 /// An iterator over the rows of a CSV file.
 pub struct Sheet {
@@ -81,7 +81,7 @@ pub fn gunzip(from: impl Read + Send + 'static) -> Box<dyn Read + Send> {
 /// Whether decoding leaves a text unchanged. Otherwise its combining accents are joined with their letters (NFC),
 /// except in a row whose key has quotes.
 pub fn is_normal(text: &str) -> bool {
-    line(text.as_bytes()) == text
+    decode_line(text.as_bytes()) == text
 }
 
 /// Whether a row repeats the header, as in files that were joined.
@@ -222,8 +222,8 @@ fn decode(cell: Cell, is_verbatim: bool) -> String {
     match String::from_utf8(cell.bytes) {
         // Inside quotes, a byte-order mark is a part of the text.
         Ok(text) if is_verbatim || text.is_ascii() || cell.is_quoted && text.starts_with('\u{feff}') => text,
-        Ok(text) => line(text.as_bytes()).into_owned(),
-        Err(error) => line(error.as_bytes()).into_owned(),
+        Ok(text) => decode_line(text.as_bytes()).into_owned(),
+        Err(error) => decode_line(error.as_bytes()).into_owned(),
     }
 }
 
@@ -255,7 +255,7 @@ impl Iterator for Objects {
                 Ok(record) => record?,
                 Err(error) => return Some(Err(error)),
             };
-            let object = line(&record.text);
+            let object = decode_line(&record.text);
             // In a list, a piece also has the brackets and commas around its object, or nothing else.
             let object = object.trim().trim_start_matches(['[', ',']).trim_end_matches([']', ',']).trim();
             if !object.is_empty() {

@@ -39,7 +39,7 @@ impl Text {
         let mut file =
             Self { reader: Box::new(from), encoding, is_cr_only: false, undecoded, text, is_eof: false, line: 1 };
         let first = file.read()?;
-        file.encoding = Encoding::of(&first);
+        file.encoding = Encoding::detect(&first);
         file.decode(first);
         if file.text.starts_with(BOM) {
             let _ = file.text.split_to(BOM.len());
@@ -147,7 +147,7 @@ impl Text {
         let decoded = self.encoding.decode(bytes.clone());
         // `decode` stops after the last whole character; `width` is the number of input bytes that it used.
         if !self.is_eof {
-            self.undecoded = bytes[self.encoding.width(&decoded)..].to_vec();
+            self.undecoded = bytes[self.encoding.encoded_len(&decoded)..].to_vec();
         }
         let from = self.text.len();
         self.text.extend_from_slice(&decoded);

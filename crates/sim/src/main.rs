@@ -133,7 +133,7 @@ struct Changes {
     #[arg(long, value_enum)]
     script: Option<Script>,
     /// Short for `--script walk`.
-    #[arg(long, conflicts_with = "script")]
+    #[arg(long, conflicts_with = "parse_script_line")]
     walk: bool,
     /// Injects no faults. Operations still destroy the machines that they remove as dead.
     #[arg(long)]

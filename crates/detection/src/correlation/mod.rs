@@ -29,7 +29,7 @@ pub(crate) use entry::{Amount, Entry, GroupKey, Occurrence, OrderKey, Pace, Sour
 pub(crate) use reading::{EvictionCounts, Growth, Outcome};
 
 use crate::alert::{Alert, RuleReference};
-use crate::id::{Digest, EventId};
+use crate::id::{EventId, IdHasher};
 use crate::rules::CorrelationPlan;
 use crate::summary::EventSummary;
 use burst::Bursts;
@@ -330,16 +330,16 @@ struct EntryRow {
 /// Returns the ids of a correlation's state and of its bursts. They derive from the rule's id and semantic hash.
 pub(crate) fn names(rule: &RuleReference) -> [Name; 2] {
     ["holdfast correlation state 1", "holdfast correlation bursts 1"].map(|domain| {
-        let mut hash = Digest::new(domain);
-        hash.part(rule.id.as_bytes()).part(rule.semantic_hash.as_bytes());
+        let mut hash = IdHasher::new(domain);
+        hash.add_part(rule.id.as_bytes()).add_part(rule.semantic_hash.as_bytes());
         *EventId::from_hasher(hash).as_bytes()
     })
 }
 
 fn name_of(group: &GroupKey) -> Name {
-    let mut hash = Digest::new("holdfast correlation key 1");
+    let mut hash = IdHasher::new("holdfast correlation key 1");
     for part in group {
-        hash.part(part.as_bytes());
+        hash.add_part(part.as_bytes());
     }
     *EventId::from_hasher(hash).as_bytes()
 }

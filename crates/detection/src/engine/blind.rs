@@ -7,7 +7,7 @@ use super::{Detector, Effect, Loss};
 use crate::alert::{Alert, RuleReference, Severity};
 use crate::correlation::EvictionCounts;
 use crate::entity::{Entity, EntityKind};
-use crate::id::{Digest, EventId, SemanticHash};
+use crate::id::{EventId, IdHasher, SemanticHash};
 use crate::summary::EventSummary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,8 +80,8 @@ impl Detector {
 
 /// Returns the alert that detection may have missed something. `subject` is the affected rule or part of the detector.
 pub fn coverage_degraded(tenant: Arc<str>, now_ms: u64, subject: &str, text: String) -> Alert {
-    let mut hash = Digest::new("holdfast coverage degraded 1");
-    hash.part(subject.as_bytes()).part(&now_ms.to_le_bytes());
+    let mut hash = IdHasher::new("holdfast coverage degraded 1");
+    hash.add_part(subject.as_bytes()).add_part(&now_ms.to_le_bytes());
     let event = EventSummary {
         id: EventId::from_hasher(hash),
         time_ms: now_ms,
@@ -94,7 +94,7 @@ pub fn coverage_degraded(tenant: Arc<str>, now_ms: u64, subject: &str, text: Str
     let reference = RuleReference {
         id: COVERAGE_DEGRADED.into(),
         title: "Coverage degraded: the detector forgot state".into(),
-        semantic_hash: SemanticHash::from_hasher(Digest::new(COVERAGE_DEGRADED)),
+        semantic_hash: SemanticHash::from_hasher(IdHasher::new(COVERAGE_DEGRADED)),
         tags: Vec::new(),
     };
     let key = BTreeMap::from([("rule".to_owned(), subject.to_owned())]);

@@ -6,7 +6,7 @@
 use super::streams::Delay;
 use super::{Arrival, Detector, Effect};
 use events::event::HOST_FIELD;
-use events::{Event, Owner, Position, RawEvent, Reject};
+use events::{Event, EventOwner, Position, RawEvent, RejectedEvent};
 use std::sync::Arc;
 
 impl Detector {
@@ -14,8 +14,8 @@ impl Detector {
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised. Nothing else happens then.
-    pub fn raw(&mut self, now_ms: u64, raw: &RawEvent, effects: &mut Vec<Effect>) -> Result<(), Reject> {
-        self.raw_for(now_ms, raw, Owner::Itself, effects)
+    pub fn raw(&mut self, now_ms: u64, raw: &RawEvent, effects: &mut Vec<Effect>) -> Result<(), RejectedEvent> {
+        self.raw_for(now_ms, raw, EventOwner::FromEvent, effects)
     }
 
     /// Processes a raw event of `owner`, with the effects of [`Self::step`] on the result of
@@ -27,9 +27,9 @@ impl Detector {
         &mut self,
         now_ms: u64,
         raw: &RawEvent,
-        owner: Owner<'_>,
+        owner: EventOwner<'_>,
         effects: &mut Vec<Effect>,
-    ) -> Result<(), Reject> {
+    ) -> Result<(), RejectedEvent> {
         self.gather(now_ms, raw, owner, effects)?;
         self.settle(now_ms, effects);
         Ok(())
@@ -44,9 +44,9 @@ impl Detector {
         &mut self,
         now_ms: u64,
         raw: &RawEvent,
-        owner: Owner<'_>,
+        owner: EventOwner<'_>,
         effects: &mut Vec<Effect>,
-    ) -> Result<(), Reject> {
+    ) -> Result<(), RejectedEvent> {
         let rules = Arc::clone(&self.rules);
         let scanned = rules.program.run_raw_for(&mut self.worker, raw, owner)?;
         self.counts.events += 1;
@@ -59,7 +59,7 @@ impl Detector {
         let name = name_of(raw.position.as_ref(), product);
         // A batch is stored tenant by tenant, so a host's events are in order only within a tenant.
         let host = host.unwrap_or_default();
-        let of_tenant = if let Owner::Tenant(tenant) = owner { Some([tenant, host].join("/")) } else { None };
+        let of_tenant = if let EventOwner::Tenant(tenant) = owner { Some([tenant, host].join("/")) } else { None };
         let (stream, delay) = self.streams.arrive(raw.received_ms, name, of_tenant.as_deref().unwrap_or(host), time_ms);
         let arrival = self.arrival(raw.received_ms, stream, delay, is_clamped);
         match scanned.event {

@@ -4,7 +4,7 @@
 //! The order of events decides which alerts exceed the quota, but not whether some do and whether this is reported.
 
 use crate::alert::{Alert, RuleReference, Severity};
-use crate::id::{Digest, EventId, SemanticHash};
+use crate::id::{EventId, IdHasher, SemanticHash};
 use crate::summary::EventSummary;
 use model::duration::HOUR_MS;
 use serde::{Deserialize, Serialize};
@@ -72,8 +72,8 @@ impl Quotas {
 }
 
 fn name((hour, tenant, rule): &Key) -> [u8; 16] {
-    let mut hash = Digest::new("holdfast detector quota 1");
-    hash.part(&hour.to_le_bytes()).part(tenant.as_bytes()).part(rule.as_bytes());
+    let mut hash = IdHasher::new("holdfast detector quota 1");
+    hash.add_part(&hour.to_le_bytes()).add_part(tenant.as_bytes()).add_part(rule.as_bytes());
     *EventId::from_hasher(hash).as_bytes()
 }
 
@@ -91,7 +91,7 @@ fn quota_alert(alerts_max: u32, alert: &Alert) -> Alert {
     let rule = RuleReference {
         id: QUOTA_RULE.into(),
         title: "Tenant's alert quota exceeded".into(),
-        semantic_hash: SemanticHash::from_hasher(Digest::new(QUOTA_RULE)),
+        semantic_hash: SemanticHash::from_hasher(IdHasher::new(QUOTA_RULE)),
         tags: Vec::new(),
     };
     let key = BTreeMap::from([("rule".to_owned(), alert.rule.id.to_string()), ("hour".to_owned(), hour.to_string())]);

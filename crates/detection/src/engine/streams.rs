@@ -10,7 +10,7 @@
 
 use super::Options;
 use crate::correlation::{Delta, EvictionCounts, Pace, Watermark};
-use crate::id::{Digest, EventId};
+use crate::id::{EventId, IdHasher};
 use crate::matched::Matched;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -400,8 +400,8 @@ fn identity(event: &impl Matched) -> Option<EventId> {
     let uid = event.text(IDENTITY_FIELD).filter(|uid| !uid.is_empty());
     match uid {
         Some(uid) => {
-            let mut hash = Digest::new("holdfast event by its source 1");
-            hash.part(uid.as_bytes());
+            let mut hash = IdHasher::new("holdfast event by its source 1");
+            hash.add_part(uid.as_bytes());
             Some(EventId::from_hasher(hash))
         }
         None if event.head().sequence.is_none() => Some(event.head().id),

@@ -195,12 +195,12 @@ pub(crate) fn audit(
             copy(slots, *item, *field)?;
         }
     }
-    let (class_uid, activity_id) = ocsf::class_of(action);
+    let (class_uid, activity_id) = ocsf::action_class(action);
     if class_uid == class::USER_ACCESS {
         // Such events are rare and have a list of their own.
         return Err(SlowPath);
     }
-    numbers(slots, fields, [class_uid, activity_id, ocsf::severity_of(action, failed)], time_ms, group);
+    numbers(slots, fields, [class_uid, activity_id, ocsf::action_severity(action, failed)], time_ms, group);
     // The full parser does not accept `-1` or `1e3` here either.
     if let Some(item) = items[key::COUNT].filter(|item| item.kind == Kind::Number) {
         let count: u64 = line[item.start as usize..item.end as usize].parse().map_err(|_| SlowPath)?;

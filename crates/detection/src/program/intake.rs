@@ -12,10 +12,10 @@ use super::scan::{self, Sink};
 use super::slots::{FieldIndex, Slots};
 use super::source::SourceFields;
 use crate::sigma::{FieldId, FieldNames};
-use events::Owner;
+use events::EventOwner;
 use events::event::{HOST_FIELD, TENANT_FIELD};
-use events::normalise::source::{Class, OS_FIELD};
-use events::normalise::{category_of, class, json, products, shipper, windows};
+use events::normalise::log_source::{OS_FIELD, OcsfClass};
+use events::normalise::{class, class_category, json, products, shipper, windows};
 use events::source::time;
 use rustc_hash::FxHashSet;
 
@@ -55,7 +55,7 @@ impl SystemFields {
             source: SourceFields::new(names),
             host: names.intern(HOST_FIELD),
             tenant: names.intern(TENANT_FIELD),
-            recognised: shipper::MESSAGES
+            recognised: shipper::MESSAGE_FIELDS
                 .into_iter()
                 .chain(products::markers())
                 .map(|name| names.intern(name))
@@ -73,12 +73,12 @@ impl SystemFields {
     }
 
     /// Adds the owner of the event. An event that names an owner itself takes the slow path, which removes the name.
-    pub(super) fn stamp(&self, owner: Owner<'_>, slots: &mut Slots) -> Result<(), SlowPath> {
+    pub(super) fn stamp(&self, owner: EventOwner<'_>, slots: &mut Slots) -> Result<(), SlowPath> {
         match owner {
-            Owner::Itself => Ok(()),
-            Owner::Nobody | Owner::Tenant(_) if slots.is_present(self.tenant) => Err(SlowPath),
-            Owner::Nobody => Ok(()),
-            Owner::Tenant(tenant) => {
+            EventOwner::FromEvent => Ok(()),
+            EventOwner::NoTenant | EventOwner::Tenant(_) if slots.is_present(self.tenant) => Err(SlowPath),
+            EventOwner::NoTenant => Ok(()),
+            EventOwner::Tenant(tenant) => {
                 // The line does not contain this value.
                 slots.mark_line_incomplete();
                 slots.push_text(Some(self.tenant), tenant, Kind::Text);
@@ -160,11 +160,13 @@ impl Sink for Json<'_> {
     fn container(&mut self, path: &str, array: u32, is_object: bool) -> Result<(), SlowPath> {
         if let Some(data) = self.data {
             // The container is nested in the event data, or starts the data of a second event.
-            if path.starts_with(data) || windows::DATA.iter().any(|data| data.strip_suffix('.') == Some(path)) {
+            if path.starts_with(data)
+                || windows::NESTED_DATA_PREFIXES.iter().any(|data| data.strip_suffix('.') == Some(path))
+            {
                 return Err(SlowPath);
             }
         } else if is_object && array == 0 {
-            self.data = windows::DATA.into_iter().find(|data| data.strip_suffix('.') == Some(path));
+            self.data = windows::NESTED_DATA_PREFIXES.into_iter().find(|data| data.strip_suffix('.') == Some(path));
         }
         // Refuse a container whose name already has a value, outside arrays, and a list in a system field.
         if let Some(id) = self.index.get(path)
@@ -197,7 +199,7 @@ impl Json<'_> {
         let id = self.index.get(name);
         let is_channel_or_id = id.is_some_and(|id| self.system.source.is_of_windows(id));
         // The normaliser handles unnamed values (`param1`). It makes no alias of a dotted name or a system field.
-        if windows::is_number(name) || is_channel_or_id || self.aliases >= ALIASES_MAX {
+        if windows::is_positional_name(name) || is_channel_or_id || self.aliases >= ALIASES_MAX {
             return Err(SlowPath);
         }
         if name.contains('.') || id.is_some_and(|id| self.system.has(id)) {
@@ -247,7 +249,7 @@ pub(crate) fn ndjson(
     let severity_id = number(slots, system.severity_id, 0)?;
     for (field, value) in [
         (system.class_uid, u64::from(class_uid)),
-        (system.category_uid, u64::from(category_of(class_uid))),
+        (system.category_uid, u64::from(class_category(class_uid))),
         (system.activity_id, activity_id.into()),
         (system.severity_id, severity_id.into()),
         (system.type_uid, u64::from(class_uid * 100 + activity_id)),
@@ -257,7 +259,7 @@ pub(crate) fn ndjson(
             slots.push_number(Some(field), value);
         }
     }
-    let mut class = Class { class_uid, activity_id, os_type_id: 0 };
+    let mut class = OcsfClass { class_uid, activity_id, os_type_id: 0 };
     if class_uid > 0 && slots.has(system.os_type) {
         // A number that does not fit has no meaning here.
         class.os_type_id = match slots.single(system.os_type).filter(|_| !slots.is_array(system.os_type)) {
@@ -284,8 +286,8 @@ pub(crate) fn ndjson(
 fn time_ms(slots: &Slots, field: FieldId, received_ms: u64) -> Result<u64, SlowPath> {
     let (kind, text) = slots.single(field).filter(|_| !slots.is_array(field)).ok_or(SlowPath)?;
     let time_ms = match kind {
-        Kind::Number => text.parse().ok().and_then(time::of_number),
-        Kind::Text => time::of_text(text, received_ms.into()),
+        Kind::Number => text.parse().ok().and_then(time::parse_number),
+        Kind::Text => time::parse_text(text, received_ms.into()),
         _ => None,
     };
     time_ms.ok_or(SlowPath)

@@ -1,7 +1,7 @@
 //! Required literals: folded texts of which a value must contain at least one for a pattern to match it.
 
 use crate::sigma::pattern::{Pattern, Token};
-use events::source::text::{fold, fold_character};
+use events::source::text::{fold_case, fold_character_case};
 use regex_syntax::hir::{Class, Hir, HirKind};
 
 /// The maximum number of alternatives of a regular expression that are used.
@@ -17,14 +17,14 @@ pub(super) fn of_glob(tokens: &[Token]) -> Option<String> {
     let longest = runs.max_by_key(|run| run.len()).filter(|run| !run.is_empty())?;
     let text: String =
         longest.iter().filter_map(|token| if let Token::Literal(c) = token { Some(*c) } else { None }).collect();
-    Some(fold(&text).into_owned())
+    Some(fold_case(&text).into_owned())
 }
 
 /// Returns the longest literal of a pattern.
 pub(super) fn of_pattern(pattern: &Pattern) -> Option<String> {
     match pattern {
         Pattern::Exact(text) | Pattern::Contains(text) | Pattern::StartsWith(text) | Pattern::EndsWith(text) => {
-            Some(fold(text).into_owned()).filter(|text| !text.is_empty())
+            Some(fold_case(text).into_owned()).filter(|text| !text.is_empty())
         }
         Pattern::Anything => None,
         Pattern::Glob(tokens) => of_glob(tokens),
@@ -90,7 +90,7 @@ fn of_concat(parts: &[Hir]) -> Option<Vec<String>> {
 /// Returns the folded text of a part that matches only one text, regardless of case.
 fn single(hir: &Hir) -> Option<String> {
     match hir.kind() {
-        HirKind::Literal(literal) => Some(fold(std::str::from_utf8(&literal.0).ok()?).into_owned()),
+        HirKind::Literal(literal) => Some(fold_case(std::str::from_utf8(&literal.0).ok()?).into_owned()),
         HirKind::Class(Class::Unicode(class)) => {
             let count: u32 =
                 class.ranges().iter().map(|range| u32::from(range.end()) - u32::from(range.start()) + 1).sum();
@@ -101,7 +101,7 @@ fn single(hir: &Hir) -> Option<String> {
                 .ranges()
                 .iter()
                 .flat_map(|range| range.start()..=range.end())
-                .map(|character| fold_character(character).collect::<String>());
+                .map(|character| fold_character_case(character).collect::<String>());
             let first = forms.next()?;
             forms.all(|form| form == first).then_some(first)
         }

@@ -32,7 +32,7 @@ use crate::sigma::{FieldId, FieldNames, LogSourceFilter, Rule};
 use audit::AuditFields;
 use events::event::RAW_SIZE_BYTES_MAX;
 use events::normalise::{OWN_PRODUCT, normalise_for};
-use events::{Event, LogSource, Owner, RawEvent, Reject, SourceKind};
+use events::{Event, EventOwner, LogSource, RawEvent, RejectedEvent, SourceKind};
 use flat::{NO, Steps, YES};
 use intake::{Intake, Origin, Paths, SystemFields};
 use item::SlowPath;
@@ -97,7 +97,7 @@ pub struct ProgramSize {
 #[derive(Debug, Default)]
 pub struct Worker {
     /// The latest records of auditd, which complete those that follow.
-    pub(crate) merger: events::normalise::products::Merger,
+    pub(crate) merger: events::normalise::products::MultiLineMerger,
     slots: Slots,
     /// The last result of each predicate.
     results: Vec<CachedResult>,
@@ -247,15 +247,20 @@ impl Program {
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised.
-    pub fn run_raw(&self, worker: &mut Worker, raw: &RawEvent) -> Result<Scanned, Reject> {
-        self.run_raw_for(worker, raw, Owner::Itself)
+    pub fn run_raw(&self, worker: &mut Worker, raw: &RawEvent) -> Result<Scanned, RejectedEvent> {
+        self.run_raw_for(worker, raw, EventOwner::FromEvent)
     }
 
     /// Finds the rules that match a raw event that belongs to `owner`.
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised.
-    pub fn run_raw_for(&self, worker: &mut Worker, raw: &RawEvent, owner: Owner<'_>) -> Result<Scanned, Reject> {
+    pub fn run_raw_for(
+        &self,
+        worker: &mut Worker,
+        raw: &RawEvent,
+        owner: EventOwner<'_>,
+    ) -> Result<Scanned, RejectedEvent> {
         match self.scan_raw(worker, raw, owner) {
             Ok(Intake { time_ms }) => {
                 let groups = match worker.groups.get(worker.origin.source.as_str()) {
@@ -285,7 +290,7 @@ impl Program {
         &'a self,
         worker: &mut Worker,
         raw: &'a RawEvent,
-        owner: Owner<'a>,
+        owner: EventOwner<'a>,
         time_ms: u64,
     ) -> ScannedEvent<'a> {
         let mut slots = std::mem::take(&mut worker.slots);
@@ -296,12 +301,12 @@ impl Program {
         ScannedEvent { head, slots, index: &self.index, raw, owner, normalised: OnceCell::new() }
     }
 
-    fn scan_raw(&self, worker: &mut Worker, raw: &RawEvent, owner: Owner<'_>) -> Result<Intake, SlowPath> {
+    fn scan_raw(&self, worker: &mut Worker, raw: &RawEvent, owner: EventOwner<'_>) -> Result<Intake, SlowPath> {
         let Worker { slots, paths, path, origin, .. } = worker;
         origin.host.clear();
         match raw.source {
             _ if raw.bytes.len() > RAW_SIZE_BYTES_MAX => Err(SlowPath),
-            SourceKind::Audit if !self.audit_needs_all && owner == Owner::Itself => {
+            SourceKind::Audit if !self.audit_needs_all && owner == EventOwner::FromEvent => {
                 audit::audit(&raw.bytes, &self.audit, path, slots, origin)
             }
             SourceKind::Ndjson => {
@@ -315,7 +320,7 @@ impl Program {
             | SourceKind::Otlp
             | SourceKind::Badge
             | SourceKind::Parsed
-            | SourceKind::Tuple
+            | SourceKind::MatchRecord
             | SourceKind::SyslogFrom => Err(SlowPath),
         }
     }

@@ -4,7 +4,7 @@
 //! never accept a text that is not JSON.
 
 use super::item::{Item, Kind, SlowPath};
-use events::source::text::ACCENTS;
+use events::source::text::ACCENT_LEAD_BYTES;
 use memchr::memchr2;
 
 /// The maximum nesting depth. Deeper objects go to the full parser.
@@ -64,7 +64,7 @@ pub(crate) fn read(line: &str, path: &mut String, sink: &mut impl Sink) -> Resul
     let bytes = line.as_bytes();
     // Control characters are invalid inside strings and unusual between the tokens of one line. Accents that are
     // separate from their letters must first be joined with them, which the slow path does.
-    let is_refused = |byte: u8| (byte < 0x20) | (byte == ACCENTS[0]) | (byte == ACCENTS[1]);
+    let is_refused = |byte: u8| (byte < 0x20) | (byte == ACCENT_LEAD_BYTES[0]) | (byte == ACCENT_LEAD_BYTES[1]);
     let has_refused = |chunk: &[u8]| chunk.iter().fold(false, |found, byte| found | is_refused(*byte));
     if bytes.chunks(CHUNK_BYTES).any(has_refused) {
         return Err(SlowPath);

@@ -7,7 +7,7 @@ use super::item::Kind;
 use super::slots::{FieldIndex, Slots};
 use crate::matched::{Head, Matched};
 use events::normalise::normalise_for;
-use events::{Event, Owner, RawEvent};
+use events::{Event, EventOwner, RawEvent};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -17,7 +17,7 @@ pub(crate) struct ScannedEvent<'a> {
     pub(super) slots: Slots,
     pub(super) index: &'a FieldIndex,
     pub(super) raw: &'a RawEvent,
-    pub(super) owner: Owner<'a>,
+    pub(super) owner: EventOwner<'a>,
     pub(super) normalised: OnceCell<Option<Event>>,
 }
 

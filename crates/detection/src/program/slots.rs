@@ -12,7 +12,7 @@ use super::scan::Escapes;
 use crate::sigma::FieldId;
 use crate::sigma::view::{raw_line, whole};
 use events::Event;
-use events::normalise::containers::of_fields;
+use events::normalise::containers::names_from_fields;
 use rustc_hash::FxHashMap;
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -111,7 +111,7 @@ impl Slots {
         }
         match &event.containers {
             Some(known) => known.iter().for_each(|name| self.mark_container(index.get(name))),
-            None => of_fields(&event.fields).for_each(|name| self.mark_container(index.get(name))),
+            None => names_from_fields(&event.fields).for_each(|name| self.mark_container(index.get(name))),
         }
         if index.keeps_all
             && let Some(line) = raw_line(&event.raw)

@@ -11,8 +11,8 @@ use super::item::{Kind, SlowPath};
 use super::slots::Slots;
 use crate::sigma::{FieldId, FieldNames};
 use events::LogSource;
-use events::normalise::products::WINDOWS_LOGONS;
-use events::normalise::source::{Class, complete};
+use events::normalise::log_source::{OcsfClass, complete};
+use events::normalise::products::WINDOWS_LOGON_IDS;
 use events::normalise::windows::{self, field};
 use events::normalise::{is_own_product, ocsf};
 use std::fmt::Write as _;
@@ -37,7 +37,7 @@ pub(super) struct SourceFields {
     /// The field names of all other event layouts.
     layouts: Vec<Layout>,
     /// Pairs of a field of Windows' process creation event and the name that rules use for it.
-    of_process: [[FieldId; 2]; windows::OF_PROCESS.len()],
+    of_process: [[FieldId; 2]; windows::PROCESS_ALIASES.len()],
 }
 
 /// The fields that identify a Windows event in another layout.
@@ -53,10 +53,10 @@ struct Layout {
 impl SourceFields {
     pub(super) fn new(names: &mut FieldNames) -> Self {
         let mut id = |name: &str| names.intern(name);
-        let layouts = windows::names().map(|names| Layout {
+        let layouts = windows::layout_fields().map(|names| Layout {
             channel: id(&names.channel),
-            event_id: names.event_id.iter().map(|name| id(name)).collect(),
-            system: names.system.iter().map(|(from, to)| [id(from), id(to)]).collect(),
+            event_id: names.event_id_fields.iter().map(|name| id(name)).collect(),
+            system: names.system_aliases.iter().map(|(from, to)| [id(from), id(to)]).collect(),
             root: names.root,
         });
         let layouts = layouts.collect();
@@ -70,7 +70,7 @@ impl SourceFields {
             sysmon_time: id(field::SYSMON_TIME),
             values: field::VALUES.map(&mut id),
             layouts,
-            of_process: windows::OF_PROCESS.map(|(from, to)| [id(from), id(to)]),
+            of_process: windows::PROCESS_ALIASES.map(|(from, to)| [id(from), id(to)]),
         }
     }
 
@@ -92,7 +92,7 @@ impl SourceFields {
         &self,
         slots: &mut Slots,
         data: Option<&str>,
-        class: Class,
+        class: OcsfClass,
         key: &mut String,
     ) -> Result<bool, SlowPath> {
         key.clear();
@@ -116,7 +116,7 @@ impl SourceFields {
                 }
             }
             if index == 0 && !is_declared {
-                let product = if is_windows { Some("windows") } else { ocsf::product(class.os_type_id) };
+                let product = if is_windows { Some("windows") } else { ocsf::os_product(class.os_type_id) };
                 key.extend(product.into_iter().flat_map(|product| ["=", product]));
             }
             has_category |= index == 1 && is_declared;
@@ -125,7 +125,7 @@ impl SourceFields {
         if is_windows && !has_category {
             let text = |field| slots.single(field).map_or("", |(_, text)| text);
             let event_id = text(self.event_id);
-            let event_type = if is_id(event_id, windows::KEY_CHANGED) { text(self.event_type) } else { "" };
+            let event_type = if is_id(event_id, windows::REGISTRY_KEY_CHANGED) { text(self.event_type) } else { "" };
             key.extend([text(self.channel), "\0", event_id, "\0", event_type]);
         } else if class.class_uid > 0 && !has_category {
             let _ = write!(key, "\0{}\0{}", class.class_uid, class.activity_id);
@@ -173,17 +173,17 @@ impl SourceFields {
             && event_id.bytes().all(|byte| byte.is_ascii_digit())
             && !channel.contains('\0');
         let is = |name: &str| channel.eq_ignore_ascii_case(name);
-        let is_sysmon = is(windows::SYSMON);
-        let is_other = is(windows::SYSMON_ON_LINUX) || is(windows::DEFENDER);
+        let is_sysmon = is(windows::SYSMON_CHANNEL);
+        let is_other = is(windows::LINUX_SYSMON_CHANNEL) || is(windows::DEFENDER_CHANNEL);
         // The normaliser handles malformed ids, logons, the channels of Sysmon on Linux and Defender, and flat Sysmon
         // events without a time, whose values are only in the message.
-        let is_logon = WINDOWS_LOGONS.iter().any(|logon| is_id(event_id, *logon));
+        let is_logon = WINDOWS_LOGON_IDS.iter().any(|logon| is_id(event_id, *logon));
         if !is_plain || is_logon || is_other || is_sysmon && !is_nested && !slots.is_present(self.sysmon_time) {
             return Err(SlowPath);
         }
         let is_process_creation = is_id(event_id, windows::PROCESS_CREATED) && is("Security");
         // The category of a registry event depends on its type, which must therefore be a single value.
-        let is_unclear = is_id(event_id, windows::KEY_CHANGED)
+        let is_unclear = is_id(event_id, windows::REGISTRY_KEY_CHANGED)
             && slots.is_present(self.event_type)
             && slots.single(self.event_type).is_none();
         // Only the normaliser may interpret a list or an object without values of its own.
@@ -248,14 +248,14 @@ pub(super) fn of_key(key: &str) -> LogSource {
     match [parts.next(), parts.next(), parts.next()] {
         [Some(""), Some(class), Some(activity)] => {
             // The key already contains the product that the operating system implies.
-            let class = Class { class_uid: number(class), activity_id: number(activity), os_type_id: 0 };
+            let class = OcsfClass { class_uid: number(class), activity_id: number(activity), os_type_id: 0 };
             complete(source, None, class)
         }
         [Some(channel), Some(event_id), Some(event_type)] => {
-            let windows = windows::known(channel, number(event_id), event_type);
-            complete(source, Some(&windows), Class::default())
+            let windows = windows::sigma_taxonomy(channel, number(event_id), event_type);
+            complete(source, Some(&windows), OcsfClass::default())
         }
-        _ => complete(source, None, Class::default()),
+        _ => complete(source, None, OcsfClass::default()),
     }
 }
 

@@ -5,7 +5,7 @@ use crate::AlertId;
 use crate::engine::{Detector, Effect, Options};
 use crate::program::Worker;
 use crate::rules::RuleSet;
-use events::{Owner, RawEvent};
+use events::{EventOwner, RawEvent};
 use serde::{Deserialize, Serialize};
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -82,7 +82,7 @@ impl Backtest {
 /// Runs rules on past events that name their tenants themselves.
 pub fn backtest(rules: &RuleSet, events: impl IntoIterator<Item = impl Borrow<RawEvent>>) -> Backtest {
     let mut run = Run::new(rules);
-    events.into_iter().for_each(|event| run.take(event.borrow(), Owner::Itself));
+    events.into_iter().for_each(|event| run.take(event.borrow(), EventOwner::FromEvent));
     run.end()
 }
 
@@ -128,7 +128,7 @@ impl<'a> Run<'a> {
     }
 
     /// Processes the next event, which belongs to `owner`.
-    pub fn take(&mut self, raw: &RawEvent, owner: Owner<'_>) {
+    pub fn take(&mut self, raw: &RawEvent, owner: EventOwner<'_>) {
         self.report.events += 1;
         let scanned = match self.rules.program().run_raw_for(&mut self.worker, raw, owner) {
             Ok(scanned) => scanned,

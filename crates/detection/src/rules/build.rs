@@ -5,7 +5,7 @@
 
 use super::bitmap::Bitmap;
 use super::{COST_BYTES_MAX, FILTERS_OF_RULE_MAX, Origin, RULES_MAX, RuleSet, Tenancy, error_at, keys_of, resolve};
-use crate::id::{Digest, SemanticHash};
+use crate::id::{IdHasher, SemanticHash};
 use crate::sigma::budget::{Budget, FILE_COST_BYTES_MAX, PART_COST_BYTES};
 use crate::sigma::matcher::Selection;
 use crate::sigma::{
@@ -87,8 +87,8 @@ impl Builder {
             plan.header.audience = audience.clone();
             plan.group_by.insert(0, TENANT_FIELD.to_owned());
             plan.feeds.iter_mut().for_each(|feed| feed.group_fields.insert(0, vec![TENANT_FIELD.to_owned()]));
-            let mut hash = Digest::new("holdfast sigma correlation for tenants 1");
-            hash.part(plan.header.reference.semantic_hash.as_bytes()).part(owner.as_bytes());
+            let mut hash = IdHasher::new("holdfast sigma correlation for tenants 1");
+            hash.add_part(plan.header.reference.semantic_hash.as_bytes()).add_part(owner.as_bytes());
             plan.header.reference.semantic_hash = SemanticHash::from_hasher(hash);
         }
     }

@@ -57,7 +57,7 @@ pub(crate) fn read_file(path: &Path, size_bytes_max: usize) -> Result<String, Re
     if std::fs::metadata(path).map_err(unreadable)?.len() > size_bytes_max as u64 {
         return Err(Reason::TooLarge);
     }
-    let text = text::document(std::fs::read(path).map_err(unreadable)?);
+    let text = text::decode_document(std::fs::read(path).map_err(unreadable)?);
     // The file may have grown since its size was checked.
     if text.len() > size_bytes_max { Err(Reason::TooLarge) } else { Ok(text) }
 }

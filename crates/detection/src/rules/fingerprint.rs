@@ -3,7 +3,7 @@
 
 use super::bitmap::Bitmap;
 use super::{Origin, RuleSet, View};
-use crate::id::{Digest, SemanticHash};
+use crate::id::{IdHasher, SemanticHash};
 use crate::sigma::{Audience, Header};
 
 impl RuleSet {
@@ -16,21 +16,21 @@ impl RuleSet {
     /// Returns a hash of everything that affects a detector's output: also titles, levels, quotas and tenants' views.
     /// If two sets differ only in this and not in their fingerprint, one can replace the other without a rollout.
     pub fn identity(&self) -> SemanticHash {
-        let mut hash = Digest::new("holdfast rule set in whole 1");
-        hash.part(self.fingerprint().as_bytes());
+        let mut hash = IdHasher::new("holdfast rule set in whole 1");
+        hash.add_part(self.fingerprint().as_bytes());
         for header in self.headers() {
             add_header(&mut hash, header);
         }
         let alerts = self.rule_alerts.iter().copied().chain(self.correlations.iter().map(|plan| plan.alerts));
-        hash.part(&alerts.map(u8::from).collect::<Vec<u8>>());
+        hash.add_part(&alerts.map(u8::from).collect::<Vec<u8>>());
         let views = self.tenancy.named.iter().map(|(name, view)| (&**name, view));
         for (tenant, view) in views.chain(self.tenancy.others.as_ref().map(|view| ("", view))) {
             let View { rules, silent, alerts_max, rules_max: _, shows_text } = view;
-            hash.part(b"tenant").part(tenant.as_bytes());
-            hash.part(&alerts_max.to_le_bytes()).part(&[u8::from(*shows_text)]);
-            hash.part(&to_bytes(rules, self.rules.len()));
+            hash.add_part(b"tenant").add_part(tenant.as_bytes());
+            hash.add_part(&alerts_max.to_le_bytes()).add_part(&[u8::from(*shows_text)]);
+            hash.add_part(&to_bytes(rules, self.rules.len()));
             silent.iter().for_each(|rule| {
-                hash.part(rule.as_bytes());
+                hash.add_part(rule.as_bytes());
             });
         }
         SemanticHash::from_hasher(hash)
@@ -73,15 +73,15 @@ pub(crate) fn key_of(header: &Header) -> (&str, SemanticHash) {
 /// Returns a hash of these ids and semantic hashes, regardless of their order.
 pub(super) fn fingerprint(mut rules: Vec<(&str, SemanticHash)>) -> SemanticHash {
     rules.sort_unstable();
-    let mut hash = Digest::new("holdfast rule set 1");
+    let mut hash = IdHasher::new("holdfast rule set 1");
     for (id, meaning) in rules {
-        hash.part(id.as_bytes()).part(meaning.as_bytes());
+        hash.add_part(id.as_bytes()).add_part(meaning.as_bytes());
     }
     SemanticHash::from_hasher(hash)
 }
 
 /// Adds the properties of a rule, without its description and its position in the file.
-fn add_header(hash: &mut Digest, header: &Header) {
+fn add_header(hash: &mut IdHasher, header: &Header) {
     let Header {
         reference,
         name,
@@ -96,19 +96,19 @@ fn add_header(hash: &mut Digest, header: &Header) {
         file: _,
         line: _,
     } = header;
-    hash.part(b"rule").part(reference.id.as_bytes()).part(reference.semantic_hash.as_bytes());
-    hash.part(reference.title.as_bytes()).part(severity.name().as_bytes());
+    hash.add_part(b"rule").add_part(reference.id.as_bytes()).add_part(reference.semantic_hash.as_bytes());
+    hash.add_part(reference.title.as_bytes()).add_part(severity.name().as_bytes());
     for text in [name, runbook] {
-        hash.part(text.as_deref().unwrap_or_default().as_bytes());
+        hash.add_part(text.as_deref().unwrap_or_default().as_bytes());
     }
-    hash.part(&[always_alerts, shadow, is_experimental, across_regions].map(|flag| u8::from(*flag)));
+    hash.add_part(&[always_alerts, shadow, is_experimental, across_regions].map(|flag| u8::from(*flag)));
     match audience {
-        Audience::Platform => hash.part(b"platform"),
-        Audience::Tenants => hash.part(b"tenants"),
-        Audience::Tenant(tenant) => hash.part(b"tenant").part(tenant.as_bytes()),
+        Audience::Platform => hash.add_part(b"platform"),
+        Audience::Tenants => hash.add_part(b"tenants"),
+        Audience::Tenant(tenant) => hash.add_part(b"tenant").add_part(tenant.as_bytes()),
     };
     for tag in &reference.tags {
-        hash.part(tag.as_bytes());
+        hash.add_part(tag.as_bytes());
     }
 }
 

@@ -5,7 +5,7 @@
 //! Invariant: a shard holds a correlation only together with all rules that feed it.
 
 use super::{Feed, Origin, RuleSet};
-use crate::id::Digest;
+use crate::id::IdHasher;
 use crate::sigma::renumber::Renumbering;
 use std::sync::Arc;
 
@@ -134,8 +134,8 @@ pub(super) fn root(parents: &mut [usize], mut index: usize) -> usize {
 }
 
 fn shard_of(id: &str, of: u32) -> u32 {
-    let mut hash = Digest::new("holdfast rules shard 1");
-    hash.part(id.as_bytes());
-    let number = u64::from_le_bytes(hash.first::<8>());
+    let mut hash = IdHasher::new("holdfast rules shard 1");
+    hash.add_part(id.as_bytes());
+    let number = u64::from_le_bytes(hash.finalize_truncated::<8>());
     u32::try_from(number % u64::from(of)).expect("remainder of a u32 fits u32")
 }

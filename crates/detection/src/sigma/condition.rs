@@ -5,7 +5,7 @@ use super::error::Reason;
 use super::grammar::{self, Formula, Words};
 use super::matcher::{Node, Selection};
 use super::pipeline::name_pattern;
-use events::source::text::fold;
+use events::source::text::fold_case;
 use std::sync::Arc;
 
 /// The selections of a rule, in the order in which they are written.
@@ -68,7 +68,7 @@ fn selected(name: &str, selections: &Selections) -> Result<Vec<Node>, Reason> {
         .iter()
         .filter(|selection| {
             let name = &selection.name;
-            if them { !name.starts_with('_') } else { pattern.matches(&fold(name)) }
+            if them { !name.starts_with('_') } else { pattern.matches(&fold_case(name)) }
         })
         .map(|selection| Node::Selection(Arc::clone(selection)))
         .collect();

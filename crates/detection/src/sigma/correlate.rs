@@ -5,7 +5,7 @@ use super::grammar::{self, Formula};
 use super::keys::{Failure, at, flag, header, missing, wrong};
 use super::yaml::{canonical, milliseconds, strings};
 use super::{Aggregate, Bound, Comparison, Correlation, CorrelationKind, INTERVALS_MAX, RuleExpression, THRESHOLD_MAX};
-use crate::id::{Digest, SemanticHash};
+use crate::id::{IdHasher, SemanticHash};
 use serde_yaml_ng::{Mapping, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,8 +50,8 @@ pub(super) fn correlation(file: &Arc<str>, line: u32, root: &Mapping, value: &Va
     };
     // The specification's schema has this key at the top level; some rules have it inside `correlation`.
     let generate = flag(root, "generate")? || flag(body, "generate")?;
-    let mut hash = Digest::new("holdfast sigma correlation 1");
-    hash.part(canonical(Some(value)).as_bytes());
+    let mut hash = IdHasher::new("holdfast sigma correlation 1");
+    hash.add_part(canonical(Some(value)).as_bytes());
     let header = header(file, line, root, SemanticHash::from_hasher(hash))?;
     Ok(Correlation { header, kind, rules, group_by: list("group-by")?, aliases, defaults, timespan_ms, generate })
 }

@@ -11,7 +11,7 @@ use super::selection::{mapping, selections};
 use super::view::FieldNames;
 use super::yaml::{self, canonical, log_source, strings};
 use super::{Correlation, FILE_SIZE_BYTES_MAX, LogSourceFilter, condition, correlate, scan};
-use crate::id::{Digest, SemanticHash};
+use crate::id::{IdHasher, SemanticHash};
 use serde_yaml_ng::{Mapping, Value};
 use std::sync::Arc;
 
@@ -120,11 +120,11 @@ fn rule(file: &Arc<str>, line: u32, root: &Mapping, ctx: &mut ParseContext<'_>) 
         .map(|text| condition::read(text, &selections, ctx.budget).map_err(at("condition")))
         .collect::<Result<Vec<_>, _>>()?;
     let source = taxonomy.pipeline.source(&taxonomy.source);
-    let mut hash = Digest::new("holdfast sigma rule 1");
+    let mut hash = IdHasher::new("holdfast sigma rule 1");
     for part in [&source.product, &source.category, &source.service] {
-        hash.part(part.as_deref().unwrap_or_default().as_bytes());
+        hash.add_part(part.as_deref().unwrap_or_default().as_bytes());
     }
-    hash.part(canonical(root.get("detection")).as_bytes());
+    hash.add_part(canonical(root.get("detection")).as_bytes());
     // The pipeline's conditions are compiled first, because the hash covers all of its changes.
     let mut extras = Vec::new();
     for fields in taxonomy.pipeline.added(&taxonomy.source) {
@@ -162,8 +162,8 @@ fn filter(
             .map(FilterTarget::Rules)
             .ok_or_else(|| wrong("rules", "any, or a list of ids or names"))?,
     };
-    let mut hash = Digest::new("holdfast sigma filter 1");
-    hash.part(canonical(Some(body)).as_bytes());
+    let mut hash = IdHasher::new("holdfast sigma filter 1");
+    hash.add_part(canonical(Some(body)).as_bytes());
     let header = header(file, line, root, SemanticHash::from_hasher(hash))?;
     Ok(Filter { header, source, target, body: Arc::new(Body { fields: filter.clone(), text: text.to_owned() }) })
 }

@@ -5,7 +5,7 @@ use super::LogSourceFilter;
 use super::budget::Budget;
 use super::pipeline::{Filling, Pipeline};
 use super::view::FieldNames;
-use crate::id::{Digest, SemanticHash};
+use crate::id::{IdHasher, SemanticHash};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ pub(super) struct Effect(BTreeSet<SemanticHash>);
 
 impl Effect {
     fn record<'a>(&mut self, kind: &str, of: &str, parts: impl IntoIterator<Item = &'a str>) {
-        let mut hash = Digest::new("holdfast sigma pipeline effect 1");
-        hash.part(kind.as_bytes()).part(of.as_bytes());
+        let mut hash = IdHasher::new("holdfast sigma pipeline effect 1");
+        hash.add_part(kind.as_bytes()).add_part(of.as_bytes());
         for part in parts {
-            hash.part(part.as_bytes());
+            hash.add_part(part.as_bytes());
         }
         self.0.insert(SemanticHash::from_hasher(hash));
     }
@@ -38,9 +38,9 @@ impl Effect {
     }
 
     /// Adds the changes to a rule's semantic hash.
-    pub(super) fn add_to_hash(&self, hash: &mut Digest) {
+    pub(super) fn add_to_hash(&self, hash: &mut IdHasher) {
         for part in &self.0 {
-            hash.part(part.as_bytes());
+            hash.add_part(part.as_bytes());
         }
     }
 }

@@ -121,7 +121,7 @@ impl LogSourceFilter {
 
 /// Returns whether two labels of log sources are equal.
 fn is_same(one: &str, other: &str) -> bool {
-    one == other || events::source::text::fold(one.trim()) == events::source::text::fold(other.trim())
+    one == other || events::source::text::fold_case(one.trim()) == events::source::text::fold_case(other.trim())
 }
 
 /// The type of a correlation.

@@ -1,6 +1,6 @@
 //! Sigma patterns with the wildcards `*` and `?`. A preceding `\` makes a wildcard literal.
 
-use events::source::text::{fold, fold_character};
+use events::source::text::{fold_case, fold_character_case};
 use std::fmt;
 
 /// An element of a pattern.
@@ -71,7 +71,7 @@ impl Pattern {
         let Some(literal) = literal else {
             return Self::Glob(if cased { tokens.to_vec() } else { fold_tokens(tokens) });
         };
-        let literal = if cased { literal } else { fold(&literal).into_owned() };
+        let literal = if cased { literal } else { fold_case(&literal).into_owned() };
         match (open_start, open_end) {
             (false, false) => Self::Exact(literal),
             (true, true) => Self::Contains(literal),
@@ -121,7 +121,7 @@ fn fold_tokens(tokens: &[Token]) -> Vec<Token> {
     let mut folded = Vec::with_capacity(tokens.len());
     for token in tokens {
         match token {
-            Token::Literal(c) => folded.extend(fold_character(*c).map(Token::Literal)),
+            Token::Literal(c) => folded.extend(fold_character_case(*c).map(Token::Literal)),
             other => folded.push(*other),
         }
     }
@@ -174,7 +174,7 @@ mod tests {
     #[track_caller]
     fn check(pattern: &str, text: &str, expect: bool) {
         let pattern = Pattern::new(&read(pattern), false);
-        assert_eq!(pattern.matches(&fold(text)), expect, "{pattern:?} on {text}");
+        assert_eq!(pattern.matches(&fold_case(text)), expect, "{pattern:?} on {text}");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::error::{Reason, RuleError};
 use super::pattern::{Pattern, read};
 use super::yaml::{self, log_source, strings};
 use super::{FILE_SIZE_BYTES_MAX, LogSourceFilter, scan};
-use events::source::text::fold;
+use events::source::text::fold_case;
 use regex::{Regex, RegexBuilder};
 use serde_yaml_ng::{Mapping, Value};
 use std::collections::BTreeMap;
@@ -354,5 +354,5 @@ fn texts(value: &Value) -> Option<Vec<String>> {
 
 /// Compiles a pattern for names in a condition, such as `selection_*`.
 pub(super) fn name_pattern(text: &str) -> Pattern {
-    Pattern::new(&read(&fold(text)), false)
+    Pattern::new(&read(&fold_case(text)), false)
 }

@@ -9,7 +9,7 @@ use super::matcher::{Node, Selection};
 use super::selection::selections;
 use super::view::{FieldNames, View};
 use super::{Header, LogSourceFilter, scan};
-use crate::id::{Digest, SemanticHash};
+use crate::id::{IdHasher, SemanticHash};
 use serde_yaml_ng::Mapping;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -82,9 +82,9 @@ impl Rule {
     /// Adds a filter's condition, compiled for this rule, and includes the filter in the rule's semantic hash.
     pub(crate) fn narrow(&mut self, filter: &Filter, condition: Arc<Selection>) {
         self.add(Extra { kind: ExtraKind::Filter, selection: condition });
-        let mut hash = Digest::new("holdfast sigma rule filtered 1");
-        hash.part(self.header.reference.semantic_hash.as_bytes());
-        hash.part(filter.header.reference.semantic_hash.as_bytes());
+        let mut hash = IdHasher::new("holdfast sigma rule filtered 1");
+        hash.add_part(self.header.reference.semantic_hash.as_bytes());
+        hash.add_part(filter.header.reference.semantic_hash.as_bytes());
         self.header.reference.semantic_hash = SemanticHash::from_hasher(hash);
     }
 

@@ -36,7 +36,7 @@ impl TimePart {
         })
     }
 
-    /// Returns this part of the time in a text. The text is a time as [`time::of_text`] reads it, or a number of
+    /// Returns this part of the time in a text. The text is a time as [`time::parse_text`] reads it, or a number of
     /// seconds or milliseconds since 1970.
     pub(crate) fn of(self, text: &str) -> Option<f64> {
         let at = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(milliseconds(text.trim())?).ok()?);
@@ -57,7 +57,7 @@ fn milliseconds(text: &str) -> Option<i64> {
         return (0.0..=TIME_MAX_MS).contains(&ms).then_some(ms as i64);
     }
     // A time without a year is not accepted here.
-    i64::try_from(time::of_text(text, 0.into())?).ok()
+    i64::try_from(time::parse_text(text, 0.into())?).ok()
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! An event as seen by the reference evaluator: interned fields, with each value as text and folded to lower case.
 
 use events::Event;
-use events::normalise::containers::of_fields;
-use events::source::text::{self, fold};
+use events::normalise::containers::names_from_fields;
+use events::source::text::{self, fold_case};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -79,8 +79,8 @@ impl<'a> Item<'a> {
 
     fn of_text(text: Cow<'a, str>, is_null: bool) -> Self {
         let folded = match &text {
-            Cow::Borrowed(text) => fold(text),
-            Cow::Owned(text) => Cow::Owned(fold(text).into_owned()),
+            Cow::Borrowed(text) => fold_case(text),
+            Cow::Owned(text) => Cow::Owned(fold_case(text).into_owned()),
         };
         Self { is_null, text, folded }
     }
@@ -103,7 +103,7 @@ pub(crate) fn whole_of(number: f64) -> Option<String> {
 pub(crate) fn raw_line(raw: &[u8]) -> Option<Cow<'_, str>> {
     // A JSON object adds nothing: the fields already contain all its values, unescaped.
     let is_line = raw.iter().find(|byte| !byte.is_ascii_whitespace()).is_some_and(|first| *first != b'{');
-    is_line.then(|| text::line(raw))
+    is_line.then(|| text::decode_line(raw))
 }
 
 /// An event whose fields are looked up once for all rules.
@@ -131,7 +131,7 @@ impl<'a> View<'a> {
         }
         match &event.containers {
             Some(known) => containers.extend(known.iter().filter_map(|name| names.id(name))),
-            None => containers.extend(of_fields(&event.fields).filter_map(|name| names.id(name))),
+            None => containers.extend(names_from_fields(&event.fields).filter_map(|name| names.id(name))),
         }
         Self { event, slots, containers, everything: OnceCell::new() }
     }

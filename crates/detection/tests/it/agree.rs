@@ -9,7 +9,7 @@ use detection::program::Program;
 use detection::rules::{RuleSet, load_texts, load_tree};
 use detection::sigma::{Pipeline, View};
 use events::normalise::{normalise, normalise_for};
-use events::{Event, Owner, Position, RawEvent, SourceKind};
+use events::{Event, EventOwner, Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use random::{event, rule, rules_of};
 use serde_json::{Value, json};
@@ -96,9 +96,11 @@ fn whose_an_event_is_says_whoever_brought_it_however_it_is_read() {
             json!({"metadata": {"tenant_uid": []}}),
         ] {
             let raw = raw_of(&line.to_string());
-            for owner in [Owner::Itself, Owner::Nobody, Owner::Tenant("acme"), Owner::Tenant("bolt")] {
+            for owner in
+                [EventOwner::FromEvent, EventOwner::NoTenant, EventOwner::Tenant("acme"), EventOwner::Tenant("bolt")]
+            {
                 let event = normalise_for(&raw, owner).unwrap();
-                if let Owner::Tenant(tenant) = owner {
+                if let EventOwner::Tenant(tenant) = owner {
                     assert_eq!(event.text("metadata.tenant_uid"), Some(tenant));
                 }
                 rules.program().run_raw_for(&mut worker, &raw, owner).unwrap();

@@ -6,7 +6,7 @@ use crate::support;
 use detection::engine::{COVERAGE_DEGRADED, Detector, Effect, Input, Options, ReprocessSpans};
 use detection::report::Run;
 use detection::rules::{RuleSet, load_dir};
-use events::{Event, Owner, Position, RawEvent, SourceKind};
+use events::{Event, EventOwner, Position, RawEvent, SourceKind};
 use serde_json::json;
 use std::collections::BTreeSet;
 use support::{NOW_MS, audit, plain};
@@ -128,7 +128,10 @@ fn a_backtest_takes_more_events_in_order_than_its_detector_holds() {
             let line = json!({"kind": "a", "user": format!("u{}", minute / 3), "time": NOW_MS + minute * 60_000});
             let position = Some(Position { stream: "file".into(), sequence });
             let bytes = line.to_string().into();
-            run.take(&RawEvent { source: SourceKind::Ndjson, received_ms: 2 * NOW_MS, position, bytes }, Owner::Itself);
+            run.take(
+                &RawEvent { source: SourceKind::Ndjson, received_ms: 2 * NOW_MS, position, bytes },
+                EventOwner::FromEvent,
+            );
         }
         Vec::from_iter(run.end().alerts.into_iter().map(|(rule, forecast)| (rule, forecast.alerts)))
     };

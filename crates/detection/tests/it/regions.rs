@@ -91,7 +91,7 @@ fn sent(rules: RuleSet, events: &[Event]) -> (Vec<MatchRecord>, BTreeSet<String>
 fn arrived(region: usize, place: usize, tuple: &MatchRecord) -> Event {
     let position = Some(Position { stream: format!("tuples/{region}").into(), sequence: place as u64 });
     let bytes = serde_json::to_vec(tuple).unwrap().into();
-    normalise(&RawEvent { source: SourceKind::Tuple, received_ms: NOW_MS, position, bytes }).unwrap()
+    normalise(&RawEvent { source: SourceKind::MatchRecord, received_ms: NOW_MS, position, bytes }).unwrap()
 }
 
 fn alerts(rules: RuleSet, events: impl IntoIterator<Item = Event>) -> BTreeSet<(String, Vec<EventId>)> {
@@ -157,7 +157,7 @@ fn that_a_tuple_was_sent_sends_no_other() {
                correlation: {type: event_count, rules: [any], timespan: 1m, condition: {gte: 2}}\n";
     let (rules, errors) = load_texts(vec![("a.yml".to_owned(), any.to_owned())]);
     assert!(errors.is_empty(), "{errors:?}");
-    let body = json!({"action": events::match_record::SENT, "outcome": "success", "user": "detector"});
+    let body = json!({"action": events::match_record::SENT_ACTION, "outcome": "success", "user": "detector"});
     assert_eq!(sent(rules.across_regions(), &[audit(1, 0, body)]).0, []);
 }
 

@@ -3,10 +3,10 @@
 //! `api.operation` always holds the action and `actor.user.name` the actor. Authentication events also have
 //! `user.name`.
 
-use super::draft::{Draft, OTHER};
-use super::ocsf::{OCSF_VERSION, UNKNOWN, category_of, class};
+use super::draft::{EventDraft, OTHER_ACTIVITY};
+use super::ocsf::{OCSF_VERSION, UNKNOWN, class, class_category};
 use crate::event::{LogSource, RejectReason};
-use crate::source::audit::{self, AuditEvent, Text};
+use crate::source::audit::{self, AuditEvent, CowStr};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -24,28 +24,28 @@ pub struct AuditFields<'a> {
     pub class_uid: u32,
     pub activity_id: u32,
     pub severity_id: u32,
-    fields: [(&'static str, Option<Field<'a>>); FIELD_COUNT],
+    fields: [(&'static str, Option<FieldValue<'a>>); FIELD_COUNT],
 }
 
 #[derive(Clone, Copy, Serialize)]
 #[serde(untagged)]
-enum Field<'a> {
+enum FieldValue<'a> {
     Text(&'a str),
     Number(u64),
-    List(&'a [Text<'a>]),
+    List(&'a [CowStr<'a>]),
     /// A list of one item.
-    Only([&'a str; 1]),
+    SingletonList([&'a str; 1]),
 }
 
 impl<'a> AuditFields<'a> {
-    pub fn of(event: &'a AuditEvent<'a>) -> Self {
+    pub fn new(event: &'a AuditEvent<'a>) -> Self {
         let failed = audit::has_failed(&event.outcome).unwrap_or(true);
-        let (class_uid, activity_id) = class_of(&event.action);
-        let severity_id = severity_of(&event.action, failed);
-        let text = |text: &'a str| (!text.is_empty()).then_some(Field::Text(text));
-        let optional = |value: &'a Option<Text<'a>>| value.as_deref().and_then(text);
-        let number = |number: u32| Some(Field::Number(number.into()));
-        let listed = (!event.fields.is_empty()).then_some(Field::List(&event.fields));
+        let (class_uid, activity_id) = action_class(&event.action);
+        let severity_id = action_severity(&event.action, failed);
+        let text = |text: &'a str| (!text.is_empty()).then_some(FieldValue::Text(text));
+        let optional = |value: &'a Option<CowStr<'a>>| value.as_deref().and_then(text);
+        let number = |number: u32| Some(FieldValue::Number(number.into()));
+        let field_list = (!event.fields.is_empty()).then_some(FieldValue::List(&event.fields));
         // `None` if the class has no target user; `Some(None)` if it requires one and the event names none.
         let user = match class_uid {
             class::AUTHENTICATION => Some(optional(&event.user)),
@@ -65,18 +65,21 @@ impl<'a> AuditFields<'a> {
             ("actor.user.type", optional(&event.user_type)),
             ("api.operation", text(&event.action)),
             ("api.request.uid", optional(&event.request_id)),
-            ("category_uid", number(category_of(class_uid))),
+            ("category_uid", number(class_category(class_uid))),
             ("class_uid", number(class_uid)),
             ("cloud.provider", text(UNKNOWN)),
             ("cloud.region", text(&event.region)),
-            ("count", event.count.map(Field::Number)),
+            ("count", event.count.map(FieldValue::Number)),
             ("database.name", product_name),
             ("database.type_id", number(DATABASE_TYPE)),
             ("metadata.log_name", text(SERVICE)),
             ("metadata.product.name", product_name),
             ("metadata.tenant_uid", optional(&event.tenant)),
             ("metadata.version", text(OCSF_VERSION)),
-            ("privileges", (class_uid == class::USER_ACCESS).then(|| listed.unwrap_or(Field::Only([UNKNOWN])))),
+            (
+                "privileges",
+                (class_uid == class::USER_ACCESS).then(|| field_list.unwrap_or(FieldValue::SingletonList([UNKNOWN]))),
+            ),
             ("resources.name", optional(&event.resource)),
             ("service.name", product_name),
             ("session.uid", optional(&event.session).filter(|_| class_uid == class::AUTHENTICATION)),
@@ -89,11 +92,11 @@ impl<'a> AuditFields<'a> {
             ("status", text(if failed { "Failure" } else { "Success" })),
             ("status_detail", optional(&event.reason)),
             ("status_id", number(if failed { 2 } else { 1 })),
-            ("time", Some(Field::Number(event.time_ms))),
+            ("time", Some(FieldValue::Number(event.time_ms))),
             ("type_uid", number(class_uid * 100 + activity_id)),
             ("unmapped.detail_digest", optional(&event.detail_digest)),
-            ("unmapped.fields", listed),
-            ("unmapped.group", Some(Field::Number(event.group))),
+            ("unmapped.fields", field_list),
+            ("unmapped.group", Some(FieldValue::Number(event.group))),
             ("unmapped.node", text(&event.node)),
             ("user.name", user.flatten()),
             ("user.uid", text(UNKNOWN).filter(|_| matches!(user, Some(None)))),
@@ -103,15 +106,15 @@ impl<'a> AuditFields<'a> {
 
     /// Returns a field if it is a text.
     pub fn text(&self, name: &str) -> Option<&'a str> {
-        match self.fields.iter().find(|(known, _)| *known == name)?.1? {
-            Field::Text(text) => Some(text),
+        match self.fields.iter().find(|(field_name, _)| *field_name == name)?.1? {
+            FieldValue::Text(text) => Some(text),
             _ => None,
         }
     }
 
     /// Appends the same JSON as [`crate::Event::fields`] has.
     pub fn write_json(&self, json: &mut Vec<u8>) {
-        for (index, (name, field)) in self.present().enumerate() {
+        for (index, (name, field)) in self.iter().enumerate() {
             // The names need no escapes.
             json.extend_from_slice(if index == 0 { b"{\"" } else { b",\"" });
             json.extend_from_slice(name.as_bytes());
@@ -121,32 +124,32 @@ impl<'a> AuditFields<'a> {
         json.push(b'}');
     }
 
-    fn present(&self) -> impl Iterator<Item = (&'static str, Field<'a>)> {
+    fn iter(&self) -> impl Iterator<Item = (&'static str, FieldValue<'a>)> {
         self.fields.iter().filter_map(|(name, field)| Some((*name, (*field)?)))
     }
 }
 
-impl From<Field<'_>> for Value {
-    fn from(field: Field<'_>) -> Self {
+impl From<FieldValue<'_>> for Value {
+    fn from(field: FieldValue<'_>) -> Self {
         match field {
-            Field::Text(text) => text.into(),
-            Field::Number(number) => number.into(),
-            Field::List(list) => list.iter().map(|text| &**text).collect(),
-            Field::Only(only) => only.into(),
+            FieldValue::Text(text) => text.into(),
+            FieldValue::Number(number) => number.into(),
+            FieldValue::List(list) => list.iter().map(|text| &**text).collect(),
+            FieldValue::SingletonList(singleton) => singleton.into(),
         }
     }
 }
 
-pub(super) fn draft(bytes: &[u8]) -> Result<Draft, RejectReason> {
+pub(super) fn to_draft(bytes: &[u8]) -> Result<EventDraft, RejectReason> {
     let event = audit::parse(bytes)?;
-    let flat = AuditFields::of(&event);
+    let audit_fields = AuditFields::new(&event);
     let mut fields = Vec::with_capacity(FIELD_COUNT);
-    fields.extend(flat.present().map(|(name, field)| (name.to_owned(), field.into())));
-    Ok(Draft {
+    fields.extend(audit_fields.iter().map(|(name, field)| (name.to_owned(), field.into())));
+    Ok(EventDraft {
         time_ms: event.time_ms,
-        class_uid: flat.class_uid,
-        activity_id: flat.activity_id,
-        severity_id: flat.severity_id,
+        class_uid: audit_fields.class_uid,
+        activity_id: audit_fields.activity_id,
+        severity_id: audit_fields.severity_id,
         logsource: LogSource {
             product: Some(super::ocsf::OWN_PRODUCT.into()),
             services: vec![SERVICE.into()],
@@ -155,12 +158,12 @@ pub(super) fn draft(bytes: &[u8]) -> Result<Draft, RejectReason> {
         fields: fields.into_iter().collect(),
         // Empty, so that rules give the same result as on the fast path for audit events, which has no containers.
         containers: Some(BTreeSet::new()),
-        ..Draft::default()
+        ..EventDraft::default()
     })
 }
 
 /// Returns the OCSF severity of an action.
-pub fn severity_of(action: &str, failed: bool) -> u32 {
+pub fn action_severity(action: &str, failed: bool) -> u32 {
     match (action, failed) {
         ("denied" | "session.refused", _) => 3,
         (_, true) => 2,
@@ -169,12 +172,12 @@ pub fn severity_of(action: &str, failed: bool) -> u32 {
 }
 
 /// Returns the OCSF class of an action, and the `activity_id` that OCSF defines for it within that class.
-pub fn class_of(action: &str) -> (u32, u32) {
+pub fn action_class(action: &str) -> (u32, u32) {
     let (object, verb) = action.split_once('.').unwrap_or((action, ""));
     match (object, verb) {
         ("login", _) => (class::AUTHENTICATION, 1),
         ("logout", _) | ("session", "end") => (class::AUTHENTICATION, 2),
-        ("session", _) => (class::AUTHENTICATION, OTHER),
+        ("session", _) => (class::AUTHENTICATION, OTHER_ACTIVITY),
         ("user", "create") => (class::ACCOUNT_CHANGE, 1),
         ("user", "enable") => (class::ACCOUNT_CHANGE, 2),
         ("user", "password") => (class::ACCOUNT_CHANGE, 3),
@@ -184,13 +187,13 @@ pub fn class_of(action: &str) -> (u32, u32) {
         ("user", "factor") => (class::ACCOUNT_CHANGE, 10),
         ("user", "lock") => (class::ACCOUNT_CHANGE, 9),
         ("user", "unlock") => (class::ACCOUNT_CHANGE, 12),
-        ("user", _) => (class::ACCOUNT_CHANGE, OTHER),
+        ("user", _) => (class::ACCOUNT_CHANGE, OTHER_ACTIVITY),
         ("program", "create") => (class::ACCOUNT_CHANGE, 1),
         ("program", "secret") => (class::ACCOUNT_CHANGE, 3),
-        ("program", _) => (class::ACCOUNT_CHANGE, OTHER),
+        ("program", _) => (class::ACCOUNT_CHANGE, OTHER_ACTIVITY),
         ("role", "grant") => (class::USER_ACCESS, 1),
         ("role", "revoke") => (class::USER_ACCESS, 2),
-        ("role", _) => (class::USER_ACCESS, OTHER),
+        ("role", _) => (class::USER_ACCESS, OTHER_ACTIVITY),
         ("record", "view" | "read") => (class::DATASTORE, 1),
         ("record", "put" | "patch") => (class::DATASTORE, 2),
         ("record", "query" | "list") => (class::DATASTORE, 4),
@@ -200,14 +203,14 @@ pub fn class_of(action: &str) -> (u32, u32) {
         ("recording", "put" | "upload") => (class::DATASTORE, 5),
         ("recording", "delete" | "purge") => (class::DATASTORE, 7),
         ("recording", "list") => (class::DATASTORE, 8),
-        ("record" | "recording", _) => (class::DATASTORE, OTHER),
+        ("record" | "recording", _) => (class::DATASTORE, OTHER_ACTIVITY),
         ("proposal", "approve" | "refuse" | "done") | ("strict", _) => (class::API_ACTIVITY, 3),
         ("transaction", _) => (class::DATASTORE, 5),
         (_, "create" | "put" | "open") => (class::API_ACTIVITY, 1),
         (_, "view" | "read" | "list" | "verify") => (class::API_ACTIVITY, 2),
         (_, "update" | "patch") => (class::API_ACTIVITY, 3),
         (_, "delete") => (class::API_ACTIVITY, 4),
-        _ => (class::API_ACTIVITY, OTHER),
+        _ => (class::API_ACTIVITY, OTHER_ACTIVITY),
     }
 }
 
@@ -217,11 +220,11 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_failed_login_is_authentication_that_failed() {
+    fn failed_login_maps_to_authentication_failure() {
         let event = json!({"time_ms": 5, "region": "eu", "node": "eu-1", "group": 0, "action": "login.failed",
             "outcome": "failure", "reason": "password", "tenant": "acme", "user": "ann", "session": null,
             "address": "203.0.113.9", "resource": null, "fields": [], "request_id": null, "detail_digest": null});
-        let draft = draft(event.to_string().as_bytes()).unwrap();
+        let draft = to_draft(event.to_string().as_bytes()).unwrap();
         assert_eq!((draft.class_uid, draft.activity_id, draft.time_ms), (3002, 1, 5));
         assert_eq!(draft.fields["user.name"], "ann");
         assert_eq!(draft.fields["src_endpoint.ip"], "203.0.113.9");
@@ -229,27 +232,27 @@ mod tests {
     }
 
     #[test]
-    fn acts_on_sessions_accounts_safeguards_and_recordings_have_their_classes() {
+    fn actions_map_to_ocsf_classes() {
         for (action, expected) in [
             ("session.end", (3002, 2)),
             ("user.recover", (3001, 4)),
-            ("program.orphaned", (3001, OTHER)),
+            ("program.orphaned", (3001, OTHER_ACTIVITY)),
             ("proposal.open", (6003, 1)),
             ("proposal.approve", (6003, 3)),
             ("strict.disable", (6003, 3)),
-            ("access.bypass", (6003, OTHER)),
-            ("access.setup", (6003, OTHER)),
+            ("access.bypass", (6003, OTHER_ACTIVITY)),
+            ("access.setup", (6003, OTHER_ACTIVITY)),
             ("recording.listen", (6005, 1)),
             ("recording.purge", (6005, 7)),
-            ("recording.damage", (6005, OTHER)),
+            ("recording.damage", (6005, OTHER_ACTIVITY)),
         ] {
-            assert_eq!(class_of(action), expected, "{action}");
+            assert_eq!(action_class(action), expected, "{action}");
         }
     }
 
     #[test]
-    fn an_audit_event_without_its_action_says_so() {
-        let reason = draft(br#"{"time_ms":1,"outcome":"success"}"#).unwrap_err();
+    fn missing_action_is_rejected() {
+        let reason = to_draft(br#"{"time_ms":1,"outcome":"success"}"#).unwrap_err();
         assert_eq!(reason, RejectReason::BadField { field: "action".to_owned() });
     }
 }

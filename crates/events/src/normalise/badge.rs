@@ -4,74 +4,74 @@
 //! `device.location.desc` the site. Rules that compare a person's location with the origin of their logins join on
 //! `user.name`.
 
-use super::draft::Draft;
+use super::draft::EventDraft;
 use super::ocsf::{OCSF_VERSION, UNKNOWN, class};
 use crate::event::{LogSource, PARSER_FIELD, RejectReason};
-use crate::source::badge::{self, BadgeUse, Direction, Outcome};
+use crate::source::badge::{self, BadgeDirection, BadgeOutcome, BadgeUse};
 
 /// The product of badge events, for rules' `logsource`.
 const PRODUCT: &str = "badge";
 const SERVICE: &str = "access";
 
-pub(super) fn draft(bytes: &[u8]) -> Result<Draft, RejectReason> {
-    let used = badge::parse(bytes)?;
-    let is_denied = used.outcome == Some(Outcome::Denied);
-    let mut draft = Draft {
-        time_ms: used.time_ms,
+pub(super) fn to_draft(bytes: &[u8]) -> Result<EventDraft, RejectReason> {
+    let badge_use = badge::parse(bytes)?;
+    let is_denied = badge_use.outcome == Some(BadgeOutcome::Denied);
+    let mut draft = EventDraft {
+        time_ms: badge_use.time_ms,
         class_uid: class::BASE,
         severity_id: if is_denied { 2 } else { 1 },
         logsource: LogSource { product: Some(PRODUCT.into()), services: vec![SERVICE.into()], ..LogSource::default() },
-        ..Draft::default()
+        ..EventDraft::default()
     };
     draft.set("metadata.version", OCSF_VERSION);
     draft.set(PARSER_FIELD, PRODUCT);
     draft.set("metadata.log_name", PRODUCT);
     draft.set("metadata.product.name", PRODUCT);
-    draft.text("message", Some(&message(&used)));
-    if let Some(outcome) = used.outcome {
+    draft.add_text("message", Some(&format_message(&badge_use)));
+    if let Some(outcome) = badge_use.outcome {
         let (id, name) = match outcome {
-            Outcome::Granted => (1, "Success"),
-            Outcome::Denied => (2, "Failure"),
+            BadgeOutcome::Granted => (1, "Success"),
+            BadgeOutcome::Denied => (2, "Failure"),
         };
         draft.set("status_id", id);
         draft.set("status", name);
     }
-    draft.text("status_detail", used.reason.as_deref());
-    draft.text("user.name", used.person.as_deref());
-    draft.text("user.type", used.person_kind.as_deref());
-    draft.text("unmapped.badge", used.badge.as_deref());
-    draft.text("unmapped.visited", used.host.as_deref());
-    draft.device("device.name", used.door.as_deref());
-    draft.device("device.location.desc", used.site.as_deref());
-    if used.site.is_some() {
+    draft.add_text("status_detail", badge_use.reason.as_deref());
+    draft.add_text("user.name", badge_use.person.as_deref());
+    draft.add_text("user.type", badge_use.person_kind.as_deref());
+    draft.add_text("unmapped.badge", badge_use.badge.as_deref());
+    draft.add_text("unmapped.visited", badge_use.host.as_deref());
+    draft.add_device_field("device.name", badge_use.door.as_deref());
+    draft.add_device_field("device.location.desc", badge_use.site.as_deref());
+    if badge_use.site.is_some() {
         // OCSF requires a region for each location.
-        draft.text("device.location.region", Some(used.region.as_deref().unwrap_or(UNKNOWN)));
+        draft.add_text("device.location.region", Some(badge_use.region.as_deref().unwrap_or(UNKNOWN)));
     }
-    draft.region(used.region.as_deref());
-    draft.text("unmapped.direction", used.direction.map(direction_name));
-    for (column, value) in &used.other {
-        draft.text(&format!("unmapped.{column}"), Some(value));
+    draft.add_region(badge_use.region.as_deref());
+    draft.add_text("unmapped.direction", badge_use.direction.map(direction_name));
+    for (column, value) in &badge_use.other {
+        draft.add_text(&format!("unmapped.{column}"), Some(value));
     }
     Ok(draft)
 }
 
-fn direction_name(direction: Direction) -> &'static str {
+fn direction_name(direction: BadgeDirection) -> &'static str {
     match direction {
-        Direction::In => "in",
-        Direction::Out => "out",
+        BadgeDirection::In => "in",
+        BadgeDirection::Out => "out",
     }
 }
 
 /// Returns a readable line about the event.
-fn message(used: &BadgeUse) -> String {
-    let who = used.person.as_deref().or(used.badge.as_deref()).unwrap_or("somebody");
-    let outcome = match used.outcome {
-        Some(Outcome::Denied) => "denied",
+fn format_message(badge_use: &BadgeUse) -> String {
+    let holder = badge_use.person.as_deref().or(badge_use.badge.as_deref()).unwrap_or("somebody");
+    let outcome = match badge_use.outcome {
+        Some(BadgeOutcome::Denied) => "denied",
         _ => "used",
     };
-    let location = [used.door.as_deref(), used.site.as_deref(), used.direction.map(direction_name)];
+    let location = [badge_use.door.as_deref(), badge_use.site.as_deref(), badge_use.direction.map(direction_name)];
     let location: Vec<&str> = location.into_iter().flatten().collect();
-    format!("badge of {who} {outcome}: {}", location.join(", "))
+    format!("badge of {holder} {outcome}: {}", location.join(", "))
 }
 
 #[cfg(test)]
@@ -79,10 +79,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_denied_visitor_is_a_failure_at_a_door_of_a_site() {
+    fn denied_badge_maps_to_failure_with_location() {
         let line = br#"{"time_ms":9,"badge":"00-12","person":"ann","person_kind":"visitor","door":"D4","site":"Berlin",
             "region":"eu","direction":"in","outcome":"denied","reason":"expired","other":{"floor":"3"}}"#;
-        let draft = draft(line).unwrap();
+        let draft = to_draft(line).unwrap();
         assert_eq!((draft.time_ms, draft.class_uid, draft.severity_id), (9, 0, 2));
         assert_eq!(draft.logsource.product.as_deref(), Some("badge"));
         for (field, value) in [
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_no_use_of_a_badge() {
-        assert_eq!(draft(br#"{"time_ms":9}"#).unwrap_err(), RejectReason::BadField { field: "badge".into() });
+    fn missing_badge_and_person_is_rejected() {
+        assert_eq!(to_draft(br#"{"time_ms":9}"#).unwrap_err(), RejectReason::BadField { field: "badge".into() });
     }
 }

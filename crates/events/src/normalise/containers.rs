@@ -5,52 +5,53 @@ use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
 /// Returns the dotted names of all objects and lists inside an object, including empty ones.
-pub(super) fn of_object(object: &Map<String, Value>) -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
+pub(super) fn names_in_object(object: &Map<String, Value>) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
     let mut path = String::new();
-    object.iter().for_each(|(name, value)| enter(&mut path, name, value, true, &mut found));
-    found
+    object.iter().for_each(|(name, value)| visit_member(&mut path, name, value, true, &mut names));
+    names
 }
 
 /// Records `value` and its descendants under `path.name` if it is a container. Restores `path` afterwards.
-fn enter(path: &mut String, name: &str, value: &Value, is_top_level: bool, found: &mut BTreeSet<String>) {
+fn visit_member(path: &mut String, name: &str, value: &Value, is_top_level: bool, names: &mut BTreeSet<String>) {
     let parent_len = path.len();
     let is_container = matches!(value, Value::Object(_) | Value::Array(_));
-    if !is_container || found.len() >= FIELDS_MAX || parent_len + name.len() >= NAME_BYTES_MAX {
+    if !is_container || names.len() >= FIELDS_MAX || parent_len + name.len() >= NAME_BYTES_MAX {
         return;
     }
     if !is_top_level {
         path.push('.');
     }
     path.push_str(name);
-    walk(path, value, found);
+    visit_value(path, value, names);
     path.truncate(parent_len);
 }
 
-fn walk(path: &mut String, value: &Value, found: &mut BTreeSet<String>) {
+fn visit_value(path: &mut String, value: &Value, names: &mut BTreeSet<String>) {
     match value {
         Value::Object(object) => {
-            found.insert(path.clone());
-            object.iter().for_each(|(name, value)| enter(path, name, value, false, found));
+            names.insert(path.clone());
+            object.iter().for_each(|(name, value)| visit_member(path, name, value, false, names));
         }
         Value::Array(values) => {
-            found.insert(path.clone());
-            values.iter().for_each(|value| walk(path, value, found));
+            names.insert(path.clone());
+            values.iter().for_each(|value| visit_value(path, value, names));
         }
         _ => {}
     }
 }
 
 /// Returns the containers of fields that were flattened earlier: the parts of their names before each dot.
-pub fn of_fields(fields: &Fields) -> impl Iterator<Item = &str> {
+pub fn names_from_fields(fields: &Fields) -> impl Iterator<Item = &str> {
     let mut previous = "";
     let parents = fields.keys().filter_map(move |name| {
         let parent = name.rsplit_once('.')?.0;
         // The names are sorted, so siblings are mostly adjacent; other duplicates are left to the caller.
         (std::mem::replace(&mut previous, parent) != parent).then_some(parent)
     });
-    let all = |parent: &'_ str| parent.match_indices('.').map(|(dot, _)| dot).chain([parent.len()]).collect::<Vec<_>>();
-    parents.flat_map(move |parent| all(parent).into_iter().map(move |end| &parent[..end]))
+    let prefix_ends =
+        |parent: &'_ str| parent.match_indices('.').map(|(dot, _)| dot).chain([parent.len()]).collect::<Vec<_>>();
+    parents.flat_map(move |parent| prefix_ends(parent).into_iter().map(move |end| &parent[..end]))
 }
 
 #[cfg(test)]
@@ -59,12 +60,12 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn objects_and_lists_have_names_whatever_they_hold() {
+    fn container_names_include_empty_objects_and_lists() {
         let event = json!({"a": {"b": [], "c": [{"d": {}}]}, "e": {}, "f.g": 1, "h": null, "i": [[1]]});
-        let names = of_object(event.as_object().unwrap());
+        let names = names_in_object(event.as_object().unwrap());
         assert_eq!(names.iter().collect::<Vec<_>>(), ["a", "a.b", "a.c", "a.c.d", "e", "i"]);
         let fields: Fields = ["a.b.c", "a.b.d", "a.e", "f", "g.h"].map(|name| (name.to_owned(), json!(1))).into();
-        let names: BTreeSet<&str> = of_fields(&fields).collect();
+        let names: BTreeSet<&str> = names_from_fields(&fields).collect();
         assert_eq!(names, BTreeSet::from(["a", "a.b", "g"]));
     }
 }

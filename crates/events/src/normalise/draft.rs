@@ -1,7 +1,7 @@
 //! An event under construction, which the parser of each format fills.
 
-use super::ocsf::{UNKNOWN, category_of};
-use super::{containers, source};
+use super::ocsf::{UNKNOWN, class_category};
+use super::{containers, log_source};
 use crate::event::{Event, FIELDS_MAX, Fields, HOST_FIELD, LogSource, PARSER_FIELD, RawEvent, RejectReason};
 use bytes::Bytes;
 use serde_json::Value;
@@ -12,13 +12,13 @@ use std::net::{IpAddr, SocketAddr};
 pub(super) const LOGON: u32 = 1;
 pub(super) const LOGOFF: u32 = 2;
 /// The activity, in every class, that OCSF does not define.
-pub(super) const OTHER: u32 = 99;
+pub(super) const OTHER_ACTIVITY: u32 = 99;
 /// The number of fields beyond which optional ones are left out, so that those of the class still fit.
 const OPTIONAL_FIELDS_MAX: usize = FIELDS_MAX - 40;
 
 /// The parts of an event that are missing because they were absent or could not be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Unread {
+pub struct MissingParts {
     /// Whether the event has no readable time, so that the time of receipt is used.
     pub time: bool,
     /// Whether another field is missing that events of its kind have.
@@ -26,7 +26,7 @@ pub struct Unread {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Draft {
+pub(super) struct EventDraft {
     pub(super) time_ms: u64,
     /// Whether the time was written without a zone, which a carrier's time may reveal.
     pub(super) is_local_time: bool,
@@ -38,49 +38,54 @@ pub(super) struct Draft {
     pub(super) severity_id: u32,
     pub(super) logsource: LogSource,
     pub(super) fields: Fields,
-    pub(super) unread: Unread,
+    pub(super) missing: MissingParts,
     /// The line of the event, if the raw event contains more than that.
-    pub(super) line: Option<Bytes>,
+    pub(super) raw_line: Option<Bytes>,
     pub(super) containers: Option<BTreeSet<String>>,
 }
 
-impl Draft {
+impl EventDraft {
     /// Returns an empty draft, which has the time of receipt until a time is read.
-    pub(super) fn at(received_ms: u64) -> Self {
-        Self { time_ms: received_ms, received_ms, unread: Unread { time: true, field: false }, ..Self::default() }
+    pub(super) fn new(received_ms: u64) -> Self {
+        Self {
+            time_ms: received_ms,
+            received_ms,
+            missing: MissingParts { time: true, field: false },
+            ..Self::default()
+        }
     }
 
     /// Sets a time that was written with its zone, or as a count since 1970.
-    pub(super) fn time(&mut self, time_ms: u64) {
+    pub(super) fn set_time(&mut self, time_ms: u64) {
         self.time_ms = time_ms;
-        self.unread.time = false;
+        self.missing.time = false;
         self.is_local_time = false;
     }
 
     /// Sets a time that was written without a zone and read as UTC.
-    pub(super) fn local_time(&mut self, time_ms: u64) {
+    pub(super) fn set_local_time(&mut self, time_ms: u64) {
         self.time_ms = time_ms;
-        self.unread.time = false;
+        self.missing.time = false;
         self.is_local_time = true;
     }
 
     /// Uses the carrier's time if the message has none. A shipper stamps a line when it reads it, which may be days
     /// later, so for a message with a local time the carrier's time only serves to infer the zone.
-    pub(super) fn carrier_time(&mut self, time_ms: Option<u64>) {
+    pub(super) fn apply_carrier_time(&mut self, time_ms: Option<u64>) {
         let Some(time_ms) = time_ms else { return };
-        if self.unread.time {
-            return self.time(time_ms);
+        if self.missing.time {
+            return self.set_time(time_ms);
         }
-        let behind_s = (time_ms.cast_signed() - self.time_ms.cast_signed()) / 1_000 + 5;
+        let difference_s = (time_ms.cast_signed() - self.time_ms.cast_signed()) / 1_000 + 5;
         // Splits the difference into a zone offset, which is a multiple of 15 minutes, and the delay of shipping.
-        let offset_s = behind_s.div_euclid(900) * 900;
-        let delay_s = behind_s.rem_euclid(900);
+        let offset_s = difference_s.div_euclid(900) * 900;
+        let delay_s = difference_s.rem_euclid(900);
         // A line cannot be from the future, so a negative offset is a zone east of Greenwich. A positive one could also
         // be a delay, and counts only if the line was shipped within seconds.
-        let is_zone = (-14 * 3_600..0).contains(&offset_s)
+        let is_zone_offset = (-14 * 3_600..0).contains(&offset_s)
             || delay_s <= 35 && offset_s <= 11 * 3_600 && (offset_s % 3_600 == 0 || matches!(offset_s, 9_000 | 12_600));
-        if self.is_local_time && is_zone {
-            self.time(self.time_ms.saturating_add_signed(offset_s * 1_000));
+        if self.is_local_time && is_zone_offset {
+            self.set_time(self.time_ms.saturating_add_signed(offset_s * 1_000));
             if let Some(start_ms) = self.fields.get("call.start_ms").and_then(Value::as_u64) {
                 self.set("call.start_ms", start_ms.saturating_add_signed(offset_s * 1_000));
             }
@@ -88,7 +93,7 @@ impl Draft {
     }
 
     /// Returns the text of a field, unless it is empty.
-    pub(super) fn get(&self, field: &str) -> Option<&str> {
+    pub(super) fn get_text(&self, field: &str) -> Option<&str> {
         self.fields.get(field).and_then(Value::as_str).filter(|text| !text.is_empty())
     }
 
@@ -103,49 +108,50 @@ impl Draft {
     }
 
     /// Adds the names by which rules select the event. A product that the event itself names stays.
-    pub(super) fn label(&mut self, product: Option<&str>, category: Option<&str>, services: &[&str]) {
+    pub(super) fn add_log_source(&mut self, product: Option<&str>, category: Option<&str>, services: &[&str]) {
         let added = LogSource {
             product: product.map(Into::into),
             category: category.map(Into::into),
             further_categories: Vec::new(),
             services: services.iter().map(|service| (*service).into()).collect(),
         };
-        self.logsource = source::merged(added, std::mem::take(&mut self.logsource));
+        self.logsource = log_source::merge(added, std::mem::take(&mut self.logsource));
     }
 
     /// Sets the outcome. A field `status` of the sender stays; rules use `status_id`.
-    pub(super) fn outcome(&mut self, has_succeeded: bool) {
+    pub(super) fn set_outcome(&mut self, has_succeeded: bool) {
         self.set("status_id", if has_succeeded { 1 } else { 2 });
-        self.text("status", Some(if has_succeeded { "Success" } else { "Failure" }));
+        self.add_text("status", Some(if has_succeeded { "Success" } else { "Failure" }));
         self.severity_id = self.severity_id.max(if has_succeeded { 1 } else { 2 });
     }
 
     /// Sets the user whom the event is about. OCSF requires one, so a missing one is `unknown`.
-    pub(super) fn user(&mut self, name: Option<&str>) {
-        self.text("user.name", name);
+    pub(super) fn set_user(&mut self, name: Option<&str>) {
+        self.add_text("user.name", name);
         if !self.fields.contains_key("user.name") {
-            self.text("user.uid", Some(UNKNOWN));
+            self.add_text("user.uid", Some(UNKNOWN));
         }
     }
 
     /// Sets the source endpoint from an address, with or without a port, or from a host name.
-    pub(super) fn origin(&mut self, origin: Option<&str>) {
+    pub(super) fn set_origin(&mut self, origin: Option<&str>) {
         let Some(origin) = origin.filter(|origin| !matches!(*origin, "" | "-" | "?")) else { return };
-        let bare = || origin.trim_start_matches('[').trim_end_matches(']').split('%').next()?.parse::<IpAddr>().ok();
-        match bare().or_else(|| origin.parse::<SocketAddr>().ok().map(|socket| socket.ip())) {
+        let parse_ip =
+            || origin.trim_start_matches('[').trim_end_matches(']').split('%').next()?.parse::<IpAddr>().ok();
+        match parse_ip().or_else(|| origin.parse::<SocketAddr>().ok().map(|socket| socket.ip())) {
             Some(address) => {
                 let address = address.to_canonical().to_string();
-                self.text("src_endpoint.name", Some(&address));
-                self.text("src_endpoint.ip", Some(&address));
+                self.add_text("src_endpoint.name", Some(&address));
+                self.add_text("src_endpoint.ip", Some(&address));
             }
-            None => self.text("src_endpoint.name", Some(origin)),
+            None => self.add_text("src_endpoint.name", Some(origin)),
         }
     }
 
     /// Adds an optional field, unless it is already set or the event is nearly full.
-    pub(super) fn optional(&mut self, field: &str, value: impl Into<Value>) {
+    pub(super) fn add_optional(&mut self, field: &str, value: impl Into<Value>) {
         if self.fields.len() >= OPTIONAL_FIELDS_MAX {
-            self.unread.field = true;
+            self.missing.field = true;
         } else if !self.fields.contains_key(field) {
             self.set(field, value);
         }
@@ -158,27 +164,31 @@ impl Draft {
 
     /// Merges a JSON message with its carrier. The message's values win only if it is understood, or is an event of
     /// Windows.
-    pub(super) fn carried_by(self, carrier: Self) -> Self {
-        if self.is_understood() || self.is_windows { self.over(carrier) } else { carrier.over(self) }
+    pub(super) fn with_carrier(self, carrier: Self) -> Self {
+        if self.is_understood() || self.is_windows {
+            self.with_defaults_from(carrier)
+        } else {
+            carrier.with_defaults_from(self)
+        }
     }
 
     /// Adds the fields, the time and the log source of `other`, where this draft has none of its own.
-    pub(super) fn over(mut self, other: Self) -> Self {
-        self.carrier_time((!other.unread.time).then_some(other.time_ms));
-        self.unread.field |= other.unread.field;
+    pub(super) fn with_defaults_from(mut self, other: Self) -> Self {
+        self.apply_carrier_time((!other.missing.time).then_some(other.time_ms));
+        self.missing.field |= other.missing.field;
         self.is_windows |= other.is_windows;
         if self.severity_id == 0 {
             self.severity_id = other.severity_id;
         }
-        self.logsource = source::merged(self.logsource, other.logsource);
+        self.logsource = log_source::merge(self.logsource, other.logsource);
         // The host goes first, so that a sender cannot push it out with fields of its own.
-        self.device(HOST_FIELD, other.fields.get(HOST_FIELD).and_then(Value::as_str));
-        other.fields.into_iter().for_each(|(field, value)| self.optional(&field, value));
+        self.add_device_field(HOST_FIELD, other.fields.get(HOST_FIELD).and_then(Value::as_str));
+        other.fields.into_iter().for_each(|(field, value)| self.add_optional(&field, value));
         if self.class_uid > 0 {
             self.classify(self.class_uid, self.activity_id);
         }
-        if let Some(known) = other.containers {
-            self.containers.get_or_insert_default().extend(known);
+        if let Some(names) = other.containers {
+            self.containers.get_or_insert_default().extend(names);
         }
         self.add_containers();
         self
@@ -186,8 +196,8 @@ impl Draft {
 
     /// Records the objects that dotted names imply, after such fields were added to those of a JSON object.
     pub(super) fn add_containers(&mut self) {
-        if let Some(known) = &mut self.containers {
-            known.extend(containers::of_fields(&self.fields).map(str::to_owned));
+        if let Some(names) = &mut self.containers {
+            names.extend(containers::names_from_fields(&self.fields).map(str::to_owned));
         }
     }
 
@@ -196,31 +206,31 @@ impl Draft {
     }
 
     /// Sets a text, unless it is empty or the field is already set.
-    pub(super) fn text(&mut self, field: &str, value: Option<&str>) {
+    pub(super) fn add_text(&mut self, field: &str, value: Option<&str>) {
         if let Some(value) = value.filter(|value| !value.is_empty()) {
             self.fields.entry(field.to_owned()).or_insert_with(|| value.into());
         }
     }
 
     /// Sets a field of a device, with the device type that OCSF requires.
-    pub(super) fn device(&mut self, field: &str, value: Option<&str>) {
-        self.text(field, value);
+    pub(super) fn add_device_field(&mut self, field: &str, value: Option<&str>) {
+        self.add_text(field, value);
         if self.fields.contains_key(field) {
             self.fields.entry("device.type_id".to_owned()).or_insert_with(|| 0.into());
         }
     }
 
     /// Sets the region of a cloud, with the provider that OCSF requires.
-    pub(super) fn region(&mut self, region: Option<&str>) {
-        self.text("cloud.region", region);
+    pub(super) fn add_region(&mut self, region: Option<&str>) {
+        self.add_text("cloud.region", region);
         if self.fields.contains_key("cloud.region") {
-            self.text("cloud.provider", Some(UNKNOWN));
+            self.add_text("cloud.provider", Some(UNKNOWN));
         }
     }
 
     /// Adds the classification fields and `time` unless they are set, and builds the event.
     pub(super) fn finish(mut self, raw: &RawEvent) -> Result<Event, RejectReason> {
-        let category_uid = category_of(self.class_uid);
+        let category_uid = class_category(self.class_uid);
         for (field, value) in [
             ("class_uid", self.class_uid),
             ("category_uid", category_uid),
@@ -246,7 +256,7 @@ impl Draft {
             logsource: self.logsource,
             fields: self.fields,
             containers: self.containers,
-            raw: self.line.unwrap_or_else(|| raw.bytes.clone()),
+            raw: self.raw_line.unwrap_or_else(|| raw.bytes.clone()),
         })
     }
 }

@@ -1,13 +1,13 @@
 //! JSON events. They are flattened, and time, class and log source are read from their fields.
 //!
-//! A field with an invalid value is treated as missing, and reported in [`super::Unread`].
+//! A field with an invalid value is treated as missing, and reported in [`super::MissingParts`].
 
 pub use super::names::TIME_FIELDS;
 
-use super::draft::Draft;
+use super::draft::EventDraft;
 use super::ocsf::class;
-use super::timestamp::when;
-use super::{containers, flat, products, source};
+use super::timestamp::find_time_ms;
+use super::{containers, flat, log_source, products};
 use crate::event::RejectReason;
 use crate::source::text;
 use crate::source::time;
@@ -17,11 +17,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Parses a JSON object.
-pub(super) fn parse(bytes: &[u8]) -> Result<Map<String, Value>, RejectReason> {
+pub(super) fn parse_object(bytes: &[u8]) -> Result<Map<String, Value>, RejectReason> {
     if bytes.iter().all(u8::is_ascii_whitespace) {
         return Err(RejectReason::Empty);
     }
-    let value: Value = serde_json::from_str(&text::line(bytes))
+    let value: Value = serde_json::from_str(&text::decode_line(bytes))
         .map_err(|error| RejectReason::NotJson { column: error.column() as u64 })?;
     match value {
         Value::Object(object) => Ok(object),
@@ -31,56 +31,61 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Map<String, Value>, RejectReason> {
 
 /// Returns a draft with the fields of an object. If `has_dotted_names`, dots in its names stand for nested objects. The
 /// draft records whether values were dropped or invalid, and whether the time of receipt replaces a missing time.
-pub(super) fn of_object(object: &Map<String, Value>, received_ms: u64, has_dots: bool) -> Result<Draft, RejectReason> {
-    let mut draft = Draft::at(received_ms);
-    draft.unread.field = !flat::flatten(object, &mut draft.fields);
-    if draft.unread.field {
-        products::restore_call(object, &mut draft);
+pub(super) fn object_to_draft(
+    object: &Map<String, Value>,
+    received_ms: u64,
+    has_dotted_names: bool,
+) -> Result<EventDraft, RejectReason> {
+    let mut draft = EventDraft::new(received_ms);
+    draft.missing.field = !flat::flatten(object, &mut draft.fields);
+    if draft.missing.field {
+        products::restore_call_fields(object, &mut draft);
     }
-    let time_ms = when(&draft.fields, received_ms);
+    let time_ms = find_time_ms(&draft.fields, received_ms);
     draft.time_ms = time_ms.unwrap_or(received_ms);
-    draft.unread.time = time_ms.is_none();
-    draft.class_uid = number(&mut draft, "class_uid", class::BASE);
-    draft.activity_id = number(&mut draft, "activity_id", 0);
-    draft.severity_id = number(&mut draft, "severity_id", 0);
+    draft.missing.time = time_ms.is_none();
+    draft.class_uid = normalise_number(&mut draft, "class_uid", class::BASE);
+    draft.activity_id = normalise_number(&mut draft, "activity_id", 0);
+    draft.severity_id = normalise_number(&mut draft, "severity_id", 0);
     super::ocsf::add_registry_target(draft.class_uid, &mut draft.fields);
-    let mut containers = containers::of_object(object);
-    if has_dots {
-        containers.extend(containers::of_fields(&draft.fields).map(str::to_owned));
+    let mut containers = containers::names_in_object(object);
+    if has_dotted_names {
+        containers.extend(containers::names_from_fields(&draft.fields).map(str::to_owned));
     }
-    let class = source::Class {
+    let class = log_source::OcsfClass {
         class_uid: draft.class_uid,
         activity_id: draft.activity_id,
-        os_type_id: draft.fields.get(source::OS_FIELD).and_then(Value::as_u64).unwrap_or(0),
+        os_type_id: draft.fields.get(log_source::OS_FIELD).and_then(Value::as_u64).unwrap_or(0),
     };
-    (draft.logsource, draft.is_windows) = source::of_object(object, &containers, class, &mut draft.fields);
+    (draft.logsource, draft.is_windows) = log_source::from_object(object, &containers, class, &mut draft.fields);
     draft.containers = Some(containers);
     // Only the audit stream may claim to be the platform, so that other sources cannot forge events for its rules.
-    if draft.logsource.product.as_deref().is_some_and(source::is_own_product) {
+    if draft.logsource.product.as_deref().is_some_and(log_source::is_own_product) {
         return Err(RejectReason::BadField { field: "product".to_owned() });
     }
     Ok(draft)
 }
 
 /// Reads a number from 0 to a million, which may be a text. An invalid value is moved to `unmapped`.
-fn number(draft: &mut Draft, field: &str, default: u32) -> u32 {
+fn normalise_number(draft: &mut EventDraft, field: &str, default: u32) -> u32 {
     let Some(value) = draft.fields.get(field) else { return default };
-    let read = match value {
+    let parsed = match value {
         Value::Number(number) => number.as_f64(),
         Value::String(text) => text.trim().parse().ok(),
         _ => None,
     };
     // `type_uid` is the class times a hundred plus the activity, and must fit.
-    let read = read.filter(|number| (0.0..=1e6).contains(number) && number.fract() == 0.0).map(|number| number as u32);
-    if read.is_none()
+    let parsed =
+        parsed.filter(|number| (0.0..=1e6).contains(number) && number.fract() == 0.0).map(|number| number as u32);
+    if parsed.is_none()
         && let Some(value) = draft.fields.remove(field)
     {
         draft.fields.insert(format!("unmapped.{field}"), value);
-        draft.unread.field = true;
-    } else if let Some(number) = read {
+        draft.missing.field = true;
+    } else if let Some(number) = parsed {
         draft.set(field, number);
     }
-    read.unwrap_or(default)
+    parsed.unwrap_or(default)
 }
 
 /// Returns whether an object contains its own time.
@@ -89,7 +94,7 @@ pub fn has_timestamp(bytes: &[u8]) -> bool {
     let is_time = |value: &&RawValue| {
         let value = serde_json::from_str(value.get()).unwrap_or(Value::Null);
         // A counter distinguishes events as well as a time does.
-        value.is_u64() || time::of_value(&value, time::ANY_MS.into()).is_some()
+        value.is_u64() || time::parse_value(&value, time::ANY_RECEIVED_MS.into()).is_some()
     };
     TIME_FIELDS.iter().any(|field| fields.get(*field).is_some_and(is_time))
 }
@@ -99,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_names_of_times_are_those_that_the_documentation_lists() {
+    fn time_fields_match_documentation() {
         let page = std::fs::read_to_string("../../docs/reference/pipeline.md").unwrap();
         let list = TIME_FIELDS.map(|name| format!("`{name}`")).join(", ");
         assert!(page.contains(&format!("In this order: {list}.")), "{list}");

@@ -3,7 +3,7 @@
 //! Invariant: The event's id, time and sequence number come from the match record and not from its delivery, so all
 //! regions identify and order it alike.
 
-use super::draft::Draft;
+use super::draft::EventDraft;
 use super::json;
 use super::ocsf::OWN_PRODUCT;
 use crate::event::{Event, LogSource, Position, RawEvent, RejectReason};
@@ -15,15 +15,16 @@ pub const SERVICE: &str = "tuple";
 const UID_MAX: u32 = 1_000_000;
 
 /// Converts a match record to an event.
-pub(super) fn event(raw: &RawEvent) -> Result<Event, RejectReason> {
-    let bad = |field: &str| RejectReason::BadField { field: field.to_owned() };
-    let record: MatchRecord = serde_json::from_value(json::parse(&raw.bytes)?.into()).map_err(|_| bad("tuple"))?;
+pub(super) fn to_event(raw: &RawEvent) -> Result<Event, RejectReason> {
+    let bad_field = |field: &str| RejectReason::BadField { field: field.to_owned() };
+    let record: MatchRecord =
+        serde_json::from_value(json::parse_object(&raw.bytes)?.into()).map_err(|_| bad_field("tuple"))?;
     for (field, uid) in [("class_uid", record.class_uid), ("activity_id", record.activity_id)] {
         if uid > UID_MAX {
-            return Err(bad(field));
+            return Err(bad_field(field));
         }
     }
-    let mut draft = Draft {
+    let mut draft = EventDraft {
         time_ms: record.time_ms,
         class_uid: record.class_uid,
         activity_id: record.activity_id,
@@ -32,7 +33,7 @@ pub(super) fn event(raw: &RawEvent) -> Result<Event, RejectReason> {
             services: vec![SERVICE.into()],
             ..LogSource::default()
         },
-        ..Draft::default()
+        ..EventDraft::default()
     };
     for (field, value) in &record.fields {
         draft.set(field, value.as_str());

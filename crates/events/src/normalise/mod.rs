@@ -10,77 +10,80 @@ pub mod containers;
 mod draft;
 mod flat;
 pub mod json;
+pub mod log_source;
 mod match_record;
 mod names;
 pub mod ocsf;
 mod otlp;
 pub mod products;
 pub mod shipper;
-pub mod source;
 mod syslog;
 mod timestamp;
 pub mod windows;
 
-pub use draft::Unread;
+pub use draft::MissingParts;
 pub use flat::flatten;
 pub use json::has_timestamp;
+pub use log_source::is_own_product;
 pub use match_record::SERVICE as MATCH_RECORDS;
-pub use ocsf::{OCSF_VERSION, OWN_PRODUCT, UNKNOWN, category_of, class};
-pub use source::is_own_product;
-pub use timestamp::when;
+pub use ocsf::{OCSF_VERSION, OWN_PRODUCT, UNKNOWN, class, class_category};
+pub use timestamp::find_time_ms;
 
-use crate::event::{Event, Owner, RAW_SIZE_BYTES_MAX, RawEvent, Reject, RejectReason, SourceKind, TENANT_FIELD};
+use crate::event::{
+    Event, EventOwner, RAW_SIZE_BYTES_MAX, RawEvent, RejectReason, RejectedEvent, SourceKind, TENANT_FIELD,
+};
 
 /// Normalises a raw event.
 ///
 /// # Errors
 /// Returns a dead letter if the bytes hold no event.
-pub fn normalise(raw: &RawEvent) -> Result<Event, Reject> {
+pub fn normalise(raw: &RawEvent) -> Result<Event, RejectedEvent> {
     normalise_with_report(raw).map(|(event, _)| event)
 }
 
 /// Like [`normalise`], but also returns which parts of the event could not be read.
-pub fn normalise_with_report(raw: &RawEvent) -> Result<(Event, Unread), Reject> {
+pub fn normalise_with_report(raw: &RawEvent) -> Result<(Event, MissingParts), RejectedEvent> {
     // A parsed event contains both its fields and the original, each with JSON escapes.
     let limit_bytes = if raw.source == SourceKind::Parsed { 4 * RAW_SIZE_BYTES_MAX } else { RAW_SIZE_BYTES_MAX };
     if raw.bytes.len() > limit_bytes {
-        return Err(Reject::of(raw, RejectReason::TooLarge { limit_bytes: limit_bytes as u64 }));
+        return Err(RejectedEvent::new(raw, RejectReason::TooLarge { limit_bytes: limit_bytes as u64 }));
     }
-    normalise_by_source(raw).map_err(|reason| Reject::of(raw, reason))
+    normalise_by_source(raw).map_err(|reason| RejectedEvent::new(raw, reason))
 }
 
-fn normalise_by_source(raw: &RawEvent) -> Result<(Event, Unread), RejectReason> {
+fn normalise_by_source(raw: &RawEvent) -> Result<(Event, MissingParts), RejectReason> {
     let draft = match raw.source {
-        SourceKind::Audit => audit::draft(&raw.bytes),
-        SourceKind::Syslog => syslog::draft(&raw.bytes, raw.received_ms),
-        SourceKind::SyslogFrom => syslog::draft_from(raw),
-        SourceKind::Ndjson => shipper::draft(&raw.bytes, raw.received_ms),
-        SourceKind::Parsed => shipper::parsed(&raw.bytes, raw.received_ms),
-        SourceKind::Otlp => otlp::draft(&raw.bytes, raw.received_ms),
-        SourceKind::Badge => badge::draft(&raw.bytes),
-        SourceKind::Tuple => return Ok((match_record::event(raw)?, Unread::default())),
+        SourceKind::Audit => audit::to_draft(&raw.bytes),
+        SourceKind::Syslog => syslog::to_draft(&raw.bytes, raw.received_ms),
+        SourceKind::SyslogFrom => syslog::to_draft_with_sender(raw),
+        SourceKind::Ndjson => shipper::to_draft(&raw.bytes, raw.received_ms),
+        SourceKind::Parsed => shipper::parsed_to_draft(&raw.bytes, raw.received_ms),
+        SourceKind::Otlp => otlp::to_draft(&raw.bytes, raw.received_ms),
+        SourceKind::Badge => badge::to_draft(&raw.bytes),
+        SourceKind::MatchRecord => return Ok((match_record::to_event(raw)?, MissingParts::default())),
     }?;
-    let unread = draft.unread;
-    Ok((draft.finish(raw)?, unread))
+    let missing = draft.missing;
+    Ok((draft.finish(raw)?, missing))
 }
 
 /// The field for a tenant that the event itself names. It is a tenant of the product that wrote the event.
 pub const NAMED_TENANT_FIELD: &str = "unmapped.metadata.tenant_uid";
 
 /// Like [`normalise`], but sets the tenant according to `owner`.
-pub fn normalise_for(raw: &RawEvent, owner: Owner<'_>) -> Result<Event, Reject> {
-    normalise(raw).map(|event| owned(event, owner))
+pub fn normalise_for(raw: &RawEvent, owner: EventOwner<'_>) -> Result<Event, RejectedEvent> {
+    normalise(raw).map(|event| with_owner(event, owner))
 }
 
 /// Sets the tenant according to `owner`. Another tenant that the event names is moved to [`NAMED_TENANT_FIELD`].
-pub fn owned(mut event: Event, owner: Owner<'_>) -> Event {
+pub fn with_owner(mut event: Event, owner: EventOwner<'_>) -> Event {
     let tenant = match owner {
-        Owner::Itself => return event,
-        Owner::Nobody => None,
-        Owner::Tenant(tenant) => Some(tenant),
+        EventOwner::FromEvent => return event,
+        EventOwner::NoTenant => None,
+        EventOwner::Tenant(tenant) => Some(tenant),
     };
-    if let Some(named) = event.fields.remove(TENANT_FIELD).filter(|named| named.as_str() != tenant) {
-        event.fields.entry(NAMED_TENANT_FIELD.to_owned()).or_insert(named);
+    if let Some(named_tenant) = event.fields.remove(TENANT_FIELD).filter(|named_tenant| named_tenant.as_str() != tenant)
+    {
+        event.fields.entry(NAMED_TENANT_FIELD.to_owned()).or_insert(named_tenant);
     }
     event.fields.extend(tenant.map(|tenant| (TENANT_FIELD.to_owned(), tenant.into())));
     event
@@ -95,8 +98,8 @@ mod tests {
         // Invariant (input): No event panics the pipeline.
         #[test]
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>, kind in 0..8_usize) {
-            use SourceKind::{Audit, Badge, Ndjson, Otlp, Parsed, Syslog, SyslogFrom, Tuple};
-            let source = [Audit, Syslog, Ndjson, Otlp, Badge, Parsed, Tuple, SyslogFrom][kind];
+            use SourceKind::{Audit, Badge, Ndjson, Otlp, Parsed, Syslog, SyslogFrom, MatchRecord};
+            let source = [Audit, Syslog, Ndjson, Otlp, Badge, Parsed, MatchRecord, SyslogFrom][kind];
             let _ = normalise(&RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: bytes.into() });
         }
         #[test]

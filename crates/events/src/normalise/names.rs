@@ -90,10 +90,10 @@ pub const TIME_FIELDS: [&str; 79] = [
 ];
 
 /// Fields that describe the event as a whole. No other field may take one of these names.
-const RESERVED: [&str; 8] =
+const RESERVED_FIELDS: [&str; 8] =
     ["activity_id", "category", "category_uid", "class_uid", "product", "service", "severity_id", "type_uid"];
 
 /// Returns whether a field of this name describes the event as a whole.
 pub(super) fn is_reserved(name: &str) -> bool {
-    RESERVED.contains(&name) || TIME_FIELDS.contains(&name)
+    RESERVED_FIELDS.contains(&name) || TIME_FIELDS.contains(&name)
 }

@@ -17,7 +17,7 @@ pub(super) fn add_registry_target(class_uid: u32, fields: &mut Fields) {
 }
 
 /// Returns the product for an operating system, given as OCSF's `device.os.type_id`.
-pub fn product(os_type_id: u64) -> Option<&'static str> {
+pub fn os_product(os_type_id: u64) -> Option<&'static str> {
     match os_type_id {
         100 => Some("windows"),
         200 => Some("linux"),
@@ -27,7 +27,7 @@ pub fn product(os_type_id: u64) -> Option<&'static str> {
 }
 
 /// Returns the categories of events of a class and activity.
-pub fn categories(class_uid: u32, activity_id: u32) -> &'static [&'static str] {
+pub fn sigma_categories(class_uid: u32, activity_id: u32) -> &'static [&'static str] {
     match (class_uid, activity_id) {
         (1001, 1) => &["file_event"],
         (1001, 2 | 14) => &["file_access"],
@@ -83,6 +83,6 @@ pub mod class {
 
 /// Returns the OCSF category of a class. Class numbers of an extension begin with the extension's number and have the
 /// same categories.
-pub const fn category_of(class_uid: u32) -> u32 {
+pub const fn class_category(class_uid: u32) -> u32 {
     class_uid / 1_000 % 100
 }

@@ -6,19 +6,19 @@ use crate::source::time::{self, TimeContext};
 use serde_json::Value;
 
 /// Pairs of separate fields for date and time, which a zone may accompany. All of them are among [`TIME_FIELDS`].
-const DATE_AND_TIME: [[&str; 2]; 2] = [["date", "time"], ["Date", "Time"]];
+const DATE_AND_TIME_FIELDS: [[&str; 2]; 2] = [["date", "time"], ["Date", "Time"]];
 /// The names of that zone, used by Fortinet and Sophos.
-const ZONES: [&str; 2] = ["tz", "timezone"];
+const ZONE_FIELDS: [&str; 2] = ["tz", "timezone"];
 
 /// Returns the time of an event, if a field with a known name contains it.
-pub fn when(fields: &Fields, received_ms: u64) -> Option<u64> {
-    let around = TimeContext::from(received_ms);
-    let named = TIME_FIELDS.iter().find_map(|field| time::of_value(fields.get(*field)?, around));
-    named.or_else(|| {
+pub fn find_time_ms(fields: &Fields, received_ms: u64) -> Option<u64> {
+    let context = TimeContext::from(received_ms);
+    let time_ms = TIME_FIELDS.iter().find_map(|field| time::parse_value(fields.get(*field)?, context));
+    time_ms.or_else(|| {
         let text = |field: &str| fields.get(field).and_then(Value::as_str);
-        let zone = ZONES.iter().find_map(|field| text(field)).unwrap_or_default();
-        DATE_AND_TIME
+        let zone = ZONE_FIELDS.iter().find_map(|field| text(field)).unwrap_or_default();
+        DATE_AND_TIME_FIELDS
             .iter()
-            .find_map(|[date, time]| time::of_text(&format!("{} {} {zone}", text(date)?, text(time)?), around))
+            .find_map(|[date, time]| time::parse_text(&format!("{} {} {zone}", text(date)?, text(time)?), context))
     })
 }

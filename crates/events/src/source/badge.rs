@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// The result of a badge use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum BadgeOutcome {
     Granted,
     Denied,
 }
@@ -17,7 +17,7 @@ pub enum Outcome {
 /// The direction in which the person went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Direction {
+pub enum BadgeDirection {
     /// Into the site.
     In,
     /// Out of the site.
@@ -50,10 +50,10 @@ pub struct BadgeUse {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub direction: Option<Direction>,
+    pub direction: Option<BadgeDirection>,
     /// Whether the door opened.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub outcome: Option<Outcome>,
+    pub outcome: Option<BadgeOutcome>,
     /// The reason if it did not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
@@ -63,12 +63,12 @@ pub struct BadgeUse {
 }
 
 pub fn parse(bytes: &[u8]) -> Result<BadgeUse, RejectReason> {
-    let badge: BadgeUse = serde_json::from_slice(bytes).map_err(|error| match error.is_data() {
+    let badge_use: BadgeUse = serde_json::from_slice(bytes).map_err(|error| match error.is_data() {
         true => RejectReason::BadField { field: error.to_string().split('`').nth(1).unwrap_or("value").to_owned() },
         false => RejectReason::NotJson { column: error.column() as u64 },
     })?;
-    if badge.badge.is_none() && badge.person.is_none() {
+    if badge_use.badge.is_none() && badge_use.person.is_none() {
         return Err(RejectReason::BadField { field: "badge".to_owned() });
     }
-    Ok(badge)
+    Ok(badge_use)
 }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// The maximum number of events and invalid lines in one body.
 pub const LINES_MAX: usize = 100_000;
 /// The number of failed attempts to read an object over several lines. After them each line is read on its own.
-const TRIES_MAX: u32 = 16;
+const MULTILINE_FAILURES_MAX: u32 = 16;
 /// The keys that an envelope, an object that only wraps a list of events, may have beside the list.
 const ENVELOPE_KEYS: [&str; 27] = [
     "kind",
@@ -48,7 +48,7 @@ const ENVELOPE_KEYS: [&str; 27] = [
 
 /// An event or an invalid line of a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct BodyItem {
     /// The line at which it begins, from 1.
     pub line: u64,
     /// The object, or the line without one.
@@ -58,97 +58,104 @@ pub struct Found {
 }
 
 /// Returns up to `count_max` events and invalid lines of a body in order, and any rest as one invalid line.
-pub fn read(body: &Bytes, count_max: usize) -> Vec<Found> {
-    let body = text::whole(body.clone());
-    let mut reader = Reader { body: &body, at: 0, line: 1, line_end: 0, tries_left: TRIES_MAX, found: Vec::new() };
-    while reader.at < body.len() {
-        if reader.found.len() >= count_max {
-            reader.emit(body.len(), Some(RejectReason::TooLarge { limit_bytes: body.len() as u64 }));
+pub fn parse_body(body: &Bytes, count_max: usize) -> Vec<BodyItem> {
+    let body = text::normalise_document(body.clone());
+    let mut parser = BodyParser {
+        body: &body,
+        offset: 0,
+        line: 1,
+        line_end: 0,
+        multiline_failures_left: MULTILINE_FAILURES_MAX,
+        items: Vec::new(),
+    };
+    while parser.offset < body.len() {
+        if parser.items.len() >= count_max {
+            parser.emit(body.len(), Some(RejectReason::TooLarge { limit_bytes: body.len() as u64 }));
             break;
         }
-        reader.next();
+        parser.step();
     }
-    reader.found
+    parser.items
 }
 
-struct Reader<'a> {
+struct BodyParser<'a> {
     body: &'a Bytes,
-    at: usize,
+    offset: usize,
     line: u64,
     /// The end of the line of the last object. A list may have all its objects in one line.
     line_end: usize,
-    tries_left: u32,
-    found: Vec<Found>,
+    multiline_failures_left: u32,
+    items: Vec<BodyItem>,
 }
 
-impl Reader<'_> {
-    fn next(&mut self) {
-        let rest = &self.body[self.at..];
+impl BodyParser<'_> {
+    fn step(&mut self) {
+        let rest = &self.body[self.offset..];
         match rest[0] {
-            b'{' => self.object(),
-            b'\n' => (self.at, self.line) = (self.at + 1, self.line + 1),
+            b'{' => self.parse_object(),
+            b'\n' => (self.offset, self.line) = (self.offset + 1, self.line + 1),
             // These separate the events of a list; 0x1e is the separator of RFC 7464.
-            b',' | b']' | 0x1e => self.at += 1,
+            b',' | b']' | 0x1e => self.offset += 1,
             // Must skip all the white space that `reject_line` trims, or that would find an empty line and not advance.
-            byte if byte.is_ascii_whitespace() => self.at += 1,
-            b'[' if is_list(&rest[1..]) => self.at += 1,
+            byte if byte.is_ascii_whitespace() => self.offset += 1,
+            b'[' if is_list(&rest[1..]) => self.offset += 1,
             _ => self.reject_line(),
         }
     }
 
     /// Reads the object at the cursor: from the current line or, if it does not end there, from several lines.
-    fn object(&mut self) {
-        let rest = &self.body[self.at..];
-        if self.line_end <= self.at {
-            self.line_end = self.at + memchr::memchr(b'\n', rest).unwrap_or(rest.len());
+    fn parse_object(&mut self) {
+        let rest = &self.body[self.offset..];
+        if self.line_end <= self.offset {
+            self.line_end = self.offset + memchr::memchr(b'\n', rest).unwrap_or(rest.len());
         }
-        let line_end = self.line_end - self.at;
-        let size = match first_value(&rest[..line_end]) {
-            Err(error) if error.is_eof() && line_end < rest.len() && self.tries_left > 0 => {
-                let whole = first_value(rest);
-                self.tries_left -= u32::from(whole.is_err());
-                whole
+        let line_end = self.line_end - self.offset;
+        let size = match first_value_len(&rest[..line_end]) {
+            Err(error) if error.is_eof() && line_end < rest.len() && self.multiline_failures_left > 0 => {
+                let multiline_size = first_value_len(rest);
+                self.multiline_failures_left -= u32::from(multiline_size.is_err());
+                multiline_size
             }
             size => size,
         };
         let Ok(size) = size else { return self.reject_line() };
-        let object = self.body.slice(self.at..self.at + size);
+        let object = self.body.slice(self.offset..self.offset + size);
         if let Some(events) = unwrap_envelope(&object) {
             for event in events {
-                let reason = too_large(event.len());
-                self.found.push(Found { line: self.line, bytes: object.slice_ref(event), reason });
+                let reason = size_error(event.len());
+                self.items.push(BodyItem { line: self.line, bytes: object.slice_ref(event), reason });
             }
             self.advance(size);
         } else {
-            self.emit(self.at + size, too_large(size));
+            self.emit(self.offset + size, size_error(size));
         }
     }
 
     /// Records the rest of a line that holds no object.
     fn reject_line(&mut self) {
-        let rest = &self.body[self.at..];
+        let rest = &self.body[self.offset..];
         let line = rest[..memchr::memchr(b'\n', rest).unwrap_or(rest.len())].trim_ascii_end();
-        let reason = too_large(line.len()).unwrap_or_else(|| match serde_json::from_slice::<IgnoredAny>(line) {
+        let reason = size_error(line.len()).unwrap_or_else(|| match serde_json::from_slice::<IgnoredAny>(line) {
             Ok(_) => RejectReason::NotAnObject,
             Err(error) => RejectReason::NotJson { column: error.column() as u64 },
         });
-        self.emit(self.at + line.len(), Some(reason));
+        self.emit(self.offset + line.len(), Some(reason));
     }
 
     /// Records the bytes from the cursor to `end` and moves past them.
     fn emit(&mut self, end: usize, reason: Option<RejectReason>) {
-        self.found.push(Found { line: self.line, bytes: self.body.slice(self.at..end), reason });
-        self.advance(end - self.at);
+        self.items.push(BodyItem { line: self.line, bytes: self.body.slice(self.offset..end), reason });
+        self.advance(end - self.offset);
     }
 
     fn advance(&mut self, size: usize) {
-        let passed = &self.body[self.at..self.at + size];
-        self.line += memchr::memchr_iter(b'\n', passed).count() as u64;
-        self.at += size;
+        let consumed = &self.body[self.offset..self.offset + size];
+        self.line += memchr::memchr_iter(b'\n', consumed).count() as u64;
+        self.offset += size;
     }
 }
 
-fn too_large(size: usize) -> Option<RejectReason> {
+fn size_error(size: usize) -> Option<RejectReason> {
     (size > RAW_SIZE_BYTES_MAX).then_some(RejectReason::TooLarge { limit_bytes: RAW_SIZE_BYTES_MAX as u64 })
 }
 
@@ -161,7 +168,7 @@ fn is_list(rest: &[u8]) -> bool {
 ///
 /// # Errors
 /// Returns the parser's error. [`serde_json::Error::is_eof`] tells whether the end of the value is missing.
-pub fn first_value(bytes: &[u8]) -> serde_json::Result<usize> {
+pub fn first_value_len(bytes: &[u8]) -> serde_json::Result<usize> {
     let mut values = serde_json::Deserializer::from_slice(bytes).into_iter::<IgnoredAny>();
     match values.next() {
         Some(Err(error)) => Err(error),
@@ -206,15 +213,15 @@ fn may_be_envelope(object: &[u8]) -> bool {
     check().unwrap_or(false)
 }
 
-/// Passes the events of a line or record to `take`. Nearly always this is the record itself. A record without events is
+/// Passes the events of a line or record to `on_event`. Nearly always this is the record itself. A record without events is
 /// passed unchanged.
-pub fn split(record: Bytes, mut take: impl FnMut(Bytes)) {
+pub fn for_each_event(record: Bytes, mut on_event: impl FnMut(Bytes)) {
     // Fast path for a single object: `}{` would be the seam between two.
-    let is_one = matches!(record[..], [b'{', .., b'}']) && memchr::memmem::find(&record, b"}{").is_none();
-    if is_one && !may_be_envelope(&record) {
-        return take(record);
+    let is_single_object = matches!(record[..], [b'{', .., b'}']) && memchr::memmem::find(&record, b"}{").is_none();
+    if is_single_object && !may_be_envelope(&record) {
+        return on_event(record);
     }
-    read(&record, LINES_MAX).into_iter().for_each(|found| take(found.bytes));
+    parse_body(&record, LINES_MAX).into_iter().for_each(|item| on_event(item.bytes));
 }
 
 #[cfg(test)]
@@ -223,32 +230,32 @@ mod tests {
     use proptest::prelude::*;
 
     /// Returns the events, and the labels and lines of the errors.
-    fn told(body: &str) -> (Vec<String>, Vec<(&'static str, u64)>) {
-        let items = read(&Bytes::from(body.to_owned()), LINES_MAX);
-        let text = |found: &Found| String::from_utf8(found.bytes.to_vec()).unwrap();
-        let events = items.iter().filter(|found| found.reason.is_none()).map(text).collect();
-        let bad = items.iter().filter_map(|found| Some((found.reason.as_ref()?.label(), found.line)));
-        (events, bad.collect())
+    fn events_and_errors(body: &str) -> (Vec<String>, Vec<(&'static str, u64)>) {
+        let items = parse_body(&Bytes::from(body.to_owned()), LINES_MAX);
+        let text = |item: &BodyItem| String::from_utf8(item.bytes.to_vec()).unwrap();
+        let events = items.iter().filter(|item| item.reason.is_none()).map(text).collect();
+        let errors = items.iter().filter_map(|item| Some((item.reason.as_ref()?.label(), item.line)));
+        (events, errors.collect())
     }
 
     #[test]
-    fn a_line_of_any_white_space_hides_no_later_event() {
+    fn blank_line_does_not_hide_later_events() {
         for space in (0..=u8::MAX).filter(u8::is_ascii_whitespace) {
-            let found = read(&[&[space][..], b"\n{\"a\":1}"].concat().into(), 10);
-            assert!(matches!(found[..], [Found { reason: None, .. }]), "{space}: {found:?}");
+            let items = parse_body(&[&[space][..], b"\n{\"a\":1}"].concat().into(), 10);
+            assert!(matches!(items[..], [BodyItem { reason: None, .. }]), "{space}: {items:?}");
         }
     }
 
     #[test]
-    fn a_bad_line_is_rejected_alone() {
-        let (events, bad) = told("{\"a\":1}\n\n[1]\nnot json\n{\"b\":2}\n{\"c\":\n7\n{\"d\":4}");
+    fn invalid_line_does_not_affect_others() {
+        let (events, errors) = events_and_errors("{\"a\":1}\n\n[1]\nnot json\n{\"b\":2}\n{\"c\":\n7\n{\"d\":4}");
         assert_eq!(events, ["{\"a\":1}", "{\"b\":2}", "{\"d\":4}"]);
-        assert_eq!(bad, [("not_an_object", 3), ("not_json", 4), ("not_json", 6), ("not_an_object", 7)]);
+        assert_eq!(errors, [("not_an_object", 3), ("not_json", 4), ("not_json", 6), ("not_an_object", 7)]);
     }
 
     #[test]
-    fn events_are_found_in_whatever_holds_them() {
-        let two = ["{\"a\":1}", "{\"b\":[2]}"];
+    fn events_are_extracted_from_lists_and_envelopes() {
+        let two_events = ["{\"a\":1}", "{\"b\":[2]}"];
         for body in [
             "{\"a\":1}\n{\"b\":[2]}\n",
             "{\"a\":1}{\"b\":[2]}",
@@ -263,15 +270,15 @@ mod tests {
             "{\"@odata.context\":\"x\",\"value\":[{\"a\":1},{\"b\":[2]}]}",
             "{\"offset\":0,\"limit\":9,\"total\":2,\"records\":[{\"a\":1},{\"b\":[2]}]}",
         ] {
-            assert_eq!(told(body), (two.map(str::to_owned).to_vec(), Vec::new()), "{body}");
+            assert_eq!(events_and_errors(body), (two_events.map(str::to_owned).to_vec(), Vec::new()), "{body}");
         }
         let pretty = "{\n  \"a\": {\n    \"b\": 1\n  }\n}";
-        let expect = (vec![pretty.to_owned(), "{\"c\":2}".to_owned()], vec![("not_json", 7)]);
-        assert_eq!(told(&format!("{pretty}\n{{\"c\":2}}\nx")), expect);
+        let expected = (vec![pretty.to_owned(), "{\"c\":2}".to_owned()], vec![("not_json", 7)]);
+        assert_eq!(events_and_errors(&format!("{pretty}\n{{\"c\":2}}\nx")), expected);
     }
 
     #[test]
-    fn an_event_with_a_list_is_one_event() {
+    fn event_containing_list_is_not_split() {
         for event in [
             r#"{"items":[{"sku":1},{"sku":2}],"order":7}"#,
             r#"{"kind":"Event","level":"Metadata","objectRefs":[{"a":1}]}"#,
@@ -279,27 +286,27 @@ mod tests {
             r#"{"Records":["a"]}"#,
             r#"{"tags":["a","b"]}"#,
         ] {
-            assert_eq!(told(event), (vec![event.to_owned()], Vec::new()), "{event}");
+            assert_eq!(events_and_errors(event), (vec![event.to_owned()], Vec::new()), "{event}");
         }
     }
 
     #[test]
-    fn what_never_ends_is_read_in_time() {
+    fn unterminated_objects_take_bounded_work() {
         let body = "{\"a\":[\n".repeat(200_000);
-        let (events, bad) = told(&body);
-        assert_eq!((events.len(), bad.len()), (0, LINES_MAX + 1));
+        let (events, errors) = events_and_errors(&body);
+        assert_eq!((events.len(), errors.len()), (0, LINES_MAX + 1));
     }
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
-            read(&bytes.into(), LINES_MAX);
+            parse_body(&bytes.into(), LINES_MAX);
         }
         #[test]
-        fn nothing_but_brackets_and_commas_is_passed_over(body in "([a-z{}\\[\\]\":, 0-9]{0,9}\n){0,20}") {
-            let kept: String = read(&body.clone().into(), LINES_MAX).iter().map(|found| String::from_utf8_lossy(&found.bytes).into_owned()).collect();
-            let plain = |text: &str| text.replace(|c: char| c.is_whitespace() || "[],".contains(c), "");
-            prop_assert_eq!(plain(&kept), plain(&body));
+        fn only_brackets_and_commas_are_skipped(body in "([a-z{}\\[\\]\":, 0-9]{0,9}\n){0,20}") {
+            let output: String = parse_body(&body.clone().into(), LINES_MAX).iter().map(|item| String::from_utf8_lossy(&item.bytes).into_owned()).collect();
+            let strip_separators = |text: &str| text.replace(|c: char| c.is_whitespace() || "[],".contains(c), "");
+            prop_assert_eq!(strip_separators(&output), strip_separators(&body));
         }
     }
 }

@@ -7,7 +7,7 @@ pub use super::state::{ActivePolicy, State, Stop};
 
 use super::config::{Channel, EscalationConfig, Policy, Recipient, Target};
 use crate::Cause;
-use detection::id::{Digest, IncidentId, NotificationId};
+use detection::id::{IdHasher, IncidentId, NotificationId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -175,14 +175,14 @@ fn recipients(
 }
 
 fn id_of(state: &State, slot: &Slot<'_>, target: &str, channel: &Channel) -> NotificationId {
-    let mut hash = Digest::new("holdfast notification 1");
-    hash.part(state.incident.as_bytes());
+    let mut hash = IdHasher::new("holdfast notification 1");
+    hash.add_part(state.incident.as_bytes());
     match &state.cause {
-        Cause::Opened => hash.part(b"opened"),
-        Cause::Graver { severity } => hash.part(b"graver").part(severity.name().as_bytes()),
-        Cause::Reopened { change } => hash.part(b"reopened").part(change.as_bytes()),
+        Cause::Opened => hash.add_part(b"opened"),
+        Cause::Graver { severity } => hash.add_part(b"graver").add_part(severity.name().as_bytes()),
+        Cause::Reopened { change } => hash.add_part(b"reopened").add_part(change.as_bytes()),
     };
-    hash.part(&slot.round.to_le_bytes()).part(&slot.step.to_le_bytes()).part(target.as_bytes());
-    hash.part(channel.kind().as_bytes());
+    hash.add_part(&slot.round.to_le_bytes()).add_part(&slot.step.to_le_bytes()).add_part(target.as_bytes());
+    hash.add_part(channel.kind().as_bytes());
     NotificationId::from_hasher(hash)
 }

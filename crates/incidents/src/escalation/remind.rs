@@ -6,7 +6,7 @@
 use super::config::{Channel, EscalationConfig, Recipient};
 use crate::Incident;
 use crate::breach::{Clock, ClockKind};
-use detection::id::{Digest, IncidentId, NotificationId};
+use detection::id::{IdHasher, IncidentId, NotificationId};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -110,8 +110,11 @@ fn id_of(incident: IncidentId, clock: &Clock, mark: Mark, target: &str, channel:
         ClockKind::Nis2Notification => b"nis2_notification",
         ClockKind::ProcessorNotice => b"processor_notice",
     };
-    let mut hash = Digest::new("holdfast reminder 1");
-    hash.part(incident.as_bytes()).part(kind).part(clock.subject.as_bytes()).part(&clock.due_ms.to_le_bytes());
-    hash.part(&mark.quarters().to_le_bytes()).part(target.as_bytes()).part(channel.kind().as_bytes());
+    let mut hash = IdHasher::new("holdfast reminder 1");
+    hash.add_part(incident.as_bytes())
+        .add_part(kind)
+        .add_part(clock.subject.as_bytes())
+        .add_part(&clock.due_ms.to_le_bytes());
+    hash.add_part(&mark.quarters().to_le_bytes()).add_part(target.as_bytes()).add_part(channel.kind().as_bytes());
     NotificationId::from_hasher(hash)
 }

@@ -4,7 +4,7 @@
 //! sinks must receive makes a new revision; each sink reports which revision it accepted or finally refused. Pure:
 //! sends nothing.
 
-use detection::id::{Digest, IncidentId, TicketId};
+use detection::id::{IdHasher, IncidentId, TicketId};
 use model::{Hlc, RegionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,8 +132,8 @@ pub struct TicketChange {
 impl TicketChange {
     /// Returns the storage key. Keys of one ticket are adjacent and sorted by time.
     pub fn key(&self, ticket: TicketId) -> String {
-        let mut hash = Digest::new("holdfast ticket change 1");
-        hash.part(&serde_json::to_vec(self).expect("change has only string keys and finite numbers"));
+        let mut hash = IdHasher::new("holdfast ticket change 1");
+        hash.add_part(&serde_json::to_vec(self).expect("change has only string keys and finite numbers"));
         format!("{ticket}/{:016x}-{:05}-{}", self.hlc.bits(), self.region.get(), TicketId::from_hasher(hash))
     }
 }
@@ -205,8 +205,8 @@ pub struct Ticket {
 
 /// Returns the id of the ticket about an incident in a queue.
 pub fn ticket_id(incident: IncidentId, queue: &str) -> TicketId {
-    let mut hash = Digest::new("holdfast ticket 1");
-    hash.part(incident.as_bytes()).part(queue.as_bytes());
+    let mut hash = IdHasher::new("holdfast ticket 1");
+    hash.add_part(incident.as_bytes()).add_part(queue.as_bytes());
     TicketId::from_hasher(hash)
 }
 

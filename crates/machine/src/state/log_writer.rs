@@ -184,7 +184,7 @@ mod tests {
 
     #[test]
     fn detection_knows_the_action_of_a_match_record() {
-        assert_eq!(Action::MatchRecordSent.as_str(), events::match_record::SENT);
+        assert_eq!(Action::MatchRecordSent.as_str(), events::match_record::SENT_ACTION);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use super::Record;
 use events::event::{FIELDS_MAX, Fields, HOST_FIELD, ORIGINAL_MEMBER, PARSER_FIELD};
-use events::normalise::{Unread, normalise_with_report, when};
+use events::normalise::{MissingParts, find_time_ms, normalise_with_report};
 use events::source::text;
 use events::{Event, RawEvent, RejectReason, SourceKind};
 use serde_json::{Map, Value};
@@ -46,7 +46,7 @@ impl Record {
     ///
     /// # Errors
     /// The reason why detection rejects the event.
-    pub fn event(&self) -> Result<(RawEvent, Event, Unread), RejectReason> {
+    pub fn event(&self) -> Result<(RawEvent, Event, MissingParts), RejectReason> {
         let Some(own) = &self.fields else { return self.received() };
         let parsed = normalise(self.parsed(own))?;
         if own.contains_key("class_uid") {
@@ -74,10 +74,10 @@ impl Record {
     }
 
     /// Normalises the bytes that were received. If a syslog line names no host, the sender's address becomes the host.
-    fn received(&self) -> Result<(RawEvent, Event, Unread), RejectReason> {
+    fn received(&self) -> Result<(RawEvent, Event, MissingParts), RejectReason> {
         let (raw, event, unread) = normalise(self.raw_event(self.source, self.raw.clone()))?;
         match self.sender().filter(|_| raw.source == SourceKind::Syslog && !event.fields.contains_key(HOST_FIELD)) {
-            Some(sender) => normalise(raw.sent_by(sender)),
+            Some(sender) => normalise(raw.with_sender(sender)),
             None => Ok((raw, event, unread)),
         }
     }
@@ -88,7 +88,7 @@ impl Record {
         // A sender must not be able to forge the original line with a field of that name.
         object.remove(ORIGINAL_MEMBER);
         if !self.raw.is_empty() {
-            object.insert(ORIGINAL_MEMBER.to_owned(), text::line(&self.raw).into());
+            object.insert(ORIGINAL_MEMBER.to_owned(), text::decode_line(&self.raw).into());
         }
         self.raw_event(SourceKind::Parsed, Value::Object(object).to_string().into())
     }
@@ -98,17 +98,17 @@ impl Record {
     }
 }
 
-fn normalise(raw: RawEvent) -> Result<(RawEvent, Event, Unread), RejectReason> {
+fn normalise(raw: RawEvent) -> Result<(RawEvent, Event, MissingParts), RejectReason> {
     let (event, unread) = normalise_with_report(&raw).map_err(|reject| reject.reason)?;
     Ok((raw, event, unread))
 }
 
 /// Returns an event's fields such that normalising them gives the event again: with its log source and its time.
-pub(crate) fn labelled(event: Event, unread: Unread) -> Fields {
+pub(crate) fn labelled(event: Event, unread: MissingParts) -> Fields {
     let Event { mut fields, logsource: source, time_ms, received_ms, .. } = event;
     if unread.time && fields.get("time").is_some_and(|time| time == time_ms) {
         fields.remove("time");
-    } else if !unread.time && when(&fields, received_ms) != Some(time_ms) {
+    } else if !unread.time && find_time_ms(&fields, received_ms) != Some(time_ms) {
         fields.insert("time".into(), time_ms.into());
     }
     // One value is a string, several are a list. Services are always a list.

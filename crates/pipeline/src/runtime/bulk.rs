@@ -15,7 +15,7 @@ use crate::transform::Refusal;
 use archive::Entry;
 use archive::export::{self, Row};
 use events::RejectReason;
-use events::normalise::owned;
+use events::normalise::with_owner;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -138,7 +138,7 @@ impl BulkDelivery {
         if !export::is_name(&notification.tenant) {
             return Err(RejectReason::BadField { field: "metadata.tenant_uid".to_owned() }.into());
         }
-        let event = owned(record.event()?.1, record.owner());
+        let event = with_owner(record.event()?.1, record.owner());
         let line = (!record.raw.is_empty()).then(|| record.raw.clone());
         let entry = Entry { tenant: notification.tenant.into(), source: record.source, event };
         Ok(Some(Row { entry, line }))

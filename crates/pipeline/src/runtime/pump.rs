@@ -20,7 +20,7 @@ use crate::transform::exchange::Joiner;
 use crate::validate::source_of;
 use arc_swap::ArcSwapOption;
 use events::SourceKind;
-use events::{RawEvent, Reject};
+use events::{RawEvent, RejectedEvent};
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
@@ -137,7 +137,7 @@ impl Shared {
         events.into_iter().map(|raw| Record { tenant: owner(&raw), ..Record::from(raw) }).collect()
     }
 
-    async fn append_rejects(&self, source: &Arc<str>, rejects: Vec<Reject>) {
+    async fn append_rejects(&self, source: &Arc<str>, rejects: Vec<RejectedEvent>) {
         if let Some(routes) = self.routes.load_full() {
             routes.count_dead(source, rejects.len());
         }

@@ -34,7 +34,7 @@ pub fn row(row: &mut Row, inspection: &mut Masker) -> bool {
         is_masked |= inspection.mask_json(value);
     }
     for bytes in row.line.iter_mut().chain([&mut row.entry.event.raw]) {
-        let mut line = text::line(&bytes[..]).into_owned();
+        let mut line = text::decode_line(&bytes[..]).into_owned();
         if inspection.mask_text(&mut line) {
             *bytes = line.into();
             is_masked = true;

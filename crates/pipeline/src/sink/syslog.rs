@@ -274,8 +274,8 @@ mod tests {
             let parsed = events::source::syslog::parse(line.as_bytes(), 0).unwrap();
             prop_assert_eq!(parsed.message_id.as_deref(), Some("incident"));
             // The parser normalises a whole line (NFC) if there is an accent anywhere in it.
-            let normal = |text: &str| events::source::text::line(format!("{text} \u{301}").as_bytes()).into_owned();
-            let is_changed = events::source::text::line(line.as_bytes()) != line;
+            let normal = |text: &str| events::source::text::decode_line(format!("{text} \u{301}").as_bytes()).into_owned();
+            let is_changed = events::source::text::decode_line(line.as_bytes()) != line;
             for (place, value) in [(0, &key), (3, &body)] {
                 let expect: String = without_controls(value).collect();
                 let expect = if is_changed { normal(&expect) } else { format!("{expect} \u{301}") };

@@ -5,7 +5,7 @@ use super::counters::add;
 use super::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX, Batch, Counters};
 use bytes::Bytes;
 use events::event::REJECT_SAMPLE_BYTES_MAX;
-use events::{Position, RawEvent, Reject, RejectReason, SourceKind};
+use events::{Position, RawEvent, RejectReason, RejectedEvent, SourceKind};
 use model::time::Clock;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -128,7 +128,7 @@ impl Batcher {
             let raw = RawEvent { source: self.kind, received_ms, position, bytes };
             match reason {
                 None => batch.events.push(raw),
-                Some(reason) => batch.rejects.push(Reject::of(&raw, reason)),
+                Some(reason) => batch.rejects.push(RejectedEvent::new(&raw, reason)),
             }
         }
         batches.push(batch);

@@ -29,8 +29,8 @@ pub use web::{BODY_SIZE_BYTES, BODY_SIZE_BYTES_MAX};
 use bytes::Bytes;
 use encryption::FileCipher;
 use events::source::ndjson;
-use events::source::syslog::count;
-use events::{RawEvent, Reject, SourceKind};
+use events::source::syslog::count_repeats;
+use events::{RawEvent, RejectedEvent, SourceKind};
 use futures::future::BoxFuture;
 use model::time::Clock;
 use std::iter::{RepeatN, repeat_n};
@@ -56,7 +56,7 @@ const LAST_BYTES_MAX: usize = 1024;
 impl Last {
     /// Expands a syslog line into the lines that it stands for: itself, or copies of itself or of the previous line.
     pub fn said(&mut self, line: Bytes) -> RepeatN<Bytes> {
-        match count(&line, &self.0, REPEATED_MAX.min(line.len())) {
+        match count_repeats(&line, &self.0, REPEATED_MAX.min(line.len())) {
             // `true`: the line reports repetitions of the previous one.
             (times, true) => repeat_n(self.0.clone(), times),
             (times, false) => {
@@ -72,7 +72,7 @@ impl Last {
     pub(crate) fn events(&mut self, kind: SourceKind, record: Bytes, mut take: impl FnMut(Bytes)) {
         match kind {
             SourceKind::Syslog => self.said(record).for_each(take),
-            SourceKind::Ndjson => ndjson::split(record, take),
+            SourceKind::Ndjson => ndjson::for_each_event(record, take),
             _ => take(record),
         }
     }
@@ -83,7 +83,7 @@ impl Last {
 pub struct Batch {
     pub events: Vec<RawEvent>,
     /// Inputs that could not be split into events.
-    pub rejects: Vec<Reject>,
+    pub rejects: Vec<RejectedEvent>,
     /// The acknowledgement, sent when the whole batch is durable. It is dropped if the batch will never be durable; the
     /// source must then read the events again if it can.
     pub done: Option<oneshot::Sender<()>>,

@@ -12,7 +12,7 @@ use crate::resource::{Invalid, OpenError, Resource};
 use crate::tls::ServerTls;
 use bytes::Bytes;
 use events::SourceKind;
-use events::source::framing::Framer;
+use events::source::framing::SyslogFramer;
 use futures::future::BoxFuture;
 use model::time::Clock;
 use serde::{Deserialize, Serialize};
@@ -331,7 +331,7 @@ impl Source for SyslogTcp {
 
 /// Reads lines until the connection ends, is idle for too long, or the pipeline stops.
 async fn read(mut reader: Stream, batcher: &Batcher, silence: Duration, closing: &Closing) -> io::Result<()> {
-    let mut framer = Framer::syslog(LINE_SIZE_BYTES_MAX);
+    let mut framer = SyslogFramer::new(LINE_SIZE_BYTES_MAX);
     let mut chunk = vec![0; CHUNK_SIZE_BYTES];
     let mut frames = Vec::new();
     let mut last = Last::default();

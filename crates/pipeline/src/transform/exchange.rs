@@ -14,8 +14,8 @@ use crate::record::Record;
 use arc_swap::ArcSwap;
 use events::event::Fields;
 use events::normalise::products::telephony::number::is_extension;
-use events::normalise::products::telephony::parties::{self, text};
-use events::normalise::products::telephony::{DialPlan, clock};
+use events::normalise::products::telephony::parties::{self, text_or_empty};
+use events::normalise::products::telephony::{DialPlan, call_time};
 use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -70,9 +70,9 @@ impl ExchangeConfig {
 
     /// Turns a device such as `acme-101` into the extension of its customer, by which forwards name it too.
     fn name_extensions(&self, fields: &mut Fields) {
-        let Some(customer) = self.domains.get_key_value(text(fields, "user.domain")) else { return };
+        let Some(customer) = self.domains.get_key_value(text_or_empty(fields, "user.domain")) else { return };
         for field in ["call.endpoint", "call.peer"] {
-            let device = text(fields, field).to_ascii_lowercase();
+            let device = text_or_empty(fields, field).to_ascii_lowercase();
             let is_trunk = self.trunks.iter().any(|trunk| trunk.eq_ignore_ascii_case(&device));
             let extension = [customer.0, customer.1]
                 .into_iter()
@@ -95,17 +95,17 @@ impl Transform for Exchange {
 
     fn preview(&self, record: &mut Record) {
         let view = record.view();
-        if !matches!(text(&view, events::event::PARSER_FIELD), "asterisk" | "freeswitch" | "kamailio") {
+        if !matches!(text_or_empty(&view, events::event::PARSER_FIELD), "asterisk" | "freeswitch" | "kamailio") {
             return;
         }
         let mut fields = view.into_owned();
         let times = if is_call(&fields) { &self.of_records } else { &self.local };
-        let length_ms = clock::length_ms(&fields);
-        let id_ms = clock::id_seconds(&fields).map(|seconds| u64::from(seconds) * 1_000);
+        let length_ms = call_time::duration_ms(&fields);
+        let id_ms = call_time::unix_seconds_in_id(&fields).map(|seconds| u64::from(seconds) * 1_000);
         let read = |name: &str, after_start_ms: u64| {
             let time_ms = times.read(fields.get(name)?, record.received_ms)?;
             let near_ms = id_ms.map_or(record.received_ms, |id_ms| id_ms.saturating_add(after_start_ms));
-            Some(clock::nearest(text(&fields, name), time_ms, near_ms, &times.zone))
+            Some(call_time::resolve_ambiguous_time(text_or_empty(&fields, name), time_ms, near_ms, &times.zone))
         };
         if let Some(time_ms) = read("metadata.original_time", length_ms.unwrap_or(0))
             .or_else(|| Some(read("call.original_start", 0)? + length_ms?))
@@ -115,7 +115,7 @@ impl Transform for Exchange {
                 .extend(length_ms.map(|length_ms| ("call.start_ms".into(), time_ms.saturating_sub(length_ms).into())));
         }
         let names = ["user.domain", "sip.domain", "call.account", "call.context"]
-            .map(|name| text(&fields, name).to_ascii_lowercase());
+            .map(|name| text_or_empty(&fields, name).to_ascii_lowercase());
         fields.extend(
             names
                 .into_iter()
@@ -124,7 +124,7 @@ impl Transform for Exchange {
         );
         if is_call(&fields) {
             self.config.name_extensions(&mut fields);
-            parties::decide(&mut fields, &self.config.trunks);
+            parties::set_parties(&mut fields, &self.config.trunks);
         }
         record.fields = Some(fields);
         self.calls.load().lock().observe(record);
@@ -134,10 +134,10 @@ impl Transform for Exchange {
         self.calls.load().lock().complete(&mut record);
         if let Some(fields) = &mut record.fields {
             if let Some(start_ms) = fields.get("call.start_ms").and_then(serde_json::Value::as_u64) {
-                clock::set_start(fields, start_ms, &self.local.zone);
+                call_time::set_start(fields, start_ms, &self.local.zone);
             }
             self.config.dial_plan.iter().for_each(|plan| plan.apply(fields));
-            if let Some(tenant) = self.config.domains.get(text(fields, "user.domain")) {
+            if let Some(tenant) = self.config.domains.get(text_or_empty(fields, "user.domain")) {
                 record.tenant = Some(tenant.as_str().into());
                 // Tenants are stored one after the other, and positions reveal duplicates only in their order.
                 if let Some(position) = &mut record.position {

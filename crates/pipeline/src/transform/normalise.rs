@@ -10,8 +10,8 @@ use crate::moment::TimeParser;
 use crate::record::{Record, labelled};
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields, PARSER_FIELD};
-use events::normalise::products::telephony::{DialPlan, clock};
-use events::normalise::{OCSF_VERSION, Unread, category_of, class, is_own_product, when};
+use events::normalise::products::telephony::{DialPlan, call_time};
+use events::normalise::{MissingParts, OCSF_VERSION, class, class_category, find_time_ms, is_own_product};
 use serde::Deserialize;
 use serde_json::Value;
 use std::borrow::Cow;
@@ -147,20 +147,22 @@ impl Transform for Normalise {
 impl Normalise {
     /// Returns the normalised fields, and which parts of the event could not be read. Later steps override earlier
     /// ones: the mapping, the time, `logsource`, `set`, `severity`. Defaults fill only what is still missing.
-    fn fields(&self, record: &Record) -> Result<(Fields, Unread), Refusal> {
+    fn fields(&self, record: &Record) -> Result<(Fields, MissingParts), Refusal> {
         let config = &self.config;
         // `when` looks for a timestamp under the usual names; the setting `time` replaces its result.
         let from = if config.class.is_some() { mapped_from(config, record) } else { Cow::Borrowed(record.fields()) };
         let (mut fields, mut time_ms, mut unread) = match config.class {
             None => normalise_known(record)?,
-            Some(class) => (self.remap(class, &from, record), when(&from, record.received_ms), Unread::default()),
+            Some(class) => {
+                (self.remap(class, &from, record), find_time_ms(&from, record.received_ms), MissingParts::default())
+            }
         };
         if let Some(origin) = &config.time {
             let value = from.get(origin).or_else(|| fields.get(origin));
             time_ms = value.and_then(|value| self.times.read(value, record.received_ms));
         }
-        if let Some(((end_ms, length_ms), _)) = time_ms.zip(clock::length_ms(&fields)).zip(config.time.as_ref()) {
-            clock::set_start(&mut fields, end_ms.saturating_sub(length_ms), &self.times.zone);
+        if let Some(((end_ms, length_ms), _)) = time_ms.zip(call_time::duration_ms(&fields)).zip(config.time.as_ref()) {
+            call_time::set_start(&mut fields, end_ms.saturating_sub(length_ms), &self.times.zone);
         }
         fields.insert("time".into(), time_ms.unwrap_or(record.received_ms).into());
         let entry_of = |name: &str, value: Option<Value>| value.map(|value| (name.to_owned(), value));
@@ -236,7 +238,7 @@ fn seconds(text: &str) -> Option<Value> {
 
 /// Normalises a known format as detection does it. Also returns the time, if the event has a readable timestamp, and
 /// which parts could not be read.
-fn normalise_known(record: &Record) -> Result<(Fields, Option<u64>, Unread), Refusal> {
+fn normalise_known(record: &Record) -> Result<(Fields, Option<u64>, MissingParts), Refusal> {
     let (_, event, unread) = record.event()?;
     let time_ms = (!unread.time).then_some(event.time_ms);
     Ok((labelled(event, unread), time_ms, unread))
@@ -272,7 +274,7 @@ fn add_defaults(fields: &mut Fields) {
     for (name, value) in [
         ("class_uid", Value::from(class)),
         ("activity_id", activity.into()),
-        ("category_uid", u32::try_from(class).map_or(0, category_of).into()),
+        ("category_uid", u32::try_from(class).map_or(0, class_category).into()),
         ("type_uid", class.saturating_mul(100).saturating_add(activity).into()),
         ("severity_id", 0.into()),
         ("metadata.version", OCSF_VERSION.into()),

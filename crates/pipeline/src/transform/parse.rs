@@ -169,7 +169,7 @@ impl Parse {
         }
         let text = match &self.field {
             Some(field) => Cow::Borrowed(record.text(field).ok_or_else(|| Refusal::NoText(field.clone()))?),
-            None => text::line(&record.raw),
+            None => text::decode_line(&record.raw),
         };
         if text.len() > RAW_SIZE_BYTES_MAX {
             return Err(RejectReason::TooLarge { limit_bytes: RAW_SIZE_BYTES_MAX as u64 }.into());

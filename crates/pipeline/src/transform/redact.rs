@@ -15,7 +15,7 @@ use crate::record::{Record, labelled};
 use bytes::Bytes;
 use copies::Copies;
 use events::event::{Fields, PARSER_FIELD};
-use events::normalise::shipper::MESSAGES;
+use events::normalise::shipper::MESSAGE_FIELDS;
 use events::source::text;
 use model::sensitive::issued_card_length;
 use regex::Regex;
@@ -142,8 +142,8 @@ impl Redact {
     /// Returns the view of an unparsed record, or `None` if it can stay as it is or was masked as a line.
     fn view_of_unparsed(&self, record: &mut Record) -> Result<Option<Fields>, Refusal> {
         let is_unchanged = |view: &Fields| self.redacted(view.clone(), view, false) == *view;
-        let masked = self.mask_text(&text::line(&record.raw)).into_owned();
-        let is_masked = masked != text::line(&record.raw);
+        let masked = self.mask_text(&text::decode_line(&record.raw)).into_owned();
+        let is_masked = masked != text::decode_line(&record.raw);
         if !self.names_fields() && is_masked {
             // Masking breaks JSON where it hits a number, and misses a value with escapes.
             let line = Record { raw: masked.into(), ..record.clone() };
@@ -207,7 +207,7 @@ impl Redact {
         let mut redacted: Fields = redacted.collect();
         // auditd writes values in hexadecimal. Its fields have all that its messages say.
         if redacted.get(PARSER_FIELD).is_some_and(|parser| parser == "auditd") && redacted != *view {
-            redacted.retain(|name, _| !MESSAGES.contains(&name.as_str()));
+            redacted.retain(|name, _| !MESSAGE_FIELDS.contains(&name.as_str()));
         }
         redacted
     }

@@ -7,7 +7,7 @@
 
 use super::refusal::Refusal;
 use events::event::Fields;
-use events::normalise::{category_of, class};
+use events::normalise::{class, class_category};
 use serde_json::Value;
 use std::ops::Bound;
 
@@ -75,7 +75,7 @@ pub fn validate(fields: &Fields) -> Result<(), Refusal> {
         }
     }
     let activity = number("activity_id").unwrap_or(0);
-    let category = category_of(uid);
+    let category = class_category(uid);
     if number("category_uid") != Some(category.into()) || category > CATEGORY_MAX {
         return refuse("category_uid", "does not match the class");
     }

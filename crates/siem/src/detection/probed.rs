@@ -34,7 +34,7 @@ mod tests {
     fn only_the_own_addresses_in_the_own_log_hide_an_event() {
         for address in [ADDRESS, OTHER_ADDRESS] {
             assert!(is_of_probe(&event(SourceKind::Audit, "ann", &address.to_string())));
-            assert!(!is_of_probe(&event(SourceKind::Tuple, "ann", &address.to_string())));
+            assert!(!is_of_probe(&event(SourceKind::MatchRecord, "ann", &address.to_string())));
         }
         assert!(!is_of_probe(&event(SourceKind::Audit, "ann", "100::2")));
         assert!(!is_of_probe(&event(SourceKind::Audit, r#"a","address":"100::"#, "192.0.2.1")));

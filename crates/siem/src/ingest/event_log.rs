@@ -2,7 +2,7 @@
 
 use api::ApiResult;
 use api::problem::Problem;
-use detection::{Owner, RawEvent, SourceKind};
+use detection::{EventOwner, RawEvent, SourceKind};
 use machine::command::{Command, DedupKey, Idempotency, Identity, Ingest, Outcome, Refusal};
 use machine::draft::AuditDraft;
 use model::codec::{CodecError, decode, encode};
@@ -35,11 +35,11 @@ impl Taken {
     }
 
     /// Returns the owner of the event for detection.
-    pub fn owner(&self) -> Owner<'_> {
+    pub fn owner(&self) -> EventOwner<'_> {
         match self.tenant.as_deref() {
-            _ if matches!(self.raw.source, SourceKind::Audit | SourceKind::Tuple) => Owner::Itself,
-            None | Some(PLATFORM) => Owner::Nobody,
-            Some(tenant) => Owner::Tenant(tenant),
+            _ if matches!(self.raw.source, SourceKind::Audit | SourceKind::MatchRecord) => EventOwner::FromEvent,
+            None | Some(PLATFORM) => EventOwner::NoTenant,
+            Some(tenant) => EventOwner::Tenant(tenant),
         }
     }
 }
@@ -59,7 +59,7 @@ pub(crate) async fn append(node: &Node, events: Vec<Taken>, dedup: Dedup<'_>, dr
     let count = events.len() as u64;
     let mut new_count = 0;
     let owners = events.iter().filter_map(|event| match event.owner() {
-        Owner::Tenant(tenant) => Some(tenant),
+        EventOwner::Tenant(tenant) => Some(tenant),
         _ => None,
     });
     BTreeSet::from_iter(owners).into_iter().for_each(|tenant| node.note_events(tenant));
@@ -146,10 +146,10 @@ mod tests {
     fn detection_believes_who_brought_an_event_and_not_the_event() {
         let raw = |source| RawEvent { source, received_ms: 7, position: None, bytes: Bytes::from_static(b"{}") };
         let of = |source, tenant: Option<&str>| Taken { raw: raw(source), tenant: tenant.map(str::to_owned) };
-        assert_eq!(of(SourceKind::Ndjson, Some("acme")).owner(), Owner::Tenant("acme"));
-        assert_eq!(of(SourceKind::Syslog, Some("platform")).owner(), Owner::Nobody);
-        assert_eq!(of(SourceKind::Syslog, None).owner(), Owner::Nobody);
-        assert_eq!(of(SourceKind::Audit, None).owner(), Owner::Itself, "an audit entry names its own tenant");
+        assert_eq!(of(SourceKind::Ndjson, Some("acme")).owner(), EventOwner::Tenant("acme"));
+        assert_eq!(of(SourceKind::Syslog, Some("platform")).owner(), EventOwner::NoTenant);
+        assert_eq!(of(SourceKind::Syslog, None).owner(), EventOwner::NoTenant);
+        assert_eq!(of(SourceKind::Audit, None).owner(), EventOwner::FromEvent, "an audit entry names its own tenant");
     }
 
     proptest! {

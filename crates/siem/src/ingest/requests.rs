@@ -10,7 +10,7 @@ use api::types::Who;
 use bytes::Bytes;
 use detection::normalise::{has_timestamp, normalise};
 use detection::rules::TENANT_FIELD;
-use detection::source::ndjson::split;
+use detection::source::ndjson::for_each_event;
 use detection::{Event, RawEvent, SourceKind};
 use identity::{Action, Session};
 use machine::command::{Idempotency, Identity};
@@ -40,7 +40,7 @@ impl Ingestion {
         }
         // A line may have several events, for example in a sender's envelope.
         let mut events = Vec::with_capacity(lines.len());
-        lines.into_iter().for_each(|line| split(line, |event| events.push(event)));
+        lines.into_iter().for_each(|line| for_each_event(line, |event| events.push(event)));
         let lines = events;
         let accepted = lines.len() as u64;
         let resource = Some(format!("events/{source}"));

@@ -219,7 +219,7 @@ fn read_matches(node: &Node, (stream, origin): (&str, Origin), at: Bound<u64>, b
         let bytes = Bytes::from(match_record_of(change)?.to_owned());
         let position = Some(Position { stream: stream.into(), sequence });
         let received_ms = change.header.hlc.wall_ms();
-        let raw = RawEvent { source: SourceKind::Tuple, received_ms, position, bytes };
+        let raw = RawEvent { source: SourceKind::MatchRecord, received_ms, position, bytes };
         Some((sequence, Some(Taken { raw, tenant: None })))
     };
     Ok(Turn {

@@ -157,9 +157,9 @@ impl Events {
             Format::Audit => SourceKind::Audit,
         };
         let received_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
-        let text = text::whole(text.into());
+        let text = text::normalise_document(text.into());
         let events: Vec<Bytes> = if source == SourceKind::Ndjson {
-            ndjson::read(&text, usize::MAX).into_iter().map(|found| found.bytes).collect()
+            ndjson::parse_body(&text, usize::MAX).into_iter().map(|found| found.bytes).collect()
         } else if source == SourceKind::Otlp {
             let requests = text.split(|byte| *byte == b'\n').zip(1..).filter(|(line, _)| !line.trim_ascii().is_empty());
             let read = |(line, number): (&[u8], u64)| otlp::events_of(line).with_context(|| format!("{name}:{number}"));

@@ -95,7 +95,7 @@ fn read(
     if kind.name == ENQUIRY {
         return Err(wrong("kind", "enquiries are not imported: use `holdfast registers put`"));
     }
-    let text = sheets::document(file.to_vec());
+    let text = sheets::decode_document(file.to_vec());
     if kind.name != VULNERABILITY || !text.trim_start().starts_with(['{', '[']) {
         if options.server.is_some() {
             return Err(wrong("server", "only a report of vulnerabilities in SARIF or OSV is about a server"));
@@ -211,7 +211,7 @@ pub fn fuzz(file: &[u8]) {
     for kind in ["device", "categories", VULNERABILITY].into_iter().filter_map(kinds::find) {
         let _ = csv::read(kind, file, None);
     }
-    if let Ok(report) = scan::read(&sheets::document(file.to_vec())) {
+    if let Ok(report) = scan::read(&sheets::decode_document(file.to_vec())) {
         scan::rows(report.findings, None);
     }
 }

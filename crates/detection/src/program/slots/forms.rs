@@ -8,7 +8,7 @@ use crate::program::escape::{escaped, is_unusual};
 use crate::program::item::{Item, Kind, NONE, Span};
 use crate::program::scan::Escapes;
 use crate::sigma::FieldId;
-use events::source::text::fold_character;
+use events::source::text::fold_character_case;
 
 /// The characters outside ASCII that fold to ASCII.
 const FOLDED_TO_ASCII: [&str; 3] = ["\u{130}", "\u{17f}", "\u{212a}"];
@@ -157,7 +157,7 @@ impl Slots {
             self.arena[start..].make_ascii_lowercase();
             from += run;
             if let Some(character) = self.arena[from..end].chars().next() {
-                self.arena.extend(fold_character(character));
+                self.arena.extend(fold_character_case(character));
                 from += character.len_utf8();
             }
         }
@@ -183,7 +183,7 @@ impl Slots {
                     let unit = self.arena.get(slash + 2..from).and_then(|digits| u32::from_str_radix(digits, 16).ok());
                     let character = unit.and_then(char::from_u32).unwrap_or(char::REPLACEMENT_CHARACTER);
                     if folds {
-                        self.arena.extend(fold_character(character));
+                        self.arena.extend(fold_character_case(character));
                         continue;
                     }
                     character
@@ -199,11 +199,12 @@ impl Slots {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use events::source::text::fold;
+    use events::source::text::fold_case;
 
     #[test]
     fn only_those_characters_are_folded_to_ascii() {
-        let folded = ('\u{80}'..=char::MAX).filter(|character| fold_character(*character).any(|part| part.is_ascii()));
+        let folded =
+            ('\u{80}'..=char::MAX).filter(|character| fold_character_case(*character).any(|part| part.is_ascii()));
         assert_eq!(folded.map(String::from).collect::<Vec<_>>(), FOLDED_TO_ASCII);
     }
 
@@ -213,7 +214,7 @@ mod tests {
             let mut slots = Slots::new(0);
             slots.begin(text);
             slots.fold(0, text.len());
-            assert_eq!(&slots.arena[text.len()..], fold(text), "{text}");
+            assert_eq!(&slots.arena[text.len()..], fold_case(text), "{text}");
         }
     }
 }

@@ -3,14 +3,16 @@
 //! Asterisk does not escape a caller's text, so each address is searched from the end of the line that the caller
 //! cannot influence.
 
-mod records;
+mod call_records;
 
 use super::telephony::number::is_public;
-use super::telephony::text::{field, is_digits, percent_decoded, set_time, unless_cut, without_colours};
-use super::telephony::{FAILED, FORBIDDEN, Request, UNKNOWN_USER, Verdict, WRONG_PASSWORD};
+use super::telephony::text::{
+    address_unless_truncated, field_text, is_digits, percent_decode, set_time, strip_colours,
+};
+use super::telephony::{AuthVerdict, FAILED, FORBIDDEN, SipRequest, UNKNOWN_USER, WRONG_PASSWORD};
 use super::template;
-use crate::normalise::draft::Draft;
-use crate::source::syslog::Syslog;
+use crate::normalise::draft::EventDraft;
+use crate::source::syslog::SyslogLine;
 
 /// Fields of security events, of the logger's JSON, and of call records from AMI and from databases.
 pub(super) const MARKERS: &[&str] = &["EventTV", "logmsg.message", "BillableSeconds", "dcontext"];
@@ -21,79 +23,89 @@ const LEVELS: [&str; 3] = ["SECURITY", "NOTICE", "WARNING"];
 const NO_ACCOUNT: &str = "<unknown>";
 const FAILED_FOR: &str = "' failed for '";
 /// The notices that need no parser of their own: format, service, the event's code, and meaning.
-const NOTICES: [(&str, &str, &str, Verdict); 21] = [
-    ("AOR '%s' not found for endpoint '%u' (%a)", "", "", Verdict::Failure(FORBIDDEN)),
-    ("Registration attempt from endpoint '%u' (%a) to AOR '", "", "SessionLimit", Verdict::Signalling),
-    ("Call from peer '%u' rejected due to usage limit", "", "SessionLimit", Verdict::Signalling),
-    ("SIP ACL: Rejecting '%a'", "", "", Verdict::Duplicate(FORBIDDEN)),
-    ("SIP Peer ACL: Rejecting '%a'", "", "", Verdict::Duplicate(FORBIDDEN)),
+const NOTICES: [(&str, &str, &str, AuthVerdict); 21] = [
+    ("AOR '%s' not found for endpoint '%u' (%a)", "", "", AuthVerdict::Failure(FORBIDDEN)),
+    ("Registration attempt from endpoint '%u' (%a) to AOR '", "", "SessionLimit", AuthVerdict::Signalling),
+    ("Call from peer '%u' rejected due to usage limit", "", "SessionLimit", AuthVerdict::Signalling),
+    ("SIP ACL: Rejecting '%a'", "", "", AuthVerdict::Duplicate(FORBIDDEN)),
+    ("SIP Peer ACL: Rejecting '%a'", "", "", AuthVerdict::Duplicate(FORBIDDEN)),
     // The address may be that of the header Contact.
-    ("Incoming SIP message from %s did not pass ACL test", "", "", Verdict::Duplicate(FORBIDDEN)),
-    ("Registration denied because of contact ACL", "", "", Verdict::Duplicate(FORBIDDEN)),
-    ("Peer '%u' is trying to register, but not configured", "", "", Verdict::Duplicate(FORBIDDEN)),
-    ("username mismatch, have <%u>, digest has <", "", "", Verdict::Duplicate(FAILED)),
-    ("DISA on chan %s got bad password", "DISA", "", Verdict::Failure(WRONG_PASSWORD)),
-    ("No registration for peer '%u' (from %a)", "IAX2", "", Verdict::Failure(UNKNOWN_USER)),
-    ("Peer '%u' is not dynamic (from %a)", "IAX2", "", Verdict::Failure(FORBIDDEN)),
-    ("Host %a failed to authenticate as %u", "IAX2", "", Verdict::Failure(FAILED)),
-    ("Host %u failed RSA authentication", "IAX2", "", Verdict::Failure(FAILED)),
-    ("Host '%u' trying to do RSA authentication", "IAX2", "", Verdict::Failure(FAILED)),
-    ("Address %a failed CallToken hash inspection", "IAX2", "RequestBadFormat", Verdict::Signalling),
-    ("Rejected connect attempt from %a, who was trying to reach", "IAX2", "UnknownPeer", Verdict::Signalling),
-    ("Rejected connect attempt from %a,", "IAX2", "RequestNotAllowed", Verdict::Signalling),
-    ("Rejected dial attempt from %a,", "IAX2", "RequestNotAllowed", Verdict::Signalling),
+    ("Incoming SIP message from %s did not pass ACL test", "", "", AuthVerdict::Duplicate(FORBIDDEN)),
+    ("Registration denied because of contact ACL", "", "", AuthVerdict::Duplicate(FORBIDDEN)),
+    ("Peer '%u' is trying to register, but not configured", "", "", AuthVerdict::Duplicate(FORBIDDEN)),
+    ("username mismatch, have <%u>, digest has <", "", "", AuthVerdict::Duplicate(FAILED)),
+    ("DISA on chan %s got bad password", "DISA", "", AuthVerdict::Failure(WRONG_PASSWORD)),
+    ("No registration for peer '%u' (from %a)", "IAX2", "", AuthVerdict::Failure(UNKNOWN_USER)),
+    ("Peer '%u' is not dynamic (from %a)", "IAX2", "", AuthVerdict::Failure(FORBIDDEN)),
+    ("Host %a failed to authenticate as %u", "IAX2", "", AuthVerdict::Failure(FAILED)),
+    ("Host %u failed RSA authentication", "IAX2", "", AuthVerdict::Failure(FAILED)),
+    ("Host '%u' trying to do RSA authentication", "IAX2", "", AuthVerdict::Failure(FAILED)),
+    ("Address %a failed CallToken hash inspection", "IAX2", "RequestBadFormat", AuthVerdict::Signalling),
+    ("Rejected connect attempt from %a, who was trying to reach", "IAX2", "UnknownPeer", AuthVerdict::Signalling),
+    ("Rejected connect attempt from %a,", "IAX2", "RequestNotAllowed", AuthVerdict::Signalling),
+    ("Rejected dial attempt from %a,", "IAX2", "RequestNotAllowed", AuthVerdict::Signalling),
     // The dialplan of FreePBX writes these.
-    ("Rejecting unknown SIP connection from %a", "", "UnknownPeer", Verdict::Signalling),
-    ("Friendly Scanner from %a", "", "UnknownPeer", Verdict::Signalling),
+    ("Rejecting unknown SIP connection from %a", "", "UnknownPeer", AuthVerdict::Signalling),
+    ("Friendly Scanner from %a", "", "UnknownPeer", AuthVerdict::Signalling),
 ];
 
-pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
-    let text = without_colours(&line.message);
+pub(super) fn parse_line(line: &SyslogLine, draft: &mut EventDraft) -> bool {
+    let text = strip_colours(&line.message);
     if text.starts_with('"') {
-        return records::read(&text, draft);
+        return call_records::parse_csv(&text, draft);
     }
-    let Some((time, message)) = without_prefix(&text) else { return security(&text, draft).is_some() };
-    if security(message, draft).is_some() {
+    let Some((time, message)) = split_log_prefix(&text) else { return parse_security_event(&text, draft).is_some() };
+    if parse_security_event(message, draft).is_some() {
         return true;
     }
-    let is_known = notice(message, draft).is_some();
+    let is_known = parse_notice(message, draft).is_some();
     if is_known {
         set_time(draft, time);
     }
     is_known
 }
 
-pub(super) fn read_object(draft: &mut Draft) -> bool {
-    let message = field(draft, &["logmsg.message"]);
+pub(super) fn parse_object(draft: &mut EventDraft) -> bool {
+    let message = field_text(draft, &["logmsg.message"]);
     if !message.is_empty() {
-        return security(message.trim_end(), draft).or_else(|| notice(message.trim_end(), draft)).is_some();
+        return parse_security_event(message.trim_end(), draft)
+            .or_else(|| parse_notice(message.trim_end(), draft))
+            .is_some();
     }
-    let name = field(draft, &["SecurityEvent", "Event"]);
+    let name = field_text(draft, &["SecurityEvent", "Event"]);
     let [time, service, account, session, remote] =
-        ["EventTV", "Service", "AccountID", "SessionID", "RemoteAddress"].map(|name| field(draft, &[name]));
+        ["EventTV", "Service", "AccountID", "SessionID", "RemoteAddress"].map(|name| field_text(draft, &[name]));
     if name.is_empty() || remote.is_empty() {
-        return records::read_object(draft);
+        return call_records::parse_object(draft);
     }
-    Security { name: &name, time: &time, service: &service, account: &account, session: &session, remote: &remote }
-        .write(draft);
+    SecurityEvent {
+        name: &name,
+        time: &time,
+        service: &service,
+        account: &account,
+        session: &session,
+        remote: &remote,
+    }
+    .write(draft);
     true
 }
 
 /// Returns the time and the message of `[TIME] NOTICE[19][C-0000001d] chan_sip.c: MESSAGE`. Syslog has no time, and
 /// syslog and the console have a line number and a function after the file.
-fn without_prefix(line: &str) -> Option<(&str, &str)> {
+fn split_log_prefix(line: &str) -> Option<(&str, &str)> {
     let (time, rest) = match line.strip_prefix('[') {
         Some(rest) => rest.split_once("] ")?,
         None => ("", line),
     };
     let rest = LEVELS.iter().find_map(|level| rest.strip_prefix(*level))?;
     let (thread, rest) = rest.trim_start().strip_prefix('[')?.split_once(']')?;
-    let (place, message) = rest.split_once(' ')?.1.split_once(": ")?;
-    (is_digits(thread) && (place.contains(".c") || place.starts_with("Ext. "))).then_some((time, message.trim()))
+    let (source_file, message) = rest.split_once(' ')?.1.split_once(": ")?;
+    (is_digits(thread) && (source_file.contains(".c") || source_file.starts_with("Ext. ")))
+        .then_some((time, message.trim()))
 }
 
 /// An event of the security log.
-struct Security<'a> {
+struct SecurityEvent<'a> {
     name: &'a str,
     time: &'a str,
     service: &'a str,
@@ -103,41 +115,41 @@ struct Security<'a> {
     remote: &'a str,
 }
 
-impl Security<'_> {
-    fn write(&self, draft: &mut Draft) {
+impl SecurityEvent<'_> {
+    fn write(&self, draft: &mut EventDraft) {
         let verdict = match self.name {
-            "SuccessfulAuth" => Verdict::Success,
+            "SuccessfulAuth" => AuthVerdict::Success,
             // `InvalidAccountID` or `FailedACL` has reported this request, with its name.
-            "ChallengeResponseFailed" if self.account == NO_ACCOUNT => Verdict::Duplicate(UNKNOWN_USER),
-            "ChallengeResponseFailed" | "InvalidPassword" => Verdict::Failure(WRONG_PASSWORD),
-            "InvalidAccountID" => Verdict::Failure(UNKNOWN_USER),
-            "FailedACL" => Verdict::Failure(FORBIDDEN),
-            "AuthMethodNotAllowed" => Verdict::Failure(FAILED),
-            "ChallengeSent" => Verdict::Routine,
-            _ => Verdict::Signalling,
+            "ChallengeResponseFailed" if self.account == NO_ACCOUNT => AuthVerdict::Duplicate(UNKNOWN_USER),
+            "ChallengeResponseFailed" | "InvalidPassword" => AuthVerdict::Failure(WRONG_PASSWORD),
+            "InvalidAccountID" => AuthVerdict::Failure(UNKNOWN_USER),
+            "FailedACL" => AuthVerdict::Failure(FORBIDDEN),
+            "AuthMethodNotAllowed" => AuthVerdict::Failure(FAILED),
+            "ChallengeSent" => AuthVerdict::Routine,
+            _ => AuthVerdict::Signalling,
         };
-        let request = Request {
+        let request = SipRequest {
             service: self.service,
             code: self.name,
             user: if self.account == NO_ACCOUNT { "" } else { self.account },
             address: self.remote.split('/').nth(2).unwrap_or_default(),
             // The other services write an address in memory, which is used again for other requests.
             call_id: if self.service == "PJSIP" { self.session } else { "" },
-            ..Request::default()
+            ..SipRequest::default()
         };
         // For a call, chan_sip writes the dialled number in the place of the account.
         let is_dialled = (self.service, self.name) == ("SIP", "InvalidPassword")
             && is_public(self.account)
             && (self.account.len() >= 10 || self.account.starts_with(['0', '+']));
         let request =
-            if is_dialled { Request { user: "", to: self.account, method: "INVITE", ..request } } else { request };
+            if is_dialled { SipRequest { user: "", to: self.account, method: "INVITE", ..request } } else { request };
         request.write(PRODUCT, verdict, draft);
-        draft.label(None, None, &["security"]);
+        draft.add_log_source(None, None, &["security"]);
         set_time(draft, self.time);
     }
 }
 
-fn security(message: &str, draft: &mut Draft) -> Option<()> {
+fn parse_security_event(message: &str, draft: &mut EventDraft) -> Option<()> {
     let (name, _) = message.strip_prefix("SecurityEvent=\"")?.split_once('"')?;
     // The account and the session come before the addresses, and may imitate them. Values after them cannot have `="`.
     let (head, remote) = message.rsplit_once(",RemoteAddress=\"").unwrap_or((message, ""));
@@ -146,56 +158,58 @@ fn security(message: &str, draft: &mut Draft) -> Option<()> {
     let (head, account) = head.split_once(",AccountID=\"").unwrap_or((head, ""));
     let [session, account] = [session, account].map(|value| value.strip_suffix('"').unwrap_or(value));
     let [time, service] = [",EventTV=\"", ",Service=\""].map(|key| between(head, key, "\"").unwrap_or_default());
-    let remote = unless_cut(remote.split('"').next()?, message);
-    Security { name, time, service, account, session, remote }.write(draft);
+    let remote = address_unless_truncated(remote.split('"').next()?, message);
+    SecurityEvent { name, time, service, account, session, remote }.write(draft);
     Some(())
 }
 
-fn notice(message: &str, draft: &mut Draft) -> Option<()> {
-    let (from, request, verdict) =
-        pjsip(message).or_else(|| chan_sip(message)).or_else(|| other(message)).or_else(|| listed(message))?;
-    let (user, domain) = account_of(from).unwrap_or_default();
-    let user = if from.is_empty() { request.user.to_owned() } else { percent_decoded(user) };
-    Request { user: &user, domain, ..request }.write(PRODUCT, verdict, draft);
+fn parse_notice(message: &str, draft: &mut EventDraft) -> Option<()> {
+    let (from, request, verdict) = parse_pjsip(message)
+        .or_else(|| parse_chan_sip(message))
+        .or_else(|| parse_rejection(message))
+        .or_else(|| match_notice_template(message))?;
+    let (user, domain) = parse_from_header(from).unwrap_or_default();
+    let user = if from.is_empty() { request.user.to_owned() } else { percent_decode(user) };
+    SipRequest { user: &user, domain, ..request }.write(PRODUCT, verdict, draft);
     Some(())
 }
 
 /// A parsed `NOTICE` line: the From header (empty if the line has none), the request and its verdict.
-type Notice<'a> = (&'a str, Request<'a>, Verdict);
+type ParsedNotice<'a> = (&'a str, SipRequest<'a>, AuthVerdict);
 
 /// Parses `Request 'REGISTER' from 'FROM' failed for 'ADDRESS' (callid: ID) - REASON`. Old versions name no method.
-fn pjsip(message: &str) -> Option<Notice<'_>> {
+fn parse_pjsip(message: &str) -> Option<ParsedNotice<'_>> {
     let (method, rest) = message.strip_prefix("Request ")?.split_once("from '")?;
     let (rest, reason) = rest.rsplit_once(") - ")?;
     // The display name and the Call-ID may both imitate the address. The true one is the first after the URI, which
     // has no spaces.
-    let uri = uri_start(rest);
-    let end = uri + rest[uri..].find(FAILED_FOR)?;
+    let uri_offset = uri_start(rest);
+    let end = uri_offset + rest[uri_offset..].find(FAILED_FOR)?;
     let (address, call_id) = rest[end + FAILED_FOR.len()..].split_once("' (callid: ")?;
     // PJSIP puts quotation marks around a name without escaping it, so a backslash leaves its end in doubt.
-    let is_in_doubt = rest[..uri].contains('\\') && rest.matches("' (callid: ").count() > 1;
-    let address = if is_in_doubt { "" } else { address };
-    let request = Request { method: method.trim_matches(['\'', ' ']), address, call_id, ..Request::default() };
-    Some((&rest[..end], request, Verdict::Failure(detail(reason))))
+    let is_ambiguous = rest[..uri_offset].contains('\\') && rest.matches("' (callid: ").count() > 1;
+    let address = if is_ambiguous { "" } else { address };
+    let request = SipRequest { method: method.trim_matches(['\'', ' ']), address, call_id, ..SipRequest::default() };
+    Some((&rest[..end], request, AuthVerdict::Failure(failure_detail(reason))))
 }
 
-fn chan_sip(message: &str) -> Option<Notice<'_>> {
+fn parse_chan_sip(message: &str) -> Option<ParsedNotice<'_>> {
     if let Some(rest) = message.strip_prefix("Registration from '") {
         let (from, rest) = rest.rsplit_once(FAILED_FOR)?;
         let (address, reason) = rest.split_once("' - ")?;
-        let request = Request { method: "REGISTER", address, ..Request::default() };
-        return Some((from, request, Verdict::Failure(detail(reason))));
+        let request = SipRequest { method: "REGISTER", address, ..SipRequest::default() };
+        return Some((from, request, AuthVerdict::Failure(failure_detail(reason))));
     }
     // These lines have only the header, and so no address.
     let prefixes =
         ["Failed to authenticate device ", "Failed to authenticate user ", "Sending fake auth rejection for device "];
     let from = prefixes.iter().find_map(|prefix| message.strip_prefix(*prefix))?;
     let method = from.rsplit_once(", code = ").and_then(|(rest, _)| rest.rsplit(' ').next()).unwrap_or_default();
-    Some((from, Request { method, ..Request::default() }, Verdict::Failure(FAILED)))
+    Some((from, SipRequest { method, ..SipRequest::default() }, AuthVerdict::Failure(FAILED)))
 }
 
 /// Parses rejected calls, and failed logins to IAX2 and the manager interface.
-fn other(message: &str) -> Option<Notice<'_>> {
+fn parse_rejection(message: &str) -> Option<ParsedNotice<'_>> {
     if let Some((call, _)) = message.rsplit_once("' rejected because extension not found in context '") {
         let (caller, to) = call.split_once(") to extension '")?;
         let (user, source) = match caller.strip_prefix("Call from '") {
@@ -205,13 +219,14 @@ fn other(message: &str) -> Option<Notice<'_>> {
         let transports = ["UDP:", "TCP:", "TLS:", "WS:", "WSS:", "UDP6:", "TCP6:", "TLS6:"];
         let address = transports.iter().find_map(|name| source.strip_prefix(*name)).unwrap_or(source);
         let user = if user == "anonymous" { "" } else { user };
-        let request = Request { code: "ExtensionNotFound", method: "INVITE", user, address, to, ..Request::default() };
-        return Some(("", request, Verdict::Signalling));
+        let request =
+            SipRequest { code: "ExtensionNotFound", method: "INVITE", user, address, to, ..SipRequest::default() };
+        return Some(("", request, AuthVerdict::Signalling));
     }
     let (service, rest) = message.strip_prefix("Host ").map_or(("AMI", message), |rest| ("IAX2", rest));
     let (address, rest) = rest.split_once(' ')?;
-    let (said, rest) = rest.split_once(" '")?;
-    let detail = match said {
+    let (phrase, rest) = rest.split_once(" '")?;
+    let detail = match phrase {
         "failed to authenticate as" => FAILED,
         "failed to pass IP ACL as" | "denied access to register peer" => FORBIDDEN,
         "failed MD5 authentication for" | "did not provide proper plaintext password for" => WRONG_PASSWORD,
@@ -219,21 +234,24 @@ fn other(message: &str) -> Option<Notice<'_>> {
         _ => return None,
     };
     // The manager interface follows each failure with the general line.
-    let verdict =
-        if service == "AMI" && detail != FAILED { Verdict::Duplicate(detail) } else { Verdict::Failure(detail) };
-    Some(("", Request { service, address, user: rest.rsplit_once('\'')?.0, ..Request::default() }, verdict))
+    let verdict = if service == "AMI" && detail != FAILED {
+        AuthVerdict::Duplicate(detail)
+    } else {
+        AuthVerdict::Failure(detail)
+    };
+    Some(("", SipRequest { service, address, user: rest.rsplit_once('\'')?.0, ..SipRequest::default() }, verdict))
 }
 
-fn listed(message: &str) -> Option<Notice<'_>> {
+fn match_notice_template(message: &str) -> Option<ParsedNotice<'_>> {
     NOTICES.into_iter().find_map(|(format, service, code, verdict)| {
-        let (user, address) = template::read(format, message.trim_matches('"'))?;
+        let (user, address) = template::extract(format, message.trim_matches('"'))?;
         let method = if (service, code) == ("", "UnknownPeer") { "INVITE" } else { "" };
-        let address = unless_cut(address, message);
-        Some(("", Request { service, code, user, address, method, ..Request::default() }, verdict))
+        let address = address_unless_truncated(address, message);
+        Some(("", SipRequest { service, code, user, address, method, ..SipRequest::default() }, verdict))
     })
 }
 
-fn detail(reason: &str) -> &'static str {
+fn failure_detail(reason: &str) -> &'static str {
     match reason {
         "Wrong password" => WRONG_PASSWORD,
         "Not a local domain" | "Peer is not supposed to register" => FORBIDDEN,
@@ -257,7 +275,7 @@ fn uri_start(from: &str) -> usize {
 }
 
 /// Returns the user and the domain of a From header.
-fn account_of(from: &str) -> Option<(&str, &str)> {
+fn parse_from_header(from: &str) -> Option<(&str, &str)> {
     let (_, uri) = from[uri_start(from)..].split_once(':')?;
     let (user, host) = uri.split('>').next()?.split_once('@')?;
     let end = if host.starts_with('[') { host.find(']').map(|end| end + 1) } else { host.find([':', ';', ' ']) };

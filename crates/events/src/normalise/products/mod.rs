@@ -21,47 +21,47 @@ mod template;
 mod tests;
 mod web;
 
-pub(super) use freeswitch::restore_call;
-pub use merge::Merger;
+pub(super) use freeswitch::restore_call_fields;
+pub use merge::MultiLineMerger;
 pub(super) use objects::WRAPPERS;
-pub use objects::{WINDOWS_LOGONS, markers};
+pub use objects::{WINDOWS_LOGON_IDS, markers};
 pub use telephony::DialPlan;
 
-use super::draft::Draft;
+use super::draft::EventDraft;
 use crate::event::PARSER_FIELD;
-use crate::source::syslog::Syslog;
+use crate::source::syslog::SyslogLine;
 
 /// The parsers of lines, by name. A line from a program's own file has no program, and its whole text as the message.
-const OF_LINES: [(&str, fn(&Syslog, &mut Draft) -> bool); 8] = [
-    ("logins", logins::read),
-    ("auditd", auditd::read),
-    ("web", web::read),
-    ("asterisk", asterisk::read),
-    ("freeswitch", freeswitch::read),
-    ("kamailio", kamailio::read),
-    ("devices", devices::read),
-    ("servers", servers::read),
+const LINE_PARSERS: [(&str, fn(&SyslogLine, &mut EventDraft) -> bool); 8] = [
+    ("logins", logins::parse_line),
+    ("auditd", auditd::parse_line),
+    ("web", web::parse_line),
+    ("asterisk", asterisk::parse_line),
+    ("freeswitch", freeswitch::parse_line),
+    ("kamailio", kamailio::parse_line),
+    ("devices", devices::parse_line),
+    ("servers", servers::parse_line),
 ];
 
 /// Fills an empty draft from a line's message. Returns whether a parser recognised it.
-pub(super) fn of_line(line: &Syslog, draft: &mut Draft) -> bool {
-    let found = OF_LINES.iter().find(|(_, read)| read(line, draft));
-    found.inspect(|(name, _)| draft.set(PARSER_FIELD, *name)).is_some()
+pub(super) fn parse_line(line: &SyslogLine, draft: &mut EventDraft) -> bool {
+    let parser = LINE_PARSERS.iter().find(|(_, parse)| parse(line, draft));
+    parser.inspect(|(name, _)| draft.set(PARSER_FIELD, *name)).is_some()
 }
 
 /// Adds OCSF's names, and those that public rules use, to a draft that has the fields of a JSON object. Returns whether
 /// a parser recognised it.
-pub(super) fn of_object(draft: &mut Draft) -> bool {
-    let Some(name) = objects::read(draft) else { return false };
+pub(super) fn parse_object(draft: &mut EventDraft) -> bool {
+    let Some(name) = objects::parse(draft) else { return false };
     draft.set(PARSER_FIELD, name);
     draft.add_containers();
     true
 }
 
 /// The services that take `Ann` and `ann` for one account.
-const IGNORING_CASE: [&str; 7] = ["aws", "entra", "google", "keycloak", "microsoft 365", "okta", "windows"];
+const CASE_INSENSITIVE_SERVICES: [&str; 7] = ["aws", "entra", "google", "keycloak", "microsoft 365", "okta", "windows"];
 
 /// Returns whether a service ignores the case of an account's name. All do for mail addresses.
 pub fn ignores_case(service: Option<&str>, name: &str) -> bool {
-    name.contains('@') || service.is_some_and(|service| IGNORING_CASE.contains(&service))
+    name.contains('@') || service.is_some_and(|service| CASE_INSENSITIVE_SERVICES.contains(&service))
 }

@@ -3,46 +3,47 @@
 //! A message is recognised only if it starts as the server writes it, so that text quoted by another program is
 //! ignored.
 
-use super::action::{Action, label};
-use super::devices::pairs;
-use super::fields::{csv_columns, first};
-use crate::normalise::draft::Draft;
-use crate::source::syslog::Syslog;
+use super::action::{UserAction, set_product};
+use super::devices::parse_pairs;
+use super::fields::{first_text, split_csv};
+use crate::normalise::draft::EventDraft;
+use crate::source::syslog::SyslogLine;
 use crate::source::time;
 use std::net::IpAddr;
 
 /// Keycloak's errors that mean a wrong secret or name.
-const WRONG_SECRETS: [&str; 3] = ["invalid_user_credentials", "user_not_found", "invalid_client_credentials"];
+const WRONG_SECRET_ERRORS: [&str; 3] = ["invalid_user_credentials", "user_not_found", "invalid_client_credentials"];
 
-pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
+pub(super) fn parse_line(line: &SyslogLine, draft: &mut EventDraft) -> bool {
     let message = line.message.as_str();
     let program = line.base_program();
-    let is_dated = matches!(message.as_bytes(), [b'2', b'0', _, _, b'-', ..]);
-    let is_keycloak = is_dated || matches!(message.as_bytes(), [_, _, b':', ..] | [b'W' | b'I' | b'D', ..]);
-    let is_known = (is_keycloak || is_keycloak_event(message)) && keycloak(message, draft).is_some()
-        || is_dated && postgres_csv(message, draft).is_some()
-        || (is_dated || program.starts_with("postgres")) && postgres_line(message, draft).is_some()
-        || (is_dated || matches!(program, "mysqld" | "mariadbd")) && mysql(message, draft).is_some()
-        || line.program.as_deref() == Some("mysql-server_auditing") && mariadb_audit(message, draft).is_some();
-    if is_known && is_dated {
-        read_time(message, draft);
+    let starts_with_date = matches!(message.as_bytes(), [b'2', b'0', _, _, b'-', ..]);
+    let may_be_keycloak = starts_with_date || matches!(message.as_bytes(), [_, _, b':', ..] | [b'W' | b'I' | b'D', ..]);
+    let is_known = (may_be_keycloak || is_keycloak_event(message)) && parse_keycloak(message, draft).is_some()
+        || starts_with_date && parse_postgres_csv(message, draft).is_some()
+        || (starts_with_date || program.starts_with("postgres")) && parse_postgres_line(message, draft).is_some()
+        || (starts_with_date || matches!(program, "mysqld" | "mariadbd")) && parse_mysql(message, draft).is_some()
+        || line.program.as_deref() == Some("mysql-server_auditing") && parse_mariadb_audit(message, draft).is_some();
+    if is_known && starts_with_date {
+        set_leading_time(message, draft);
     }
     is_known
 }
 
 /// Reads `DATE TIME ZONE`, `DATE TIME` or one word at the beginning of a message.
-fn read_time(message: &str, draft: &mut Draft) {
+fn set_leading_time(message: &str, draft: &mut EventDraft) {
     let mut words: Vec<&str> = message.split_whitespace().take(3).collect();
     // In CSV, the next column follows the zone.
     if let Some(zone) = words.get_mut(2) {
         *zone = zone.split(',').next().unwrap_or_default();
     }
-    let read = |count: usize| time::of_text(&words.get(..count)?.join(" ").replace(',', "."), draft.received_ms.into());
+    let parse_words =
+        |count: usize| time::parse_text(&words.get(..count)?.join(" ").replace(',', "."), draft.received_ms.into());
     let has_offset = words[0].contains('T');
     let has_zone = words.get(2).is_some_and(|zone| matches!(*zone, "UTC" | "GMT") || zone.starts_with(['+', '-']));
-    match (read(if has_offset { 1 } else { 2 + usize::from(has_zone) }), has_offset || has_zone) {
-        (Some(time_ms), true) => draft.time(time_ms),
-        (Some(time_ms), false) => draft.local_time(time_ms),
+    match (parse_words(if has_offset { 1 } else { 2 + usize::from(has_zone) }), has_offset || has_zone) {
+        (Some(time_ms), true) => draft.set_time(time_ms),
+        (Some(time_ms), false) => draft.set_local_time(time_ms),
         (None, _) => {}
     }
 }
@@ -53,19 +54,19 @@ fn is_keycloak_event(message: &str) -> bool {
 }
 
 /// Reads `[TIME LEVEL [org.keycloak.events] (THREAD) ]type="LOGIN_ERROR", realmId="…", …`.
-fn keycloak(message: &str, draft: &mut Draft) -> Option<()> {
+fn parse_keycloak(message: &str, draft: &mut EventDraft) -> Option<()> {
     let values = match is_keycloak_event(message) {
         true => message,
         false => {
             message.split_once(" [org.keycloak.events] (").filter(|(head, _)| head.len() < 40)?.1.split_once(") ")?.1
         }
     };
-    let fields = values.contains(", realmId=").then(|| pairs(values, '='))?;
+    let fields = values.contains(", realmId=").then(|| parse_pairs(values, '='))?;
     let text = |name: &str| fields.get(name)?.as_str().filter(|text| *text != "null").map(str::to_owned);
     let kind = text("type").or_else(|| text("operationType"))?;
     let error = text("error");
-    let is_attempt = error.as_deref().is_none_or(|error| WRONG_SECRETS.contains(&error));
-    let action = Action {
+    let is_attempt = error.as_deref().is_none_or(|error| WRONG_SECRET_ERRORS.contains(&error));
+    let action = UserAction {
         user: text("username").or_else(|| text("userId")).or_else(|| text("clientId")),
         address: text("ipAddress"),
         operation: Some(kind.clone()),
@@ -74,45 +75,45 @@ fn keycloak(message: &str, draft: &mut Draft) -> Option<()> {
         resource: text("resourcePath"),
     };
     match kind.trim_end_matches("_ERROR") {
-        "LOGIN" | "CLIENT_LOGIN" => action.login(draft, "keycloak", is_attempt),
-        _ => action.call(draft),
+        "LOGIN" | "CLIENT_LOGIN" => action.write_login(draft, "keycloak", is_attempt),
+        _ => action.write_api_call(draft),
     }
-    draft.text("user.domain", text("realmName").or_else(|| text("realmId")).as_deref());
-    label(draft, "keycloak", None, &[]);
+    draft.add_text("user.domain", text("realmName").or_else(|| text("realmId")).as_deref());
+    set_product(draft, "keycloak", None, &[]);
     Some(())
 }
 
 /// Reads `PREFIX SEVERITY:  MESSAGE`. The prefix has the address only if `log_line_prefix` has `%h` or `%r`.
-fn postgres_line(line: &str, draft: &mut Draft) -> Option<()> {
+fn parse_postgres_line(line: &str, draft: &mut EventDraft) -> Option<()> {
     let (head, message) = line.split_once(":  ")?;
     let prefix = head.strip_suffix("FATAL").or_else(|| head.strip_suffix("LOG"))?;
     // The client chooses the names of user and database, which usual prefixes put before the address or around `@`.
     let words = prefix.split([' ', ',', '=', '(', '[', ']']).filter(|word| !word.contains('@'));
     let address = |word: &str| word.parse::<IpAddr>().ok().or_else(|| word.rsplit(':').next()?.parse().ok());
-    postgres(message, words.filter_map(address).next_back().map(|address| address.to_string()), draft)
+    parse_postgres_message(message, words.filter_map(address).next_back().map(|address| address.to_string()), draft)
 }
 
 /// Reads a line of PostgreSQL's `csvlog`, in which the fifth column has the client and the fourteenth the message.
-fn postgres_csv(line: &str, draft: &mut Draft) -> Option<()> {
+fn parse_postgres_csv(line: &str, draft: &mut EventDraft) -> Option<()> {
     (line.contains(",FATAL,") || line.contains(",LOG,")).then_some(())?;
-    let columns = csv_columns(line, 32).filter(|columns| columns.len() > 20)?;
+    let columns = split_csv(line, 32).filter(|columns| columns.len() > 20)?;
     // Another program's line may quote such columns, but has more than the time before them.
-    let [_, clock, zone] = columns[0].split(' ').collect::<Vec<_>>()[..] else { return None };
+    let [_, time_of_day, zone] = columns[0].split(' ').collect::<Vec<_>>()[..] else { return None };
     let is_zone = zone.len() <= 5 && zone.bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'+' | b'-'));
-    (clock.contains(':') && is_zone && columns[3].parse::<u32>().is_ok()).then_some(())?;
+    (time_of_day.contains(':') && is_zone && columns[3].parse::<u32>().is_ok()).then_some(())?;
     matches!(columns[11].as_str(), "LOG" | "FATAL").then_some(())?;
     let address = columns[4].rsplit_once(':').map(|(host, _)| host.to_owned());
-    postgres(&columns[13], address, draft)
+    parse_postgres_message(&columns[13], address, draft)
 }
 
 /// Reads an object of PostgreSQL's `jsonlog`.
-pub(super) fn read_postgres_object(draft: &mut Draft) -> bool {
-    let address = first(draft, &["remote_host"]).filter(|host| host != "[local]");
-    first(draft, &["message"]).and_then(|message| postgres(&message, address, draft)).is_some()
+pub(super) fn parse_postgres_object(draft: &mut EventDraft) -> bool {
+    let address = first_text(draft, &["remote_host"]).filter(|host| host != "[local]");
+    first_text(draft, &["message"]).and_then(|message| parse_postgres_message(&message, address, draft)).is_some()
 }
 
-fn postgres(message: &str, address: Option<String>, draft: &mut Draft) -> Option<()> {
-    let mut action = Action { address, has_succeeded: Some(false), ..Action::default() };
+fn parse_postgres_message(message: &str, address: Option<String>, draft: &mut EventDraft) -> Option<()> {
+    let mut action = UserAction { address, has_succeeded: Some(false), ..UserAction::default() };
     let mut is_attempt = true;
     if let Some(rest) = message.strip_prefix("connection authorized: user=") {
         action.user = rest.split(' ').next().map(str::to_owned);
@@ -129,35 +130,41 @@ fn postgres(message: &str, address: Option<String>, draft: &mut Draft) -> Option
         action.user = Some(user.strip_suffix('"').unwrap_or(user).to_owned());
         is_attempt = matches!(method, "password" | "LDAP" | "PAM" | "RADIUS");
     }
-    action.login(draft, "postgresql", is_attempt);
-    label(draft, "postgresql", None, &[]);
+    action.write_login(draft, "postgresql", is_attempt);
+    set_product(draft, "postgresql", None, &[]);
     Some(())
 }
 
 /// Reads `TIME THREAD [LEVEL] … Access denied for user 'ann'@'HOST' (using password: YES)`.
-fn mysql(message: &str, draft: &mut Draft) -> Option<()> {
+fn parse_mysql(message: &str, draft: &mut EventDraft) -> Option<()> {
     let (head, rest) = message.split_once("Access denied for user '")?;
-    (head.is_empty() || ["[Note] ", "[Warning] ", "[Server] "].iter().any(|end| head.ends_with(end))).then_some(())?;
+    (head.is_empty() || ["[Note] ", "[Warning] ", "[Server] "].iter().any(|suffix| head.ends_with(suffix)))
+        .then_some(())?;
     let (user, rest) = rest.rsplit_once("'@'")?;
     let (host, reason) = rest.split_once('\'')?;
-    let action =
-        Action { user: Some(user.into()), address: Some(host.into()), has_succeeded: Some(false), ..Action::default() };
+    let action = UserAction {
+        user: Some(user.into()),
+        address: Some(host.into()),
+        has_succeeded: Some(false),
+        ..UserAction::default()
+    };
     // Clients try without a password before they ask for one.
-    action.login(draft, "mysql", reason == " (using password: YES)");
-    label(draft, "mysql", None, &[]);
+    action.write_login(draft, "mysql", reason == " (using password: YES)");
+    set_product(draft, "mysql", None, &[]);
     Some(())
 }
 
 /// Reads `SERVER,USER,HOST,CONNECTION,QUERY,OPERATION,DATABASE,OBJECT,CODE` of MariaDB's audit plugin.
-fn mariadb_audit(message: &str, draft: &mut Draft) -> Option<()> {
+fn parse_mariadb_audit(message: &str, draft: &mut EventDraft) -> Option<()> {
     const ACCESS_DENIED: &str = "1045";
     let columns: Vec<&str> = message.split(',').collect();
     let [_, user, host, _, _, operation @ ("CONNECT" | "FAILED_CONNECT"), _, _, code] = columns[..] else {
         return None;
     };
     let has_succeeded = Some(operation == "CONNECT");
-    let action = Action { user: Some(user.into()), address: Some(host.into()), has_succeeded, ..Action::default() };
-    action.login(draft, "mysql", matches!(code, "0" | ACCESS_DENIED));
-    label(draft, "mysql", None, &[]);
+    let action =
+        UserAction { user: Some(user.into()), address: Some(host.into()), has_succeeded, ..UserAction::default() };
+    action.write_login(draft, "mysql", matches!(code, "0" | ACCESS_DENIED));
+    set_product(draft, "mysql", None, &[]);
     Some(())
 }

@@ -3,7 +3,7 @@
 /// Returns the user (`%u`) and the address (`%a`) of a message that begins like the format. `%s` is any other text.
 ///
 /// `%a` matches as little as possible and the others as much, so that a client's text cannot imitate a later address.
-pub(super) fn read<'a>(format: &str, message: &'a str) -> Option<(&'a str, &'a str)> {
+pub(super) fn extract<'a>(format: &str, message: &'a str) -> Option<(&'a str, &'a str)> {
     let mut parts = format.split('%');
     let mut rest = message.strip_prefix(parts.next()?)?;
     let mut user = "";

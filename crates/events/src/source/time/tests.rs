@@ -2,15 +2,15 @@ use super::*;
 use proptest::prelude::*;
 
 /// 2026-06-15T02:04:59.123Z.
-const THEN_MS: u64 = 1_781_489_099_123;
-const THEN_S: u64 = THEN_MS / 1_000 * 1_000;
+const SAMPLE_MS: u64 = 1_781_489_099_123;
+const SAMPLE_ROUNDED_MS: u64 = SAMPLE_MS / 1_000 * 1_000;
 
-fn read(text: &str) -> Option<u64> {
-    of_text(text, (THEN_MS + 5_000).into())
+fn parse(text: &str) -> Option<u64> {
+    parse_text(text, (SAMPLE_MS + 5_000).into())
 }
 
 #[test]
-fn every_usual_form_is_read() {
+fn common_formats_parse() {
     for text in [
         "2026-06-15T02:04:59.123Z",
         "2026-06-15T04:04:59.1239999+02:00",
@@ -32,7 +32,7 @@ fn every_usual_form_is_read() {
         "/Date(1781489099123)/",
         "/Date(1781489099123+0200)/",
     ] {
-        assert_eq!(read(text), Some(THEN_MS), "{text}");
+        assert_eq!(parse(text), Some(SAMPLE_MS), "{text}");
     }
     for text in [
         "1781489099",
@@ -58,21 +58,21 @@ fn every_usual_form_is_read() {
         "2026-06-15T04:04:59+02:00[Europe/Berlin]",
         " 2026-06-15 02:04:59 ",
     ] {
-        assert_eq!(read(text), Some(THEN_S), "{text}");
+        assert_eq!(parse(text), Some(SAMPLE_ROUNDED_MS), "{text}");
     }
-    assert_eq!(read("12/15/2026"), None);
+    assert_eq!(parse("12/15/2026"), None);
 }
 
 #[test]
-fn numbers_are_of_the_unit_that_their_size_tells() {
-    for (number, expect) in [
-        (1_781_489_099.0, Some(THEN_S)),
-        (1_781_489_099.5, Some(THEN_S + 500)),
-        (1_781_489_099_123.0, Some(THEN_MS)),
-        (1_781_489_099_123_456.0, Some(THEN_MS)),
-        (1_781_489_099_123_456_789.0, Some(THEN_MS)),
-        (20_260_615_020_459.0, Some(THEN_S)),
-        (134_259_626_990_000_000.0, Some(THEN_S)),
+fn magnitude_determines_numeric_unit() {
+    for (number, expected) in [
+        (1_781_489_099.0, Some(SAMPLE_ROUNDED_MS)),
+        (1_781_489_099.5, Some(SAMPLE_ROUNDED_MS + 500)),
+        (1_781_489_099_123.0, Some(SAMPLE_MS)),
+        (1_781_489_099_123_456.0, Some(SAMPLE_MS)),
+        (1_781_489_099_123_456_789.0, Some(SAMPLE_MS)),
+        (20_260_615_020_459.0, Some(SAMPLE_ROUNDED_MS)),
+        (134_259_626_990_000_000.0, Some(SAMPLE_ROUNDED_MS)),
         (0.25, None),
         (0.0, None),
         (-1.0, None),
@@ -80,12 +80,12 @@ fn numbers_are_of_the_unit_that_their_size_tells() {
         (f64::NAN, None),
         (f64::INFINITY, None),
     ] {
-        assert_eq!(of_number(number), expect, "{number}");
+        assert_eq!(parse_number(number), expected, "{number}");
     }
 }
 
 #[test]
-fn what_is_no_time_is_none() {
+fn invalid_times_return_none() {
     for text in [
         "",
         "-",
@@ -104,14 +104,14 @@ fn what_is_no_time_is_none() {
         "10.0.0.1",
         "4625",
     ] {
-        assert_eq!(read(text), None, "{text}");
+        assert_eq!(parse(text), None, "{text}");
     }
 }
 
 #[test]
-fn a_year_that_is_missing_is_the_one_around_the_receipt() {
-    let at = |text: &str| read(text).unwrap();
-    for (text, received, expect) in [
+fn missing_year_is_inferred_from_receipt() {
+    let to_ms = |text: &str| parse(text).unwrap();
+    for (text, received, expected) in [
         ("Dec 31 23:59:58", "2027-01-01T00:00:03Z", "2026-12-31T23:59:58Z"),
         ("Jan  1 00:00:01", "2026-12-31T23:59:59Z", "2027-01-01T00:00:01Z"),
         ("Jan  1 11:00:00", "2026-12-31T22:00:00Z", "2027-01-01T11:00:00Z"),
@@ -119,59 +119,59 @@ fn a_year_that_is_missing_is_the_one_around_the_receipt() {
         ("Dec 17 10:00:00", "2026-06-15T02:04:59Z", "2025-12-17T10:00:00Z"),
         ("Feb 29 00:00:00", "2026-11-23T21:00:00Z", "2024-02-29T00:00:00Z"),
     ] {
-        assert_eq!(of_text(text, at(received).into()), Some(at(expect)), "{text} at {received}");
+        assert_eq!(parse_text(text, to_ms(received).into()), Some(to_ms(expected)), "{text} at {received}");
     }
 }
 
 #[test]
-fn times_without_a_zone_are_of_their_senders() {
+fn missing_zone_defaults_to_sender_zone() {
     let berlin = TimeZone::get("Europe/Berlin").unwrap();
-    let around = TimeContext { received_ms: THEN_MS, zone: Some(&berlin) };
-    assert_eq!(of_text("2026-06-15 04:04:59", around), Some(THEN_S));
-    assert_eq!(of_text("Jun 15 04:04:59", around), Some(THEN_S));
-    assert_eq!(of_text("2026-06-15 02:04:59Z", around), Some(THEN_S));
+    let context = TimeContext { received_ms: SAMPLE_MS, zone: Some(&berlin) };
+    assert_eq!(parse_text("2026-06-15 04:04:59", context), Some(SAMPLE_ROUNDED_MS));
+    assert_eq!(parse_text("Jun 15 04:04:59", context), Some(SAMPLE_ROUNDED_MS));
+    assert_eq!(parse_text("2026-06-15 02:04:59Z", context), Some(SAMPLE_ROUNDED_MS));
     // Chicago and Shanghai use the same name for their zones.
-    assert_eq!(read("Jun 15 10:04:59 CST"), Some(THEN_S));
-    assert_eq!(read("Jun 14 20:04:59 CST"), Some(THEN_S));
+    assert_eq!(parse("Jun 15 10:04:59 CST"), Some(SAMPLE_ROUNDED_MS));
+    assert_eq!(parse("Jun 14 20:04:59 CST"), Some(SAMPLE_ROUNDED_MS));
 }
 
 #[test]
-fn a_line_goes_on_after_its_time() {
+fn prefix_parser_returns_rest_of_line() {
     for (line, ms, rest) in [
-        ("Jun 15 02:04:59 h sshd[1]: x", THEN_S, " h sshd[1]: x"),
-        ("Jun 15 2026 02:04:59: %ASA-6-1: x", THEN_S, ": %ASA-6-1: x"),
-        ("Jun 15 02:04:59.123 UTC: %SYS-5-CONFIG_I: x", THEN_MS, ": %SYS-5-CONFIG_I: x"),
-        ("Jun 15 04:04:59 CEST: x", THEN_S, ": x"),
-        ("Jun 15 02:04:59 2026 h x", THEN_S, " h x"),
-        ("Jun 15 04:04:59 CEST 2026 h x", THEN_S, " h x"),
-        ("2026-06-15T02:04:59.123Z h x", THEN_MS, " h x"),
-        ("2026-06-15 02:04:59 sw1 x", THEN_S, " sw1 x"),
-        ("1781489099.123456 h x", THEN_MS, "h x"),
-        ("JUN 15 02:04:59 h x", THEN_S, " h x"),
+        ("Jun 15 02:04:59 h sshd[1]: x", SAMPLE_ROUNDED_MS, " h sshd[1]: x"),
+        ("Jun 15 2026 02:04:59: %ASA-6-1: x", SAMPLE_ROUNDED_MS, ": %ASA-6-1: x"),
+        ("Jun 15 02:04:59.123 UTC: %SYS-5-CONFIG_I: x", SAMPLE_MS, ": %SYS-5-CONFIG_I: x"),
+        ("Jun 15 04:04:59 CEST: x", SAMPLE_ROUNDED_MS, ": x"),
+        ("Jun 15 02:04:59 2026 h x", SAMPLE_ROUNDED_MS, " h x"),
+        ("Jun 15 04:04:59 CEST 2026 h x", SAMPLE_ROUNDED_MS, " h x"),
+        ("2026-06-15T02:04:59.123Z h x", SAMPLE_MS, " h x"),
+        ("2026-06-15 02:04:59 sw1 x", SAMPLE_ROUNDED_MS, " sw1 x"),
+        ("1781489099.123456 h x", SAMPLE_MS, "h x"),
+        ("JUN 15 02:04:59 h x", SAMPLE_ROUNDED_MS, " h x"),
         // Hosts may have names such as `pm` and `MET`.
-        ("Jun 15 02:04:59 pm x", THEN_S, " pm x"),
-        ("Jun 15 02:04:59 MET x", THEN_S, " MET x"),
-        ("Jun 15 02:04:59 z x", THEN_S, " z x"),
+        ("Jun 15 02:04:59 pm x", SAMPLE_ROUNDED_MS, " pm x"),
+        ("Jun 15 02:04:59 MET x", SAMPLE_ROUNDED_MS, " MET x"),
+        ("Jun 15 02:04:59 z x", SAMPLE_ROUNDED_MS, " z x"),
     ] {
-        assert_eq!(leading(line, THEN_MS.into()), Some((ms, rest)), "{line}");
+        assert_eq!(parse_prefix(line, SAMPLE_MS.into()), Some((ms, rest)), "{line}");
     }
     for line in ["1781489099 packets", "2026 people", "10.0.0.1 x", "hello", "5 may be", "Mar 99 02:04:59 h"] {
-        assert_eq!(leading(line, THEN_MS.into()), None, "{line}");
+        assert_eq!(parse_prefix(line, SAMPLE_MS.into()), None, "{line}");
     }
 }
 
 proptest! {
     #[test]
-    fn what_a_clock_writes_comes_back(ms in EARLIEST_MS..4_102_444_800_000) {
+    fn formatted_times_round_trip(ms in EARLIEST_MS..4_102_444_800_000) {
         let time = Timestamp::from_millisecond(ms.cast_signed()).unwrap();
-        prop_assert_eq!(read(&time.to_string()), Some(ms));
+        prop_assert_eq!(parse(&time.to_string()), Some(ms));
         let local = time.to_zoned_datetime(TimeZone::UTC).strftime("%a %b %e %H:%M:%S.%3f UTC %Y").to_string();
-        prop_assert_eq!(read(&local), Some(ms), "{}", local);
+        prop_assert_eq!(parse(&local), Some(ms), "{}", local);
     }
     #[test]
     fn arbitrary_texts_never_panic(text in "\\PC{0,40}|[0-9:. TZa-z/+-]{0,40}", received_ms: u64) {
-        of_text(&text, received_ms.into());
-        if let Some((_, rest)) = leading(&text, received_ms.into()) {
+        parse_text(&text, received_ms.into());
+        if let Some((_, rest)) = parse_prefix(&text, received_ms.into()) {
             prop_assert!(text.ends_with(rest));
         }
     }

@@ -12,7 +12,7 @@ use super::file::{self, Chunk, Follow};
 use super::{Batch, Context, Source};
 use crate::moment::TimeParser;
 use crate::resource::{Invalid, OpenError};
-use events::{Position, RawEvent, Reject, RejectReason, SourceKind};
+use events::{Position, RawEvent, RejectReason, RejectedEvent, SourceKind};
 use row::{Header, RowParser};
 use sheets::framing::Framing;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ fn rows(parser: &RowParser, chunk: Chunk, received_ms: u64, unread: &mut u64) ->
                 batch.events.push(raw);
             }
             Ok(None) => {}
-            Err(reason) => batch.rejects.push(Reject::of(&raw, reason)),
+            Err(reason) => batch.rejects.push(RejectedEvent::new(&raw, reason)),
         }
     }
     batch

@@ -6,7 +6,7 @@
 use crate::moment::TimeParser;
 use crate::source::file;
 use events::RejectReason;
-use events::source::badge::{BadgeUse, Direction, Outcome};
+use events::source::badge::{BadgeDirection, BadgeOutcome, BadgeUse};
 use serde::{Deserialize, Serialize};
 use sheets::header;
 use std::collections::BTreeMap;
@@ -100,13 +100,13 @@ impl RowParser {
         let time_ms =
             time.and_then(|time| self.times.read(&time.into(), received_ms)).ok_or_else(|| bad(Column::Time))?;
         let direction = match word(Column::Direction).as_deref() {
-            Some("in" | "entry" | "enter" | "entered") => Some(Direction::In),
-            Some("out" | "exit" | "left") => Some(Direction::Out),
+            Some("in" | "entry" | "enter" | "entered") => Some(BadgeDirection::In),
+            Some("out" | "exit" | "left") => Some(BadgeDirection::Out),
             _ => None,
         };
         let outcome = match word(Column::Outcome).as_deref() {
-            Some("granted" | "allowed" | "success" | "ok" | "yes" | "true" | "1") => Some(Outcome::Granted),
-            Some("denied" | "refused" | "rejected" | "failure" | "no" | "false" | "0") => Some(Outcome::Denied),
+            Some("granted" | "allowed" | "success" | "ok" | "yes" | "true" | "1") => Some(BadgeOutcome::Granted),
+            Some("denied" | "refused" | "rejected" | "failure" | "no" | "false" | "0") => Some(BadgeOutcome::Denied),
             _ => None,
         };
         let mut other: BTreeMap<String, String> =
@@ -236,7 +236,7 @@ mod tests {
         let used = parser.one(&header, row).unwrap().unwrap();
         assert_eq!(used.time_ms, 1_795_508_100_000);
         assert_eq!((used.person.as_deref(), used.badge.as_deref()), (Some("Lovelace, \"Ada\""), Some("7")));
-        assert_eq!((used.outcome, used.other["floor"].as_str()), (Some(Outcome::Denied), "3\nnorth"));
+        assert_eq!((used.outcome, used.other["floor"].as_str()), (Some(BadgeOutcome::Denied), "3\nnorth"));
         assert_eq!(parser.one(&header, b"when, WHO ,No,Result,Floor").unwrap(), None);
         assert_eq!(parser.one(&header, b", ,,,").unwrap(), None);
     }
@@ -292,8 +292,8 @@ mod tests {
         let mut unread = 0;
         let mut read = |row: &str| parser.read(&header, (row.as_bytes(), 5), NOW_MS, &mut unread).unwrap().unwrap();
         let used = read("12/01/2026;09:15;ann;zutritt verweigert;kommt");
-        assert_eq!((used.time_ms, used.outcome), (1_768_209_300_000, Some(Outcome::Denied)));
-        assert_eq!(used.direction, Some(Direction::In));
+        assert_eq!((used.time_ms, used.outcome), (1_768_209_300_000, Some(BadgeOutcome::Denied)));
+        assert_eq!(used.direction, Some(BadgeDirection::In));
         let used = read("12/01/2026;09:15;ann;vielleicht;kommt");
         assert_eq!((used.outcome, used.other["ergebnis"].as_str(), unread), (None, "vielleicht", 1));
     }

@@ -22,7 +22,7 @@ pub(super) use tail::{Chunk, Settings};
 
 use super::{Batch, Context, Last, Source};
 use crate::resource::{self, Invalid, OpenError};
-use events::{Position, RawEvent, Reject, SourceKind};
+use events::{Position, RawEvent, RejectedEvent, SourceKind};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -133,7 +133,7 @@ fn to_batch(kind: SourceKind, last: &mut Last, chunk: Chunk, received_ms: u64) -
                     number += 1;
                 });
             }
-            Err(reason) => batch.rejects.push(Reject::of(&raw(bytes::Bytes::new(), 0), reason)),
+            Err(reason) => batch.rejects.push(RejectedEvent::new(&raw(bytes::Bytes::new(), 0), reason)),
         }
     }
     batch

@@ -79,7 +79,7 @@ impl OpenFile {
 
     /// Returns the next of the stored ends of joined records. In UTF-16, part of a character may remain before one.
     pub(super) fn next_end(&self, ends: &BTreeSet<u64>) -> Option<u64> {
-        let remainder = if Encoding::of(&self.head) == Encoding::Bytes { 0 } else { 3 };
+        let remainder = if Encoding::detect(&self.head) == Encoding::Bytes { 0 } else { 3 };
         ends.range(self.cursor.offset + remainder + 1..).next().copied()
     }
 
@@ -111,7 +111,7 @@ impl OpenFile {
     }
 
     pub(super) fn encoding(&self, next: &[u8]) -> Encoding {
-        Encoding::of(if self.cursor.offset == 0 { next } else { &self.head })
+        Encoding::detect(if self.cursor.offset == 0 { next } else { &self.head })
     }
 
     /// Returns the beginning of the file. Reads it again while the file is short.

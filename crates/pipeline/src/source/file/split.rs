@@ -85,7 +85,7 @@ impl Splitter {
                 }
                 None => {
                     let end = memchr::memrchr(b'\n', rest).filter(|_| join.is_some());
-                    self.held = end.map_or(0, |end| self.encoding.width(&rest[..=end]));
+                    self.held = end.map_or(0, |end| self.encoding.encoded_len(&rest[..=end]));
                     return;
                 }
             }
@@ -94,7 +94,7 @@ impl Splitter {
 
     fn consume(&mut self, bytes: &[u8]) {
         self.at += bytes.len();
-        self.consumed += self.encoding.width(bytes);
+        self.consumed += self.encoding.encoded_len(bytes);
         self.lines += line_count(bytes);
     }
 }

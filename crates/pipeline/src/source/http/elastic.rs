@@ -169,7 +169,7 @@ async fn handle(
 }
 
 fn split(intake: &Intake, posted: &Posted, index: Option<&str>) -> Result<(Vec<Framed>, Vec<Action<Item>>), Refusal> {
-    let body = text::line(&posted.body);
+    let body = text::decode_line(&posted.body);
     let mut lines = (1..).zip(body.lines()).filter(|(_, line)| !line.trim().is_empty());
     let mut items = Vec::new();
     let frames = std::iter::from_fn(|| {

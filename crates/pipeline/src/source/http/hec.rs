@@ -137,7 +137,7 @@ fn split(
     route: Route,
     defaults: &Map<String, Value>,
 ) -> Result<(Vec<Framed>, Option<(usize, Code)>), Refusal> {
-    let body = text::line(&posted.body);
+    let body = text::decode_line(&posted.body);
     let frames = match route {
         Route::Raw => intake.collect(posted, raw_events(&body, defaults).map(Ok))?,
         _ => intake.collect(posted, values(&body).map(|envelope| Ok(unwrap_event(envelope, defaults))))?,
@@ -154,7 +154,7 @@ fn split(
 fn values(mut rest: &str) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         rest = rest.trim_start_matches([' ', '\t', '\r', '\n', '[', ']', ',']);
-        let size = ndjson::first_value(rest.as_bytes()).unwrap_or(rest.len());
+        let size = ndjson::first_value_len(rest.as_bytes()).unwrap_or(rest.len());
         let (value, after) = rest.split_at_checked(size)?;
         rest = after;
         (!value.is_empty()).then_some(value)

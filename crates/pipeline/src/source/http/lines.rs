@@ -77,7 +77,7 @@ async fn handle(intake: &Intake, peer: Peer, request: Request<Incoming>) -> Resu
 fn split_body(body: &Bytes) -> (Vec<Framed>, Summary) {
     let mut summary = Summary::default();
     let mut frames: Vec<Framed> = Vec::new();
-    for ndjson::Found { line, bytes, reason } in ndjson::read(body, ndjson::LINES_MAX) {
+    for ndjson::BodyItem { line, bytes, reason } in ndjson::parse_body(body, ndjson::LINES_MAX) {
         let Some(reason) = reason else {
             summary.taken += 1;
             frames.push(Ok(bytes));

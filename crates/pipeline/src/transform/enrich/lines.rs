@@ -120,8 +120,8 @@ impl Layout<'_> {
         match self.delimiter {
             Some(delimiter) if self.has_header => split(row, delimiter),
             // abuse.ch leaves a space before a cell's quote, where a reader of CSV would take the quote for text.
-            Some(delimiter) => split(text::line(row).replace("\", \"", "\",\"").as_bytes(), delimiter),
-            None => vec![only_value(&text::line(row), shape).to_owned()],
+            Some(delimiter) => split(text::decode_line(row).replace("\", \"", "\",\"").as_bytes(), delimiter),
+            None => vec![only_value(&text::decode_line(row), shape).to_owned()],
         }
     }
 
@@ -160,7 +160,7 @@ fn without_header<'a>(text: &'a [u8], shape: &Shape) -> Result<Layout<'a>, BadLi
     let first = after.next_row(None, skipped).map_or(&[][..], |(_, row)| row);
     // A value that is a text may contain delimiters, as URLs do.
     let is_whole = shape.is_text() && shape.key.is_none() && shape.header.is_empty();
-    let delimiter = delimiter_of(without_comment(&text::line(first))).filter(|_| !is_whole);
+    let delimiter = delimiter_of(without_comment(&text::decode_line(first))).filter(|_| !is_whole);
     if is_whole && !shape.is_lenient && is_table(first, after) {
         return Err((
             1,
@@ -204,10 +204,10 @@ fn without_header<'a>(text: &'a [u8], shape: &Shape) -> Result<Layout<'a>, BadLi
 
 /// Returns whether the first rows all have the same columns, and are not URLs or distinguished names.
 fn is_table(first: &[u8], mut rest: Cursor<'_>) -> bool {
-    let Some(delimiter) = delimiter_of(without_comment(&text::line(first))) else { return false };
+    let Some(delimiter) = delimiter_of(without_comment(&text::decode_line(first))) else { return false };
     let cells = split(first, delimiter);
     let mut rows = std::iter::from_fn(|| rest.next_row(Some(delimiter), COMMENTS)).take(SAMPLE_ROWS);
-    cells.first().is_some_and(|cell| !cell.contains(['/', '=']) && hosts(&text::line(first)).is_none())
+    cells.first().is_some_and(|cell| !cell.contains(['/', '=']) && hosts(&text::decode_line(first)).is_none())
         && rows.all(|(_, row)| split(row, delimiter).len() == cells.len())
 }
 

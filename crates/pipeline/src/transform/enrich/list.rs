@@ -45,9 +45,9 @@ impl List {
             }
             return Ok(Self { content: Content::Database(database), ends_in_line: false });
         }
-        let text = text::whole(bytes);
+        let text = text::normalise_document(bytes);
         let index = if name.trim_end_matches(".gz").ends_with(".toml") {
-            toml_rows(&text::line(&text), shape)?
+            toml_rows(&text::decode_line(&text), shape)?
         } else {
             check_is_list(text.trim_ascii_start(), shape).map_err(|why| (1, why))?;
             check_encoding(&text, shape)?;
@@ -120,7 +120,7 @@ fn check_is_list(text: &[u8], shape: &Shape) -> Result<(), String> {
     if text.is_empty() && !shape.may_shrink {
         Err("is empty: a list without rows has a header or a comment".into())
     } else if is_markup || (is_status && is_one_line && shape.is_text()) {
-        Err(format!("is a web page, not a list: {}", quoted(&text::line(&text[..text.len().min(60)]))))
+        Err(format!("is a web page, not a list: {}", quoted(&text::decode_line(&text[..text.len().min(60)]))))
     } else if memchr::memchr(0, text).is_some() {
         Err("is not text: unpack archives other than .gz, and end the name of a database with .mmdb".into())
     } else {

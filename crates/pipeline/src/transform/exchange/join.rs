@@ -8,9 +8,11 @@
 
 use crate::record::Record;
 use events::event::{Fields, HOST_FIELD};
-use events::normalise::products::telephony::LEG;
-use events::normalise::products::telephony::number::{is_extension, is_same};
-use events::normalise::products::telephony::parties::{LOCAL, is_relayed, left, text};
+use events::normalise::products::telephony::LEG_CATEGORY;
+use events::normalise::products::telephony::number::{is_extension, is_same_number};
+use events::normalise::products::telephony::parties::{
+    LOCAL_CHANNEL_PREFIX, is_relayed, outgoing_number, text_or_empty,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -113,18 +115,18 @@ impl Ids {
         let kept = fields.iter().filter(|(name, _)| name.starts_with("call.") || name.starts_with("user."));
         (kept.filter_map(|(_, value)| value.as_str()).map(str::len).sum::<usize>() <= CALL_BYTES_MAX).then_some(())?;
         let id = |name| {
-            Some(text(fields, name))
-                .filter(|id| !["", LOCAL].contains(id))
-                .map(|id| hash((&record.tenant, text(fields, HOST_FIELD), id)))
+            Some(text_or_empty(fields, name))
+                .filter(|id| !["", LOCAL_CHANNEL_PREFIX].contains(id))
+                .map(|id| hash((&record.tenant, text_or_empty(fields, HOST_FIELD), id)))
         };
         Some(Self {
             own: id("call.channel")?,
             callee: id("call.peer_channel"),
             parent: id("call.parent_channel"),
-            is_second: text(fields, "logsource.category") == LEG && !is_relayed(fields),
-            is_outbound: text(fields, "call.direction") == "outbound"
-                && !text(fields, "call.peer_channel").starts_with(LOCAL)
-                && (text(fields, "logsource.category") != LEG || fields.contains_key("call.sent")),
+            is_second: text_or_empty(fields, "logsource.category") == LEG_CATEGORY && !is_relayed(fields),
+            is_outbound: text_or_empty(fields, "call.direction") == "outbound"
+                && !text_or_empty(fields, "call.peer_channel").starts_with(LOCAL_CHANNEL_PREFIX)
+                && (text_or_empty(fields, "logsource.category") != LEG_CATEGORY || fields.contains_key("call.sent")),
         })
     }
 }
@@ -141,7 +143,7 @@ impl Calls {
             }
             channel.end_ms = channel.end_ms.max(end_ms);
         }
-        let is_answered = text(fields, "call.outcome") == "answered";
+        let is_answered = text_or_empty(fields, "call.outcome") == "answered";
         let own = self.channels.at(ids.own);
         if !ids.is_second {
             own.is_known = true;
@@ -149,7 +151,7 @@ impl Calls {
             own.parent = own.parent.or(ids.parent);
             own.start_ms = own.start_ms.into_iter().chain((start_ms > 0).then_some(start_ms)).min();
             let [user, to, by, peer] =
-                ["user.name", "call.to", "call.forwarded_by", "call.peer"].map(|name| text(fields, name));
+                ["user.name", "call.to", "call.forwarded_by", "call.peer"].map(|name| text_or_empty(fields, name));
             let evidence = [
                 (user, !is_relayed(fields)),
                 (to, is_extension(to)),
@@ -163,7 +165,7 @@ impl Calls {
             }
         }
         if own.domain.is_empty() {
-            own.domain = text(fields, "user.domain").into();
+            own.domain = text_or_empty(fields, "user.domain").into();
         }
         let Some(id) = ids.callee.or(ids.is_outbound.then_some(ids.own)) else { return };
         let called = self.channels.at(id);
@@ -202,9 +204,13 @@ impl Calls {
     /// Returns the changes to a record's fields. A null value removes its field.
     fn news(&mut self, ids: &Ids, fields: &Fields) -> Fields {
         let own = self.channels.at(ids.own);
-        let is_repeated = ids.is_second && own.dialled.as_ref().is_some_and(|first| is_same(left(first), left(fields)));
+        let is_repeated = ids.is_second
+            && own
+                .dialled
+                .as_ref()
+                .is_some_and(|first| is_same_number(outgoing_number(first), outgoing_number(fields)));
         let called = ids.callee.or(ids.is_outbound.then_some(ids.own)).filter(|_| !is_repeated);
-        let leg = Fields::from([("logsource.category".into(), LEG.into())]);
+        let leg = Fields::from([("logsource.category".into(), LEG_CATEGORY.into())]);
         if let Some(channel) = called.map(|id| self.channels.at(id)) {
             channel.passed_ms = channel.passed_ms.max(number(fields, "time"));
             // A later record of this batch ends the call. Reporting that time now would make the events between them
@@ -222,14 +228,14 @@ impl Calls {
             }
         }
         let own = self.channels.at(ids.own);
-        let is_answered = text(fields, "call.outcome") == "answered";
+        let is_answered = text_or_empty(fields, "call.outcome") == "answered";
         let is_new =
             is_answered == own.is_answered && own.told.is_none_or(|(seconds, _)| seconds.is_none() && is_answered);
         if is_new
             && own.dialled.is_none()
             && !ids.is_second
             && !is_relayed(fields)
-            && text(fields, "call.direction") != "outbound"
+            && text_or_empty(fields, "call.direction") != "outbound"
         {
             own.told = Some((is_answered.then_some(0), true));
             // The record of a mailbox begins when the phone has stopped ringing.

@@ -5,9 +5,9 @@ use crate::record::Record;
 use crate::transform::{Outputs, TransformConfig};
 use events::SourceKind;
 use events::event::{Fields, PARSER_FIELD, TENANT_FIELD};
-use events::normalise::products::telephony::clock::id_seconds;
-use events::normalise::products::telephony::number::{country, international, is_extension, is_public};
-use events::normalise::products::telephony::parties::text;
+use events::normalise::products::telephony::call_time::unix_seconds_in_id;
+use events::normalise::products::telephony::number::{calling_code, is_extension, is_public, to_international};
+use events::normalise::products::telephony::parties::text_or_empty;
 use std::collections::{BTreeMap, BTreeSet};
 
 const UNKNOWN: &str = "YOUR CALLING CODE";
@@ -68,9 +68,9 @@ fn ranked<'a>(all: impl Iterator<Item = &'a str>) -> Vec<(&'a str, usize)> {
 
 /// Returns lines that say what was understood.
 pub fn summary(events: &[Fields]) -> Vec<String> {
-    let calls: Vec<&Fields> = events.iter().filter(|one| text(one, "logsource.category") == "call").collect();
+    let calls: Vec<&Fields> = events.iter().filter(|one| text_or_empty(one, "logsource.category") == "call").collect();
     let outbound: Vec<&Fields> =
-        calls.iter().copied().filter(|one| text(one, "call.direction") == "outbound").collect();
+        calls.iter().copied().filter(|one| text_or_empty(one, "call.direction") == "outbound").collect();
     let (known, unknown): (Vec<&Fields>, Vec<&Fields>) = events.iter().partition(|one| one.contains_key(PARSER_FIELD));
     let mut lines = vec![format!("{} of {} lines are understood.", known.len(), events.len())];
     let parts = [
@@ -89,7 +89,7 @@ pub fn summary(events: &[Fields]) -> Vec<String> {
             all.iter().take(12).map(|(name, count)| format!("{name} ({count})")).collect::<Vec<_>>().join(", ")
         ));
     }
-    lines.extend(unknown.iter().take(3).map(|one| format!("not understood: {:.100}", text(one, "message"))));
+    lines.extend(unknown.iter().take(3).map(|one| format!("not understood: {:.100}", text_or_empty(one, "message"))));
     lines
 }
 
@@ -97,7 +97,9 @@ pub fn summary(events: &[Fields]) -> Vec<String> {
 pub fn propose(events: &[Fields]) -> String {
     let calls = || events.iter().filter(|one| is_call(one));
     let of = |direction: &'static str, field: &'static str| {
-        calls().filter(move |one| text(one, "call.direction") == direction).map(move |one| text(one, field))
+        calls()
+            .filter(move |one| text_or_empty(one, "call.direction") == direction)
+            .map(move |one| text_or_empty(one, field))
     };
     let trunks: BTreeSet<&str> = of("outbound", "call.peer")
         .chain(of("inbound", "call.endpoint"))
@@ -106,8 +108,8 @@ pub fn propose(events: &[Fields]) -> String {
     // The exchange's own numbers tell its country best. A number to which a caller was transferred is none of them.
     let called = of("inbound", "call.to").zip(of("inbound", "call.peer")).filter(|(_, peer)| !trunks.contains(peer));
     let own = called.map(|(to, _)| to).chain(of("outbound", "call.from")).filter(|number| is_public(number));
-    let own: Vec<String> = own.filter_map(international).collect();
-    let home = ranked(own.iter().filter_map(|number| country(number))).first().map_or(UNKNOWN, |(code, _)| code);
+    let own: Vec<String> = own.filter_map(to_international).collect();
+    let home = ranked(own.iter().filter_map(|number| calling_code(number))).first().map_or(UNKNOWN, |(code, _)| code);
     let usual = match home {
         UNKNOWN => "YOUR PREFIX FOR ABROAD",
         "1" => "011",
@@ -126,7 +128,7 @@ pub fn propose(events: &[Fields]) -> String {
     // An id of Asterisk begins with the Unix time, and FreeSWITCH writes both times.
     let offset = |one: &Fields| {
         let start_ms = one.get("call.start_ms")?.as_i64()?;
-        let start_s = id_seconds(one).map_or(start_ms / 1_000, i64::from);
+        let start_s = unix_seconds_in_id(one).map_or(start_ms / 1_000, i64::from);
         Some(format!("{:+}", (one.get("call.start_hour")?.as_i64()? - start_s / 3_600 + 11).rem_euclid(24) - 11))
     };
     let offsets: Vec<String> = calls().filter_map(offset).collect();
@@ -145,7 +147,8 @@ pub fn propose(events: &[Fields]) -> String {
     let outside = if dialled.len() > 2 && dialled.iter().all(|to| to.starts_with('9')) { "9" } else { "" };
     let is_utc = offset == "+0"
         && home != "44"
-        && calls().any(|one| text(one, PARSER_FIELD) == "asterisk" && text(one, "call.id").contains('.'));
+        && calls()
+            .any(|one| text_or_empty(one, PARSER_FIELD) == "asterisk" && text_or_empty(one, "call.id").contains('.'));
     let mut lines = vec![
         "[transforms.pbx]\ntype = \"exchange\"\ninputs = [\"calls\"]".to_owned(),
         format!(
@@ -157,7 +160,8 @@ pub fn propose(events: &[Fields]) -> String {
              outside_line = \"{outside}\" }}  # a guess: check it with --exchange"
         ),
     ];
-    let domains = ranked(calls().flat_map(|one| [text(one, "user.domain"), text(one, "call.account")]));
+    let domains =
+        ranked(calls().flat_map(|one| [text_or_empty(one, "user.domain"), text_or_empty(one, "call.account")]));
     lines.extend(
         domains.iter().take(100).map(|(name, _)| format!("# domains.{} = \"TENANT\"", serde_json::json!(name))),
     );

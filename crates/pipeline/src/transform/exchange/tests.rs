@@ -69,7 +69,7 @@ fn a_ring_group_is_one_call_that_was_answered_if_any_phone_was() {
             record(["600", "PJSIP/voipco-00000001", &format!("PJSIP/10{phone}-0000001{phone}"), ""], phone == answered)
         };
         let found = calls(&exchange(), &Vec::from_iter((0..10).map(ring)), 10);
-        assert_eq!(Vec::from_iter(found.iter().map(|one| text(one, "call.outcome"))), [outcome]);
+        assert_eq!(Vec::from_iter(found.iter().map(|one| text_or_empty(one, "call.outcome"))), [outcome]);
     }
 }
 
@@ -109,6 +109,6 @@ fn a_transferred_call_keeps_its_charge_and_its_place_in_time() {
         ("101", "PJSIP/voipco-05", 2, 9),
     ];
     let found = calls(&exchange(), &rows.map(row), 3);
-    assert_eq!(Vec::from_iter(found.iter().map(|one| text(one, "user.name"))), ["102", "101"]);
+    assert_eq!(Vec::from_iter(found.iter().map(|one| text_or_empty(one, "user.name"))), ["102", "101"]);
     assert_eq!(found[1]["call.cost"], 2.0);
 }

@@ -4,7 +4,7 @@
 use crate::transform::refusal::Refusal;
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields};
-use events::source::syslog::priority;
+use events::source::syslog::split_priority;
 
 /// A space as `pair_separator` stands for any white space. With another one, unquoted values may contain spaces.
 pub(super) fn parse(text: &str, pair_separator: char, key_separator: char) -> Result<Fields, Refusal> {
@@ -13,7 +13,7 @@ pub(super) fn parse(text: &str, pair_separator: char, key_separator: char) -> Re
     let ends_value = |character: char| {
         character == pair_separator || (pair_separator == ' ' && character.is_whitespace()) || character == '\n'
     };
-    let (_, text) = priority(text.trim_matches(is_gap));
+    let (_, text) = split_priority(text.trim_matches(is_gap));
     let text = text.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(text);
     let mut rest = text.trim_start_matches(is_gap);
     while !rest.is_empty() {

@@ -1,7 +1,7 @@
 //! Copies of redacted values: in the message that a value was read from, and in fields that a parser derived from it.
 
 use events::event::{Fields, PARSER_FIELD};
-use events::normalise::shipper::MESSAGES;
+use events::normalise::shipper::MESSAGE_FIELDS;
 use regex::Regex;
 use serde_json::Value;
 
@@ -77,7 +77,7 @@ pub(super) fn has_derived(fields: &Fields) -> bool {
 
 /// Returns whether a message is a JSON object, from which detection would take a removed field again.
 pub(super) fn has_json_message(fields: &Fields) -> bool {
-    let mut messages = MESSAGES.iter().filter_map(|name| fields.get(*name)?.as_str());
+    let mut messages = MESSAGE_FIELDS.iter().filter_map(|name| fields.get(*name)?.as_str());
     messages.any(|text| text.trim_start().trim_start_matches("@cee:").trim_start().starts_with('{'))
 }
 
@@ -85,7 +85,7 @@ pub(super) fn has_json_message(fields: &Fields) -> bool {
 pub(super) fn may_hold_copy(name: &str, has_derived: bool) -> bool {
     let classifies =
         name.starts_with("logsource.") || name.starts_with("metadata.") || [PARSER_FIELD, "status"].contains(&name);
-    MESSAGES.contains(&name) || has_derived && !classifies
+    MESSAGE_FIELDS.contains(&name) || has_derived && !classifies
 }
 
 /// Returns the expression for `NAME=value` and `"NAME": "value"` in a text. Its first

@@ -22,7 +22,7 @@ use change::{Change, Kind};
 use detection::engine::{Detector, Effect};
 use detection::rollout::{self, Input, RolloutLimits, SetId};
 use detection::rules::{Difference, RuleSet};
-use detection::{Owner, RawEvent};
+use detection::{EventOwner, RawEvent};
 use memo::{HeldBack, Watched};
 use part::{Differences, Part, Promotion, Reconciliation};
 use std::collections::{BTreeMap, BTreeSet};
@@ -258,7 +258,7 @@ impl Rollouts {
     }
 
     /// Passes an event to the shadow detector.
-    pub fn process(&mut self, now_ms: u64, raw: &RawEvent, owner: Owner<'_>) {
+    pub fn process(&mut self, now_ms: u64, raw: &RawEvent, owner: EventOwner<'_>) {
         if let Some(secondary) = &mut self.secondary {
             // The active detector has already reported events that cannot be parsed.
             let _ = secondary.detector.gather(now_ms, raw, owner, &mut Vec::new());

@@ -61,7 +61,7 @@ impl Shard {
         let raw = knock_at(self.number, door);
         self.number += 1;
         self.detector.raw(now_ms, &raw, &mut effects).unwrap();
-        self.rollouts.process(now_ms, &raw, detection::Owner::Itself);
+        self.rollouts.process(now_ms, &raw, detection::EventOwner::FromEvent);
         self.rollouts.observe(now_ms, 1, &effects);
         effects
     }

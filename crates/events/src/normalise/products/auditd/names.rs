@@ -28,7 +28,7 @@ const KERNEL_TYPES: [(usize, &str); 19] = [
     (1701, "ANOM_ABEND"),
 ];
 /// The system calls that rules ask for, with their numbers on x86-64 and on AArch64, which lacks some.
-const CALLS: [(&str, &str, &str); 20] = [
+const SYSCALLS: [(&str, &str, &str); 20] = [
     ("bind", "49", "200"),
     ("bpf", "321", "280"),
     ("connect", "42", "203"),
@@ -52,17 +52,17 @@ const CALLS: [(&str, &str, &str); 20] = [
 ];
 
 /// Returns the name of a type that the kernel writes as `1309`, and journald as `AUDIT1309`. Other types stay.
-pub(super) fn of_type(kind: &str) -> &str {
+pub(super) fn record_type_name(kind: &str) -> &str {
     let Ok(number) = kind.trim_start_matches("AUDIT").parse::<usize>() else { return kind };
-    let of_kernel = KERNEL_TYPES.iter().find(|(known, _)| *known == number).map(|(_, name)| *name);
-    of_kernel.or_else(|| USER_TYPES.split(' ').nth(number.checked_sub(USER_TYPE_FIRST)?)).unwrap_or(kind)
+    let kernel_name = KERNEL_TYPES.iter().find(|(type_number, _)| *type_number == number).map(|(_, name)| *name);
+    kernel_name.or_else(|| USER_TYPES.split(' ').nth(number.checked_sub(USER_TYPE_FIRST)?)).unwrap_or(kind)
 }
 
-pub(super) fn of_call(arch: &str, number: &str) -> Option<&'static str> {
-    let found = CALLS.iter().find(|(_, x86_64, aarch64)| match arch {
+pub(super) fn syscall_name(arch: &str, number: &str) -> Option<&'static str> {
+    let syscall = SYSCALLS.iter().find(|(_, x86_64, aarch64)| match arch {
         "c000003e" => *x86_64 == number,
         "c00000b7" => *aarch64 == number,
         _ => false,
     });
-    found.map(|(name, ..)| *name)
+    syscall.map(|(name, ..)| *name)
 }

@@ -5,42 +5,42 @@
 
 mod cef;
 mod cisco;
-mod filters;
 mod firewalls;
+mod packet_filters;
 mod text;
 
-pub(super) use text::pairs;
+pub(super) use text::parse_pairs;
 
 use crate::event::HOST_FIELD;
-use crate::normalise::draft::Draft;
-use crate::source::syslog::{self, Syslog};
+use crate::normalise::draft::EventDraft;
+use crate::source::syslog::{self, SyslogLine};
 use std::borrow::Cow;
 
 /// Substrings, one of which occurs in each format. Only a message that contains one is searched for an inner header.
-const SIGNS: [&str; 7] = [" %", "CEF:", "logid=", "1,20", "origin:\"", " src=", "_vpn_"];
+const FORMAT_MARKERS: [&str; 7] = [" %", "CEF:", "logid=", "1,20", "origin:\"", " src=", "_vpn_"];
 
-pub(super) fn read(line: &Syslog, draft: &mut Draft) -> bool {
-    if read_message(line, draft) || filters::read(line.base_program(), &line.message, draft) {
+pub(super) fn parse_line(line: &SyslogLine, draft: &mut EventDraft) -> bool {
+    if parse_message(line, draft) || packet_filters::parse_message(line.base_program(), &line.message, draft) {
         return true;
     }
     // Shippers and relays leave the device's header in the message. Relays take a Cisco line's number for its program.
     let has_program = line.program.as_deref().is_some_and(|program| program.parse::<u64>().is_err());
-    if has_program || !SIGNS.iter().any(|sign| line.message.contains(*sign)) {
+    if has_program || !FORMAT_MARKERS.iter().any(|marker| line.message.contains(*marker)) {
         return false;
     }
     let Ok(inner) = syslog::parse(line.message.as_bytes(), draft.received_ms) else { return false };
-    if !read_message(&inner, draft) {
+    if !parse_message(&inner, draft) {
         return false;
     }
-    if let Some(time_ms) = inner.time_ms.filter(|_| draft.unread.time || draft.is_local_time) {
-        draft.local_time(time_ms);
+    if let Some(time_ms) = inner.time_ms.filter(|_| draft.missing.time || draft.is_local_time) {
+        draft.set_local_time(time_ms);
     }
-    draft.device(HOST_FIELD, inner.host.as_deref());
-    draft.text("message", Some(&inner.message));
+    draft.add_device_field(HOST_FIELD, inner.host.as_deref());
+    draft.add_text("message", Some(&inner.message));
     true
 }
 
-fn read_message(line: &Syslog, draft: &mut Draft) -> bool {
+fn parse_message(line: &SyslogLine, draft: &mut EventDraft) -> bool {
     // If a message names no program, relays mistake its first word for one. Put that word back.
     let message: Cow<'_, str> = match line.program.as_deref() {
         Some("CEF") => format!("CEF:{}", line.message).into(),
@@ -48,12 +48,12 @@ fn read_message(line: &Syslog, draft: &mut Draft) -> bool {
         Some(word) if word.contains(['=', ',']) => format!("{word} {}", line.message).into(),
         _ => line.message.as_str().into(),
     };
-    cisco::read(&message, draft)
-        || cef::read(&message, draft)
-        || firewalls::fortigate(&message, draft)
-        || firewalls::check_point(&message, line.program.as_deref(), draft)
-        || firewalls::palo_alto(&message, draft)
-        || line.program.is_none() && cisco::meraki(&message, draft)
+    cisco::parse_message(&message, draft)
+        || cef::parse_message(&message, draft)
+        || firewalls::parse_fortigate(&message, draft)
+        || firewalls::parse_check_point(&message, line.program.as_deref(), draft)
+        || firewalls::parse_palo_alto(&message, draft)
+        || line.program.is_none() && cisco::parse_meraki(&message, draft)
 }
 
 #[cfg(test)]

@@ -7,23 +7,23 @@ use serde_json::json;
 
 const PALO_ALTO: &str = "1,2026/06/15 02:04:59,0070,";
 
-fn event(source: SourceKind, line: String) -> Event {
+fn normalise_line(source: SourceKind, line: String) -> Event {
     normalise(&RawEvent { source, received_ms: 1_781_489_104_000, position: None, bytes: line.into() }).unwrap()
 }
 
 /// Returns the events of a message in both formats of syslog, and inside a shipper's JSON with and without a header.
-fn carried(message: &str) -> [Event; 4] {
+fn via_all_carriers(message: &str) -> [Event; 4] {
     let line = format!("<134>Jun 15 02:04:59 fw1 {message}");
     [
-        event(SourceKind::Syslog, line.clone()),
-        event(SourceKind::Syslog, format!("<134>1 2026-06-15T02:04:59Z fw1 - - - - {message}")),
-        event(SourceKind::Ndjson, json!({"message": message}).to_string()),
-        event(SourceKind::Ndjson, json!({"message": line}).to_string()),
+        normalise_line(SourceKind::Syslog, line.clone()),
+        normalise_line(SourceKind::Syslog, format!("<134>1 2026-06-15T02:04:59Z fw1 - - - - {message}")),
+        normalise_line(SourceKind::Ndjson, json!({"message": message}).to_string()),
+        normalise_line(SourceKind::Ndjson, json!({"message": line}).to_string()),
     ]
 }
 
 #[test]
-fn logins_have_user_address_and_outcome_through_every_carrier() {
+fn device_logins_parse_from_every_carrier() {
     let system = format!(
         "{PALO_ALTO}SYSTEM,auth,0,2026/06/15 02:04:59,,auth-fail,,0,0,general,medium,\"failed authentication for user \
          'ann'. Reason: Invalid username/password. From: 203.0.113.9.\",7"
@@ -44,7 +44,7 @@ fn logins_have_user_address_and_outcome_through_every_carrier() {
         (system.as_str(), 2),
         (vpn.as_str(), 1),
     ] {
-        for event in carried(message) {
+        for event in via_all_carriers(message) {
             assert_eq!((event.class_uid, event.activity_id), (3002, 1), "{message}");
             assert_eq!(event.text("user.name"), Some("ann"), "{message}");
             assert_eq!(event.text("src_endpoint.ip"), Some("203.0.113.9"), "{message}");
@@ -54,7 +54,7 @@ fn logins_have_user_address_and_outcome_through_every_carrier() {
 }
 
 #[test]
-fn connections_have_their_ends_and_their_outcome() {
+fn connections_have_endpoints_and_outcome() {
     for (message, status_id) in [
         ("%SEC-6-IPACCESSLOGP: list 101 denied tcp 203.0.113.9(4022) -> 10.0.0.5(22), 1 packet", 2),
         ("%ASA-6-106100: access-list in permitted tcp outside/203.0.113.9(4022) -> inside/10.0.0.5(22) hit-cnt 1", 1),
@@ -62,21 +62,23 @@ fn connections_have_their_ends_and_their_outcome() {
         ("firewall src=203.0.113.9 dst=10.0.0.5 protocol=tcp sport=4022 dport=22 pattern: 1 all", 2),
         ("CEF:0|Acme|Wall|1|100|Connection|5|src=203.0.113.9 dst=10.0.0.5 dpt=22 act=blocked", 2),
     ] {
-        for event in carried(message) {
-            let found = ["class_uid", "src_ip", "dst_ip", "dst_port", "status_id"].map(|field| event.fields.get(field));
-            assert_eq!(json!(found), json!([4001, "203.0.113.9", "10.0.0.5", 22, status_id]), "{message}");
+        for event in via_all_carriers(message) {
+            let actual =
+                ["class_uid", "src_ip", "dst_ip", "dst_port", "status_id"].map(|field| event.fields.get(field));
+            assert_eq!(json!(actual), json!([4001, "203.0.113.9", "10.0.0.5", 22, status_id]), "{message}");
             assert!(event.logsource.categories().any(|category| category == "firewall"), "{message}");
         }
     }
 }
 
 #[test]
-fn a_user_s_name_forges_neither_an_address_nor_a_device_s_message() {
+fn user_name_cannot_forge_address_or_message() {
     let forged =
         "%ASA-6-113015: AAA user authentication Rejected : user = a : user IP = 10.9.9.9 : user IP = 192.0.2.7";
-    assert_eq!(carried(forged)[0].text("src_endpoint.ip"), Some("192.0.2.7"));
-    let inside = r#"shop: no user x: %ASA-6-605005: Login permitted from 10.9.9.9/1 to a:10.0.0.1/ssh for user "ann""#;
-    assert_eq!(carried(inside)[0].class_uid, 0);
+    assert_eq!(via_all_carriers(forged)[0].text("src_endpoint.ip"), Some("192.0.2.7"));
+    let embedded =
+        r#"shop: no user x: %ASA-6-605005: Login permitted from 10.9.9.9/1 to a:10.0.0.1/ssh for user "ann""#;
+    assert_eq!(via_all_carriers(embedded)[0].class_uid, 0);
 }
 
 proptest! {
@@ -85,6 +87,6 @@ proptest! {
         start in "(%ASA-6-(113015|106023|605004): |CEF:0[|]{7}|date= logid=|\\[a:\"; origin:\"|1,,,SYSTEM,|flows )",
         rest in "([ =:,/(\"\\\\]|\\PC){0,60}",
     ) {
-        carried(&format!("{start}{rest}"));
+        via_all_carriers(&format!("{start}{rest}"));
     }
 }

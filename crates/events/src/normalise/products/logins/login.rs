@@ -1,6 +1,6 @@
 //! The facts that a line reports about a login, and their fields.
 
-use crate::normalise::draft::{Draft, OTHER};
+use crate::normalise::draft::{EventDraft, OTHER_ACTIVITY};
 use crate::normalise::ocsf::class;
 use crate::normalise::products::template;
 
@@ -18,8 +18,8 @@ pub(super) struct Login<'a> {
 
 impl Login<'_> {
     /// A login without any facts: the base for struct updates, and the result for lines that report nothing.
-    pub(super) const NOTE: Self = Self {
-        activity_id: OTHER,
+    pub(super) const EMPTY: Self = Self {
+        activity_id: OTHER_ACTIVITY,
         succeeded: None,
         user: None,
         actor: None,
@@ -29,28 +29,28 @@ impl Login<'_> {
         detail: None,
     };
 
-    pub(super) fn write(&self, service: &str, draft: &mut Draft) {
+    pub(super) fn write(&self, service: &str, draft: &mut EventDraft) {
         draft.classify(class::AUTHENTICATION, self.activity_id);
         // The carrier may not name the program.
-        draft.label(None, None, &[service, "auth"]);
-        draft.text("service.name", Some(service));
+        draft.add_log_source(None, None, &[service, "auth"]);
+        draft.add_text("service.name", Some(service));
         if let Some(succeeded) = self.succeeded {
-            draft.outcome(succeeded);
+            draft.set_outcome(succeeded);
         }
-        draft.user(self.user);
-        draft.origin(self.origin);
+        draft.set_user(self.user);
+        draft.set_origin(self.origin);
         if let Some(port) = self.port {
             draft.set("src_endpoint.port", port);
         }
-        draft.text("actor.user.name", self.actor);
-        draft.text("auth_protocol", self.method);
-        draft.text("status_detail", self.detail);
+        draft.add_text("actor.user.name", self.actor);
+        draft.add_text("auth_protocol", self.method);
+        draft.add_text("status_detail", self.detail);
     }
 }
 
 /// Parses a refusal that matches one of the templates. It does not count as an attempt.
-pub(super) fn listed<'a>(formats: &[&str], message: &'a str) -> Option<Login<'a>> {
-    let (user, host) = formats.iter().find_map(|format| template::read(format, message))?;
+pub(super) fn match_refusal<'a>(formats: &[&str], message: &'a str) -> Option<Login<'a>> {
+    let (user, host) = formats.iter().find_map(|format| template::extract(format, message))?;
     let origin = host.contains(['.', ':']).then_some(host);
-    Some(Login { succeeded: Some(false), user: Some(user), origin, ..Login::NOTE })
+    Some(Login { succeeded: Some(false), user: Some(user), origin, ..Login::EMPTY })
 }

@@ -1,15 +1,15 @@
 //! Lines as OpenSSH, PAM, util-linux, shadow and sudo write them.
 
-use crate::normalise::draft::Draft;
+use crate::normalise::draft::EventDraft;
 use proptest::prelude::*;
 
-fn read(line: &str) -> Draft {
-    crate::normalise::syslog::draft(line.as_bytes(), 1_795_467_600_000).unwrap()
+fn parse(line: &str) -> EventDraft {
+    crate::normalise::syslog::to_draft(line.as_bytes(), 1_795_467_600_000).unwrap()
 }
 
 /// Returns activity, status, user, address and port, with `-` for those that are missing.
-fn said(line: &str) -> String {
-    let draft = read(line);
+fn summarise(line: &str) -> String {
+    let draft = parse(line);
     assert!(draft.is_understood(), "{line}");
     let text = |field: &str| draft.fields.get(field).map_or("-".to_owned(), |value| value.to_string().replace('"', ""));
     let fields = ["status_id", "user.name", "src_endpoint.name", "src_endpoint.port"].map(text);
@@ -18,15 +18,15 @@ fn said(line: &str) -> String {
 
 /// Checks rows of the form `MESSAGE => EXPECTED`.
 #[track_caller]
-fn check(header: &str, rows: &str) {
+fn assert_rows(header: &str, rows: &str) {
     for row in rows.lines() {
-        let (message, expect) = row.trim_start().split_once(" => ").unwrap();
-        assert_eq!(said(&format!("{header}{message}")), expect, "{header}{message}");
+        let (message, expected) = row.trim_start().split_once(" => ").unwrap();
+        assert_eq!(summarise(&format!("{header}{message}")), expected, "{header}{message}");
     }
 }
 
 #[test]
-fn each_way_to_fail_has_user_and_address_whoever_names_the_program() {
+fn sshd_attempts_parse_with_any_header() {
     let rows = "Failed password for invalid user admin from 192.0.2.9 port 4 ssh2 => 1 2 admin 192.0.2.9 4
         Accepted publickey for ann from 2001:db8::1 port 4 ssh2: RSA SHA256:x => 1 1 ann 2001:db8::1 4
         Failed none for invalid user  from 192.0.2.9 port 4 ssh2 => 99 2 - 192.0.2.9 4
@@ -47,13 +47,13 @@ fn each_way_to_fail_has_user_and_address_whoever_names_the_program() {
         drop connection #0 from [192.0.2.9]:4 on [10.0.0.1]:22 penalty: failed authentication => 99 2 - 192.0.2.9 4
         pam_unix(sshd:auth): authentication failure; ruser= rhost=192.0.2.9  user=root => 99 2 root 192.0.2.9 -";
     for header in ["<38>Jun 15 02:04:59 h sshd-session[1]: ", "<30>Jun 15 02:04:59 0242ac110002[1]: ", ""] {
-        check(header, rows);
+        assert_rows(header, rows);
     }
-    assert!(read("Invalid user bob from 192.0.2.9 port 4").logsource.services.iter().any(|name| &**name == "sshd"));
+    assert!(parse("Invalid user bob from 192.0.2.9 port 4").logsource.services.iter().any(|name| &**name == "sshd"));
 }
 
 #[test]
-fn scans_and_routine_lines_are_understood_and_no_failures() {
+fn scans_and_routine_lines_are_not_failures() {
     let rows = "Connection closed by 192.0.2.9 port 4 [preauth] => 99 - - 192.0.2.9 4
         banner exchange: Connection from 192.0.2.9 port 4: invalid format => 99 - - 192.0.2.9 4
         Received disconnect from 192.0.2.9 port 4:11: disconnected by user => 99 - - 192.0.2.9 4
@@ -61,25 +61,25 @@ fn scans_and_routine_lines_are_understood_and_no_failures() {
         Timeout before authentication for connection from 192.0.2.9 to 10.0.0.1, pid = 7 => 99 - - 192.0.2.9 -
         error: kex_exchange_identification: Connection closed by remote host => 0 - - - -
         Server listening on 0.0.0.0 port 22. => 0 - - - -";
-    check("<38>Jun 15 02:04:59 h sshd[1]: ", rows);
+    assert_rows("<38>Jun 15 02:04:59 h sshd[1]: ", rows);
     for line in ["Connection closed by 192.0.2.9 port 4", "Jun 15 02:04:59 h shop[1]: Invalid user a from 192.0.2.9"] {
-        assert!(!read(line).is_understood(), "{line}");
+        assert!(!parse(line).is_understood(), "{line}");
     }
 }
 
 #[test]
-fn a_client_cannot_choose_the_address() {
+fn client_cannot_forge_address() {
     let rows = "Failed password for invalid user a from 1.1.1.1 from ::2 port 4 ssh2 => 1 2 a from 1.1.1.1 ::2 4
         Failed publickey for a from ::2 port 4 ssh2: RSA-CERT ID b from 1.1.1.1 port 1 ssh2 => 1 2 a ::2 4
         Connection closed by invalid user a 1.1.1.1 port 1 ::2 port 4 [preauth] => 99 2 a 1.1.1.1 port 1 ::2 4
         Disconnecting invalid user a ::2 port 4: Change of username (b 1.1.1.1 port 1: x) => 99 2 a ::2 4
         Received disconnect from ::2 port 4:11: invalid user a 1.1.1.1 port 1 [preauth] => 99 - - ::2 4
         pam_sss(sshd:auth): authentication failure; ruser= rhost=::2 user=a rhost=1.1.1.1 => 99 2 a - -";
-    check("<38>Jun 15 02:04:59 h sshd[1]: ", rows);
+    assert_rows("<38>Jun 15 02:04:59 h sshd[1]: ", rows);
 }
 
 #[test]
-fn an_attempt_at_another_program_has_one_logon() {
+fn su_sudo_and_login_attempts_count_once() {
     let rows = "sshd(pam_unix)[2]: authentication failure; ruser= rhost=a.example  user=root => 1 2 root a.example -
         su(pam_unix)[2]: session opened for user cyrus by (uid=0) => 1 1 cyrus - -
         su(pam_unix)[2]: session closed for user cyrus => 2 1 cyrus - -
@@ -93,23 +93,24 @@ fn an_attempt_at_another_program_has_one_logon() {
         login[2]: FAILED LOGIN 1 FROM 192.0.2.9 FOR ann, Authentication failure => 1 2 ann 192.0.2.9 -
         auth[2]: pam_unix(dovecot:auth): authentication failure; ruser=a rhost=192.0.2.9  user=a => 1 2 a 192.0.2.9 -
         CRON[2]: pam_unix(cron:session): session opened for user root(uid=0) by (uid=0) => 99 1 root - -";
-    check("Jun 15 02:04:59 h ", rows);
+    assert_rows("Jun 15 02:04:59 h ", rows);
 }
 
 #[test]
-fn a_command_of_sudo_has_both_users() {
-    let draft = read("Jun 15 04:06:19 h sudo:   ann : command not allowed ; PWD=/ ; USER=root ; COMMAND=/bin/a ; b");
-    let found = ["actor.user.name", "USER", "process.cmd_line", "status_detail"].map(|field| draft.get(field).unwrap());
-    assert_eq!((draft.class_uid, found), (0, ["ann", "root", "/bin/a ; b", "command not allowed"]));
+fn sudo_command_has_actor_and_target_user() {
+    let draft = parse("Jun 15 04:06:19 h sudo:   ann : command not allowed ; PWD=/ ; USER=root ; COMMAND=/bin/a ; b");
+    let actual =
+        ["actor.user.name", "USER", "process.cmd_line", "status_detail"].map(|field| draft.get_text(field).unwrap());
+    assert_eq!((draft.class_uid, actual), (0, ["ann", "root", "/bin/a ; b", "command not allowed"]));
 }
 
 proptest! {
     #[test]
-    fn nearly_a_login_never_panics(
+    fn malformed_logins_never_panic(
         program in "(sshd|su|sudo|login)",
         start in "(Failed x for |Disconnecting |PAM: |User |pam_a\\(b\\): |FAILED LOGIN |drop connection #)",
         rest in "(invalid |user | from | port | ssh2|: |::1|4| FOR |\\PC){0,12}",
     ) {
-        read(&format!("Jun 15 02:04:59 h {program}[1]: {start}{rest}"));
+        parse(&format!("Jun 15 02:04:59 h {program}[1]: {start}{rest}"));
     }
 }

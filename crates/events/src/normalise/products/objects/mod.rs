@@ -9,35 +9,39 @@ mod okta;
 mod sensors;
 mod windows;
 
-pub use windows::WINDOWS_LOGONS;
+pub use windows::WINDOWS_LOGON_IDS;
 
-use crate::normalise::draft::Draft;
+use crate::normalise::draft::EventDraft;
 
 /// The parser of a product that writes JSON.
-struct Product {
+struct ObjectParser {
     name: &'static str,
     /// Every event of the product has a value in one of these fields. Detection reads an object without any of them on
     /// its fast path, so they must be rare in other products' events.
     markers: &'static [&'static str],
-    read: fn(&mut Draft) -> bool,
+    parse: fn(&mut EventDraft) -> bool,
 }
 
-const PRODUCTS: &[Product] = &[
-    Product { name: "aws", markers: &["eventSource"], read: aws::read },
-    Product { name: "okta", markers: &["legacyEventType", "actor.alternateId", "published"], read: okta::read },
-    Product { name: "kubernetes", markers: &["auditID", "objectRef.resource"], read: kubernetes::read },
-    Product { name: "google", markers: &["protoPayload.methodName", "protoPayload.serviceName"], read: google::read },
-    Product { name: "google", markers: &["id.applicationName"], read: google::read_report },
-    Product { name: "microsoft_365", markers: &["Workload"], read: microsoft_365::read },
-    Product { name: "azure", markers: azure::MARKERS, read: azure::read },
-    Product { name: "zeek", markers: &["id.orig_h", "certificate.serial"], read: sensors::zeek },
-    Product { name: "suricata", markers: &["dest_ip"], read: sensors::suricata },
-    Product { name: "osquery", markers: &["hostIdentifier"], read: sensors::osquery },
-    Product { name: "asterisk", markers: super::asterisk::MARKERS, read: super::asterisk::read_object },
-    Product { name: "freeswitch", markers: super::freeswitch::MARKERS, read: super::freeswitch::read_object },
-    Product { name: "kamailio", markers: super::kamailio::MARKERS, read: super::kamailio::read_object },
-    Product { name: "servers", markers: &["error_severity"], read: super::servers::read_postgres_object },
-    Product { name: "web", markers: super::web::MARKERS, read: super::web::read_object },
+const OBJECT_PARSERS: &[ObjectParser] = &[
+    ObjectParser { name: "aws", markers: &["eventSource"], parse: aws::parse },
+    ObjectParser { name: "okta", markers: &["legacyEventType", "actor.alternateId", "published"], parse: okta::parse },
+    ObjectParser { name: "kubernetes", markers: &["auditID", "objectRef.resource"], parse: kubernetes::parse },
+    ObjectParser {
+        name: "google",
+        markers: &["protoPayload.methodName", "protoPayload.serviceName"],
+        parse: google::parse_cloud_logging,
+    },
+    ObjectParser { name: "google", markers: &["id.applicationName"], parse: google::parse_workspace_report },
+    ObjectParser { name: "microsoft_365", markers: &["Workload"], parse: microsoft_365::parse },
+    ObjectParser { name: "azure", markers: azure::MARKERS, parse: azure::parse },
+    ObjectParser { name: "zeek", markers: &["id.orig_h", "certificate.serial"], parse: sensors::parse_zeek },
+    ObjectParser { name: "suricata", markers: &["dest_ip"], parse: sensors::parse_suricata },
+    ObjectParser { name: "osquery", markers: &["hostIdentifier"], parse: sensors::parse_osquery },
+    ObjectParser { name: "asterisk", markers: super::asterisk::MARKERS, parse: super::asterisk::parse_object },
+    ObjectParser { name: "freeswitch", markers: super::freeswitch::MARKERS, parse: super::freeswitch::parse_object },
+    ObjectParser { name: "kamailio", markers: super::kamailio::MARKERS, parse: super::kamailio::parse_object },
+    ObjectParser { name: "servers", markers: &["error_severity"], parse: super::servers::parse_postgres_object },
+    ObjectParser { name: "web", markers: super::web::MARKERS, parse: super::web::parse_object },
 ];
 
 /// The objects in which EventBridge, Wazuh and Filebeat wrap a product's event, each with a field that shows it.
@@ -56,18 +60,18 @@ pub const WRAPPERS: [(&str, &str); 9] = [
 
 /// Returns all marker fields. No parser recognises an object that has none of them, except for Windows' logons.
 pub fn markers() -> impl Iterator<Item = &'static str> {
-    PRODUCTS.iter().flat_map(|product| product.markers.iter().copied()).chain(WRAPPERS.map(|(_, marker)| marker))
+    OBJECT_PARSERS.iter().flat_map(|parser| parser.markers.iter().copied()).chain(WRAPPERS.map(|(_, marker)| marker))
 }
 
 /// Returns the name of the parser that recognised the object.
-pub(super) fn read(draft: &mut Draft) -> Option<&'static str> {
+pub(super) fn parse(draft: &mut EventDraft) -> Option<&'static str> {
     if draft.is_windows {
-        return windows::read(draft).then_some("windows");
+        return windows::parse(draft).then_some("windows");
     }
-    let knows = |product: &&Product| {
-        product.markers.iter().any(|marker| draft.fields.contains_key(*marker)) && (product.read)(draft)
+    let try_parse = |parser: &&ObjectParser| {
+        parser.markers.iter().any(|marker| draft.fields.contains_key(*marker)) && (parser.parse)(draft)
     };
-    PRODUCTS.iter().find(knows).map(|product| product.name)
+    OBJECT_PARSERS.iter().find(try_parse).map(|parser| parser.name)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Sensors on the network and on hosts: Zeek, Suricata and osquery.
 
 use crate::event::HOST_FIELD;
-use crate::normalise::draft::Draft;
-use crate::normalise::products::action::{Action, End, connection, label};
-use crate::normalise::products::fields::{alias, first, has, outcome_of};
+use crate::normalise::draft::EventDraft;
+use crate::normalise::products::action::{NetworkEndpoint, UserAction, set_product, write_connection};
+use crate::normalise::products::fields::{add_aliases, first_text, has_any, parse_outcome};
 
 /// Zeek's logs, each with fields that tell it from those after it. A line does not name its log, unless `_path` does.
 const ZEEK_LOGS: [(&str, &[&str]); 14] = [
@@ -23,86 +23,86 @@ const ZEEK_LOGS: [(&str, &[&str]); 14] = [
     ("smb_files", &["action", "times.modified", "path"]),
 ];
 
-pub(super) fn zeek(draft: &mut Draft) -> bool {
-    if !has(draft, &["ts", "uid", "_path"]) {
+pub(super) fn parse_zeek(draft: &mut EventDraft) -> bool {
+    if !has_any(draft, &["ts", "uid", "_path"]) {
         return false;
     }
-    let by_fields = || ZEEK_LOGS.iter().find(|(_, fields)| has(draft, fields)).map(|(log, _)| (*log).to_owned());
-    let log = first(draft, &["_path"]).or_else(by_fields).unwrap_or_default();
+    let infer_log = || ZEEK_LOGS.iter().find(|(_, fields)| has_any(draft, fields)).map(|(log, _)| (*log).to_owned());
+    let log = first_text(draft, &["_path"]).or_else(infer_log).unwrap_or_default();
     // Zeek's own field `service` is a protocol or a Kerberos service, and does not name the log.
-    if matches!(log.as_str(), "conn" | "kerberos") && !has(draft, &["logsource.service"]) {
+    if matches!(log.as_str(), "conn" | "kerberos") && !has_any(draft, &["logsource.service"]) {
         draft.logsource.services.clear();
     }
-    let source = End::of(draft, "id.orig_h", "id.orig_p");
-    let destination = End::of(draft, "id.resp_h", "id.resp_p");
-    let mut action = Action { user: first(draft, &["username", "user"]), ..Action::default() };
+    let source = NetworkEndpoint::from_fields(draft, "id.orig_h", "id.orig_p");
+    let destination = NetworkEndpoint::from_fields(draft, "id.resp_h", "id.resp_p");
+    let mut action = UserAction { user: first_text(draft, &["username", "user"]), ..UserAction::default() };
     if log == "kerberos" {
-        action.user = draft.get("client").and_then(|client| client.split('/').next()).map(str::to_owned);
-        action.detail = first(draft, &["error_msg"]);
+        action.user = draft.get_text("client").and_then(|client| client.split('/').next()).map(str::to_owned);
+        action.detail = first_text(draft, &["error_msg"]);
     }
     let is_challenge = action.detail.as_deref() == Some("KDC_ERR_PREAUTH_REQUIRED");
-    let outcome = first(draft, &["auth_success", "success"]).filter(|_| !is_challenge);
-    action.has_succeeded = outcome.and_then(|outcome| outcome_of(&outcome));
+    let outcome = first_text(draft, &["auth_success", "success"]).filter(|_| !is_challenge);
+    action.has_succeeded = outcome.and_then(|outcome| parse_outcome(&outcome));
     if let Some(source) = source {
-        let fate = match draft.get("conn_state") {
+        let verdict = match draft.get_text("conn_state") {
             Some("REJ") => "rejected",
             Some("SF" | "S1" | "S2" | "S3" | "RSTO" | "RSTR") => "allowed",
             _ => "",
         };
-        connection(draft, source, destination, fate);
+        write_connection(draft, source, destination, verdict);
         action.address = Some(source.address.to_string());
     }
-    let is_login = matches!(log.as_str(), "ssh" | "ntlm") || draft.get("request_type") == Some("AS");
+    let is_login = matches!(log.as_str(), "ssh" | "ntlm") || draft.get_text("request_type") == Some("AS");
     if is_login && (action.has_succeeded.is_some() || is_challenge) {
         let is_machine = action.user.as_deref().is_some_and(|user| user.ends_with('$'));
-        action.login(draft, &log, !is_machine);
+        action.write_login(draft, &log, !is_machine);
     } else {
-        action.describe(draft);
+        action.write_fields(draft);
     }
     let services: Vec<&str> = [log.as_str()].into_iter().filter(|log| !log.is_empty()).collect();
-    label(draft, "zeek", Some(if log == "dns" { "dns" } else { "network_connection" }), &services);
+    set_product(draft, "zeek", Some(if log == "dns" { "dns" } else { "network_connection" }), &services);
     match log.as_str() {
-        "dns" => alias(draft, &[("record_type", "qtype_name"), ("answer", "answers")]),
-        "http" => alias(draft, &[("c-uri", "uri"), ("c-useragent", "user_agent")]),
+        "dns" => add_aliases(draft, &[("record_type", "qtype_name"), ("answer", "answers")]),
+        "http" => add_aliases(draft, &[("c-uri", "uri"), ("c-useragent", "user_agent")]),
         _ => {}
     }
     true
 }
 
-pub(super) fn suricata(draft: &mut Draft) -> bool {
-    let source = End::of(draft, "src_ip", "src_port");
-    let (Some(kind), Some(source)) = (first(draft, &["event_type"]), source) else { return false };
+pub(super) fn parse_suricata(draft: &mut EventDraft) -> bool {
+    let source = NetworkEndpoint::from_fields(draft, "src_ip", "src_port");
+    let (Some(kind), Some(source)) = (first_text(draft, &["event_type"]), source) else { return false };
     // Other products use these names too, but not with a flow or an object named after the type.
-    let own = format!("{kind}.");
-    if !has(draft, &["flow_id"]) && !draft.fields.keys().any(|field| field.starts_with(&own)) {
+    let type_prefix = format!("{kind}.");
+    if !has_any(draft, &["flow_id"]) && !draft.fields.keys().any(|field| field.starts_with(&type_prefix)) {
         return false;
     }
-    let destination = End::of(draft, "dest_ip", "dest_port");
-    let action = first(draft, &["verdict.action", "alert.action", "flow.action"]).unwrap_or_default();
-    connection(draft, source, destination, if kind == "drop" { "drop" } else { action.as_str() });
-    label(draft, "suricata", Some(if kind == "dns" { "dns" } else { "network_connection" }), &[&kind]);
-    alias(draft, &[("message", "alert.signature"), ("query", "dns.rrname"), ("query", "dns.queries.rrname")]);
-    alias(
+    let destination = NetworkEndpoint::from_fields(draft, "dest_ip", "dest_port");
+    let action = first_text(draft, &["verdict.action", "alert.action", "flow.action"]).unwrap_or_default();
+    write_connection(draft, source, destination, if kind == "drop" { "drop" } else { action.as_str() });
+    set_product(draft, "suricata", Some(if kind == "dns" { "dns" } else { "network_connection" }), &[&kind]);
+    add_aliases(draft, &[("message", "alert.signature"), ("query", "dns.rrname"), ("query", "dns.queries.rrname")]);
+    add_aliases(
         draft,
         &[("record_type", "dns.rrtype"), ("record_type", "dns.queries.rrtype"), ("answer", "dns.answers.rdata")],
     );
     true
 }
 
-pub(super) fn osquery(draft: &mut Draft) -> bool {
-    if !has(draft, &["unixTime", "calendarTime"]) {
+pub(super) fn parse_osquery(draft: &mut EventDraft) -> bool {
+    if !has_any(draft, &["unixTime", "calendarTime"]) {
         return false;
     }
-    let action = Action {
-        user: first(draft, &["columns.username", "columns.user"]),
+    let action = UserAction {
+        user: first_text(draft, &["columns.username", "columns.user"]),
         // The tables of logins call the remote end `host`.
-        address: first(draft, &["columns.remote_address", "columns.host"])
+        address: first_text(draft, &["columns.remote_address", "columns.host"])
             .filter(|address| address.parse::<std::net::IpAddr>().is_ok_and(|address| !address.is_unspecified())),
-        ..Action::default()
+        ..UserAction::default()
     };
-    action.describe(draft);
-    let host = first(draft, &["decorations.hostname", "hostIdentifier"]);
-    draft.device(HOST_FIELD, host.as_deref());
-    label(draft, "osquery", None, &[]);
+    action.write_fields(draft);
+    let host = first_text(draft, &["decorations.hostname", "hostIdentifier"]);
+    draft.add_device_field(HOST_FIELD, host.as_deref());
+    set_product(draft, "osquery", None, &[]);
     true
 }

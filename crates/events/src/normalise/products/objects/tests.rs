@@ -7,15 +7,15 @@ use serde_json::{Map, Value, json};
 
 const ADDRESS: &str = "203.0.113.9";
 
-fn event(object: &Value) -> Event {
+fn normalise_object(object: &Value) -> Event {
     let bytes = object.to_string().into();
     normalise(&RawEvent { source: SourceKind::Ndjson, received_ms: 1_781_489_104_000, position: None, bytes }).unwrap()
 }
 
 /// Asserts the product with its services, and the fields. Null stands for a missing field.
 #[track_caller]
-fn check(object: &Value, source: &str, fields: &Value) {
-    let event = event(object);
+fn assert_event(object: &Value, source: &str, fields: &Value) {
+    let event = normalise_object(object);
     let names: Vec<&str> =
         event.logsource.product.iter().chain(&event.logsource.services).map(|name| &**name).collect();
     assert_eq!(names.join(" "), source, "{object}");
@@ -24,38 +24,42 @@ fn check(object: &Value, source: &str, fields: &Value) {
     }
 }
 
-fn login(user: &str, status_id: u32) -> Value {
+fn login_fields(user: &str, status_id: u32) -> Value {
     json!({"class_uid": 3002, "activity_id": 1, "user.name": user, "src_endpoint.ip": ADDRESS, "status_id": status_id})
 }
 
 #[test]
-fn only_a_wrong_secret_is_an_attempt() {
+fn policy_refusals_do_not_count_as_attempts() {
     for (code, activity_id) in [(50_126, 1), (0, 1), (53_003, 99), (50_105, 99), (500_121, 99)] {
         let object = json!({"id": "7", "userPrincipalName": "ann", "status": {"errorCode": code}});
-        check(&object, "azure signinlogs", &json!({"activity_id": activity_id, "metadata.uid": format!("7/{code}")}));
+        assert_event(
+            &object,
+            "azure signinlogs",
+            &json!({"activity_id": activity_id, "metadata.uid": format!("7/{code}")}),
+        );
     }
     for (reason, activity_id) in [("INVALID_CREDENTIALS", 1), ("LOCKED_OUT", 99)] {
         let outcome = json!({"result": "FAILURE", "reason": reason});
         let object = json!({"uuid": "7", "eventType": "user.session.start", "published": "x", "outcome": outcome});
-        check(&object, "okta okta", &json!({"activity_id": activity_id, "status_id": 2, "metadata.uid": "7"}));
+        assert_event(&object, "okta okta", &json!({"activity_id": activity_id, "status_id": 2, "metadata.uid": "7"}));
     }
     for (code, activity_id) in [(json!("0xC000006A"), 1), (json!(-1_073_741_718), 1), (json!("0xc0000071"), 99)] {
         let object = json!({"Channel": "Security", "EventID": 4625, "TargetUserName": "ann", "SubStatus": code});
-        check(&object, "windows security", &json!({"activity_id": activity_id, "status_id": 2}));
+        assert_event(&object, "windows security", &json!({"activity_id": activity_id, "status_id": 2}));
     }
 }
 
 #[test]
 fn wrapped_events_are_unwrapped() {
     let inner = json!({"Workload": "AzureActiveDirectory", "Operation": "UserLoginFailed", "UserId": "ann", "ClientIP": ADDRESS});
-    check(&json!({"integration": "office365", "office365": inner}), "m365 audit", &login("ann", 2));
+    assert_event(&json!({"integration": "office365", "office365": inner}), "m365 audit", &login_fields("ann", 2));
     let inner = json!({"eventSource": "s3.amazonaws.com", "eventName": "DeleteBucket"});
-    check(&json!({"detail": inner}), "aws cloudtrail", &json!({"eventName": "DeleteBucket"}));
+    assert_event(&json!({"detail": inner}), "aws cloudtrail", &json!({"eventName": "DeleteBucket"}));
     let log = json!({"auditID": "7", "verb": "delete", "user": {"username": "ann"}}).to_string();
     let operation = "Microsoft.ContainerService/managedClusters/diagnosticLogs/Read";
     let outer = |category| json!({"category": category, "operationName": operation, "properties": {"log": log}});
-    check(&outer("kube-audit"), "kubernetes audit", &json!({"user.name": "ann", "api.operation": "delete"}));
-    check(&outer("containers"), "azure activitylogs", &json!({"user.name": null}));
+    assert_event(&outer("kube-audit"), "kubernetes audit", &json!({"user.name": "ann", "api.operation": "delete"}));
+    assert_event(&outer("containers"), "azure activitylogs", &json!({"user.name": null}));
 }
 
 #[test]
@@ -68,17 +72,17 @@ fn cloudtrail_names_every_kind_of_caller() {
     ] {
         let object = json!({"eventSource": "signin.amazonaws.com", "eventName": "ConsoleLogin",
             "userIdentity": identity, "sourceIPAddress": ADDRESS, "responseElements": {"ConsoleLogin": "Failure"}});
-        check(&object, "aws cloudtrail", &login(user, 2));
+        assert_event(&object, "aws cloudtrail", &login_fields(user, 2));
     }
     let object = json!({"eventSource": "s3.amazonaws.com", "eventName": "PutBucketVersioning", "errorCode": "Denied",
         "sourceIPAddress": "config.amazonaws.com", "requestParameters": {"Versioning": {"Status": "Suspended"}}});
     let fields = json!({"class_uid": 6003, "status_id": 2, "status_detail": "Denied", "src_endpoint.name": null,
         "src_endpoint.svc_name": "config.amazonaws.com", "requestParameters": "Suspended"});
-    check(&object, "aws cloudtrail", &fields);
+    assert_event(&object, "aws cloudtrail", &fields);
 }
 
 #[test]
-fn a_sign_in_is_the_same_in_all_three_spellings_and_an_interrupt_is_no_failure() {
+fn entra_sign_ins_parse_in_all_spellings() {
     let shapes = |code: u32| {
         [
             json!({"category": "SignInLogs", "resultType": code.to_string(), "callerIpAddress": ADDRESS,
@@ -90,20 +94,20 @@ fn a_sign_in_is_the_same_in_all_three_spellings_and_an_interrupt_is_no_failure()
         ]
     };
     for object in shapes(50_126) {
-        check(&object, "azure signinlogs", &login("ann", 2));
-        check(&object, "azure signinlogs", &json!({"DeviceDetail.isCompliant": false}));
-        assert_eq!(event(&object).fields["ResultType"].to_string().trim_matches('"'), "50126");
+        assert_event(&object, "azure signinlogs", &login_fields("ann", 2));
+        assert_event(&object, "azure signinlogs", &json!({"DeviceDetail.isCompliant": false}));
+        assert_eq!(normalise_object(&object).fields["ResultType"].to_string().trim_matches('"'), "50126");
     }
     for object in shapes(0) {
-        check(&object, "azure signinlogs", &json!({"status_id": 1, "Status": "Success"}));
+        assert_event(&object, "azure signinlogs", &json!({"status_id": 1, "Status": "Success"}));
     }
     for object in shapes(50_074) {
-        check(&object, "azure signinlogs", &json!({"class_uid": 3002, "activity_id": 99, "status_id": null}));
+        assert_event(&object, "azure signinlogs", &json!({"class_uid": 3002, "activity_id": 99, "status_id": null}));
     }
 }
 
 #[test]
-fn entra_s_and_azure_s_other_logs_have_their_services_and_the_names_of_their_rules() {
+fn azure_logs_get_services_and_rule_aliases() {
     let change = json!({"displayName": "ConsentContext.IsAdminConsent", "oldValue": null, "newValue": "\"False\""});
     let object = json!({"category": "AuditLogs", "operationName": "Consent to application", "properties": {
         "category": "ApplicationManagement", "activityDisplayName": "Consent to application", "result": "success",
@@ -112,31 +116,31 @@ fn entra_s_and_azure_s_other_logs_have_their_services_and_the_names_of_their_rul
     let fields = json!({"actor.user.name": "ann", "src_endpoint.ip": ADDRESS, "status_id": 1, "Status": "success",
         "properties.message": "Consent to application", "Category": "ApplicationManagement", "resources.name": "Mail",
         "category": ["AuditLogs", "ApplicationManagement"], "ConsentContext.IsAdminConsent": "False"});
-    check(&object, "azure auditlogs", &fields);
+    assert_event(&object, "azure auditlogs", &fields);
     let object = json!({"OperationNameValue": "MICROSOFT.KEYVAULT/VAULTS/DELETE", "Caller": "ann",
         "CallerIpAddress": ADDRESS, "ActivityStatusValue": "Failure"});
     let fields = json!({"user.name": "ann", "src_endpoint.ip": ADDRESS, "status_id": 2, "activity_id": 4,
         "operationName": "MICROSOFT.KEYVAULT/VAULTS/DELETE", "ResourceProviderValue": "MICROSOFT.KEYVAULT"});
-    check(&object, "azure activitylogs", &fields);
+    assert_event(&object, "azure activitylogs", &fields);
     let object = json!({"operationName": "User Risk Detection",
         "properties": {"riskEventType": "passwordSpray", "userPrincipalName": "ann"}});
-    check(&object, "azure riskdetection pim", &json!({"riskEventType": "passwordSpray", "user.name": "ann"}));
+    assert_event(&object, "azure riskdetection pim", &json!({"riskEventType": "passwordSpray", "user.name": "ann"}));
 }
 
 #[test]
-fn okta_counts_a_login_once() {
+fn okta_login_counts_once() {
     let object = |kind: &str| {
         json!({"eventType": kind, "outcome": {"result": "FAILURE"}, "client": {"ipAddress": ADDRESS},
             "actor": {"alternateId": "ann"}})
     };
-    check(&object("user.session.start"), "okta okta", &login("ann", 2));
-    check(&object("user.authentication.verify"), "okta okta", &json!({"class_uid": 3002, "activity_id": 99}));
+    assert_event(&object("user.session.start"), "okta okta", &login_fields("ann", 2));
+    assert_event(&object("user.authentication.verify"), "okta okta", &json!({"class_uid": 3002, "activity_id": 99}));
     let fields = json!({"class_uid": 6003, "actor.user.name": "ann", "eventtype": "system.api_token.create"});
-    check(&object("system.api_token.create"), "okta okta", &fields);
+    assert_event(&object("system.api_token.create"), "okta okta", &fields);
 }
 
 #[test]
-fn kubernetes_rules_see_the_last_stage_of_a_request_and_the_address_of_its_connection() {
+fn kubernetes_uses_final_stage_and_connection_address() {
     let object = |stage: &str| {
         let container = json!({"securityContext": {"capabilities": {"add": ["SYS_ADMIN"], "drop": ["ALL"]}}});
         json!({"auditID": "1", "stage": stage, "verb": "create", "user": {"username": "ann"},
@@ -146,82 +150,90 @@ fn kubernetes_rules_see_the_last_stage_of_a_request_and_the_address_of_its_conne
     };
     let fields = json!({"user.name": "ann", "src_endpoint.ip": ADDRESS, "status_id": 1, "hostPath": ["/"],
         "capabilities": ["SYS_ADMIN"], "resources.name": "shop/pods/a"});
-    check(&object("ResponseComplete"), "kubernetes audit", &fields);
-    check(&object("RequestReceived"), "kubernetes audit_stage", &json!({"activity_id": 99, "status_id": null}));
+    assert_event(&object("ResponseComplete"), "kubernetes audit", &fields);
+    assert_event(&object("RequestReceived"), "kubernetes audit_stage", &json!({"activity_id": 99, "status_id": null}));
 }
 
 #[test]
-fn google_s_logs_have_the_names_of_their_rules() {
+fn google_logs_get_rule_aliases() {
     let object = json!({"logName": "projects/p/logs/cloudaudit.googleapis.com%2Factivity", "protoPayload": {
         "methodName": "storage.buckets.delete", "authenticationInfo": {"principalEmail": "ann"},
         "requestMetadata": {"callerIp": ADDRESS}, "status": {"code": 7}}});
     let fields = json!({"user.name": "ann", "src_endpoint.ip": ADDRESS, "status_id": 2,
         "gcp.audit.method_name": "storage.buckets.delete",
         "data.protoPayload.logName": "cloudaudit.googleapis.com%2Factivity"});
-    check(&object, "gcp gcp.audit", &fields);
+    assert_event(&object, "gcp gcp.audit", &fields);
     let report = |application: &str, name: &str| {
         json!({"id": {"applicationName": application}, "actor": {"email": "ann"}, "ipAddress": ADDRESS,
             "events": [{"name": name, "parameters": [{"name": "NEW_VALUE", "value": "false"}]}]})
     };
-    check(&report("login", "login_failure"), "gcp google_workspace.login", &login("ann", 2));
+    assert_event(&report("login", "login_failure"), "gcp google_workspace.login", &login_fields("ann", 2));
     let fields = json!({"eventService": "admin.googleapis.com", "eventName": "DELETE_ROLE", "new_value": "false"});
-    check(&report("admin", "DELETE_ROLE"), "gcp google_workspace.admin", &fields);
+    assert_event(&report("admin", "DELETE_ROLE"), "gcp google_workspace.admin", &fields);
 }
 
 #[test]
-fn microsoft_365_s_login_fails_whatever_its_status_says() {
+fn microsoft_365_failed_login_ignores_result_status() {
     let object = json!({"Workload": "AzureActiveDirectory", "Operation": "UserLoginFailed", "ResultStatus": "Success",
         "UserId": "ann", "ClientIP": ADDRESS, "ErrorNumber": "50126"});
-    check(&object, "m365 audit", &login("ann", 2));
+    assert_event(&object, "m365 audit", &login_fields("ann", 2));
     let object = json!({"Workload": "Exchange", "Operation": "New-InboxRule", "ResultStatus": "True",
         "ClientIP": "[2001:db8::9]:4022", "Parameters": [{"Name": "ForwardTo", "Value": "x@example.org"}]});
     let fields = json!({"src_endpoint.ip": "2001:db8::9", "status": "Success", "Parameters": "ForwardTo",
         "eventSource": "Exchange", "eventName": "New-InboxRule"});
-    check(&object, "m365 audit exchange", &fields);
+    assert_event(&object, "m365 audit exchange", &fields);
 }
 
 #[test]
-fn windows_counts_the_logons_of_people() {
+fn windows_counts_only_human_logons() {
     let object = |event_id: u32, user: &str, kind: u32| {
         json!({"Channel": "Security", "EventID": event_id, "TargetUserName": user, "LogonType": kind,
             "IpAddress": "::ffff:203.0.113.9", "Status": "0x0"})
     };
     for (event_id, status_id) in [(4624, 1), (4625, 2), (4768, 1), (4771, 2)] {
-        check(&object(event_id, "ann", 3), "windows security", &login("ann", status_id));
+        assert_event(&object(event_id, "ann", 3), "windows security", &login_fields("ann", status_id));
     }
     for other in [object(4624, "DC1$", 3), object(4624, "backup", 5), object(4776, "ann", 3)] {
-        check(&other, "windows security", &json!({"class_uid": 3002, "activity_id": 99}));
+        assert_event(&other, "windows security", &json!({"class_uid": 3002, "activity_id": 99}));
     }
-    check(&object(4634, "ann", 3), "windows security", &json!({"class_uid": 0, "user.name": null}));
+    assert_event(&object(4634, "ann", 3), "windows security", &json!({"class_uid": 0, "user.name": null}));
 }
 
 #[test]
-fn sensors_have_their_ends_and_the_name_of_their_log() {
+fn sensor_events_have_endpoints_and_log_name() {
     let object = json!({"ts": 1_781_489_099, "id.orig_h": ADDRESS, "id.resp_h": "10.0.0.5", "id.resp_p": 88,
         "request_type": "AS", "client": "ann/EXAMPLE.ORG", "service": "krbtgt/EXAMPLE.ORG", "success": false});
-    check(&object, "zeek kerberos", &login("ann", 2));
+    assert_event(&object, "zeek kerberos", &login_fields("ann", 2));
     let object = json!({"event_type": "alert", "src_ip": ADDRESS, "dest_ip": "10.0.0.5", "dest_port": 22,
         "alert": {"action": "blocked"}});
-    check(&object, "suricata alert", &json!({"src_endpoint.ip": ADDRESS, "dst_endpoint.port": 22, "status_id": 2}));
+    assert_event(
+        &object,
+        "suricata alert",
+        &json!({"src_endpoint.ip": ADDRESS, "dst_endpoint.port": 22, "status_id": 2}),
+    );
     let object = json!({"hostIdentifier": "web1", "unixTime": 1_781_489_099,
         "columns": {"user": "ann", "host": ADDRESS}});
-    check(&object, "osquery", &json!({"user.name": "ann", "src_endpoint.ip": ADDRESS, "device.hostname": "web1"}));
+    assert_event(
+        &object,
+        "osquery",
+        &json!({"user.name": "ann", "src_endpoint.ip": ADDRESS, "device.hostname": "web1"}),
+    );
 }
 
 #[test]
-fn an_application_s_event_with_a_marker_stays_as_it_is() {
+fn application_event_with_marker_is_unchanged() {
     for object in [json!({"operationName": "GetCart"}), json!({"eventSource": "shop", "eventName": "paid"})] {
-        check(&object, "", &json!({"class_uid": 0, "unmapped.parser": null}));
+        assert_event(&object, "", &json!({"class_uid": 0, "unmapped.parser": null}));
     }
 }
 
 proptest! {
     #[test]
-    fn arbitrary_values_never_panic(chosen in prop::collection::vec((any::<prop::sample::Index>(), "\\PC{0,9}"), 0..24)) {
+    fn arbitrary_values_never_panic(members in prop::collection::vec((any::<prop::sample::Index>(), "\\PC{0,9}"), 0..24)) {
         let others = ["eventName", "awsRegion", "eventType", "verb", "events.name", "Operation", "ts", "TargetResources"];
         let names: Vec<&str> = super::markers().chain(others).collect();
         let object: Map<String, Value> =
-            chosen.into_iter().map(|(index, text)| (names[index.index(names.len())].to_owned(), text.into())).collect();
-        event(&Value::Object(object));
+            members.into_iter().map(|(index, text)| (names[index.index(names.len())].to_owned(), text.into())).collect();
+        normalise_object(&Value::Object(object));
     }
 }

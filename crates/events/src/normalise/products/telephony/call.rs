@@ -2,11 +2,11 @@
 
 use super::parties;
 use super::text::{SenderTime, set_address, set_time};
-use crate::normalise::draft::Draft;
+use crate::normalise::draft::EventDraft;
 use model::duration::DAY_MS;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CallOutcome {
     Answered,
     Cancelled,
     Unanswered,
@@ -15,7 +15,7 @@ pub enum Outcome {
     Failed,
 }
 
-impl Outcome {
+impl CallOutcome {
     fn name(self) -> &'static str {
         match self {
             Self::Answered => "answered",
@@ -29,14 +29,14 @@ impl Outcome {
 
 /// The values of a record as the exchange wrote them.
 #[derive(Default)]
-pub struct Call<'a> {
+pub struct CallRecord<'a> {
     pub id: &'a str,
     pub from: &'a str,
     pub to: &'a str,
     /// The number that the exchange passed on, after forwarding or rewriting.
-    pub sent: &'a str,
+    pub sent_to: &'a str,
     /// The extension that forwarded the call.
-    pub by: &'a str,
+    pub forwarded_by: &'a str,
     pub domain: &'a str,
     /// The ids by which records are joined: of the calling channel, of the called one, and of the one that made the first.
     pub channels: [&'a str; 3],
@@ -60,17 +60,17 @@ pub struct Call<'a> {
     /// The start on the exchange's clock, if `start` is a Unix time and the record has both.
     pub local_start: &'a str,
     pub end: &'a str,
-    pub outcome: Outcome,
+    pub outcome: CallOutcome,
     /// Seconds from the start to the end.
-    pub duration: Option<f64>,
+    pub duration_s: Option<f64>,
     /// Seconds from the answer to the end.
-    pub billed: Option<f64>,
+    pub billed_s: Option<f64>,
     pub cost: Option<f64>,
 }
 
-impl Call<'_> {
-    pub fn write(&self, product: &str, draft: &mut Draft) {
-        draft.label(Some(product), Some(if self.is_leg { super::LEG } else { "call" }), &[]);
+impl CallRecord<'_> {
+    pub fn write(&self, product: &str, draft: &mut EventDraft) {
+        draft.add_log_source(Some(product), Some(if self.is_leg { super::LEG_CATEGORY } else { "call" }), &[]);
         set_address(draft, self.address);
         for (field, value) in [
             ("call.id", self.id),
@@ -80,8 +80,8 @@ impl Call<'_> {
             ("call.account", self.account),
             ("call.context", self.context),
             ("call.endpoint", self.endpoint),
-            ("call.sent", self.sent),
-            ("call.forwarded_by", self.by),
+            ("call.sent", self.sent_to),
+            ("call.forwarded_by", self.forwarded_by),
             ("call.peer", self.callee_endpoint),
             ("call.user", self.user),
             ("call.stated_direction", self.direction),
@@ -90,7 +90,7 @@ impl Call<'_> {
             ("call.parent_channel", self.channels[2]),
             ("user.domain", &self.domain.to_ascii_lowercase()),
         ] {
-            draft.text(field, Some(value));
+            draft.add_text(field, Some(value));
         }
         if let Some(cost) = self.cost.filter(|cost| cost.is_finite()) {
             draft.set("call.cost", cost);
@@ -99,36 +99,38 @@ impl Call<'_> {
         if self.is_inside_context {
             draft.set("call.is_inside", true);
         }
-        parties::decide(&mut draft.fields, &[]);
+        parties::set_parties(&mut draft.fields, &[]);
     }
 
-    fn write_times(&self, draft: &mut Draft) {
-        let whole = |seconds: Option<f64>| Some(seconds.filter(|seconds| (0.0..1e9).contains(seconds))?.round() as u64);
-        let duration = whole(self.duration);
-        let billed = whole(self.billed);
-        if let Some(billed) = billed {
-            draft.set("call.seconds", billed);
+    fn write_times(&self, draft: &mut EventDraft) {
+        let round_seconds =
+            |seconds: Option<f64>| Some(seconds.filter(|seconds| (0.0..1e9).contains(seconds))?.round() as u64);
+        let duration_s = round_seconds(self.duration_s);
+        let billed_s = round_seconds(self.billed_s);
+        if let Some(billed_s) = billed_s {
+            draft.set("call.seconds", billed_s);
         }
-        if let Some((duration, billed)) = duration.zip(billed) {
-            draft.set("call.ring_seconds", duration.saturating_sub(billed));
+        if let Some((duration_s, billed_s)) = duration_s.zip(billed_s) {
+            draft.set("call.ring_seconds", duration_s.saturating_sub(billed_s));
         }
         // Records are written at the end of a call. Timed by their start, long calls would arrive late for detection.
         let has_end = set_time(draft, self.end);
-        let Some(start) = SenderTime::read(self.start, draft.received_ms) else { return };
+        let Some(start) = SenderTime::parse(self.start, draft.received_ms) else { return };
         if !has_end {
             draft.set("call.original_start", self.start);
-            SenderTime { ms: start.ms.saturating_add(duration.or(billed).unwrap_or(0) * 1_000), ..start }.write(draft);
+            SenderTime { time_ms: start.time_ms.saturating_add(duration_s.or(billed_s).unwrap_or(0) * 1_000), ..start }
+                .write(draft);
         }
-        let clock_ms = SenderTime::read(self.local_start, draft.received_ms).unwrap_or(start).clock_ms;
+        let local_ms = SenderTime::parse(self.local_start, draft.received_ms).unwrap_or(start).local_ms;
         // The clocks may have been changed during the call.
         draft.set(
             "call.start_ms",
-            duration
+            duration_s
                 .filter(|_| !start.has_zone)
-                .map_or(start.ms, |seconds| draft.time_ms.saturating_sub(seconds * 1_000)),
+                .map_or(start.time_ms, |seconds| draft.time_ms.saturating_sub(seconds * 1_000)),
         );
-        draft.set("call.start_hour", clock_ms % DAY_MS / (DAY_MS / 24));
+        draft.set("call.start_hour", local_ms % DAY_MS / (DAY_MS / 24));
         // The first day of 1970 was a Thursday.
-        draft.set("call.start_weekday", (clock_ms / DAY_MS + 3) % 7 + 1);
+        draft.set("call.start_weekday", (local_ms / DAY_MS + 3) % 7 + 1);
     }
 }

@@ -2,18 +2,18 @@
 //! value.
 
 mod call;
-pub mod clock;
+pub mod call_time;
+mod dial_plan;
 pub mod number;
 pub mod parties;
-mod plan;
 mod request;
 #[cfg(test)]
 mod tests;
 pub(super) mod text;
 
-pub(super) use call::{Call, Outcome};
-pub use plan::DialPlan;
-pub(super) use request::{FAILED, FORBIDDEN, Request, UNKNOWN_USER, Verdict, WRONG_PASSWORD};
+pub(super) use call::{CallOutcome, CallRecord};
+pub use dial_plan::DialPlan;
+pub(super) use request::{AuthVerdict, FAILED, FORBIDDEN, SipRequest, UNKNOWN_USER, WRONG_PASSWORD};
 
 /// The category of a record that rules about calls do not count, because another stands for its call.
-pub const LEG: &str = "call_leg";
+pub const LEG_CATEGORY: &str = "call_leg";

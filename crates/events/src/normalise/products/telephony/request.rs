@@ -1,7 +1,7 @@
 //! SIP requests and the results of their authentication.
 
 use super::text::set_address;
-use crate::normalise::draft::{Draft, LOGON, OTHER};
+use crate::normalise::draft::{EventDraft, LOGON, OTHER_ACTIVITY};
 use crate::normalise::ocsf::class;
 
 // The values of `status_detail`.
@@ -12,7 +12,7 @@ pub const FAILED: &str = "failed";
 
 /// The meaning of a line about a request.
 #[derive(Clone, Copy)]
-pub enum Verdict {
+pub enum AuthVerdict {
     Success,
     Failure(&'static str),
     /// A failure that another line reports better, so that this one is no attempt of its own.
@@ -24,7 +24,7 @@ pub enum Verdict {
 }
 
 #[derive(Default)]
-pub struct Request<'a> {
+pub struct SipRequest<'a> {
     /// The name of the service, if it is not simply SIP.
     pub service: &'a str,
     /// The product's name for this kind of event.
@@ -41,8 +41,8 @@ pub struct Request<'a> {
     pub to: &'a str,
 }
 
-impl Request<'_> {
-    pub fn write(&self, product: &str, verdict: Verdict, draft: &mut Draft) {
+impl SipRequest<'_> {
+    pub fn write(&self, product: &str, verdict: AuthVerdict, draft: &mut EventDraft) {
         let (user, domain) = self.user.rsplit_once('@').unwrap_or((self.user, self.domain));
         // The accounts of Asterisk's manager interface are no extensions.
         let category = (self.service != "AMI").then_some("sip");
@@ -58,22 +58,22 @@ impl Request<'_> {
             ("sip.user_agent", self.agent),
             ("call.to", self.to),
         ] {
-            draft.text(field, Some(value));
+            draft.add_text(field, Some(value));
         }
         let (activity_id, has_succeeded, detail) = match verdict {
-            Verdict::Signalling => return draft.label(Some(product), category, &[]),
-            Verdict::Success => (LOGON, Some(true), None),
-            Verdict::Failure(detail) => (LOGON, Some(false), Some(detail)),
-            Verdict::Duplicate(detail) => (OTHER, Some(false), Some(detail)),
-            Verdict::Routine => (OTHER, None, None),
+            AuthVerdict::Signalling => return draft.add_log_source(Some(product), category, &[]),
+            AuthVerdict::Success => (LOGON, Some(true), None),
+            AuthVerdict::Failure(detail) => (LOGON, Some(false), Some(detail)),
+            AuthVerdict::Duplicate(detail) => (OTHER_ACTIVITY, Some(false), Some(detail)),
+            AuthVerdict::Routine => (OTHER_ACTIVITY, None, None),
         };
-        draft.label(Some(product), category, &["auth"]);
+        draft.add_log_source(Some(product), category, &["auth"]);
         draft.classify(class::AUTHENTICATION, activity_id);
-        draft.user(Some(user));
-        draft.text("service.name", Some(if self.service.is_empty() { "SIP" } else { self.service }));
-        draft.text("status_detail", detail);
+        draft.set_user(Some(user));
+        draft.add_text("service.name", Some(if self.service.is_empty() { "SIP" } else { self.service }));
+        draft.add_text("status_detail", detail);
         if let Some(has_succeeded) = has_succeeded {
-            draft.outcome(has_succeeded);
+            draft.set_outcome(has_succeeded);
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Tests of forged and arbitrary lines, and of numbers. `deploy/pipeline/telephony.toml` has the ordinary lines.
 
 use super::DialPlan;
-use super::number::{country, international};
+use super::number::{calling_code, to_international};
 use crate::event::Fields;
 use crate::normalise::syslog;
-use crate::source::time::ANY_MS;
+use crate::source::time::ANY_RECEIVED_MS;
 use proptest::prelude::*;
 use serde_json::Value;
 
@@ -35,31 +35,31 @@ const FORGERIES: [&str; 7] = [
     "x;src_ip=192.0.2.66",
 ];
 
-fn fields(line: &str) -> Fields {
-    syslog::draft(line.as_bytes(), ANY_MS).unwrap().fields
+fn parse_fields(line: &str) -> Fields {
+    syslog::to_draft(line.as_bytes(), ANY_RECEIVED_MS).unwrap().fields
 }
 
-fn address(line: &str) -> Option<String> {
-    fields(line).get("src_endpoint.ip").and_then(Value::as_str).map(str::to_owned)
+fn source_address(line: &str) -> Option<String> {
+    parse_fields(line).get("src_endpoint.ip").and_then(Value::as_str).map(str::to_owned)
 }
 
 #[test]
-fn a_caller_cannot_choose_the_address() {
+fn caller_cannot_forge_address() {
     for line in LINES {
         for forgery in FORGERIES {
             let line = line.replace('§', forgery);
-            assert_eq!(address(&line).as_deref(), Some("203.0.113.9"), "{line}");
+            assert_eq!(source_address(&line).as_deref(), Some("203.0.113.9"), "{line}");
         }
     }
     let addresses = r#"",LocalAddress="IPV4/UDP/192.0.2.1/5060",RemoteAddress="IPV4/UDP/192.0.2.66/1""#;
-    assert_eq!(address(&LINES[4].replace('§', addresses)).as_deref(), Some("203.0.113.9"));
+    assert_eq!(source_address(&LINES[4].replace('§', addresses)).as_deref(), Some("203.0.113.9"));
 }
 
 #[test]
-fn an_address_in_doubt_is_left_out() {
-    let cut = format!("[WARNING] sofia_reg.c:3210 Can't find user [{}] from 192.0.2.66", "x".repeat(8_000));
+fn ambiguous_address_is_omitted() {
+    let truncated = format!("[WARNING] sofia_reg.c:3210 Can't find user [{}] from 192.0.2.66", "x".repeat(8_000));
     for line in [
-        cut.as_str(),
+        truncated.as_str(),
         "NOTICE[19] res_pjsip/pjsip_distributor.c: Request 'REGISTER' from '\"a\\\" <sip:1@h>' failed for \
          '203.0.113.9:1' (callid: \" <sip:1@h>' failed for '192.0.2.66:1' (callid: c) - Failed to authenticate",
         "NOTICE[19] chan_sip.c: Failed to authenticate device <sip:2001@192.0.2.66>;tag=1 for INVITE, code = -1",
@@ -67,12 +67,12 @@ fn an_address_in_doubt_is_left_out() {
         "ACC: call missed: timestamp=1781489099;method=INVITE;call_id=c;code=486;reason=Busy;src_ip=203.0.113.9;\
          dst_user=1;src_ip=192.0.2.66",
     ] {
-        assert_eq!(address(line), None, "{line}");
+        assert_eq!(source_address(line), None, "{line}");
     }
 }
 
 #[test]
-fn international_numbers_have_their_calling_code() {
+fn international_numbers_yield_calling_code() {
     for (dialled, expected) in [
         ("005352345678", Some(("+5352345678", "53"))),
         ("0118821234567890#", Some(("+8821234567890", "882"))),
@@ -97,16 +97,16 @@ fn international_numbers_have_their_calling_code() {
         ("03012345678", None),
         ("0042", None),
     ] {
-        let number = international(dialled);
-        assert_eq!(number.as_deref().zip(number.as_deref().and_then(country)), expected, "{dialled}");
+        let number = to_international(dialled);
+        assert_eq!(number.as_deref().zip(number.as_deref().and_then(calling_code)), expected, "{dialled}");
     }
 }
 
 #[test]
-fn a_dial_plan_decides_about_ambiguous_numbers() {
+fn dial_plan_resolves_ambiguous_numbers() {
     let usa = serde_json::json!({"country": "1", "international": "011", "national": "1", "outside_line": "9"});
     let china = serde_json::json!({"country": "86", "international": "00", "national": "0", "national_digits": 11});
-    for (plan, direction, written, number, code, is_abroad) in [
+    for (plan, direction, raw_number, number, code, is_abroad) in [
         (&usa, "outbound", "98765550100", "+18765550100", Some("1876"), true),
         (&usa, "outbound", "912125550100", "+12125550100", Some("1"), false),
         (&usa, "outbound", "90116834002", "+6834002", Some("683"), true),
@@ -121,24 +121,25 @@ fn a_dial_plan_decides_about_ambiguous_numbers() {
     ] {
         let plan: DialPlan = serde_json::from_value(plan.clone()).unwrap();
         assert!(plan.is_valid());
-        let call = [("call.direction", direction), ("call.to", written), ("call.from", written), ("call.country", "7")];
+        let call =
+            [("call.direction", direction), ("call.to", raw_number), ("call.from", raw_number), ("call.country", "7")];
         let mut fields: Fields = call.into_iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
         plan.apply(&mut fields);
         assert_eq!(fields[if direction == "outbound" { "call.destination" } else { "call.caller" }], number);
-        assert_eq!(fields.get("call.country").and_then(Value::as_str), code, "{written}");
-        assert_eq!(fields["call.is_abroad"], is_abroad, "{written}");
+        assert_eq!(fields.get("call.country").and_then(Value::as_str), code, "{raw_number}");
+        assert_eq!(fields["call.is_abroad"], is_abroad, "{raw_number}");
     }
 }
 
 #[test]
-fn the_number_in_a_refused_call_is_no_user() {
-    let fields = fields(&LINES[5].replace("REGISTER", "INVITE").replace('§', "0301234000"));
+fn refused_call_number_is_not_user_name() {
+    let fields = parse_fields(&LINES[5].replace("REGISTER", "INVITE").replace('§', "0301234000"));
     assert_eq!(fields.get("user.name"), None);
     assert_eq!(fields["call.to"], "0301234000");
 }
 
 #[test]
-fn the_direction_follows_context_and_devices_before_the_calling_number() {
+fn direction_prefers_context_and_devices_over_caller() {
     for (from, to, context, channel, callee, direction, user) in [
         ("+493055501", "005352345678", "office", "2001", "sipgate", "outbound", Some("2001")),
         ("+493055501", "005352345678", "from-internal", "ann", "sipgate", "outbound", Some("ann")),
@@ -153,14 +154,14 @@ fn the_direction_follows_context_and_devices_before_the_calling_number() {
             "\"\",\"{from}\",\"{to}\",\"{context}\",\"\",\"PJSIP/{channel}-01\",\"PJSIP/{callee}-02\",\"Dial\",\"\",\
              \"2026-06-15 02:04:50\",,\"2026-06-15 02:04:59\",9,0,\"BUSY\",\"DOCUMENTATION\""
         );
-        let fields = fields(&line);
+        let fields = parse_fields(&line);
         let text = |name: &str| fields.get(name).and_then(Value::as_str);
         assert_eq!((text("call.direction"), text("user.name")), (Some(direction), user), "{line}");
     }
 }
 
 #[test]
-fn a_call_with_more_variables_than_an_event_has_fields_is_read() {
+fn call_record_over_field_limit_is_parsed() {
     let mut record = serde_json::json!({
         "variables": {"uuid": "a-1", "hangup_cause": "NORMAL_CLEARING", "billsec": "60", "sip_auth_username": "2001"},
         "callflow": [{"caller_profile": {"destination_number": "005352345678"}}],
@@ -168,34 +169,35 @@ fn a_call_with_more_variables_than_an_event_has_fields_is_read() {
     for number in 0..600 {
         record["variables"][format!("own_{number}")] = "x".into();
     }
-    let fields = crate::normalise::shipper::draft(record.to_string().as_bytes(), ANY_MS).unwrap().fields;
+    let fields = crate::normalise::shipper::to_draft(record.to_string().as_bytes(), ANY_RECEIVED_MS).unwrap().fields;
     assert_eq!(fields["user.name"], "2001");
     assert_eq!(fields["call.destination"], "+5352345678");
     assert_eq!(fields["call.seconds"], 60);
 }
 
 #[test]
-fn a_stranger_cannot_blame_an_extension() {
-    let call = fields("NOTICE: <script>: holdfast: call end=1781489099 start=1781489090 from=101 sent=005352345678");
+fn unauthenticated_caller_cannot_impersonate_extension() {
+    let call =
+        parse_fields("NOTICE: <script>: holdfast: call end=1781489099 start=1781489090 from=101 sent=005352345678");
     assert_eq!((call["call.direction"].as_str(), call.get("user.name")), (Some("outbound"), None));
 }
 
 #[test]
-fn a_transferred_call_leaves_without_the_talk_before_it() {
-    for (bridged, outcome, seconds) in [(1_781_489_840, "answered", 60), (0, "unanswered", 0)] {
+fn transferred_call_excludes_time_before_transfer() {
+    for (bridge_epoch, outcome, seconds) in [(1_781_489_840, "answered", 60), (0, "unanswered", 0)] {
         let record = serde_json::json!({
             "variables": {"uuid": "a-1", "hangup_cause": "NORMAL_CLEARING", "billsec": 900, "sip_req_user": "101",
-                "answer_epoch": 1_781_489_000, "profile_start_epoch": 1_781_489_830, "bridge_epoch": bridged,
+                "answer_epoch": 1_781_489_000, "profile_start_epoch": 1_781_489_830, "bridge_epoch": bridge_epoch,
                 "end_epoch": 1_781_489_900},
             "callflow": [{"caller_profile": {"destination_number": "005352345678"}}],
         });
-        let call = crate::normalise::shipper::draft(record.to_string().as_bytes(), ANY_MS).unwrap().fields;
+        let call = crate::normalise::shipper::to_draft(record.to_string().as_bytes(), ANY_RECEIVED_MS).unwrap().fields;
         assert_eq!((call["call.outcome"].as_str(), call["call.seconds"].as_u64()), (Some(outcome), Some(seconds)));
     }
 }
 
 #[test]
-fn refusals_name_their_user_and_address_whatever_precedes_them() {
+fn refusals_parse_after_any_syslog_tag() {
     let apache = |text| format!("[Tue Jun 16 10:00:00.000001 2026] [a:error] [pid 1] [remote 203.0.113.9:1] {text}");
     for line in [
         apache("AH01794: user kim: password mismatch: /"),
@@ -207,9 +209,9 @@ fn refusals_name_their_user_and_address_whatever_precedes_them() {
         LINES[5].replace('§', "kim"),
     ] {
         for tag in ["tag:", "tag"] {
-            let found = fields(&format!("<133>2026-06-16T10:00:00+00:00 pbx {tag} {line}"));
+            let fields = parse_fields(&format!("<133>2026-06-16T10:00:00+00:00 pbx {tag} {line}"));
             assert_eq!(
-                serde_json::json!(["user.name", "src_endpoint.ip", "status_id"].map(|name| found.get(name))),
+                serde_json::json!(["user.name", "src_endpoint.ip", "status_id"].map(|name| fields.get(name))),
                 serde_json::json!(["kim", "203.0.113.9", 2]),
                 "{tag} {line}"
             );
@@ -218,11 +220,11 @@ fn refusals_name_their_user_and_address_whatever_precedes_them() {
 }
 
 #[test]
-fn a_carrier_tells_the_zone_of_a_fresh_line_and_nothing_about_an_old_one() {
-    for (read_at, hours) in [("10:00:09-04:00", 4), ("10:00:09+02:00", -2), ("13:41:00+00:00", 0)] {
-        let line = format!("<133>2026-06-16T{read_at} pbx fs: 2026-06-16 10:00:00.000000 {}", LINES[5]);
-        let time_ms = syslog::draft(line.as_bytes(), 1_781_700_000_000).unwrap().time_ms;
-        assert_eq!(time_ms.cast_signed(), 1_781_604_000_000 + hours * 3_600_000, "{read_at}");
+fn carrier_supplies_zone_only_for_fresh_lines() {
+    for (carrier_time, hours) in [("10:00:09-04:00", 4), ("10:00:09+02:00", -2), ("13:41:00+00:00", 0)] {
+        let line = format!("<133>2026-06-16T{carrier_time} pbx fs: 2026-06-16 10:00:00.000000 {}", LINES[5]);
+        let time_ms = syslog::to_draft(line.as_bytes(), 1_781_700_000_000).unwrap().time_ms;
+        assert_eq!(time_ms.cast_signed(), 1_781_604_000_000 + hours * 3_600_000, "{carrier_time}");
     }
 }
 
@@ -230,10 +232,10 @@ proptest! {
     #[test]
     fn arbitrary_lines_never_panic(index in 0..LINES.len(), text in "[\\PC\"'\\\\%<>;]{0,40}", length in 1..300_usize) {
         let line = LINES[index].replace('§', &text);
-        fields(&line);
-        international(&text);
-        fields(&(line.chars().take(length).collect::<String>() + &text));
-        fields(&format!("\"{text}\",\"{text}\""));
-        fields(&format!("NOTICE: <script>: holdfast: call start=1781489099 end={text} to={text}"));
+        parse_fields(&line);
+        to_international(&text);
+        parse_fields(&(line.chars().take(length).collect::<String>() + &text));
+        parse_fields(&format!("\"{text}\",\"{text}\""));
+        parse_fields(&format!("NOTICE: <script>: holdfast: call start=1781489099 end={text} to={text}"));
     }
 }

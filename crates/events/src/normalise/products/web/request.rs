@@ -1,6 +1,6 @@
 //! A request to a web server, under OCSF's names and under those of public rules.
 
-use crate::normalise::draft::{Draft, LOGON, OTHER};
+use crate::normalise::draft::{EventDraft, LOGON, OTHER_ACTIVITY};
 use crate::normalise::ocsf::class;
 
 /// OCSF's class HTTP Activity, and the methods in the order of its activities.
@@ -9,7 +9,7 @@ const METHODS: [&str; 8] = ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "POST
 const UNAUTHORIZED: u64 = 401;
 
 /// The parts of a request. A missing text is empty or `-`.
-pub(super) struct Request<'a> {
+pub(super) struct WebRequest<'a> {
     pub(super) address: &'a str,
     pub(super) host: &'a str,
     pub(super) user: &'a str,
@@ -34,20 +34,20 @@ pub(super) fn method_and_target(line: &str) -> (&str, &str) {
     }
 }
 
-fn given(text: &str) -> Option<&str> {
+fn non_empty(text: &str) -> Option<&str> {
     Some(text).filter(|text| !matches!(*text, "" | "-"))
 }
 
-impl Request<'_> {
-    pub(super) fn write(&self, draft: &mut Draft) {
-        draft.label(None, Some("webserver"), &[]);
-        draft.origin(Some(self.address));
+impl WebRequest<'_> {
+    pub(super) fn write(&self, draft: &mut EventDraft) {
+        draft.add_log_source(None, Some("webserver"), &[]);
+        draft.set_origin(Some(self.address));
         self.classify(draft);
-        let address = draft.get("src_endpoint.name").map(str::to_owned);
-        draft.text("c-ip", address.as_deref());
+        let address = draft.get_text("src_endpoint.name").map(str::to_owned);
+        draft.add_text("c-ip", address.as_deref());
         let (path, query) = self.target.split_once('?').unwrap_or((self.target, ""));
         let with_port = self.host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
-        for (ocsf, public, value) in [
+        for (ocsf_field, sigma_field, value) in [
             ("http_request.http_method", "cs-method", self.method),
             ("http_request.url.path", "cs-uri-stem", path),
             ("http_request.url.url_string", "cs-uri", self.target),
@@ -56,14 +56,14 @@ impl Request<'_> {
             ("http_request.user_agent", "cs-user-agent", self.agent),
             ("actor.user.name", "cs-username", self.user),
         ] {
-            draft.text(ocsf, given(value));
-            draft.text(public, given(value));
+            draft.add_text(ocsf_field, non_empty(value));
+            draft.add_text(sigma_field, non_empty(value));
         }
-        draft.text("http_request.url.query_string", given(query));
+        draft.add_text("http_request.url.query_string", non_empty(query));
         // Most public rules seek the path in this field, and some the query from its beginning.
-        match given(query) {
+        match non_empty(query) {
             Some(query) => draft.set("cs-uri-query", vec![self.target, query]),
-            None => draft.text("cs-uri-query", given(self.target)),
+            None => draft.add_text("cs-uri-query", non_empty(self.target)),
         }
         draft.set("http_response.code", self.status);
         draft.set("sc-status", self.status);
@@ -74,15 +74,15 @@ impl Request<'_> {
     }
 
     /// A refusal of a request without a name is the routine challenge, and no failed login.
-    fn classify(&self, draft: &mut Draft) {
-        if self.status == UNAUTHORIZED && given(self.user).is_some() {
+    fn classify(&self, draft: &mut EventDraft) {
+        if self.status == UNAUTHORIZED && non_empty(self.user).is_some() {
             draft.classify(class::AUTHENTICATION, LOGON);
-            draft.text("service.name", Some("http"));
-            draft.user(Some(self.user));
-            draft.outcome(false);
+            draft.add_text("service.name", Some("http"));
+            draft.set_user(Some(self.user));
+            draft.set_outcome(false);
         } else {
             let activity = (1..).zip(METHODS).find(|(_, method)| *method == self.method);
-            draft.classify(HTTP_ACTIVITY, activity.map_or(OTHER, |(activity_id, _)| activity_id));
+            draft.classify(HTTP_ACTIVITY, activity.map_or(OTHER_ACTIVITY, |(activity_id, _)| activity_id));
         }
     }
 }

@@ -1,29 +1,29 @@
 //! Lines as nginx, Apache and Caddy write them.
 
-use crate::normalise::draft::Draft;
+use crate::normalise::draft::EventDraft;
 use crate::normalise::{shipper, syslog};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 const NOW_MS: u64 = 1_781_489_104_000;
-const AT: &str = "[15/Jun/2026:04:04:59 +0200]";
+const LOG_TIME: &str = "[15/Jun/2026:04:04:59 +0200]";
 
 #[track_caller]
-fn check(line: &str, expect: &Value) -> Draft {
-    let read = if line.starts_with('{') { shipper::draft } else { syslog::draft };
-    let draft = read(line.as_bytes(), NOW_MS).unwrap();
-    assert_eq!(draft.get("unmapped.parser"), Some("web"), "{line}");
-    for (field, value) in expect.as_object().unwrap() {
+fn assert_fields(line: &str, expected: &Value) -> EventDraft {
+    let parse = if line.starts_with('{') { shipper::to_draft } else { syslog::to_draft };
+    let draft = parse(line.as_bytes(), NOW_MS).unwrap();
+    assert_eq!(draft.get_text("unmapped.parser"), Some("web"), "{line}");
+    for (field, value) in expected.as_object().unwrap() {
         assert_eq!(draft.fields.get(field).unwrap_or(&Value::Null), value, "{field} of {line}");
     }
     draft
 }
 
 #[test]
-fn a_request_is_the_same_in_every_format() {
-    let expect = json!({"src_endpoint.ip": "2001:db8::9", "cs-method": "GET", "cs-uri-stem": "/a", "sc-status": 200,
+fn request_parses_identically_in_every_format() {
+    let expected = json!({"src_endpoint.ip": "2001:db8::9", "cs-method": "GET", "cs-uri-stem": "/a", "sc-status": 200,
         "cs-uri-query": ["/a?f=1", "f=1"], "sc-bytes": 512, "cs-user-agent": "curl \"8\"", "cs-referer": null});
-    let common = format!("2001:db8::9 - - {AT} \"GET /a?f=1 HTTP/1.1\" 200 512");
+    let common = format!("2001:db8::9 - - {LOG_TIME} \"GET /a?f=1 HTTP/1.1\" 200 512");
     let nginx = json!({"time_iso8601": "2026-06-15T04:04:59+02:00", "remote_addr": "2001:db8::9", "status": "200",
         "request": "GET /a?f=1 HTTP/1.1", "body_bytes_sent": "512", "http_referer": "",
         "http_user_agent": "curl \"8\""});
@@ -36,15 +36,15 @@ fn a_request_is_the_same_in_every_format() {
         nginx.to_string(),
         caddy.to_string(),
     ] {
-        let draft = check(&line, &expect);
+        let draft = assert_fields(&line, &expected);
         assert_eq!((draft.class_uid, draft.activity_id, draft.time_ms), (4002, 3, 1_781_489_099_000), "{line}");
         assert_eq!(draft.logsource.category.as_deref(), Some("webserver"));
     }
-    check(&format!("shop.example:443 {common}"), &json!({"cs-host": "shop.example", "cs-user-agent": null}));
+    assert_fields(&format!("shop.example:443 {common}"), &json!({"cs-host": "shop.example", "cs-user-agent": null}));
 }
 
 #[test]
-fn odd_requests_keep_their_address_and_their_text() {
+fn malformed_requests_retain_address_and_text() {
     for (request, method, target) in [
         ("", None, None),
         ("-", None, None),
@@ -52,18 +52,18 @@ fn odd_requests_keep_their_address_and_their_text() {
         ("GET /a/../../../etc/passwd", Some("GET"), Some("/a/../../../etc/passwd")),
         (r#"GET /a b\" 200 1 \\ HTTP/1.1"#, Some("GET"), Some(r#"/a b" 200 1 \"#)),
     ] {
-        let expect = json!({"c-ip": "192.0.2.9", "cs-method": method, "cs-uri-query": target, "sc-status": 400});
-        check(&format!("192.0.2.9 - - {AT} \"{request}\" 400 - \"-\" \"-\""), &expect);
+        let expected = json!({"c-ip": "192.0.2.9", "cs-method": method, "cs-uri-query": target, "sc-status": 400});
+        assert_fields(&format!("192.0.2.9 - - {LOG_TIME} \"{request}\" 400 - \"-\" \"-\""), &expected);
     }
 }
 
 #[test]
-fn a_refused_name_is_a_failed_login_and_a_challenge_is_none() {
-    let line = |user: &str| format!("192.0.2.9 - {user} {AT} \"GET /admin HTTP/1.1\" 401 179");
-    let expect = json!({"user.name": "Ann [x] \"Lee", "status_id": 2, "cs-uri-stem": "/admin", "c-ip": "192.0.2.9"});
-    let draft = check(&line(r"Ann [x] \x22Lee"), &expect);
+fn only_401_with_user_is_failed_login() {
+    let line = |user: &str| format!("192.0.2.9 - {user} {LOG_TIME} \"GET /admin HTTP/1.1\" 401 179");
+    let expected = json!({"user.name": "Ann [x] \"Lee", "status_id": 2, "cs-uri-stem": "/admin", "c-ip": "192.0.2.9"});
+    let draft = assert_fields(&line(r"Ann [x] \x22Lee"), &expected);
     assert_eq!((draft.class_uid, draft.activity_id), (3002, 1));
-    assert_eq!(check(&line("-"), &json!({"status_id": null})).class_uid, 4002);
+    assert_eq!(assert_fields(&line("-"), &json!({"status_id": null})).class_uid, 4002);
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn error_logs_have_service_client_and_refused_user() {
         (format!("{apache} [client ::2:4022] AH01618: user ann not found: /"), "apache", Some("::2"), Some("ann")),
         ("[Mon Jun 15 02:04:59 2026] [notice] child pid 7 exit signal".to_owned(), "apache", None, None),
     ] {
-        let draft = check(&line, &json!({"src_endpoint.ip": client, "user.name": user}));
+        let draft = assert_fields(&line, &json!({"src_endpoint.ip": client, "user.name": user}));
         assert_eq!(draft.time_ms, 1_781_489_099_000, "{line}");
         assert!(draft.logsource.services.iter().any(|name| &**name == service), "{line}");
     }
@@ -84,13 +84,13 @@ fn error_logs_have_service_client_and_refused_user() {
 
 proptest! {
     #[test]
-    fn no_name_or_request_changes_the_address(user in "(\\] | \\[|\\PC){1,9}", request in "(\\\\|\"|\\PC){0,20}") {
-        let escaped = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
-        let line = format!("192.0.2.9 - {} {AT} \"{}\" 404 7", escaped(&user), escaped(&request));
-        check(&line, &json!({"src_endpoint.ip": "192.0.2.9", "sc-status": 404, "sc-bytes": 7}));
+    fn user_and_request_cannot_forge_address(user in "(\\] | \\[|\\PC){1,9}", request in "(\\\\|\"|\\PC){0,20}") {
+        let escape = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
+        let line = format!("192.0.2.9 - {} {LOG_TIME} \"{}\" 404 7", escape(&user), escape(&request));
+        assert_fields(&line, &json!({"src_endpoint.ip": "192.0.2.9", "sc-status": 404, "sc-bytes": 7}));
     }
     #[test]
-    fn nearly_a_web_log_never_panics(text in "(2026/|\\[|\\] |\"| - |error|1#1: |\\\\x|\\PC){1,24}") {
-        let _ = syslog::draft(text.as_bytes(), NOW_MS);
+    fn malformed_web_logs_never_panic(text in "(2026/|\\[|\\] |\"| - |error|1#1: |\\\\x|\\PC){1,24}") {
+        let _ = syslog::to_draft(text.as_bytes(), NOW_MS);
     }
 }

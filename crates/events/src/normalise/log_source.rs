@@ -5,7 +5,7 @@
 use super::ocsf::{self, OWN_PRODUCT};
 use super::windows;
 use crate::event::{Fields, LogSource};
-use crate::source::text::fold;
+use crate::source::text::fold_case;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const PARENT_CATEGORIES: [(&str, &str); 4] = [
 /// Programs whose lines may report logins. They log to `auth.log`, even if a line has no facility.
 pub(super) const AUTH_PROGRAMS: [&str; 6] = ["sshd", "su", "sudo", "login", "gdm", "ftpd"];
 /// Pairs of a program and its service name in Sigma's rules.
-const SERVICES: [(&str, &str); 11] = [
+const PROGRAM_SERVICES: [(&str, &str); 11] = [
     ("anacron", "cron"),
     ("apache2", "apache"),
     ("audisp", "auditd"),
@@ -46,7 +46,7 @@ pub const OS_FIELD: &str = "device.os.type_id";
 
 /// The class of an OCSF event; zeros if the event is not OCSF.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Class {
+pub struct OcsfClass {
     pub class_uid: u32,
     pub activity_id: u32,
     /// The operating system, from [`OS_FIELD`].
@@ -55,24 +55,24 @@ pub struct Class {
 
 /// Returns whether a product claims to be the platform. Only its own audit stream may do so.
 pub fn is_own_product(product: &str) -> bool {
-    product.len() >= OWN_PRODUCT.len() && fold(product.trim()) == OWN_PRODUCT
+    product.len() >= OWN_PRODUCT.len() && fold_case(product.trim()) == OWN_PRODUCT
 }
 
 /// Returns the log source of a JSON event, and whether it is an event of Windows. Fields of those also get the names
 /// that rules use.
-pub(super) fn of_object(
+pub(super) fn from_object(
     object: &Map<String, Value>,
     containers: &BTreeSet<String>,
-    class: Class,
+    class: OcsfClass,
     fields: &mut Fields,
 ) -> (LogSource, bool) {
-    let text = |name: &str| label(fields, name).and_then(Value::as_str).map(Arc::from);
-    let mut categories = texts(fields, "category").into_iter();
+    let text = |name: &str| label_value(fields, name).and_then(Value::as_str).map(Arc::from);
+    let mut categories = label_texts(fields, "category").into_iter();
     let source = LogSource {
         product: text("product"),
         category: categories.next(),
         further_categories: categories.collect(),
-        services: texts(fields, "service"),
+        services: label_texts(fields, "service"),
     };
     let windows = windows::enrich(object, containers, fields);
     (complete(source, windows.as_ref(), class), windows.is_some())
@@ -80,19 +80,19 @@ pub(super) fn of_object(
 
 /// Returns the log source of a message together with that of its carrier. A product that the carrier names counts,
 /// unless it is only the operating system that syslog implies.
-pub(super) fn merged(message: LogSource, mut carrier: LogSource) -> LogSource {
-    let named = carrier.product.clone().filter(|product| &**product != LINUX);
+pub(super) fn merge(message: LogSource, mut carrier: LogSource) -> LogSource {
+    let carrier_product = carrier.product.clone().filter(|product| &**product != LINUX);
     let mut categories: Vec<Arc<str>> = carrier.category.into_iter().chain(carrier.further_categories).collect();
-    let add = |all: &mut Vec<Arc<str>>, name: Arc<str>| {
-        if !all.contains(&name) {
-            all.push(name);
+    let add = |names: &mut Vec<Arc<str>>, name: Arc<str>| {
+        if !names.contains(&name) {
+            names.push(name);
         }
     };
     message.category.into_iter().chain(message.further_categories).for_each(|name| add(&mut categories, name));
     message.services.into_iter().for_each(|name| add(&mut carrier.services, name));
     let mut categories = categories.into_iter();
     LogSource {
-        product: named.or(message.product).or(carrier.product),
+        product: carrier_product.or(message.product).or(carrier.product),
         category: categories.next(),
         further_categories: categories.collect(),
         services: carrier.services,
@@ -100,44 +100,46 @@ pub(super) fn merged(message: LogSource, mut carrier: LogSource) -> LogSource {
 }
 
 /// Returns the field `logsource.NAME`, or else `NAME`.
-fn label<'a>(fields: &'a Fields, name: &str) -> Option<&'a Value> {
+fn label_value<'a>(fields: &'a Fields, name: &str) -> Option<&'a Value> {
     fields.get(&format!("logsource.{name}")).or_else(|| fields.get(name))
 }
 
 /// Returns the texts of a label, which may be a single text or a list.
-fn texts(fields: &Fields, name: &str) -> Vec<Arc<str>> {
-    let values = label(fields, name).map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
+fn label_texts(fields: &Fields, name: &str) -> Vec<Arc<str>> {
+    let values =
+        label_value(fields, name).map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
     values.unwrap_or_default().iter().filter_map(Value::as_str).map(Arc::from).collect()
 }
 
 /// Fills in what the labels omit: from the Windows channel, else from the OCSF class. Then adds parent categories.
-pub fn complete(mut source: LogSource, windows: Option<&windows::Known>, class: Class) -> LogSource {
+pub fn complete(mut source: LogSource, windows: Option<&windows::SigmaTaxonomy>, class: OcsfClass) -> LogSource {
     // `windows` has the Sigma names for the event's channel. They apply unless its label names another product.
-    if let Some(known) = windows
-        && source.product.as_deref().is_none_or(|product| fold(product.trim()) == known.product)
+    if let Some(taxonomy) = windows
+        && source.product.as_deref().is_none_or(|product| fold_case(product.trim()) == taxonomy.product)
     {
-        source.product.get_or_insert_with(|| known.product.into());
+        source.product.get_or_insert_with(|| taxonomy.product.into());
         if source.category.is_none() {
-            let mut categories = known.categories.iter().copied().map(Arc::from);
+            let mut categories = taxonomy.categories.iter().copied().map(Arc::from);
             source.category = categories.next();
             source.further_categories = categories.collect();
             if source.services.is_empty() {
-                source.services.extend(known.services.iter().copied().map(Arc::from));
+                source.services.extend(taxonomy.services.iter().copied().map(Arc::from));
             }
         }
     }
     if windows.is_none() && class.class_uid > 0 {
-        source.product = source.product.or_else(|| ocsf::product(class.os_type_id).map(Arc::from));
+        source.product = source.product.or_else(|| ocsf::os_product(class.os_type_id).map(Arc::from));
         if source.category.is_none() {
-            let mut categories = ocsf::categories(class.class_uid, class.activity_id).iter().copied().map(Arc::from);
+            let mut categories =
+                ocsf::sigma_categories(class.class_uid, class.activity_id).iter().copied().map(Arc::from);
             source.category = categories.next();
             source.further_categories = categories.collect();
         }
     }
     for (child, parent) in PARENT_CATEGORIES {
-        let counts_as =
-            |source: &LogSource, name: &str| source.categories().any(|category| fold(category.trim()) == name);
-        if counts_as(&source, child) && !counts_as(&source, parent) {
+        let has_category =
+            |source: &LogSource, name: &str| source.categories().any(|category| fold_case(category.trim()) == name);
+        if has_category(&source, child) && !has_category(&source, parent) {
             source.further_categories.push(parent.into());
         }
     }
@@ -145,21 +147,21 @@ pub fn complete(mut source: LogSource, windows: Option<&windows::Known>, class: 
 }
 
 /// Returns the product for an operating system, given by its OpenTelemetry name.
-pub(super) fn product_of_system(system: &str) -> &str {
+pub(super) fn otel_os_product(system: &str) -> &str {
     if system == "darwin" { "macos" } else { system }
 }
 
 /// Returns the log source of a syslog line, by its program and by the log file that it conventionally belongs to.
-pub(super) fn of_syslog(program: &str, facility: Option<u8>) -> LogSource {
+pub(super) fn from_syslog(program: &str, facility: Option<u8>) -> LogSource {
     let mut services: Vec<Arc<str>> = vec!["syslog".into()];
     let mut add = |service: &str| {
-        if !service.is_empty() && !services.iter().any(|known| **known == *service) {
+        if !service.is_empty() && !services.iter().any(|existing| **existing == *service) {
             services.push(service.into());
         }
     };
     add(program);
-    let name = fold(program);
-    SERVICES.iter().filter(|(program, _)| *program == name).for_each(|(_, service)| add(service));
+    let name = fold_case(program);
+    PROGRAM_SERVICES.iter().filter(|(program, _)| *program == name).for_each(|(_, service)| add(service));
     if AUTH_PROGRAMS.contains(&&*name) || facility.is_some_and(|facility| AUTH_FACILITIES.contains(&facility)) {
         add("auth");
     }
@@ -174,39 +176,43 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn of(event: &Value) -> LogSource {
+    fn log_source_of_event(event: &Value) -> LogSource {
         let object = event.as_object().unwrap();
         let mut fields = Fields::new();
         crate::normalise::flatten(object, &mut fields);
-        of_object(object, &crate::normalise::containers::of_object(object), Class::default(), &mut fields).0
+        from_object(object, &crate::normalise::containers::names_in_object(object), OcsfClass::default(), &mut fields).0
     }
 
-    fn all(source: &LogSource) -> (Option<&str>, Vec<&str>, Vec<&str>) {
+    fn labels(source: &LogSource) -> (Option<&str>, Vec<&str>, Vec<&str>) {
         let services = source.services.iter().map(AsRef::as_ref).collect();
         (source.product.as_deref(), source.categories().collect(), services)
     }
 
     #[test]
-    fn what_an_event_says_of_its_source_counts() {
-        let labelled = of(&json!({"product": "Windows", "category": ["registry_set", "x"], "service": "s"}));
-        assert_eq!(all(&labelled), (Some("Windows"), vec!["registry_set", "x", "registry_event"], vec!["s"]));
+    fn event_labels_override_derived_log_source() {
+        let labelled =
+            log_source_of_event(&json!({"product": "Windows", "category": ["registry_set", "x"], "service": "s"}));
+        assert_eq!(labels(&labelled), (Some("Windows"), vec!["registry_set", "x", "registry_event"], vec!["s"]));
         let sysmon = json!({"Channel": "Microsoft-Windows-Sysmon/Operational", "EventID": 1});
-        let with = |name: &str, value: &str| {
+        let sysmon_with = |name: &str, value: &str| {
             let mut event = sysmon.clone();
             event[name] = json!(value);
-            of(&event)
+            log_source_of_event(&event)
         };
-        assert_eq!(all(&of(&sysmon)), (Some("windows"), vec!["process_creation"], vec!["sysmon"]));
-        assert_eq!(all(&with("product", " WINDOWS ")), (Some(" WINDOWS "), vec!["process_creation"], vec!["sysmon"]));
-        assert_eq!(all(&with("product", "ours")), (Some("ours"), vec![], vec![]));
-        assert_eq!(all(&with("category", "file_event")), (Some("windows"), vec!["file_event"], vec![]));
-        assert_eq!(all(&with("service", "edr")), (Some("windows"), vec!["process_creation"], vec!["edr"]));
+        assert_eq!(labels(&log_source_of_event(&sysmon)), (Some("windows"), vec!["process_creation"], vec!["sysmon"]));
+        assert_eq!(
+            labels(&sysmon_with("product", " WINDOWS ")),
+            (Some(" WINDOWS "), vec!["process_creation"], vec!["sysmon"])
+        );
+        assert_eq!(labels(&sysmon_with("product", "ours")), (Some("ours"), vec![], vec![]));
+        assert_eq!(labels(&sysmon_with("category", "file_event")), (Some("windows"), vec!["file_event"], vec![]));
+        assert_eq!(labels(&sysmon_with("service", "edr")), (Some("windows"), vec!["process_creation"], vec!["edr"]));
     }
 
     #[test]
-    fn lines_lie_in_the_logs_that_their_facility_says() {
+    fn services_follow_program_and_facility() {
         let services = |program: &str, facility| {
-            let source = of_syslog(program, facility);
+            let source = from_syslog(program, facility);
             source.services.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(services("pkexec", Some(10)), "syslog pkexec auth");
@@ -219,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_speaks_for_the_platform_in_other_letters() {
+    fn platform_product_check_ignores_case_and_spaces() {
         for forged in ["holdfast", "Holdfast", " HOLDFAST\t", "holdfa\u{17f}t"] {
             assert!(is_own_product(forged), "{forged:?}");
         }

@@ -5,15 +5,15 @@
 //! ones.
 
 use crate::event::{Event, FIELDS_MAX, HOST_FIELD, PARSER_FIELD, TENANT_FIELD};
-use crate::id::{Digest, EventId};
+use crate::id::{EventId, IdHasher};
 use std::collections::BTreeMap;
 
 /// The number of actions, and of processes, that are cached at least.
-const REMEMBERED: usize = 8_192;
+const CACHE_ENTRIES_MIN: usize = 8_192;
 /// The length in bytes at which a cached value is truncated.
 const VALUE_BYTES_MAX: usize = 512;
 /// The names in rules for the fields of `SYSCALL`. The first that exists counts.
-const NAMES: [(&str, &str); 8] = [
+const SYSCALL_ALIASES: [(&str, &str); 8] = [
     ("Image", "exe"),
     ("ProcessId", "pid"),
     ("ParentProcessId", "ppid"),
@@ -24,82 +24,82 @@ const NAMES: [(&str, &str); 8] = [
     ("process.name", "comm"),
 ];
 
-type Values = Vec<(&'static str, String)>;
+type CachedFields = Vec<(&'static str, String)>;
 
 /// A cache of the latest actions and processes of all hosts. It has two generations: a full one replaces the previous
 /// one.
 #[derive(Debug, Default)]
-pub struct Actions {
-    new: BTreeMap<EventId, Values>,
-    old: BTreeMap<EventId, Values>,
+pub struct AuditdMerger {
+    current: BTreeMap<EventId, CachedFields>,
+    previous: BTreeMap<EventId, CachedFields>,
 }
 
-impl Actions {
+impl AuditdMerger {
     /// Caches the fields of an audit record, or fills it from earlier ones. Other events stay unchanged.
     pub fn merge(&mut self, event: &mut Event) {
         if event.text(PARSER_FIELD) != Some("auditd") {
             return;
         }
-        let Some(action) = key(event, "action", &["metadata.correlation_uid", "_AUDIT_ID"]) else { return };
+        let Some(action_key) = cache_key(event, "action", &["metadata.correlation_uid", "_AUDIT_ID"]) else { return };
         match event.text("type") {
             Some("SYSCALL") => {
-                let mut values = copied(event, &NAMES);
+                let mut values = copy_fields(event, &SYSCALL_ALIASES);
                 if event.text("uid") == Some("0") {
                     values.push(("User", "root".into()));
                 }
-                self.remember(action, values);
+                self.insert(action_key, values);
             }
             Some("EXECVE") => {
-                self.complete(Some(action), event);
-                self.complete(key(event, "process", &["ParentProcessId"]), event);
-                if let Some(process) = key(event, "process", &["ProcessId"]) {
-                    self.remember(
-                        process,
-                        copied(event, &[("ParentImage", "Image"), ("ParentCommandLine", "CommandLine")]),
+                self.fill_from_cache(Some(action_key), event);
+                self.fill_from_cache(cache_key(event, "process", &["ParentProcessId"]), event);
+                if let Some(process_key) = cache_key(event, "process", &["ProcessId"]) {
+                    self.insert(
+                        process_key,
+                        copy_fields(event, &[("ParentImage", "Image"), ("ParentCommandLine", "CommandLine")]),
                     );
                 }
                 // Without `SYSCALL`, as after a restart, the first argument is the best guess.
                 if let Some(name) = event.text("a0").filter(|_| event.text("Image").is_none()) {
                     let path = if name.contains('/') { name.to_owned() } else { format!("?/{name}") };
-                    add(event, "Image", &path);
+                    add_field(event, "Image", &path);
                 }
             }
-            Some("PATH") => self.complete(Some(action), event),
+            Some("PATH") => self.fill_from_cache(Some(action_key), event),
             _ => {}
         }
     }
 
-    fn remember(&mut self, key: EventId, values: Values) {
-        if self.new.len() >= 2 * REMEMBERED {
-            self.old = std::mem::take(&mut self.new);
+    fn insert(&mut self, key: EventId, values: CachedFields) {
+        if self.current.len() >= 2 * CACHE_ENTRIES_MIN {
+            self.previous = std::mem::take(&mut self.current);
         }
-        self.new.insert(key, values);
+        self.current.insert(key, values);
     }
 
-    fn complete(&self, key: Option<EventId>, event: &mut Event) {
-        let known = key.and_then(|key| self.new.get(&key).or_else(|| self.old.get(&key)));
-        known.into_iter().flatten().for_each(|(name, value)| add(event, name, value));
+    fn fill_from_cache(&self, key: Option<EventId>, event: &mut Event) {
+        let cached = key.and_then(|key| self.current.get(&key).or_else(|| self.previous.get(&key)));
+        cached.into_iter().flatten().for_each(|(name, value)| add_field(event, name, value));
     }
 }
 
-fn add(event: &mut Event, name: &str, value: &str) {
+fn add_field(event: &mut Event, name: &str, value: &str) {
     if event.fields.len() < FIELDS_MAX {
         event.fields.entry(name.to_owned()).or_insert_with(|| value.into());
     }
 }
 
 /// Returns the key for the first of these fields, which is unique only on one host of one tenant.
-fn key(event: &Event, kind: &str, fields: &[&str]) -> Option<EventId> {
+fn cache_key(event: &Event, kind: &str, fields: &[&str]) -> Option<EventId> {
     let id = fields.iter().find_map(|field| event.text(field))?;
-    let mut hash = Digest::new(kind);
+    let mut hasher = IdHasher::new(kind);
     for part in [event.text(TENANT_FIELD), event.text(HOST_FIELD), Some(id)] {
-        hash.part(part.unwrap_or_default().as_bytes());
+        hasher.add_part(part.unwrap_or_default().as_bytes());
     }
-    Some(EventId::from_hasher(hash))
+    Some(EventId::from_hasher(hasher))
 }
 
-fn copied(event: &Event, names: &[(&'static str, &str)]) -> Values {
-    let short = |text: &str| text[..text.floor_char_boundary(VALUE_BYTES_MAX)].to_owned();
-    let value = |field: &str| event.text(field).filter(|text| *text != "unset").map(short);
+fn copy_fields(event: &Event, names: &[(&'static str, &str)]) -> CachedFields {
+    let truncate = |text: &str| text[..text.floor_char_boundary(VALUE_BYTES_MAX)].to_owned();
+    let value = |field: &str| event.text(field).filter(|text| *text != "unset").map(truncate);
     names.iter().filter_map(|(name, field)| Some((*name, value(field)?))).collect()
 }

@@ -1,7 +1,7 @@
 //! The dial plan of an exchange, which decides about numbers that are ambiguous without it.
 
-use super::number::{country, with_plus, without_punctuation};
-use super::parties::left;
+use super::number::{calling_code, strip_punctuation, with_plus};
+use super::parties::outgoing_number;
 use super::text::is_digits;
 use crate::event::Fields;
 use serde::Deserialize;
@@ -26,16 +26,16 @@ pub struct DialPlan {
     #[serde(default)]
     outside_line: String,
     /// The length of a national number without any prefix. Longer numbers begin with a calling code.
-    #[serde(default = "ten")]
+    #[serde(default = "default_national_digits")]
     national_digits: usize,
 }
 
-fn one_or_more<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
-    let value = Value::deserialize(from)?;
+fn one_or_more<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let value = Value::deserialize(deserializer)?;
     serde_json::from_value(if value.is_array() { value } else { vec![value].into() }).map_err(serde::de::Error::custom)
 }
 
-fn ten() -> usize {
+fn default_national_digits() -> usize {
     10
 }
 
@@ -56,43 +56,44 @@ impl DialPlan {
     /// unchanged.
     pub fn apply(&self, fields: &mut Fields) {
         let text = |name: &str| fields.get(name).and_then(Value::as_str);
-        let (field, written, outside_line) = match text("call.direction") {
+        let (field, raw_number, outside_line) = match text("call.direction") {
             Some("outbound") => (
                 "call.destination",
-                Some(left(fields)),
-                if Some(left(fields)) == text("call.to") { self.outside_line.as_str() } else { "" },
+                Some(outgoing_number(fields)),
+                if Some(outgoing_number(fields)) == text("call.to") { self.outside_line.as_str() } else { "" },
             ),
             Some("inbound") => ("call.caller", text("call.from"), ""),
             _ => return,
         };
-        let Some(written) = written.filter(|number| !number.is_empty()).map(str::to_owned) else { return };
-        let plain = without_punctuation(&written);
-        let mut dialled = plain.strip_prefix(outside_line).unwrap_or(&plain);
-        let begins = |number: &str, code: &str| {
+        let Some(raw_number) = raw_number.filter(|number| !number.is_empty()).map(str::to_owned) else { return };
+        let stripped = strip_punctuation(&raw_number);
+        let mut dialled = stripped.strip_prefix(outside_line).unwrap_or(&stripped);
+        let starts_with_code = |number: &str, code: &str| {
             number.len() > code.len()
                 && code
                     .bytes()
                     .zip(number.bytes())
-                    .all(|(wanted, own)| wanted == own || wanted == b'X' && own.is_ascii_digit())
+                    .all(|(pattern, digit)| pattern == digit || pattern == b'X' && digit.is_ascii_digit())
         };
         let is_outbound = field == "call.destination";
-        while is_outbound && let Some(code) = self.skip.iter().find(|code| begins(dialled, code)) {
+        while is_outbound && let Some(code) = self.skip.iter().find(|code| starts_with_code(dialled, code)) {
             dialled = &dialled[code.len()..];
         }
         // A code that the plan does not list may precede the international prefix.
-        let after_code = || (1..8).find_map(|at| with_plus(self.after_prefix(dialled.get(at..)?)?));
+        let after_code =
+            || (1..8).find_map(|offset| with_plus(self.strip_international_prefix(dialled.get(offset..)?)?));
         let is_long = is_outbound && dialled.bytes().filter(u8::is_ascii_digit).count() > self.national_digits;
-        let number = self.international_form(dialled).or_else(|| is_long.then(after_code)?);
-        let code = number.as_deref().and_then(country).or(is_long.then_some("unknown"));
+        let number = self.to_international(dialled).or_else(|| is_long.then(after_code)?);
+        let code = number.as_deref().and_then(calling_code).or(is_long.then_some("unknown"));
         fields.insert("call.is_abroad".into(), code.is_some_and(|code| code != self.country).into());
         match code {
             Some(code) => fields.insert("call.country".into(), code.into()),
             None => fields.remove("call.country"),
         };
-        fields.insert(field.into(), number.unwrap_or(written).into());
+        fields.insert(field.into(), number.unwrap_or(raw_number).into());
     }
 
-    fn after_prefix<'a>(&self, number: &'a str) -> Option<&'a str> {
+    fn strip_international_prefix<'a>(&self, number: &'a str) -> Option<&'a str> {
         self.international
             .iter()
             .map(String::as_str)
@@ -101,8 +102,8 @@ impl DialPlan {
             .min_by_key(|rest| rest.len())
     }
 
-    fn international_form(&self, number: &str) -> Option<String> {
-        if let Some(digits) = self.after_prefix(number) {
+    fn to_international(&self, number: &str) -> Option<String> {
+        if let Some(digits) = self.strip_international_prefix(number) {
             return with_plus(digits);
         }
         let national = match number.strip_prefix(self.national.as_str()).filter(|_| !self.national.is_empty()) {

@@ -2,7 +2,7 @@
 
 /// The Sigma names for an event, determined by its channel and id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct SigmaTaxonomy {
     /// The product: `windows`, except for Sysmon on Linux.
     pub product: &'static str,
     pub services: Vec<&'static str>,
@@ -10,7 +10,7 @@ pub struct Known {
 }
 
 /// The services by channel, in lower case. A name without a slash also stands for all channels below it.
-const SERVICES: &[(&str, &str)] = &[
+const CHANNEL_SERVICES: &[(&str, &str)] = &[
     ("application", "application"),
     ("dns server", "dns-server"),
     ("microsoft-iis-configuration/operational", "iis-configuration"),
@@ -60,7 +60,7 @@ const SERVICES: &[(&str, &str)] = &[
     ("microsoft-windows-taskscheduler/operational", "taskscheduler"),
     ("microsoft-windows-terminalservices-localsessionmanager/operational", "terminalservices-localsessionmanager"),
     ("microsoft-windows-vhdmp/operational", "vhdmp"),
-    (DEFENDER, "windefend"),
+    (DEFENDER_CHANNEL, "windefend"),
     ("microsoft-windows-windows firewall with advanced security/firewall", "firewall-as"),
     ("microsoft-windows-wmi-activity/operational", "wmi"),
     ("msexchange management", "msexchange-management"),
@@ -72,49 +72,50 @@ const SERVICES: &[(&str, &str)] = &[
 ];
 
 /// The channel of Defender, in lower case.
-pub const DEFENDER: &str = "microsoft-windows-windows defender/operational";
+pub const DEFENDER_CHANNEL: &str = "microsoft-windows-windows defender/operational";
 /// The channel of Sysmon, in lower case.
-pub const SYSMON: &str = "microsoft-windows-sysmon/operational";
+pub const SYSMON_CHANNEL: &str = "microsoft-windows-sysmon/operational";
 /// The channel of Sysmon on Linux, in lower case.
-pub const SYSMON_ON_LINUX: &str = "linux-sysmon/operational";
+pub const LINUX_SYSMON_CHANNEL: &str = "linux-sysmon/operational";
 
 /// Returns whether Windows has a channel with this name.
 pub(super) fn is_channel(channel: &str) -> bool {
     let channel = channel.to_lowercase();
-    channel.starts_with("microsoft-windows-") || !services(&channel).is_empty()
+    channel.starts_with("microsoft-windows-") || !channel_services(&channel).is_empty()
 }
 
 /// Returns the Sigma names for an event. `event_type` is Sysmon's type for changes of a registry key.
-pub fn known(channel: &str, event_id: u32, event_type: &str) -> Known {
+pub fn sigma_taxonomy(channel: &str, event_id: u32, event_type: &str) -> SigmaTaxonomy {
     let channel = channel.to_lowercase();
     let (product, services) = match channel.as_str() {
-        SYSMON => ("windows", vec!["sysmon"]),
-        SYSMON_ON_LINUX => ("linux", vec!["sysmon"]),
-        other => ("windows", services(other)),
+        SYSMON_CHANNEL => ("windows", vec!["sysmon"]),
+        LINUX_SYSMON_CHANNEL => ("linux", vec!["sysmon"]),
+        other => ("windows", channel_services(other)),
     };
     let categories = match services.first() {
-        Some(&"sysmon") => of_sysmon(event_id, event_type),
-        Some(&"powershell") => of_powershell(event_id),
-        Some(&"powershell-classic") => of_classic_powershell(event_id),
+        Some(&"sysmon") => sysmon_categories(event_id, event_type),
+        Some(&"powershell") => powershell_categories(event_id),
+        Some(&"powershell-classic") => classic_powershell_categories(event_id),
         // SigmaHQ's guide to this log source names both this event and Sysmon's.
         Some(&"security") if event_id == PROCESS_CREATED => &["process_creation"],
-        Some(&"windefend") if THREATS.contains(&event_id) => &["antivirus"],
+        Some(&"windefend") if THREAT_EVENT_IDS.contains(&event_id) => &["antivirus"],
         _ => &[],
     };
-    Known { product, services, categories }
+    SigmaTaxonomy { product, services, categories }
 }
 
-fn services(channel: &str) -> Vec<&'static str> {
-    let of =
-        |name: &str| SERVICES.iter().filter(|(channel, _)| *channel == name).map(|(_, service)| *service).collect();
-    let found: Vec<_> = of(channel);
+fn channel_services(channel: &str) -> Vec<&'static str> {
+    let lookup = |name: &str| {
+        CHANNEL_SERVICES.iter().filter(|(channel, _)| *channel == name).map(|(_, service)| *service).collect()
+    };
+    let exact_matches: Vec<_> = lookup(channel);
     match channel.split_once('/') {
-        Some((provider, _)) if found.is_empty() => of(provider),
-        _ => found,
+        Some((provider, _)) if exact_matches.is_empty() => lookup(provider),
+        _ => exact_matches,
     }
 }
 
-fn of_sysmon(event_id: u32, event_type: &str) -> &'static [&'static str] {
+fn sysmon_categories(event_id: u32, event_type: &str) -> &'static [&'static str] {
     match event_id {
         1 => &["process_creation"],
         2 => &["file_change"],
@@ -128,7 +129,7 @@ fn of_sysmon(event_id: u32, event_type: &str) -> &'static [&'static str] {
         10 => &["process_access"],
         11 => &["file_event"],
         // This id stands for two categories, which only the type distinguishes.
-        KEY_CHANGED => match event_type {
+        REGISTRY_KEY_CHANGED => match event_type {
             "CreateKey" => &["registry_add"],
             "DeleteKey" | "DeleteValue" => &["registry_delete"],
             _ => &["registry_add", "registry_delete"],
@@ -151,7 +152,7 @@ fn of_sysmon(event_id: u32, event_type: &str) -> &'static [&'static str] {
     }
 }
 
-fn of_powershell(event_id: u32) -> &'static [&'static str] {
+fn powershell_categories(event_id: u32) -> &'static [&'static str] {
     match event_id {
         4103 => &["ps_module"],
         4104 => &["ps_script"],
@@ -159,7 +160,7 @@ fn of_powershell(event_id: u32) -> &'static [&'static str] {
     }
 }
 
-fn of_classic_powershell(event_id: u32) -> &'static [&'static str] {
+fn classic_powershell_categories(event_id: u32) -> &'static [&'static str] {
     match event_id {
         400 => &["ps_classic_start"],
         600 => &["ps_classic_provider_start"],
@@ -171,6 +172,6 @@ fn of_classic_powershell(event_id: u32) -> &'static [&'static str] {
 /// The id of the security event for a new process.
 pub const PROCESS_CREATED: u32 = 4688;
 /// The id of Sysmon's event for an added or deleted registry key. Its category depends on its type.
-pub const KEY_CHANGED: u32 = 12;
+pub const REGISTRY_KEY_CHANGED: u32 = 12;
 /// The ids of Defender's events that name a threat and its file.
-pub(super) const THREATS: [u32; 12] = [1006, 1007, 1008, 1009, 1010, 1011, 1012, 1017, 1018, 1019, 1115, 1116];
+pub(super) const THREAT_EVENT_IDS: [u32; 12] = [1006, 1007, 1008, 1009, 1010, 1011, 1012, 1017, 1018, 1019, 1115, 1116];
