@@ -33,7 +33,7 @@ impl Framing {
     }
 
     /// Returns the length of the first record including its newline, or `None` if its end is missing.
-    pub fn end(self, bytes: &[u8]) -> Option<usize> {
+    pub fn record_end(self, bytes: &[u8]) -> Option<usize> {
         let delimiter = match self {
             Self::Lines => return line_end(bytes),
             Self::Json => return object_end(bytes),
@@ -41,13 +41,13 @@ impl Framing {
         };
         // A quote is special only at the beginning of a field. Inside a quoted field, a doubled quote closes and
         // reopens it.
-        let mut quoted = false;
+        let mut in_quotes = false;
         let mut at_field_start = true;
         for (offset, &byte) in bytes.iter().enumerate() {
             match byte {
-                b'"' if quoted => (quoted, at_field_start) = (false, true),
-                b'"' if at_field_start => quoted = true,
-                _ if quoted => {}
+                b'"' if in_quotes => (in_quotes, at_field_start) = (false, true),
+                b'"' if at_field_start => in_quotes = true,
+                _ if in_quotes => {}
                 b'\n' => return Some(offset + 1),
                 // Spreadsheets on Macs may end rows with a carriage return only.
                 b'\r' if bytes.get(offset + 1).is_some_and(|next| *next != b'\n') => return Some(offset + 1),
@@ -64,20 +64,20 @@ fn line_end(bytes: &[u8]) -> Option<usize> {
 
 /// Returns the end of the first line, or of the object that begins in it if that continues on later lines.
 fn object_end(bytes: &[u8]) -> Option<usize> {
-    let line = line_end(bytes)?;
+    let first_line_end = line_end(bytes)?;
     // Skips a byte-order mark, and the brackets and commas of a list.
     let is_prefix = |byte: &u8| byte.is_ascii_whitespace() || b"[,\xef\xbb\xbf".contains(byte);
-    let begin = bytes[..line].iter().position(|byte| !is_prefix(byte)).filter(|begin| bytes[*begin] == b'{');
-    let Some(begin) = begin else { return Some(line) };
+    let start = bytes[..first_line_end].iter().position(|byte| !is_prefix(byte)).filter(|start| bytes[*start] == b'{');
+    let Some(start) = start else { return Some(first_line_end) };
     // A line that ends with `}` is not parsed. Otherwise the object continues only if the parser runs out of input.
-    if bytes[begin..line].trim_ascii_end().ends_with(b"}") || !is_unfinished(&bytes[begin..line]) {
-        return Some(line);
+    if bytes[start..first_line_end].trim_ascii_end().ends_with(b"}") || !is_unfinished(&bytes[start..first_line_end]) {
+        return Some(first_line_end);
     }
     // Waits for the rest of an incomplete object. Of an invalid one, the first line is a record of its own.
-    match first_value_len(&bytes[begin..]) {
-        Ok(size) => Some(begin + size + line_end(&bytes[begin + size..])?),
+    match first_value_len(&bytes[start..]) {
+        Ok(size) => Some(start + size + line_end(&bytes[start + size..])?),
         Err(error) if error.is_eof() => None,
-        Err(_) => Some(line),
+        Err(_) => Some(first_line_end),
     }
 }
 
@@ -91,7 +91,7 @@ pub fn line_count(record: &[u8]) -> u64 {
 }
 
 /// Returns a record without its newline.
-pub fn trimmed(record: &[u8]) -> &[u8] {
+pub fn trim_line_end(record: &[u8]) -> &[u8] {
     let record = record.strip_suffix(b"\n").unwrap_or(record);
     record.strip_suffix(b"\r").unwrap_or(record)
 }
@@ -104,16 +104,19 @@ mod tests {
     const CSV: Framing = Framing::Csv { delimiter: b',' };
 
     #[test]
-    fn a_quoted_field_may_hold_newlines_and_quotes() {
-        assert_eq!(CSV.end(b"a,\"b\nc\"\"\nd\",e\nf"), Some(14));
-        assert_eq!(CSV.end(b"a \"quote\n inside\n"), Some(9));
-        assert_eq!(CSV.end(b"\"open\n"), None);
-        assert_eq!((CSV.end(b"a,\"b\rc\"\rd"), CSV.end(b"a\r"), CSV.end(b"a\r\n")), (Some(8), None, Some(3)));
-        assert_eq!(Framing::Lines.end(b"a,\"b\nc\""), Some(5));
+    fn quoted_field_may_contain_newlines_and_quotes() {
+        assert_eq!(CSV.record_end(b"a,\"b\nc\"\"\nd\",e\nf"), Some(14));
+        assert_eq!(CSV.record_end(b"a \"quote\n inside\n"), Some(9));
+        assert_eq!(CSV.record_end(b"\"open\n"), None);
+        assert_eq!(
+            (CSV.record_end(b"a,\"b\rc\"\rd"), CSV.record_end(b"a\r"), CSV.record_end(b"a\r\n")),
+            (Some(8), None, Some(3))
+        );
+        assert_eq!(Framing::Lines.record_end(b"a,\"b\nc\""), Some(5));
     }
 
     #[test]
-    fn an_object_may_go_on_in_the_next_line() {
+    fn json_object_may_span_lines() {
         for (bytes, end) in [
             ("{\"a\":1}\n{", Some(8)),
             ("[{\"a\":1},\n{", Some(10)),
@@ -127,24 +130,24 @@ mod tests {
             ("no json\n{\n", Some(8)),
             ("]\n", Some(2)),
         ] {
-            assert_eq!(Framing::Json.end(bytes.as_bytes()), end, "{bytes}");
+            assert_eq!(Framing::Json.record_end(bytes.as_bytes()), end, "{bytes}");
         }
     }
 
     proptest! {
         #[test]
-        fn a_record_written_as_csv_is_cut_as_one(fields in proptest::collection::vec("[a\",\n\r]{0,6}", 1..5)) {
+        fn written_csv_record_is_one_frame(fields in proptest::collection::vec("[a\",\n\r]{0,6}", 1..5)) {
             let mut writer = csv::Writer::from_writer(Vec::new());
             writer.write_record(&fields).unwrap();
             let mut bytes = writer.into_inner().unwrap();
             let length = bytes.len();
             bytes.extend_from_slice(b"next,record\n");
-            prop_assert_eq!(CSV.end(&bytes), Some(length));
+            prop_assert_eq!(CSV.record_end(&bytes), Some(length));
         }
         #[test]
-        fn arbitrary_bytes_are_cut_within_bounds(bytes: Vec<u8>) {
+        fn records_always_end_at_line_break(bytes: Vec<u8>) {
             for framing in [Framing::Lines, Framing::Json, CSV] {
-                prop_assert!(framing.end(&bytes).is_none_or(|end| b"\r\n".contains(&bytes[end - 1])));
+                prop_assert!(framing.record_end(&bytes).is_none_or(|end| b"\r\n".contains(&bytes[end - 1])));
             }
         }
     }

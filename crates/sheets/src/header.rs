@@ -19,21 +19,21 @@ const PREAMBLE_ROWS_MAX: usize = 20;
 pub fn find<T, E>(
     text: &[u8],
     delimiter: u8,
-    mut read: impl FnMut(&[u8], u8, u64) -> Result<T, E>,
+    mut parse_header: impl FnMut(&[u8], u8, u64) -> Result<T, E>,
 ) -> Result<(T, usize), Option<E>> {
     let mut first_error = None;
     for delimiter in [delimiter].into_iter().chain(DELIMITERS) {
-        let mut at = 0;
+        let mut offset = 0;
         let mut line = 1;
         let mut skipped = 0;
-        while skipped < PREAMBLE_ROWS_MAX && at < text.len() {
-            let rest = &text[at..];
-            let row = &rest[..Framing::Csv { delimiter }.end(rest).unwrap_or(rest.len())];
-            at += row.len();
-            match read(row, delimiter, line) {
-                Ok(found) => return Ok((found, at)),
-                Err(reason) => {
-                    first_error.get_or_insert(reason);
+        while skipped < PREAMBLE_ROWS_MAX && offset < text.len() {
+            let rest = &text[offset..];
+            let row = &rest[..Framing::Csv { delimiter }.record_end(rest).unwrap_or(rest.len())];
+            offset += row.len();
+            match parse_header(row, delimiter, line) {
+                Ok(header) => return Ok((header, offset)),
+                Err(error) => {
+                    first_error.get_or_insert(error);
                 }
             }
             line += line_count(row);
@@ -49,19 +49,19 @@ thread_local! {
 }
 
 /// Returns the cells of a row; none if it is empty.
-pub fn cells(row: &[u8], delimiter: u8) -> csv::StringRecord {
+pub fn parse_cells(row: &[u8], delimiter: u8) -> csv::StringRecord {
     let text = text::decode_line(row);
-    PARSER.with_borrow_mut(|(cached, parser)| {
-        if *cached != delimiter {
-            *cached = delimiter;
+    PARSER.with_borrow_mut(|(cached_delimiter, parser)| {
+        if *cached_delimiter != delimiter {
+            *cached_delimiter = delimiter;
             *parser = csv_core::ReaderBuilder::new().delimiter(delimiter).build();
         }
         parser.reset();
-        parse(parser, &text, delimiter)
+        parse_row(parser, &text, delimiter)
     })
 }
 
-fn parse(parser: &mut csv_core::Reader, text: &str, delimiter: u8) -> csv::StringRecord {
+fn parse_row(parser: &mut csv_core::Reader, text: &str, delimiter: u8) -> csv::StringRecord {
     let mut cells = csv::StringRecord::new();
     // A cell is never longer than its text, and each but the last has a delimiter. The parser needs one spare slot.
     let mut output = vec![0; text.len() + 1];
@@ -69,14 +69,14 @@ fn parse(parser: &mut csv_core::Reader, text: &str, delimiter: u8) -> csv::Strin
     let (mut result, _, length, mut count) = parser.read_record(text.as_bytes(), &mut output, &mut ends);
     if result == ReadRecordResult::InputEmpty {
         // The row has no line end, or could go on after it.
-        let (ended, _, _, last) = parser.read_record(&[], &mut output[length..], &mut ends[count..]);
-        result = ended;
-        count = count + last;
+        let (final_result, _, _, final_count) = parser.read_record(&[], &mut output[length..], &mut ends[count..]);
+        result = final_result;
+        count = count + final_count;
     }
-    let mut begin = 0;
+    let mut start = 0;
     for end in ends[..count].iter().filter(|_| result == ReadRecordResult::Record) {
-        cells.push_field(&String::from_utf8_lossy(&output[begin..*end]));
-        begin = *end;
+        cells.push_field(&String::from_utf8_lossy(&output[start..*end]));
+        start = *end;
     }
     cells
 }
@@ -88,13 +88,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn cells_are_those_that_a_whole_reader_finds(row in "[ab\"ü,; ]{0,12}(\r|\r\n|\n|)") {
+        fn cells_match_csv_crate_reader(row in "[ab\"ü,; ]{0,12}(\r|\r\n|\n|)") {
             for delimiter in *b",;x" {
                 let mut reader = csv::ReaderBuilder::new();
                 let reader = reader.has_headers(false).flexible(true).delimiter(delimiter);
                 let mut expected = csv::StringRecord::new();
                 reader.from_reader(row.as_bytes()).read_record(&mut expected).unwrap();
-                prop_assert_eq!(cells(row.as_bytes(), delimiter), expected);
+                prop_assert_eq!(parse_cells(row.as_bytes(), delimiter), expected);
             }
         }
     }

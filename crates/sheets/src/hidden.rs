@@ -10,26 +10,26 @@ use zip::ZipArchive;
 const ROWS_MAX: usize = 1 << 20;
 
 #[derive(Default)]
-pub(super) struct Hidden {
+pub(super) struct HiddenCells {
     /// The numbers of rows and of columns, from 1.
     rows: BTreeSet<u64>,
     columns: Vec<RangeInclusive<u64>>,
 }
 
 /// The parts of a workbook, each of which is read up to a size.
-struct Parts<'a> {
+struct WorkbookParts<'a> {
     zip: ZipArchive<Cursor<&'a [u8]>>,
     size_bytes_max: u64,
 }
 
-impl Hidden {
+impl HiddenCells {
     /// Reads the sheet at a position among all sheets of a workbook.
-    pub(super) fn of(book: &[u8], position: usize, size_bytes_max: u64) -> io::Result<Self> {
-        let mut parts = Parts { zip: ZipArchive::new(Cursor::new(book))?, size_bytes_max };
+    pub(super) fn read(workbook: &[u8], sheet_index: usize, size_bytes_max: u64) -> io::Result<Self> {
+        let mut parts = WorkbookParts { zip: ZipArchive::new(Cursor::new(workbook))?, size_bytes_max };
         let mut hidden = Self::default();
         let mut line = 0_u64;
-        let Some(path) = parts.path_of_sheet(position)? else { return Ok(hidden) };
-        parts.elements(&path, |name, element| {
+        let Some(path) = parts.sheet_path(sheet_index)? else { return Ok(hidden) };
+        parts.for_each_element(&path, |name, element| {
             let number = |name| attribute(element, name)?.parse::<u64>().ok();
             let is_hidden = || {
                 attribute(element, "hidden").is_some_and(|value| value == "1" || value == "true")
@@ -58,19 +58,19 @@ impl Hidden {
     }
 }
 
-impl Parts<'_> {
+impl WorkbookParts<'_> {
     /// The workbook names a relationship for each sheet, and the relationship its part.
-    fn path_of_sheet(&mut self, position: usize) -> io::Result<Option<String>> {
+    fn sheet_path(&mut self, sheet_index: usize) -> io::Result<Option<String>> {
         let mut count = 0;
         let mut id = None;
         let mut target = None;
-        self.elements("xl/workbook.xml", |name, element| {
-            if name == "sheet" && count == position {
+        self.for_each_element("xl/workbook.xml", |name, element| {
+            if name == "sheet" && count == sheet_index {
                 id = attribute(element, "id");
             }
             count += usize::from(name == "sheet");
         })?;
-        self.elements("xl/_rels/workbook.xml.rels", |_, element| {
+        self.for_each_element("xl/_rels/workbook.xml.rels", |_, element| {
             if id.is_some() && attribute(element, "Id") == id {
                 target = attribute(element, "Target");
             }
@@ -78,8 +78,8 @@ impl Parts<'_> {
         Ok(target.map(|target| target.strip_prefix('/').map_or_else(|| format!("xl/{target}"), str::to_owned)))
     }
 
-    /// Passes the start of each element of a part to `each`, with its local name. A missing part has none.
-    fn elements(&mut self, path: &str, mut each: impl FnMut(&str, &BytesStart<'_>)) -> io::Result<()> {
+    /// Passes the start of each element of a part to `on_element`, with its local name. A missing part has none.
+    fn for_each_element(&mut self, path: &str, mut on_element: impl FnMut(&str, &BytesStart<'_>)) -> io::Result<()> {
         let Ok(part) = self.zip.by_name(path) else { return Ok(()) };
         let mut reader = quick_xml::Reader::from_reader(BufReader::new(part.take(self.size_bytes_max)));
         // As `calamine` reads it.
@@ -87,7 +87,9 @@ impl Parts<'_> {
         let mut buffer = Vec::new();
         loop {
             match reader.read_event_into(&mut buffer).map_err(io::Error::other)? {
-                Event::Start(element) | Event::Empty(element) => each(element.local_name().into_inner(), &element),
+                Event::Start(element) | Event::Empty(element) => {
+                    on_element(element.local_name().into_inner(), &element)
+                }
                 Event::Eof => return Ok(()),
                 _ => {}
             }
@@ -97,6 +99,8 @@ impl Parts<'_> {
 }
 
 fn attribute(element: &BytesStart<'_>, name: &str) -> Option<String> {
-    let mut all = element.attributes().flatten();
-    all.find(|one| one.key.local_name().into_inner() == name).map(|one| one.value.into_owned())
+    let mut attributes = element.attributes().flatten();
+    attributes
+        .find(|candidate| candidate.key.local_name().into_inner() == name)
+        .map(|candidate| candidate.value.into_owned())
 }

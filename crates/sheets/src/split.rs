@@ -2,21 +2,21 @@
 //! quote is misplaced.
 
 #[derive(Default)]
-pub(super) struct Cell {
+pub(super) struct RawCell {
     pub(super) bytes: Vec<u8>,
     pub(super) is_quoted: bool,
 }
 
-pub(super) struct Split {
-    pub(super) cells: Vec<Cell>,
+pub(super) struct SplitRow {
+    pub(super) cells: Vec<RawCell>,
     /// The length of the row with its line end.
     pub(super) length: usize,
     /// Whether a quote is not closed at the end of a cell.
-    pub(super) is_open: bool,
+    pub(super) has_unclosed_quote: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum CellState {
     /// Before the space that follows a delimiter.
     Space,
     Start,
@@ -29,40 +29,40 @@ enum State {
 }
 
 /// Splits the first row of a text. `is_spaced` says that a space follows each delimiter.
-pub(super) fn split(text: &[u8], delimiter: u8, is_spaced: bool) -> Split {
-    let first = if is_spaced { State::Space } else { State::Start };
-    let mut row = Split { cells: Vec::new(), length: text.len(), is_open: false };
-    let mut cell = Cell::default();
-    let mut state = first;
-    for (at, &byte) in text.iter().enumerate() {
+pub(super) fn split_row(text: &[u8], delimiter: u8, is_spaced: bool) -> SplitRow {
+    let initial_state = if is_spaced { CellState::Space } else { CellState::Start };
+    let mut row = SplitRow { cells: Vec::new(), length: text.len(), has_unclosed_quote: false };
+    let mut cell = RawCell::default();
+    let mut state = initial_state;
+    for (offset, &byte) in text.iter().enumerate() {
         state = match (state, byte) {
-            (State::Quoted, b'"') => State::Closed,
-            (State::Quoted, _) | (State::Closed, b'"') => {
+            (CellState::Quoted, b'"') => CellState::Closed,
+            (CellState::Quoted, _) | (CellState::Closed, b'"') => {
                 cell.bytes.push(byte);
-                State::Quoted
+                CellState::Quoted
             }
             (_, b'\r' | b'\n') => {
-                row.length = at + 1 + usize::from(text[at..].starts_with(b"\r\n"));
+                row.length = offset + 1 + usize::from(text[offset..].starts_with(b"\r\n"));
                 break;
             }
             _ if byte == delimiter => {
                 row.cells.push(std::mem::take(&mut cell));
-                first
+                initial_state
             }
-            (State::Space, b' ') => State::Start,
-            (State::Space | State::Start, b'"') => {
+            (CellState::Space, b' ') => CellState::Start,
+            (CellState::Space | CellState::Start, b'"') => {
                 cell.is_quoted = true;
-                State::Quoted
+                CellState::Quoted
             }
-            (State::Closed | State::Padding, b' ') => State::Padding,
+            (CellState::Closed | CellState::Padding, b' ') => CellState::Padding,
             _ => {
-                row.is_open |= matches!(state, State::Closed | State::Padding);
+                row.has_unclosed_quote |= matches!(state, CellState::Closed | CellState::Padding);
                 cell.bytes.push(byte);
-                State::Plain
+                CellState::Plain
             }
         };
     }
-    row.is_open |= state == State::Quoted;
+    row.has_unclosed_quote |= state == CellState::Quoted;
     row.cells.push(cell);
     row
 }
@@ -74,20 +74,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn cells_are_those_that_a_library_wrote(cells in prop::collection::vec("[a\"ü,; \\r\\n]{0,5}", 1..5)) {
+        fn cells_round_trip_through_csv_writer(cells in prop::collection::vec("[a\"ü,; \\r\\n]{0,5}", 1..5)) {
             let mut writer = csv::Writer::from_writer(Vec::new());
             writer.write_record(&cells).unwrap();
             writer.write_record(&cells).unwrap();
             let text = writer.into_inner().unwrap();
-            let row = split(&text, b',', false);
-            prop_assert_eq!((row.length, row.is_open), (text.len() / 2, false));
-            let found: Vec<String> = row.cells.into_iter().map(|cell| String::from_utf8(cell.bytes).unwrap()).collect();
-            prop_assert_eq!(found, cells);
+            let row = split_row(&text, b',', false);
+            prop_assert_eq!((row.length, row.has_unclosed_quote), (text.len() / 2, false));
+            let actual: Vec<String> = row.cells.into_iter().map(|cell| String::from_utf8(cell.bytes).unwrap()).collect();
+            prop_assert_eq!(actual, cells);
         }
 
         #[test]
-        fn any_bytes_give_a_row_within_them(text: Vec<u8>, is_spaced: bool) {
-            let length = split(&text, b',', is_spaced).length;
+        fn row_length_stays_within_input(text: Vec<u8>, is_spaced: bool) {
+            let length = split_row(&text, b',', is_spaced).length;
             prop_assert!(length <= text.len() && (length > 0 || text.is_empty()));
         }
     }

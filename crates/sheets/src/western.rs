@@ -17,16 +17,16 @@ const ALPHABETS: [&str; 9] = [
 ];
 const VOWELS: &str = "aeiouyàáâãäåæèéêëìíîïòóôõöøùúûüý";
 /// Signs that do not touch a letter, and are letters in other encodings.
-const DETACHED: &str = "£¥³¹¿¯±¶¼¾§‡ˆ‰‹†ƒ¬¦¤¨¸˜";
+const STANDALONE_SIGNS: &str = "£¥³¹¿¯±¶¼¾§‡ˆ‰‹†ƒ¬¦¤¨¸˜";
 /// Signs that may stand between two letters.
-const JOINING: &str = "´‘·…®™×°•\u{ad}";
+const JOINING_SIGNS: &str = "´‘·…®™×°•\u{ad}";
 /// The number of different characters outside ASCII in a row that no Western word reaches.
-const RUN_MAX: usize = 4;
+const IMPLAUSIBLE_RUN_LEN: usize = 4;
 
 /// Returns the words that have a character outside ASCII.
-pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
-    let is_gap = |letter: char| letter.is_whitespace() || letter.is_ascii() && !letter.is_ascii_alphabetic();
-    text.split(is_gap).filter(|word| !word.is_ascii())
+pub(super) fn non_ascii_words(text: &str) -> impl Iterator<Item = &str> {
+    let is_separator = |letter: char| letter.is_whitespace() || letter.is_ascii() && !letter.is_ascii_alphabetic();
+    text.split(is_separator).filter(|word| !word.is_ascii())
 }
 
 pub(super) fn is_plausible(word: &str) -> bool {
@@ -34,15 +34,15 @@ pub(super) fn is_plausible(word: &str) -> bool {
     let lower: Vec<char> = letters.iter().map(|letter| letter.to_lowercase().next().unwrap_or(*letter)).collect();
     let accented: Vec<char> = lower.iter().copied().filter(|letter| !letter.is_ascii() && is_letter(*letter)).collect();
     let is_run = |run: &[char]| !run.iter().any(char::is_ascii) && run.iter().any(|letter| *letter != run[0]);
-    let fits = |at: usize| match letters[at] {
+    let is_plausible_at = |index: usize| match letters[index] {
         letter if letter.is_ascii() => true,
-        letter if is_letter(letter) => has_case(&letters, at) && is_spelled(&lower, at),
-        _ => is_placed(&letters, at),
+        letter if is_letter(letter) => has_plausible_case(&letters, index) && has_plausible_spelling(&lower, index),
+        _ => is_plausible_sign(&letters, index),
     };
     ALPHABETS.iter().any(|alphabet| accented.iter().all(|letter| alphabet.contains(*letter)))
         && (accented.len() < 3 || letters.iter().any(char::is_ascii))
-        && !letters.windows(RUN_MAX).any(is_run)
-        && (0..letters.len()).all(fits)
+        && !letters.windows(IMPLAUSIBLE_RUN_LEN).any(is_run)
+        && (0..letters.len()).all(is_plausible_at)
 }
 
 fn is_letter(letter: char) -> bool {
@@ -50,24 +50,27 @@ fn is_letter(letter: char) -> bool {
 }
 
 /// Returns the letters before and after a position; a space where there is none.
-fn neighbours(word: &[char], at: usize) -> [char; 2] {
-    [at.wrapping_sub(1), at + 1].map(|at| word.get(at).copied().filter(|letter| is_letter(*letter)).unwrap_or(' '))
+fn neighbours(word: &[char], index: usize) -> [char; 2] {
+    [index.wrapping_sub(1), index + 1]
+        .map(|index| word.get(index).copied().filter(|letter| is_letter(*letter)).unwrap_or(' '))
 }
 
 /// A capital is at the beginning of a word, or among capitals.
-fn has_case(word: &[char], at: usize) -> bool {
-    let [before, after] = neighbours(word, at);
-    !word[at].is_uppercase() || before == ' ' || !(before.is_lowercase() || after.is_lowercase())
+fn has_plausible_case(word: &[char], index: usize) -> bool {
+    let [before, after] = neighbours(word, index);
+    !word[index].is_uppercase() || before == ' ' || !(before.is_lowercase() || after.is_lowercase())
 }
 
 /// Checks the letters whose bytes are č, ě, ů, ř, ń, ś, ć, ő, ű, ę, ă and ş further east, and ö on a Mac.
-fn is_spelled(word: &[char], at: usize) -> bool {
-    let [before, after] = neighbours(word, at);
+fn has_plausible_spelling(word: &[char], index: usize) -> bool {
+    let [before, after] = neighbours(word, index);
     let is_consonant = |letter: char| letter != ' ' && !VOWELS.contains(letter);
-    match word[at] {
+    match word[index] {
         'è' => !"aeiouk".contains(after) && !"ae".contains(before),
         'ì' | 'ù' => after == ' ',
-        'ø' => !(VOWELS.contains(before) || "bdkptv".contains(before) && "aei".contains(after) && word.len() > at + 3),
+        'ø' => {
+            !(VOWELS.contains(before) || "bdkptv".contains(before) && "aei".contains(after) && word.len() > index + 3)
+        }
         'þ' => !VOWELS.contains(before),
         'ã' => "oesz ".contains(after),
         'ê' => !"bdgk".contains(after) && before != 'z',
@@ -82,16 +85,16 @@ fn is_spelled(word: &[char], at: usize) -> bool {
 }
 
 /// Checks a sign that is no letter.
-fn is_placed(word: &[char], at: usize) -> bool {
-    let [before, after] = neighbours(word, at);
-    let head = &word[..at];
-    let tail = &word[at + 1..];
-    match word[at] {
+fn is_plausible_sign(word: &[char], index: usize) -> bool {
+    let [before, after] = neighbours(word, index);
+    let head = &word[..index];
+    let tail = &word[index + 1..];
+    match word[index] {
         // This is € in ISO 8859-15.
         '¤' => false,
         '¿' if before == ' ' => true,
         '³' if before == 'm' && after == ' ' => true,
-        sign if DETACHED.contains(sign) => {
+        sign if STANDALONE_SIGNS.contains(sign) => {
             before == ' ' && after == ' ' && (sign == '£' || word.iter().all(|other| *other == sign))
         }
         _ if before == ' ' || after == ' ' => true,
@@ -100,10 +103,10 @@ fn is_placed(word: &[char], at: usize) -> bool {
         '’' => {
             let head: String = head.iter().collect();
             let tail: String = tail.iter().take(3).collect();
-            ["qu", "ll", "jourd", "st", "nt"].iter().any(|end| head.ends_with(end))
+            ["qu", "ll", "jourd", "st", "nt"].iter().any(|suffix| head.ends_with(suffix))
                 || ["s", "t", "d", "m", "re", "ve", "ll"].contains(&tail.trim_end_matches(|sign| !is_letter(sign)))
         }
         '–' | '—' => after.is_uppercase() || head.len().min(tail.len()) > 2,
-        sign => JOINING.contains(sign),
+        sign => JOINING_SIGNS.contains(sign),
     }
 }

@@ -1,8 +1,8 @@
 //! Reads a sheet of an Excel workbook (`.xlsx`) row by row. Formulas are never computed: their saved values count.
 
-pub use super::shown::Shown;
+pub use super::number_format::FormattedNumber;
 
-use super::hidden::Hidden;
+use super::hidden::HiddenCells;
 use calamine::{DataRef, Dimensions, ExcelDateTime, Reader as _, SheetType, SheetVisible, Xlsx};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,327 +11,351 @@ use std::io::{self, Cursor, Read};
 /// The size above which a workbook is refused. It is held in memory, and so are its texts.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 /// The bounds against zip bombs: a workbook may unpack to so many times its size, within the range.
-const RATIO_MAX: u64 = 100;
-const UNPACKED_BYTES: (u64, u64) = (16 << 20, 1 << 30);
+const COMPRESSION_RATIO_MAX: u64 = 100;
+const UNPACKED_LIMIT_RANGE_BYTES: (u64, u64) = (16 << 20, 1 << 30);
 const PARTS_MAX: usize = 10_000;
 /// Cells share texts, so all cells together may be so many times larger than the unpacked file may be.
-const SHARING_MAX: u64 = 4;
+const SHARED_TEXT_FACTOR_MAX: u64 = 4;
 /// The limit of Excel.
 const COLUMNS_MAX: u32 = 16_384;
 /// The number of formulas without a value above which the whole sheet is refused.
-const UNCOMPUTED_MAX: usize = 100_000;
+const UNCOMPUTED_FORMULAS_MAX: usize = 100_000;
 /// The same for cells that are merged with others.
-const MERGED_MAX: usize = 1_000_000;
+const MERGED_CELLS_MAX: usize = 1_000_000;
 /// The number of rows among which the header must be.
 const HEADER_ROWS_MAX: usize = 20;
 /// The serial day number of 9999-12-31, plus one.
 const DAYS_MAX: f64 = 2_958_466.0;
-const UNCOMPUTED: &str =
+const UNCOMPUTED_MESSAGE: &str =
     "a formula has no saved value: open the file in a spreadsheet program, recalculate, and save it";
-const MERGED: &str = "the cell is merged with another one: unmerge them, and give each its value";
+const MERGED_MESSAGE: &str = "the cell is merged with another one: unmerge them, and give each its value";
 
-type Book<'a> = Xlsx<Cursor<&'a [u8]>>;
+type Workbook<'a> = Xlsx<Cursor<&'a [u8]>>;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Cell {
+pub enum WorkbookCell {
     /// A text; also a truth value, and a date or time in ISO 8601 without a zone.
     Text(String),
     /// A number, and the text that its format makes of it.
-    Number { value: f64, shown: Shown },
+    Number { value: f64, shown: FormattedNumber },
     /// The reason why the cell has no value.
     Error(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Row {
+pub struct WorkbookRow {
     /// The number of the row, from 1.
     pub line: u64,
     /// The cells that are not empty, each with its column, from 0 and ascending.
-    pub cells: Vec<(usize, Cell)>,
+    pub cells: Vec<(usize, WorkbookCell)>,
 }
 
-impl Row {
+impl WorkbookRow {
     /// Returns the cells as the names of columns.
-    pub fn names(&self) -> Vec<String> {
+    pub fn to_column_names(&self) -> Vec<String> {
         let mut names = Vec::new();
         for (column, cell) in &self.cells {
             names.resize(*column, String::new());
             names.push(match cell {
-                Cell::Text(text) | Cell::Error(text) => text.trim().to_owned(),
-                Cell::Number { value, .. } => value.to_string(),
+                WorkbookCell::Text(text) | WorkbookCell::Error(text) => text.trim().to_owned(),
+                WorkbookCell::Number { value, .. } => value.to_string(),
             });
         }
         names
     }
 
-    fn has(&self, column: &str) -> bool {
-        self.cells.iter().any(|(_, cell)| matches!(cell, Cell::Text(text) if text.trim().eq_ignore_ascii_case(column)))
+    fn has_column_name(&self, column: &str) -> bool {
+        self.cells
+            .iter()
+            .any(|(_, cell)| matches!(cell, WorkbookCell::Text(text) if text.trim().eq_ignore_ascii_case(column)))
     }
 }
 
 /// The sheet that was read.
-pub struct Sheet {
+pub struct SheetSummary {
     pub name: String,
     /// Sentences about its hidden rows and columns, which are read like the others.
-    pub remarks: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
-/// Passes the header of a sheet and the rows below it to `each`. The header is the first row with `column`.
+/// Passes the header of a sheet and the rows below it to `on_row`. The header is the first row with `column`.
 /// Without `sheet`, only one visible sheet may have such a row.
 ///
 /// # Errors
-/// Fails if the file is no workbook or is too large, if the sheet is not found, or if `each` fails.
+/// Fails if the file is no workbook or is too large, if the sheet is not found, or if `on_row` fails.
 pub fn read(
-    from: impl Read,
+    reader: impl Read,
     sheet: Option<&str>,
     column: &str,
-    mut each: impl FnMut(Row) -> io::Result<()>,
-) -> io::Result<Sheet> {
+    mut on_row: impl FnMut(WorkbookRow) -> io::Result<()>,
+) -> io::Result<SheetSummary> {
     let mut bytes = Vec::new();
-    from.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    let size_bytes_max = (bytes.len() as u64 * RATIO_MAX).clamp(UNPACKED_BYTES.0, UNPACKED_BYTES.1);
+    reader.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    let size_bytes_max =
+        (bytes.len() as u64 * COMPRESSION_RATIO_MAX).clamp(UNPACKED_LIMIT_RANGE_BYTES.0, UNPACKED_LIMIT_RANGE_BYTES.1);
     if bytes.len() as u64 > FILE_BYTES_MAX || !unpacks_within(&bytes, size_bytes_max) {
-        return Err(too_large());
+        return Err(too_large_error());
     }
-    let mut book: Book<'_> = Xlsx::new(Cursor::new(bytes.as_slice())).map_err(damaged)?;
-    let name = choose(&mut book, sheet, column, size_bytes_max)?;
-    let uncomputed = uncomputed(&mut book, &name, awaits_calculation(&bytes))?;
-    let mut merged = Merged::new(&book.merge_cells_by_sheet_name(&name).map_err(damaged)?);
-    let position = book.sheet_names().iter().position(|other| *other == name).unwrap_or_default();
-    let hidden = Hidden::of(&bytes, position, size_bytes_max).map_err(damaged)?;
-    let mut has_begun = false;
-    let mut remarks = Vec::new();
+    let mut workbook: Workbook<'_> = Xlsx::new(Cursor::new(bytes.as_slice())).map_err(invalid_workbook_error)?;
+    let name = select_sheet(&mut workbook, sheet, column, size_bytes_max)?;
+    let uncomputed = find_uncomputed_formulas(&mut workbook, &name, needs_recalculation(&bytes))?;
+    let mut merged = MergedCells::new(&workbook.merge_cells_by_sheet_name(&name).map_err(invalid_workbook_error)?);
+    let sheet_index = workbook.sheet_names().iter().position(|other| *other == name).unwrap_or_default();
+    let hidden = HiddenCells::read(&bytes, sheet_index, size_bytes_max).map_err(invalid_workbook_error)?;
+    let mut has_seen_header = false;
+    let mut warnings = Vec::new();
     let mut hidden_lines = Vec::new();
-    rows(&mut book, &name, &uncomputed, size_bytes_max, |mut row| {
-        if has_begun {
+    for_each_row(&mut workbook, &name, &uncomputed, size_bytes_max, |mut row| {
+        if has_seen_header {
             hidden_lines.extend(hidden.has_row(row.line).then_some(row.line));
-        } else if row.has(column) {
-            has_begun = true;
-            let names =
-                row.names().into_iter().enumerate().filter(|(at, name)| hidden.has_column(*at) && !name.is_empty());
-            remarks.extend(names.map(|(_, name)| format!("the column '{name}' is hidden in the sheet, but is read")));
+        } else if row.has_column_name(column) {
+            has_seen_header = true;
+            let names = row
+                .to_column_names()
+                .into_iter()
+                .enumerate()
+                .filter(|(index, name)| hidden.has_column(*index) && !name.is_empty());
+            warnings.extend(names.map(|(_, name)| format!("the column '{name}' is hidden in the sheet, but is read")));
         }
-        if has_begun {
-            merged.mark(&mut row)?;
-            each(row)?;
+        if has_seen_header {
+            merged.mark_covered(&mut row)?;
+            on_row(row)?;
         }
         Ok(true)
     })?;
     if let [line, others @ ..] = hidden_lines.as_slice() {
-        let rows = if others.is_empty() { "is".to_owned() } else { format!("and {} more are", others.len()) };
-        remarks.push(format!("row {line} {rows} hidden or filtered out, but read: delete rows that are not meant"));
+        let count_phrase = if others.is_empty() { "is".to_owned() } else { format!("and {} more are", others.len()) };
+        warnings.push(format!(
+            "row {line} {count_phrase} hidden or filtered out, but read: delete rows that are not meant"
+        ));
     }
-    Ok(Sheet { name, remarks })
+    Ok(SheetSummary { name, warnings })
 }
 
 /// Finds the cells of named columns that the value of a merged cell covers. They would read as empty cells.
 #[derive(Default)]
-struct Merged {
+struct MergedCells {
     /// The last row and column of each range, by its first ones.
     ranges: BTreeMap<(u64, usize), (u64, usize)>,
     /// The columns that have a name.
-    named: BTreeSet<usize>,
+    header_columns: BTreeSet<usize>,
     /// The last row up to which a column is covered.
-    covered: BTreeMap<usize, u64>,
-    count: usize,
+    covered_until_line: BTreeMap<usize, u64>,
+    error_count: usize,
 }
 
-impl Merged {
+impl MergedCells {
     fn new(ranges: &[Dimensions]) -> Self {
-        let place = |(row, column): (u32, u32)| (u64::from(row) + 1, column as usize);
-        Self { ranges: ranges.iter().map(|range| (place(range.start), place(range.end))).collect(), ..Self::default() }
+        let to_position = |(row, column): (u32, u32)| (u64::from(row) + 1, column as usize);
+        Self {
+            ranges: ranges.iter().map(|range| (to_position(range.start), to_position(range.end))).collect(),
+            ..Self::default()
+        }
     }
 
     /// Adds an error for each such cell. Takes the rows in their order, from the header on.
-    fn mark(&mut self, row: &mut Row) -> io::Result<()> {
-        if self.named.is_empty() {
-            self.named = row.cells.iter().map(|(column, _)| *column).collect();
+    fn mark_covered(&mut self, row: &mut WorkbookRow) -> io::Result<()> {
+        if self.header_columns.is_empty() {
+            self.header_columns = row.cells.iter().map(|(column, _)| *column).collect();
         }
         for (column, _) in &row.cells {
-            let Some(&(line, last)) = self.ranges.get(&(row.line, *column)) else { continue };
-            self.covered.extend(self.named.range(*column..=last.max(*column)).map(|column| (*column, line)));
+            let Some(&(line, last_column)) = self.ranges.get(&(row.line, *column)) else { continue };
+            self.covered_until_line
+                .extend(self.header_columns.range(*column..=last_column.max(*column)).map(|column| (*column, line)));
         }
-        self.covered.retain(|_, line| *line >= row.line);
-        for column in self.covered.keys() {
-            if let Err(at) = row.cells.binary_search_by_key(column, |cell| cell.0) {
-                row.cells.insert(at, (*column, Cell::Error(MERGED.into())));
-                self.count += 1;
+        self.covered_until_line.retain(|_, line| *line >= row.line);
+        for column in self.covered_until_line.keys() {
+            if let Err(index) = row.cells.binary_search_by_key(column, |cell| cell.0) {
+                row.cells.insert(index, (*column, WorkbookCell::Error(MERGED_MESSAGE.into())));
+                self.error_count += 1;
             }
         }
-        if self.count > MERGED_MAX {
+        if self.error_count > MERGED_CELLS_MAX {
             return Err(io::Error::other("the sheet has too many merged cells: unmerge them"));
         }
         Ok(())
     }
 }
 
-fn too_large() -> io::Error {
+fn too_large_error() -> io::Error {
     io::Error::other("the workbook is too large, packed or unpacked: save the sheet as CSV")
 }
 
-fn damaged(error: impl std::fmt::Display) -> io::Error {
+fn invalid_workbook_error(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("not a readable .xlsx workbook: unpack it, or save it as .xlsx or CSV ({error})"))
 }
 
 /// Returns the name of everything that begins like a part of a zip file, and the bytes from its content on.
-fn parts(zip: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    memchr::memmem::find_iter(zip, b"PK\x03\x04").filter_map(move |at| {
+fn zip_parts(zip: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    memchr::memmem::find_iter(zip, b"PK\x03\x04").filter_map(move |offset| {
         // The header of a part has 30 bytes, and ends with the lengths of two fields that follow it.
-        let (header, rest) = zip[at..].split_at_checked(30)?;
-        let length = |at: usize| usize::from(u16::from_le_bytes([header[at], header[at + 1]]));
+        let (header, rest) = zip[offset..].split_at_checked(30)?;
+        let length = |offset: usize| usize::from(u16::from_le_bytes([header[offset], header[offset + 1]]));
         Some((rest.get(..length(26)).unwrap_or_default(), rest.get(length(26) + length(28)..).unwrap_or_default()))
     })
 }
 
 /// Returns whether all parts unpack within a size. It unpacks them, because the sizes that a zip file declares may be
 /// false.
-fn unpacks_within(zip: &[u8], mut left: u64) -> bool {
-    for (count, (_, packed)) in parts(zip).enumerate() {
+fn unpacks_within(zip: &[u8], mut remaining_bytes: u64) -> bool {
+    for (count, (_, packed)) in zip_parts(zip).enumerate() {
         let mut part = flate2::bufread::DeflateDecoder::new(packed);
         // A part that is not packed fails here, and is no larger than the file.
-        let _ = io::copy(&mut (&mut part).take(left), &mut io::sink());
-        left = left.saturating_sub(part.total_in().max(part.total_out()));
-        if left == 0 || count >= PARTS_MAX {
+        let _ = io::copy(&mut (&mut part).take(remaining_bytes), &mut io::sink());
+        remaining_bytes = remaining_bytes.saturating_sub(part.total_in().max(part.total_out()));
+        if remaining_bytes == 0 || count >= PARTS_MAX {
             return false;
         }
     }
     true
 }
 
-fn choose(book: &mut Book<'_>, wanted: Option<&str>, column: &str, size_bytes_max: u64) -> io::Result<String> {
-    let mut sheets = book.sheets_metadata().to_vec();
-    let all = book.sheet_names().join(", ");
+fn select_sheet(
+    workbook: &mut Workbook<'_>,
+    wanted: Option<&str>,
+    column: &str,
+    size_bytes_max: u64,
+) -> io::Result<String> {
+    let mut sheets = workbook.sheets_metadata().to_vec();
+    let sheet_names = workbook.sheet_names().join(", ");
     sheets.retain(|sheet| {
         let is_wanted = |wanted: &str| sheet.name.to_lowercase() == wanted.to_lowercase();
         sheet.typ == SheetType::WorkSheet && wanted.map_or(sheet.visible == SheetVisible::Visible, is_wanted)
     });
-    let mut found = Vec::new();
+    let mut candidates = Vec::new();
     for sheet in &sheets {
         let mut count = 0;
         let mut has_header = false;
-        rows(book, &sheet.name, &BTreeSet::new(), size_bytes_max, |row| {
+        for_each_row(workbook, &sheet.name, &BTreeSet::new(), size_bytes_max, |row| {
             count += 1;
-            has_header = row.has(column);
+            has_header = row.has_column_name(column);
             Ok(!has_header && count < HEADER_ROWS_MAX)
         })?;
-        found.extend(has_header.then(|| sheet.name.clone()));
+        candidates.extend(has_header.then(|| sheet.name.clone()));
     }
-    Err(io::Error::other(match found.as_slice() {
+    Err(io::Error::other(match candidates.as_slice() {
         [name] => return Ok(name.clone()),
-        [] if sheets.is_empty() => format!("there is no such sheet; --sheet names one of: {all}"),
-        [] => format!("no column is named '{column}'; --key names the one with the keys, and --sheet one of: {all}"),
+        [] if sheets.is_empty() => format!("there is no such sheet; --sheet names one of: {sheet_names}"),
+        [] => format!(
+            "no column is named '{column}'; --key names the one with the keys, and --sheet one of: {sheet_names}"
+        ),
         several => format!("several sheets have the column '{column}'; --sheet names one of: {}", several.join(", ")),
     }))
 }
 
 /// Whether the workbook asks to be calculated when it is opened, as those of libraries do.
-fn awaits_calculation(zip: &[u8]) -> bool {
-    let asks = |xml: &[u8]| {
+fn needs_recalculation(zip: &[u8]) -> bool {
+    let has_flag = |xml: &[u8]| {
         ["fullCalcOnLoad=\"1\"", "fullCalcOnLoad=\"true\""]
             .iter()
-            .any(|wish| memchr::memmem::find(xml, wish.as_bytes()).is_some())
+            .any(|flag| memchr::memmem::find(xml, flag.as_bytes()).is_some())
     };
     // A part that is not packed is found in the file itself.
-    asks(zip)
-        || parts(zip).filter(|(name, _)| name.ends_with(b"workbook.xml")).any(|(_, packed)| {
+    has_flag(zip)
+        || zip_parts(zip).filter(|(name, _)| name.ends_with(b"workbook.xml")).any(|(_, packed)| {
             let mut xml = Vec::new();
-            let _ = flate2::bufread::DeflateDecoder::new(packed).take(UNPACKED_BYTES.0).read_to_end(&mut xml);
-            asks(&xml)
+            let _ =
+                flate2::bufread::DeflateDecoder::new(packed).take(UNPACKED_LIMIT_RANGE_BYTES.0).read_to_end(&mut xml);
+            has_flag(&xml)
         })
 }
 
 /// Returns the positions of formulas without a value. Libraries write no value, or 0 in a workbook that needs
 /// recalculation (`is_stale`).
-fn uncomputed(book: &mut Book<'_>, sheet: &str, is_pending: bool) -> io::Result<BTreeSet<(u32, u32)>> {
-    let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
-    let mut found = BTreeSet::new();
-    while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(damaged)? {
+fn find_uncomputed_formulas(
+    workbook: &mut Workbook<'_>,
+    sheet: &str,
+    is_stale: bool,
+) -> io::Result<BTreeSet<(u32, u32)>> {
+    let mut cells = workbook.worksheet_cells_reader(sheet).map_err(invalid_workbook_error)?;
+    let mut positions = BTreeSet::new();
+    while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(invalid_workbook_error)? {
         let is_missing = match cell.value {
             DataRef::Empty => true,
-            DataRef::Int(value) => is_pending && value == 0,
-            DataRef::Float(value) => is_pending && value == 0.0,
+            DataRef::Int(value) => is_stale && value == 0,
+            DataRef::Float(value) => is_stale && value == 0.0,
             _ => false,
         };
         if cell.formula.is_some() && is_missing {
-            found.insert(cell.pos);
+            positions.insert(cell.pos);
         }
-        if found.len() > UNCOMPUTED_MAX {
-            return Err(io::Error::other(UNCOMPUTED));
+        if positions.len() > UNCOMPUTED_FORMULAS_MAX {
+            return Err(io::Error::other(UNCOMPUTED_MESSAGE));
         }
     }
-    Ok(found)
+    Ok(positions)
 }
 
-/// Passes the rows that are not empty to `each`, while it returns true.
-fn rows(
-    book: &mut Book<'_>,
+/// Passes the rows that are not empty to `on_row`, while it returns true.
+fn for_each_row(
+    workbook: &mut Workbook<'_>,
     sheet: &str,
     uncomputed: &BTreeSet<(u32, u32)>,
     size_bytes_max: u64,
-    mut each: impl FnMut(Row) -> io::Result<bool>,
+    mut on_row: impl FnMut(WorkbookRow) -> io::Result<bool>,
 ) -> io::Result<()> {
-    let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
-    let mut row = Row::default();
-    let mut last = None;
-    let mut left = size_bytes_max * SHARING_MAX;
-    while let Some((found, style)) = cells.next_cell_with_style_id().map_err(damaged)? {
-        let position = found.get_position();
-        if last.replace(position) >= Some(position) || position.1 >= COLUMNS_MAX {
-            return Err(damaged("its cells are out of order"));
+    let mut cells = workbook.worksheet_cells_reader(sheet).map_err(invalid_workbook_error)?;
+    let mut row = WorkbookRow::default();
+    let mut previous_position = None;
+    let mut remaining_bytes = size_bytes_max * SHARED_TEXT_FACTOR_MAX;
+    while let Some((raw_cell, style)) = cells.next_cell_with_style_id().map_err(invalid_workbook_error)? {
+        let position = raw_cell.get_position();
+        if previous_position.replace(position) >= Some(position) || position.1 >= COLUMNS_MAX {
+            return Err(invalid_workbook_error("its cells are out of order"));
         }
         let line = u64::from(position.0) + 1;
-        if line != row.line && !row.cells.is_empty() && !each(std::mem::take(&mut row))? {
+        if line != row.line && !row.cells.is_empty() && !on_row(std::mem::take(&mut row))? {
             return Ok(());
         }
         row.line = line;
         let format = cells.styles().get(style).and_then(|style| style.number_format.as_ref());
         let cell = if uncomputed.contains(&position) {
-            Some(Cell::Error(UNCOMPUTED.into()))
+            Some(WorkbookCell::Error(UNCOMPUTED_MESSAGE.into()))
         } else {
-            read_cell(found.get_value(), format.map_or("", |format| format.format_code.as_str()))
+            read_cell(raw_cell.get_value(), format.map_or("", |format| format.format_code.as_str()))
         };
-        if let Some(Cell::Text(text)) = &cell {
-            left = left.checked_sub(text.len() as u64).ok_or_else(too_large)?;
+        if let Some(WorkbookCell::Text(text)) = &cell {
+            remaining_bytes = remaining_bytes.checked_sub(text.len() as u64).ok_or_else(too_large_error)?;
         }
         row.cells.extend(cell.map(|cell| (position.1 as usize, cell)));
     }
-    if row.cells.is_empty() { Ok(()) } else { each(row).map(drop) }
+    if row.cells.is_empty() { Ok(()) } else { on_row(row).map(drop) }
 }
 
-fn read_cell(value: &DataRef<'_>, format: &str) -> Option<Cell> {
-    let text = |text: &str| (!text.trim().is_empty()).then(|| Cell::Text(text.to_owned()));
-    let number = |value: f64| Some(Cell::Number { value, shown: Shown::of(value, format) });
+fn read_cell(value: &DataRef<'_>, format: &str) -> Option<WorkbookCell> {
+    let text = |text: &str| (!text.trim().is_empty()).then(|| WorkbookCell::Text(text.to_owned()));
+    let number = |value: f64| Some(WorkbookCell::Number { value, shown: FormattedNumber::new(value, format) });
     match value {
         DataRef::Empty => None,
         DataRef::SharedString(shared) => text(shared),
-        DataRef::String(own) | DataRef::DateTimeIso(own) | DataRef::DurationIso(own) => text(own),
+        DataRef::String(string) | DataRef::DateTimeIso(string) | DataRef::DurationIso(string) => text(string),
         DataRef::Bool(value) => text(&value.to_string()),
         DataRef::Int(value) => number(*value as f64),
         DataRef::Float(value) if value.is_finite() => number(*value),
-        DataRef::Float(value) => Some(Cell::Error(format!("{value} is not a finite number"))),
-        DataRef::DateTime(moment) => Some(read_moment(moment)),
-        DataRef::Error(error) => Some(Cell::Error(format!("the cell shows the error {error}"))),
+        DataRef::Float(value) => Some(WorkbookCell::Error(format!("{value} is not a finite number"))),
+        DataRef::DateTime(date_time) => Some(read_date_time(date_time)),
+        DataRef::Error(error) => Some(WorkbookCell::Error(format!("the cell shows the error {error}"))),
     }
 }
 
-fn read_moment(moment: &ExcelDateTime) -> Cell {
-    let days = moment.as_f64();
+fn read_date_time(date_time: &ExcelDateTime) -> WorkbookCell {
+    let days = date_time.as_f64();
     if !(0.0..DAYS_MAX).contains(&days) {
-        return Cell::Error(format!("{days} is formatted as a date, but is out of range"));
+        return WorkbookCell::Error(format!("{days} is formatted as a date, but is out of range"));
     }
-    let clock = |seconds: u64, milliseconds: u64| {
+    let format_time = |seconds: u64, milliseconds: u64| {
         let fraction = if milliseconds == 0 { String::new() } else { format!(".{milliseconds:03}") };
         format!("{:02}:{:02}:{:02}{fraction}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
     };
-    if moment.is_duration() || days < 1.0 {
-        let length_ms = (days * 86_400_000.0).round() as u64;
-        return Cell::Text(clock(length_ms / 1_000, length_ms % 1_000));
+    if date_time.is_duration() || days < 1.0 {
+        let duration_ms = (days * 86_400_000.0).round() as u64;
+        return WorkbookCell::Text(format_time(duration_ms / 1_000, duration_ms % 1_000));
     }
-    let (year, month, day, hour, minute, second, milliseconds) = moment.to_ymd_hms_milli();
+    let (year, month, day, hour, minute, second, milliseconds) = date_time.to_ymd_hms_milli();
     let date = format!("{year:04}-{month:02}-{day:02}");
-    Cell::Text(match (u64::from(hour) * 3_600 + u64::from(minute) * 60 + u64::from(second), milliseconds) {
+    WorkbookCell::Text(match (u64::from(hour) * 3_600 + u64::from(minute) * 60 + u64::from(second), milliseconds) {
         (0, 0) => date,
-        (seconds, _) => format!("{date} {}", clock(seconds, milliseconds.into())),
+        (seconds, _) => format!("{date} {}", format_time(seconds, milliseconds.into())),
     })
 }
 
@@ -341,7 +365,7 @@ mod tests {
     use std::io::Write as _;
 
     #[test]
-    fn a_bomb_is_refused_whatever_size_it_declares() {
+    fn zip_bomb_is_rejected_despite_declared_size() {
         let header = [b"PK\x03\x04".as_slice(), &[0; 26]].concat();
         let mut part = flate2::write::DeflateEncoder::new(header, flate2::Compression::fast());
         part.write_all(&vec![b' '; 1 << 20]).unwrap();

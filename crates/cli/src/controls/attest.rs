@@ -10,7 +10,7 @@ use controls::types::RegisterEvidenceInput;
 use holdfast_client::encode;
 use iam::types::{AccessPersonChanges, Attestation, AttestedDocument};
 use serde_json::{Value, json};
-use sheets::File;
+use sheets::ImportFile;
 use std::path::{Path, PathBuf};
 
 const COLUMNS: [&str; 9] = ["kind", "id", "topic", "passed", "dated", "text", "file", "sha256", "until"];
@@ -85,10 +85,10 @@ async fn send(client: &Client, Statement { kind, id, evidence, until_ms, .. }: &
 
 /// Reads all rows. The error lists every invalid one.
 fn read(path: &Path) -> Result<Vec<Statement>> {
-    let Ok(File::Sheet(sheet)) = File::open(std::fs::File::open(path)?, "kind") else {
+    let Ok(ImportFile::Csv(sheet)) = ImportFile::open(std::fs::File::open(path)?, "kind") else {
         bail!("expected a CSV file whose header has the column `kind`");
     };
-    let names: Vec<String> = sheet.names().iter().map(|name| name.trim().to_lowercase()).collect();
+    let names: Vec<String> = sheet.column_names().iter().map(|name| name.trim().to_lowercase()).collect();
     let is_known = |name: &&String| name.is_empty() || name.starts_with('#') || COLUMNS.contains(&name.as_str());
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
         bail!("the column {} is not one of {}", values::quoted(name), COLUMNS.join(", "));
@@ -107,8 +107,8 @@ fn read(path: &Path) -> Result<Vec<Statement>> {
     Ok(statements)
 }
 
-fn statements_of(path: &Path, names: &[String], row: &sheets::Row) -> Result<Vec<Statement>> {
-    ensure!(!row.is_open, "a quote is never closed");
+fn statements_of(path: &Path, names: &[String], row: &sheets::CsvRow) -> Result<Vec<Statement>> {
+    ensure!(!row.has_unclosed_quote, "a quote is never closed");
     let is_stray = row.cells.iter().skip(names.len()).any(|cell| !cell.trim().is_empty());
     ensure!(!is_stray, "a value has no column: put quotes around values that contain the delimiter");
     let cell = |name: &str| {

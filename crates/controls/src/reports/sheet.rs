@@ -1,7 +1,7 @@
 //! Writes CSV (RFC 4180) for spreadsheet programs. No cell may ever be run as a formula.
 
 use super::words::SAMPLE;
-use sheets::cell::{guarded, quoted};
+use sheets::cell::{escape_formulas, quote_cell};
 
 /// Returns the file. The rows of a sample company get a column that says so.
 pub(super) fn write(columns: &[&str], rows: Vec<Vec<String>>, is_sample: bool) -> String {
@@ -19,7 +19,7 @@ fn line<'a>(cells: impl Iterator<Item = &'a str>) -> String {
 }
 
 fn cell(text: &str) -> String {
-    quoted(&guarded(&text.replace(|letter: char| letter.is_control() && letter != '\n', " ")))
+    quote_cell(&escape_formulas(&text.replace(|letter: char| letter.is_control() && letter != '\n', " ")))
 }
 
 #[cfg(test)]

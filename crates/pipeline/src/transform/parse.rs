@@ -207,7 +207,7 @@ fn below<'a>(name: &'a str, object: &str) -> Option<&'a str> {
 }
 
 fn csv(text: &str, columns: &[String], delimiter: u8) -> Result<Fields, Refusal> {
-    let row = header::cells(text.as_bytes(), delimiter);
+    let row = header::parse_cells(text.as_bytes(), delimiter);
     if row.is_empty() {
         return Err(RejectReason::Empty.into());
     }

@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 use model::value::check_float;
 use model::{FieldKind, Value};
 use serde_json::Value as Json;
-use sheets::cell::{constant, guarded, quoted, unguarded};
+use sheets::cell::{escape_formulas, quote_cell, text_formula_content, unescape_formulas};
 use store::types::FieldSpec as Field;
 
 /// The column with the keys in an export.
@@ -125,7 +125,7 @@ impl Cell {
     pub(super) fn text(&self) -> Option<&str> {
         match self {
             Self::Written(text) | Self::Quoted(text) | Self::Exact(text) | Self::Number(text) => {
-                let text = constant(text).unwrap_or(text).trim();
+                let text = text_formula_content(text).unwrap_or(text).trim();
                 Some(text.strip_prefix('\'').filter(|rest| rest.starts_with(['+', '-'])).unwrap_or(text))
             }
             Self::Empty | Self::Duration { .. } | Self::Json(_) | Self::Broken(_) => None,
@@ -181,7 +181,7 @@ impl Cells {
 
     /// Returns a text of CSV without the apostrophe that an export puts before a formula.
     pub(super) fn unguarded(&self, text: &str) -> String {
-        if self.no_formula_guard { text.to_owned() } else { unguarded(text).into_owned() }
+        if self.no_formula_guard { text.to_owned() } else { unescape_formulas(text).into_owned() }
     }
 
     /// Like [`Self::strip_formula_guard`], but first undoes the changes that a spreadsheet or pandas may have made.
@@ -259,15 +259,15 @@ fn strip_midnight(text: &str) -> &str {
 pub(super) fn cell(value: &Json, kind: FieldKind, is_guarded: bool) -> String {
     let text = match value {
         Json::Null => return String::new(),
-        Json::String(text) if is_guarded && kind == FieldKind::Text => guarded(text).into_owned(),
+        Json::String(text) if is_guarded && kind == FieldKind::Text => escape_formulas(text).into_owned(),
         Json::String(text) => text.clone(),
         other => match other.to_string() {
             // An escape keeps the value for every reader of JSON, and an apostrophe would not.
-            json if is_guarded && kind.is_nested() && guarded(&json) != json => json.replace(';', "\\u003b"),
+            json if is_guarded && kind.is_nested() && escape_formulas(&json) != json => json.replace(';', "\\u003b"),
             json => json,
         },
     };
-    if needs_quotes(&text, kind) { quoted(&text) } else { text }
+    if needs_quotes(&text, kind) { quote_cell(&text) } else { text }
 }
 
 /// Whether CSV needs quotes around a cell, or an import needs them to take it as it is.

@@ -10,8 +10,8 @@ use anyhow::Result;
 use indicatif::ProgressBar;
 use model::{FieldKind, Value};
 use serde_json::Value as Json;
-use sheets::cell::{guarded, unguarded};
-use sheets::{Row, is_normal, repeats_header};
+use sheets::cell::{escape_formulas, unescape_formulas};
+use sheets::{CsvRow, is_normalised, repeats_header};
 use store::types::FieldSpec as Field;
 
 const FORMULAS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
@@ -110,16 +110,16 @@ pub(super) fn recognise(
 
 /// Whether a text cell of a current export would mean something else in a legacy one.
 pub(super) fn is_misread(cell: &str) -> bool {
-    unguarded(cell) != without_guard(cell)
+    unescape_formulas(cell) != without_guard(cell)
 }
 
 /// Collects the evidence; `None` if the file cannot be a legacy export. Also returns whether the file has all fields
 /// that the table had then.
 fn examine(input: &Input, fields: &[Field], export: OldExport) -> Result<Option<(Evidence, bool)>> {
     let Opened::Text(text) = input.open(&ProgressBar::hidden())? else { return Ok(None) };
-    let opened = sheets::File::open(text, KEY);
-    let Ok(sheets::File::Sheet(sheet)) = opened else { return Ok(None) };
-    let names = sheet.names().to_vec();
+    let opened = sheets::ImportFile::open(text, KEY);
+    let Ok(sheets::ImportFile::Csv(sheet)) = opened else { return Ok(None) };
+    let names = sheet.column_names().to_vec();
     let columns: Option<Vec<&Field>> =
         names[1..].iter().map(|name| fields.iter().find(|field| field.name == *name)).collect();
     // A spreadsheet leaves its traces here: a byte-order mark, another delimiter, quotes, or a carriage return.
@@ -138,13 +138,13 @@ fn examine(input: &Input, fields: &[Field], export: OldExport) -> Result<Option<
 
 impl Evidence {
     /// Adds a row. Returns false if those releases cannot have written it.
-    fn add(&mut self, row: &Row, names: &[String], fields: &[&Field], export: OldExport) -> bool {
-        if row.is_open || !row.has_end || row.cells.len() != names.len() {
+    fn add(&mut self, row: &CsvRow, names: &[String], fields: &[&Field], export: OldExport) -> bool {
+        if row.has_unclosed_quote || !row.has_line_end || row.cells.len() != names.len() {
             return false;
         }
         let key = &row.cells[0];
         let is_verbatim = row.quoted[0];
-        let is_plain = row.cells.iter().all(|cell| is_normal(cell));
+        let is_plain = row.cells.iter().all(|cell| is_normalised(cell));
         let has_key = export.writes(key, is_verbatim, FieldKind::Text) && !(row.is_last && is_total(key))
             || is_verbatim && (is_total(key) || !is_plain);
         let is_ascending = *std::mem::replace(&mut self.last_key, export.text(key).to_owned()) < *self.last_key;
@@ -171,11 +171,11 @@ impl Evidence {
         has_key && is_ascending
     }
 
-    fn add_text(&mut self, row: &Row, at: usize, export: OldExport) {
+    fn add_text(&mut self, row: &CsvRow, at: usize, export: OldExport) {
         let text = row.cells[at].as_str();
         let is_quoted = row.quoted[at];
         if export.is_guarded {
-            self.note(row, guarded(&unguarded(text)) != text, is_misread(text));
+            self.note(row, escape_formulas(&unescape_formulas(text)) != text, is_misread(text));
         }
         // A comma needs its quotes anyway, so later releases put quotes around the key too.
         if is_suspect(text) && (!is_quoted || text.contains(',') && !row.quoted[0]) {
@@ -186,7 +186,7 @@ impl Evidence {
         }
     }
 
-    fn note(&mut self, row: &Row, is_old: bool, is_ambiguous: bool) {
+    fn note(&mut self, row: &CsvRow, is_old: bool, is_ambiguous: bool) {
         self.is_old |= is_old;
         self.ambiguous = self.ambiguous.or(is_ambiguous.then_some(row.line));
     }

@@ -15,8 +15,8 @@ use model::limit::PAGE_RECORDS_MAX;
 use model::sensitive::MASK_PREFIX;
 use model::{FieldKind, Value};
 use serde_json::{Map, Value as Json};
-use sheets::cell::quoted;
-use sheets::{is_normal, repeats_header};
+use sheets::cell::quote_cell;
+use sheets::{is_normalised, repeats_header};
 use std::io::{BufWriter, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -185,7 +185,8 @@ impl<W: Write + Send> Writer<W> {
     pub(super) fn new(format: Format, mut out: W, fields: &[Field], is_guarded: bool) -> Result<Self> {
         Ok(match format {
             Format::Csv => {
-                let name = |field: &Field| if keeps_nulls(field) { quoted(&field.name) } else { field.name.clone() };
+                let name =
+                    |field: &Field| if keeps_nulls(field) { quote_cell(&field.name) } else { field.name.clone() };
                 writeln!(out, "{},{}", key_column(fields), fields.iter().map(name).collect::<Vec<_>>().join(","))?;
                 let names = fields.iter().map(|field| field.name.clone());
                 Self::Csv {
@@ -254,12 +255,12 @@ fn csv_row(fields: &[Field], names: &[String], key: String, values: &Map<String,
     cells.extend(fields.iter().map(value));
     // Quotes around the key make an import take the row as it is.
     let is_plain =
-        |text: &str| is_normal(text) && !(text.contains(',') && is_suspect(text) || is_guarded && is_misread(text));
+        |text: &str| is_normalised(text) && !(text.contains(',') && is_suspect(text) || is_guarded && is_misread(text));
     let is_delicate = is_sum
         || !cells.iter().all(|cell| is_plain(cell.trim_matches('"')))
         || repeats_header(names, &cells, 0).unwrap_or(true);
     if is_delicate && !cells[0].starts_with('"') {
-        cells[0] = quoted(&cells[0]);
+        cells[0] = quote_cell(&cells[0]);
     }
     cells.join(",")
 }
@@ -267,7 +268,7 @@ fn csv_row(fields: &[Field], names: &[String], key: String, values: &Map<String,
 /// Returns an object on one line. If an import would join its accents with their letters, they are escaped.
 fn json_row(values: Map<String, Json>) -> String {
     let row = Json::from(values).to_string();
-    if is_normal(&row) {
+    if is_normalised(&row) {
         return row;
     }
     let escaped = |unit: u16| if unit < 0x80 { char::from(unit as u8).to_string() } else { format!("\\u{unit:04x}") };

@@ -23,7 +23,7 @@ use futures::{Stream, StreamExt as _, stream};
 use indicatif::{ProgressBar, ProgressStyle};
 use model::MergeRule;
 use serde_json::json;
-use sheets::Encoding;
+use sheets::FileEncoding;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -84,7 +84,7 @@ pub struct Import {
     dry_run: bool,
     /// The encoding of a text file, such as windows-1250. Default: Unicode, or Windows-1252 if that is plausible.
     #[arg(long, value_name = "NAME")]
-    encoding: Option<Encoding>,
+    encoding: Option<FileEncoding>,
     /// The sheet of a workbook. Default: the only one that has the column with the keys.
     #[arg(long, value_name = "NAME")]
     sheet: Option<String>,

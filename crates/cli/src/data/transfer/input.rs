@@ -3,7 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use archive::table::Table;
 use indicatif::ProgressBar;
-use sheets::{Encoding, workbook};
+use sheets::{FileEncoding, workbook};
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Write as _};
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ pub(super) struct Input {
 enum Form {
     Text {
         is_packed: bool,
-        encoding: Encoding,
+        encoding: FileEncoding,
     },
     Parquet,
     /// The rows of the sheet are unpacked once, into a file of JSON objects.
@@ -45,12 +45,12 @@ pub(super) enum Opened {
     Text(Box<dyn Read + Send>),
     Parquet(Table),
     /// The rows of a sheet, from its header on.
-    Workbook(Box<dyn Iterator<Item = Result<workbook::Row>>>),
+    Workbook(Box<dyn Iterator<Item = Result<workbook::WorkbookRow>>>),
 }
 
 impl Input {
     /// Inspects a file. `key` is the column by which the header of a sheet is found.
-    pub(super) fn new(path: &Path, key: &str, encoding: Option<Encoding>, sheet: Option<&str>) -> Result<Self> {
+    pub(super) fn new(path: &Path, key: &str, encoding: Option<FileEncoding>, sheet: Option<&str>) -> Result<Self> {
         let is_packed = beginning(File::open(path)?)?.starts_with(GZIP);
         let content = || anyhow::Ok(unpacked(File::open(path)?, is_packed));
         let first = beginning(content()?)?;
@@ -67,12 +67,12 @@ impl Input {
             let mut out = BufWriter::new(rows.reopen()?);
             let sheet = workbook::read(content()?, sheet, key, |row| Ok(serde_json::to_writer(&mut out, &row)?))?;
             out.flush()?;
-            remarks = sheet.remarks;
+            remarks = sheet.warnings;
             Form::Workbook { sheet: sheet.name, rows }
         } else if let Some(encoding) = encoding {
-            Form::Text { is_packed, encoding: encoding.confirm(content()?)? }
+            Form::Text { is_packed, encoding: encoding.validate(content()?)? }
         } else {
-            Form::Text { is_packed, encoding: Encoding::detect(content()?)? }
+            Form::Text { is_packed, encoding: FileEncoding::detect(content()?)? }
         };
         Ok(Self { path: path.to_owned(), form, remarks })
     }
@@ -88,7 +88,7 @@ impl Input {
                 let file = rows.reopen()?;
                 bar.set_length(file.metadata()?.len());
                 let rows = serde_json::Deserializer::from_reader(BufReader::new(bar.wrap_read(file)));
-                Opened::Workbook(Box::new(rows.into_iter::<workbook::Row>().map(|row| anyhow::Ok(row?))))
+                Opened::Workbook(Box::new(rows.into_iter::<workbook::WorkbookRow>().map(|row| anyhow::Ok(row?))))
             }
         })
     }

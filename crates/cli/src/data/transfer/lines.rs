@@ -16,7 +16,7 @@ use serde::de::{MapAccess, Visitor};
 use serde_json::Value as Json;
 use serde_json::value::RawValue;
 use sheets::OpenError;
-use sheets::workbook::{self, Shown};
+use sheets::workbook::{self, FormattedNumber};
 use store::types::FieldSpec as Field;
 
 /// The beginning of the names of columns that pandas adds for its row numbers.
@@ -133,12 +133,12 @@ impl<'a> Layout<'a> {
             _ if !self.names.is_empty() => bail!("--columns is for text files: name the columns in the file"),
             Opened::Parquet(table) => self.parquet(table, bar.clone()),
             Opened::Workbook(mut rows) => {
-                let names = rows.next().context("the sheet is empty")??.names();
+                let names = rows.next().context("the sheet is empty")??.to_column_names();
                 let (columns, left_out) = self.columns(&names)?;
                 let named = fields_of(&columns);
-                let data = move |row: Result<workbook::Row>| {
+                let data = move |row: Result<workbook::WorkbookRow>| {
                     let row = row?;
-                    anyhow::Ok((!sheets::repeats_header(&names, &row.names(), row.line)?).then_some(row))
+                    anyhow::Ok((!sheets::repeats_header(&names, &row.to_column_names(), row.line)?).then_some(row))
                 };
                 let mut rows = rows.map(data).filter_map(Result::transpose).peekable();
                 let rows = std::iter::from_fn(move || {
@@ -152,21 +152,21 @@ impl<'a> Layout<'a> {
 
     fn text(self, text: Box<dyn std::io::Read + Send>) -> Result<Lines<'a>> {
         let opened = match self.names {
-            _ if self.is_list => sheets::File::open_list(text, self.key),
-            [] => sheets::File::open(text, self.key),
-            names => sheets::File::open_with(text, names),
+            _ if self.is_list => sheets::ImportFile::open_single_column(text, self.key),
+            [] => sheets::ImportFile::open(text, self.key),
+            names => sheets::ImportFile::open_with_columns(text, names),
         };
         match opened {
-            Ok(sheets::File::Objects(objects)) => {
+            Ok(sheets::ImportFile::Json(objects)) => {
                 let rows = objects.map(move |object| anyhow::Ok(object.map(|(at, text)| self.json_line(at, &text))?));
                 Ok(Lines { style: Style::Typed, left_out: Vec::new(), columns: Vec::new(), rows: Box::new(rows) })
             }
-            Ok(sheets::File::Sheet(sheet)) => {
+            Ok(sheets::ImportFile::Csv(sheet)) => {
                 let style = Style::Delimited(sheet.delimiter());
-                let (columns, left_out) = self.columns(sheet.names())?;
+                let (columns, left_out) = self.columns(sheet.column_names())?;
                 let is_field = |name: &String| self.fields.iter().any(|field| field.name == *name);
                 let has_nulls = |(at, name)| sheet.is_quoted(at) && is_field(name) || self.has_old_nulls(columns[at]);
-                let nulls: Vec<bool> = sheet.names().iter().enumerate().map(has_nulls).collect();
+                let nulls: Vec<bool> = sheet.column_names().iter().enumerate().map(has_nulls).collect();
                 let sheet = if self.old_export.is_some() { sheet.verbatim() } else { sheet };
                 let named = fields_of(&columns);
                 let rows = sheet.map(move |row| anyhow::Ok(self.csv_line(row?, &columns, &nulls)));
@@ -278,9 +278,9 @@ impl<'a> Layout<'a> {
     }
 
     /// `nulls` says of each column whether its empty cells are nulls.
-    fn csv_line(self, row: sheets::Row, columns: &[Column], nulls: &[bool]) -> Line {
+    fn csv_line(self, row: sheets::CsvRow, columns: &[Column], nulls: &[bool]) -> Line {
         let mut line = Line { number: row.line, is_last: row.is_last, ..Line::default() };
-        if row.is_open {
+        if row.has_unclosed_quote {
             let reason = format!(
                 "a quote is not closed at the end of its cell, so nothing up to line {} is read: close it, and double \
                  the quotes inside a cell",
@@ -293,7 +293,7 @@ impl<'a> Layout<'a> {
             line.key = Cell::Exact(generated_key(&row.cells));
         }
         let width = columns.iter().rposition(|column| *column != Column::Unnamed).map_or(0, |last| last + 1);
-        line.outline = Outline::of(&row.cells, width, row.has_end);
+        line.outline = Outline::of(&row.cells, width, row.has_line_end);
         let surplus = row.cells.len().checked_sub(columns.len());
         let is_verbatim =
             columns.iter().zip(&row.quoted).any(|(column, is_quoted)| *column == Column::Key && *is_quoted);
@@ -315,21 +315,25 @@ impl<'a> Layout<'a> {
         Line { surplus: surplus.filter(|_| line.refused.is_empty()), is_whole: surplus.is_some(), ..line }
     }
 
-    fn workbook_line(self, row: workbook::Row, columns: &[Column]) -> Line {
+    fn workbook_line(self, row: workbook::WorkbookRow, columns: &[Column]) -> Line {
         let mut line = Line { number: row.line, ..Line::default() };
         for (at, cell) in row.cells {
             let column = columns.get(at).copied().unwrap_or(Column::Unnamed);
             let kind = self.kind(column);
             let cell = match cell {
-                workbook::Cell::Text(text) => Cell::Written(text),
-                workbook::Cell::Error(reason) => Cell::Broken(reason),
-                workbook::Cell::Number { value, .. } if kind == FieldKind::Float => Cell::Number(value.to_string()),
-                workbook::Cell::Number { value, shown } => {
+                workbook::WorkbookCell::Text(text) => Cell::Written(text),
+                workbook::WorkbookCell::Error(reason) => Cell::Broken(reason),
+                workbook::WorkbookCell::Number { value, .. } if kind == FieldKind::Float => {
+                    Cell::Number(value.to_string())
+                }
+                workbook::WorkbookCell::Number { value, shown } => {
                     // A spreadsheet shows 15 digits; further ones are noise of its arithmetic.
                     let rounded = format!("{value:.14e}").parse::<f64>().unwrap_or(value);
                     match (Cell::float(rounded.to_string(), SPREADSHEET_EXACT, kind), shown, kind) {
-                        (Cell::Number(_), Shown::As(text), FieldKind::Text) => Cell::Exact(text),
-                        (Cell::Number(_), Shown::Unknown, FieldKind::Text) => Cell::Broken(UNKNOWN_FORMAT.into()),
+                        (Cell::Number(_), FormattedNumber::As(text), FieldKind::Text) => Cell::Exact(text),
+                        (Cell::Number(_), FormattedNumber::Unknown, FieldKind::Text) => {
+                            Cell::Broken(UNKNOWN_FORMAT.into())
+                        }
                         (other, ..) => other,
                     }
                 }

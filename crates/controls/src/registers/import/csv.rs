@@ -5,7 +5,7 @@ use crate::registers::dates;
 use crate::registers::kinds::{Kind, fold};
 use crate::registers::values::{flag, quoted};
 use crate::types::{DateOrder, RegisterEvidenceInput};
-use sheets::{Encoding, File};
+use sheets::{FileEncoding, ImportFile};
 use std::io::Cursor;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -31,14 +31,14 @@ enum Column {
 
 /// Returns at most one row more than [`ROWS_MAX`], or the reason why the header cannot be read.
 pub fn read(kind: &Kind, file: &[u8], order: Option<DateOrder>) -> Result<Vec<Line<Row>>, String> {
-    if Encoding::detect(file).is_err() {
-        let line = Encoding::foreign_line((1..).zip(file.split(|byte| *byte == b'\n'))).unwrap_or(1);
+    if FileEncoding::detect(file).is_err() {
+        let line = FileEncoding::first_non_western_line((1..).zip(file.split(|byte| *byte == b'\n'))).unwrap_or(1);
         return Ok(vec![(line, Err("it is neither UTF-8 nor Western European text: save the file as UTF-8".into()))]);
     }
-    let Ok(File::Sheet(sheet)) = File::open(Cursor::new(file.to_vec()), "id") else {
+    let Ok(ImportFile::Csv(sheet)) = ImportFile::open(Cursor::new(file.to_vec()), "id") else {
         return Err("the file is not CSV with a header that has the column `id`".into());
     };
-    let columns = columns(kind, sheet.names())?;
+    let columns = columns(kind, sheet.column_names())?;
     let rows = sheet.take(ROWS_MAX + 1).map(|read| {
         let read = read.map_err(|error| error.to_string())?;
         Ok((read.line, row(&columns, &read, order)))
@@ -97,8 +97,8 @@ fn unknown(kind: &Kind, name: &str, is_evidence: bool) -> String {
     format!("the column {} is not one of {}: rename it, or put # before its name", quoted(name), known.join(", "))
 }
 
-fn row(columns: &[Column], read: &sheets::Row, order: Option<DateOrder>) -> Result<Row, String> {
-    if read.is_open {
+fn row(columns: &[Column], read: &sheets::CsvRow, order: Option<DateOrder>) -> Result<Row, String> {
+    if read.has_unclosed_quote {
         return Err("a quote is never closed".into());
     }
     let is_stray = |(place, cell): (usize, &String)| {
@@ -110,7 +110,7 @@ fn row(columns: &[Column], read: &sheets::Row, order: Option<DateOrder>) -> Resu
     let mut row = Row::default();
     let mut own = RegisterEvidenceInput::default();
     for (place, column) in columns.iter().enumerate() {
-        let cell = sheets::cell::unguarded(read.cells.get(place).map_or("", String::as_str));
+        let cell = sheets::cell::unescape_formulas(read.cells.get(place).map_or("", String::as_str));
         let cell = cell.trim();
         let given = Some(cell).filter(|cell| !cell.is_empty());
         match column {

@@ -17,7 +17,7 @@ use api::limit::VIOLATIONS_MAX;
 use api::problem::Violation;
 use model::register::{EntryContent, RegisterChange, RegisterEntry};
 use row::{Line, ROWS_MAX, Row};
-use sheets::Encoding;
+use sheets::FileEncoding;
 use std::collections::BTreeMap;
 
 pub struct Options {
@@ -67,7 +67,7 @@ pub fn plan(
         faults.push(wrong("file", format!("{more} more rows are faulty")));
     }
     plan.counts.evidence += u32::from(scan.is_some());
-    plan.counts.encoding_guessed = !Encoding::detect(file).is_ok_and(Encoding::is_unicode);
+    plan.counts.encoding_guessed = !FileEncoding::detect(file).is_ok_and(FileEncoding::is_unicode);
     plan.changes.extend(scan);
     let mut undated =
         plan.changes.iter().filter(|change| matches!(change, RegisterChange::Attest(_, one) if is_undated(one)));

@@ -100,7 +100,7 @@ pub(super) fn fuzz(file: &[u8]) {
         let header = parser.locate(file);
         let framing = Framing::Csv { delimiter: b',' };
         for number in 1.. {
-            let Some(end) = framing.end(rest) else { break };
+            let Some(end) = framing.record_end(rest) else { break };
             let row;
             (row, rest) = rest.split_at(end);
             let _ = to_json(parser, &header, (row, number), 1, &mut 0);

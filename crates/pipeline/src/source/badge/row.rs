@@ -140,7 +140,7 @@ impl RowParser {
 }
 
 fn row(bytes: &[u8], delimiter: u8, line: u64) -> Result<csv::StringRecord, RejectReason> {
-    let row = header::cells(bytes, delimiter);
+    let row = header::parse_cells(bytes, delimiter);
     let is_valid = (1..=COLUMNS_MAX).contains(&row.len());
     if is_valid { Ok(row) } else { Err(RejectReason::BadRow { line, column: "all".to_owned() }) }
 }

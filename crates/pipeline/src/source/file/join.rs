@@ -5,7 +5,7 @@
 use crate::resource::Invalid;
 use regex::bytes::Regex;
 use serde::{Deserialize, Serialize};
-use sheets::framing::{Framing, trimmed};
+use sheets::framing::{Framing, trim_line_end};
 
 /// The maximum number of lines of a record. Further lines begin another record, as they do at the limit of its size.
 const LINES_MAX: usize = 1_000;
@@ -39,7 +39,7 @@ impl Join {
 impl Joiner {
     /// Returns the length of the first record, or `None` if it may continue. With `is_last`, no bytes follow.
     pub(super) fn end(&self, bytes: &[u8], is_last: bool) -> Option<usize> {
-        let mut end = Framing::Lines.end(bytes)?;
+        let mut end = Framing::Lines.record_end(bytes)?;
         for line in bytes[end..].split_inclusive(|byte| *byte == b'\n').take(LINES_MAX - 1) {
             if end + line.len() > Framing::Lines.size_bytes_max() {
                 return Some(end);
@@ -47,7 +47,7 @@ impl Joiner {
             if !is_last && !line.ends_with(b"\n") {
                 return None;
             }
-            if self.pattern.is_match(trimmed(line)) == self.matches_first {
+            if self.pattern.is_match(trim_line_end(line)) == self.matches_first {
                 return Some(end);
             }
             end += line.len();
@@ -62,7 +62,7 @@ impl Joiner {
             let record;
             (record, text) = text.split_at(self.end(text.as_bytes(), true).unwrap_or(text.len()));
             if !record.trim_ascii().is_empty() {
-                records.push(record[..trimmed(record.as_bytes()).len()].to_owned());
+                records.push(record[..trim_line_end(record.as_bytes()).len()].to_owned());
             }
         }
         records

@@ -5,7 +5,7 @@ use super::join::Joiner;
 use bytes::Bytes;
 use events::RejectReason;
 use events::source::text::Encoding;
-use sheets::framing::{Framing, line_count, trimmed};
+use sheets::framing::{Framing, line_count, trim_line_end};
 
 /// The maximum number of records returned at once.
 const RECORDS_MAX: usize = super::super::BATCH_EVENTS_MAX;
@@ -63,10 +63,10 @@ impl Splitter {
                 continue;
             }
             // `framing` finds the end of a line, CSV row or JSON object. Blank records are consumed but not returned.
-            let end = join.map_or_else(|| framing.end(rest), |join| join.end(rest, is_last));
+            let end = join.map_or_else(|| framing.record_end(rest), |join| join.end(rest, is_last));
             match end.or(is_last.then_some(rest.len())) {
                 Some(end) => {
-                    let record = trimmed(&rest[..end]);
+                    let record = trim_line_end(&rest[..end]);
                     let prefix = std::mem::take(&mut self.prefix);
                     if record.len() > max {
                         self.records.push(Record { offset, line, bytes: Err(too_large.clone()) });

@@ -23,7 +23,7 @@ use super::open::{HEAD_SIZE_BYTES, OpenFile, TAIL_SIZE_BYTES, read_at};
 use super::split::{Record, Splitter};
 use bytes::Bytes;
 use encryption::FileCipher;
-use sheets::framing::{Framing, trimmed};
+use sheets::framing::{Framing, trim_line_end};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Metadata};
 use std::io;
@@ -525,7 +525,7 @@ impl Tail {
         let text = open.encoding(&open.held).decode(open.held.clone());
         let size_bytes = open.held.len();
         self.track(open.file, entry.path.clone(), entry.key(), false);
-        let bytes = (!text.trim_ascii().is_empty()).then(|| text.slice_ref(trimmed(&text)))?;
+        let bytes = (!text.trim_ascii().is_empty()).then(|| text.slice_ref(trim_line_end(&text)))?;
         let records = vec![Record { offset: open.cursor.offset, line: open.cursor.lines + 1, bytes: Ok(bytes) }];
         let stream = self.stream(number);
         let beginning = Bytes::new();

@@ -39,7 +39,7 @@ impl<'a> Cursor<'a> {
             let start = all[..line_end].trim_ascii();
             let is_skipped = start.is_empty() || skipped.iter().any(|mark| start.starts_with(mark.as_bytes()));
             let end = match delimiter.filter(|_| !is_skipped) {
-                Some(delimiter) => Framing::Csv { delimiter }.end(all).unwrap_or(all.len()),
+                Some(delimiter) => Framing::Csv { delimiter }.record_end(all).unwrap_or(all.len()),
                 None => line_end,
             };
             let (row, rest) = all.split_at(end);
@@ -244,7 +244,7 @@ fn newlines(text: &[u8]) -> u64 {
 }
 
 fn split(row: &[u8], delimiter: u8) -> Vec<String> {
-    header::cells(row, delimiter).iter().map(|cell| cell.trim().to_owned()).collect()
+    header::parse_cells(row, delimiter).iter().map(|cell| cell.trim().to_owned()).collect()
 }
 
 fn names_in(row: &[u8], delimiter: u8, shape: &Shape) -> Vec<String> {

@@ -7,7 +7,7 @@ use super::shape::{BadLine, Shape, no_column, quoted};
 use bytes::Bytes;
 use events::source::text;
 use serde_json::{Map, Value};
-use sheets::Encoding;
+use sheets::FileEncoding;
 use std::io::Read as _;
 
 /// The maximum size of a list, before and after decompression, in bytes.
@@ -135,7 +135,9 @@ fn check_encoding(text: &[u8], shape: &Shape) -> Result<(), BadLine> {
         return Ok(());
     }
     let lines = (1_u64..).zip(text.split(|byte| *byte == b'\n'));
-    let Some(line) = Encoding::foreign_line(lines.filter(|(_, row)| !row.starts_with(b"#"))) else { return Ok(()) };
+    let Some(line) = FileEncoding::first_non_western_line(lines.filter(|(_, row)| !row.starts_with(b"#"))) else {
+        return Ok(());
+    };
     Err((line, "is not UTF-8, and does not look like Windows-1252: save the list as UTF-8".to_owned()))
 }
 

@@ -7,7 +7,7 @@ const FORMAT_BYTES_MAX: usize = 64;
 
 /// The text that a spreadsheet shows for a number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Shown {
+pub enum FormattedNumber {
     /// The number has no format.
     Plain,
     As(String),
@@ -16,51 +16,53 @@ pub enum Shown {
 }
 
 #[derive(Clone, Copy)]
-enum Piece {
-    Letter(char),
+enum FormatToken {
+    Literal(char),
     /// The place of a digit. `is_padded` says that it shows a zero if the number is shorter.
     Digit {
         is_padded: bool,
     },
 }
 
-impl Shown {
-    pub(super) fn of(value: f64, format: &str) -> Self {
+impl FormattedNumber {
+    pub(super) fn new(value: f64, format: &str) -> Self {
         if format.is_empty() || format == "@" || format.eq_ignore_ascii_case("general") {
             return Self::Plain;
         }
-        let is_fit = format.len() <= FORMAT_BYTES_MAX && value.fract() == 0.0;
-        is_fit.then(|| fill(value, &pieces(format)?)).flatten().map_or(Self::Unknown, Self::As)
+        let is_supported = format.len() <= FORMAT_BYTES_MAX && value.fract() == 0.0;
+        is_supported.then(|| apply_format(value, &parse_format(format)?)).flatten().map_or(Self::Unknown, Self::As)
     }
 }
 
-fn pieces(format: &str) -> Option<Vec<Piece>> {
-    let mut letters = format.chars();
-    let mut pieces = Vec::new();
-    while let Some(letter) = letters.next() {
-        match letter {
-            '0' | '#' => pieces.push(Piece::Digit { is_padded: letter == '0' }),
-            '"' => pieces.extend(letters.by_ref().take_while(|letter| *letter != '"').map(Piece::Letter)),
-            '\\' => pieces.push(Piece::Letter(letters.next()?)),
-            ' ' | '+' | '-' | '(' | ')' => pieces.push(Piece::Letter(letter)),
+fn parse_format(format: &str) -> Option<Vec<FormatToken>> {
+    let mut characters = format.chars();
+    let mut tokens = Vec::new();
+    while let Some(character) = characters.next() {
+        match character {
+            '0' | '#' => tokens.push(FormatToken::Digit { is_padded: character == '0' }),
+            '"' => {
+                tokens.extend(characters.by_ref().take_while(|character| *character != '"').map(FormatToken::Literal))
+            }
+            '\\' => tokens.push(FormatToken::Literal(characters.next()?)),
+            ' ' | '+' | '-' | '(' | ')' => tokens.push(FormatToken::Literal(character)),
             _ => return None,
         }
     }
-    Some(pieces)
+    Some(tokens)
 }
 
 /// Fills the places from the right. The first one takes all digits that are left.
-fn fill(value: f64, pieces: &[Piece]) -> Option<String> {
-    let first = pieces.iter().position(|piece| matches!(piece, Piece::Digit { .. }))?;
+fn apply_format(value: f64, tokens: &[FormatToken]) -> Option<String> {
+    let first_digit = tokens.iter().position(|token| matches!(token, FormatToken::Digit { .. }))?;
     let digits = value.abs().to_string();
     let mut digits = digits.trim_start_matches('0').chars().rev();
     let mut text = Vec::<char>::new();
-    for (at, piece) in pieces.iter().enumerate().rev() {
-        text.extend(match *piece {
-            Piece::Letter(letter) => Some(letter),
-            Piece::Digit { is_padded } => digits.next().or(is_padded.then_some('0')),
+    for (index, token) in tokens.iter().enumerate().rev() {
+        text.extend(match *token {
+            FormatToken::Literal(character) => Some(character),
+            FormatToken::Digit { is_padded } => digits.next().or(is_padded.then_some('0')),
         });
-        if at == first {
+        if index == first_digit {
             text.extend(digits.by_ref());
         }
     }
@@ -74,7 +76,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_number_is_read_as_its_format_shows_it() {
+    fn number_formats_are_applied() {
         for (value, format, expected) in [
             (441_134_960_000.0, "\"+\"0", "+441134960000"),
             (2_125_551_234.0, "\\0#", "02125551234"),
@@ -84,18 +86,18 @@ mod tests {
             (0.0, "0", "0"),
             (-7.0, "0", "-7"),
         ] {
-            assert_eq!(Shown::of(value, format), Shown::As(expected.into()), "{format}");
+            assert_eq!(FormattedNumber::new(value, format), FormattedNumber::As(expected.into()), "{format}");
         }
-        assert_eq!(Shown::of(1.5, "General"), Shown::Plain);
+        assert_eq!(FormattedNumber::new(1.5, "General"), FormattedNumber::Plain);
         for (value, format) in [(1.5, "0"), (1.0, "0%"), (1.0, "[<=9999999]###-####;(###) ###-####")] {
-            assert_eq!(Shown::of(value, format), Shown::Unknown, "{format}");
+            assert_eq!(FormattedNumber::new(value, format), FormattedNumber::Unknown, "{format}");
         }
     }
 
     proptest! {
         #[test]
-        fn any_format_is_applied_or_unknown(value: i64, format in "[0#\"\\\\ü;+]{0,8}") {
-            let _ = Shown::of(value as f64, &format);
+        fn arbitrary_formats_never_panic(value: i64, format in "[0#\"\\\\ü;+]{0,8}") {
+            let _ = FormattedNumber::new(value as f64, &format);
         }
     }
 }
