@@ -1,7 +1,7 @@
 //! Files with test cases for rules.
 #![no_main]
 
-use detection::report::test;
+use detection::report::run_tests;
 use detection::rules::{RuleSet, load_texts};
 use libfuzzer_sys::fuzz_target;
 use std::sync::LazyLock;
@@ -11,6 +11,6 @@ const RULE: &str = "title: r\nlogsource: {}\ndetection: {s: {x: 1}, condition: s
 static RULES: LazyLock<RuleSet> = LazyLock::new(|| load_texts(vec![("r.yml".to_owned(), RULE.to_owned())]).0);
 
 fuzz_target!(|text: &str| {
-    let report = test(&RULES, &[("fuzz.yml".to_owned(), text.to_owned())]);
+    let report = run_tests(&RULES, &[("fuzz.yml".to_owned(), text.to_owned())]);
     assert_eq!(report.passed + report.failed, report.cases.len());
 });

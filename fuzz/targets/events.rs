@@ -14,16 +14,16 @@ static RULES: LazyLock<RuleSet> = LazyLock::new(|| load_texts(vec![("r.yml".to_o
 
 fuzz_target!(|bytes: &[u8]| {
     let rules = &*RULES;
-    let mut fast = rules.program().worker();
-    let mut slow = rules.program().worker();
+    let mut fast = rules.matcher().new_worker();
+    let mut slow = rules.matcher().new_worker();
     use SourceKind::{Audit, Badge, Ndjson, Otlp, Parsed, Syslog, SyslogFrom};
     for source in [Audit, Syslog, SyslogFrom, Ndjson, Otlp, Badge, Parsed] {
         let raw = RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: bytes.to_vec().into() };
-        let result = rules.program().run_raw(&mut fast, &raw);
+        let result = rules.matcher().run_raw(&mut fast, &raw);
         match normalise(&raw) {
             Ok(event) => {
                 assert_eq!(result.expect("the matcher accepts the event too").time_ms, event.time_ms);
-                rules.program().run(&mut slow, &event);
+                rules.matcher().run(&mut slow, &event);
                 assert!(fast.hits().eq(slow.hits()));
             }
             Err(reject) => assert_eq!(result.expect_err("the matcher rejects the event too"), reject),

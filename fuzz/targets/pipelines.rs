@@ -9,7 +9,7 @@ const RULES: &str = "title: r\nname: r\nlogsource: {product: windows, category: 
     ---\ntitle: c\ncorrelation: {type: event_count, rules: r, group-by: [User], timespan: 5m, condition: {gte: 2}}\n";
 
 fuzz_target!(|text: &str| {
-    if let Ok(pipeline) = Pipeline::read(&"fuzz.yml".into(), text) {
+    if let Ok(pipeline) = Pipeline::parse(&"fuzz.yml".into(), text) {
         let _ = load_texts_with(vec![("r.yml".to_owned(), RULES.to_owned())], &pipeline);
     }
 });

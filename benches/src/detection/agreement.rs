@@ -3,7 +3,7 @@
 use super::RawEvent;
 use super::rate::feed;
 use anyhow::{Result, ensure};
-use detection::engine::{Detector, Effect, Options};
+use detection::engine::{Detector, DetectorOptions, Effect};
 use detection::rules::RuleSet;
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -59,7 +59,7 @@ pub(super) fn matches(rules: &RuleSet, raws: &[RawEvent]) -> Result<Vec<Matched>
         })?;
         Ok(matched)
     };
-    let mut detector = Detector::new(rules.clone(), Options::default());
+    let mut detector = Detector::new(rules.clone(), DetectorOptions::default());
     raws.iter().map(|raw| one(raw, &mut detector)).collect()
 }
 

@@ -70,7 +70,7 @@ pub(super) fn run(rate: &Rate, rules: &Rules, raws: &[RawEvent], seconds: f64) -
                 next_tick_ms = raw.received_ms + TICK_MS;
                 detector.step(raw.received_ms, Input::Tick, &mut effects);
             }
-            let taken = detector.raw(raw.received_ms, raw, &mut effects);
+            let taken = detector.process_raw(raw.received_ms, raw, &mut effects);
             effects.clear();
             taken.map(drop).map_err(|reject| anyhow::anyhow!("event {number}: {}", reject.reason))
         })?;

@@ -3,7 +3,7 @@
 use super::events::EVENTS_PER_MS;
 use anyhow::{Result, bail};
 use detection::RawEvent;
-use detection::engine::{Detector, Effect, Input, Options};
+use detection::engine::{Detector, DetectorOptions, Effect, Input};
 use detection::rules::RuleSet;
 use detection::sigma::RuleError;
 use serde::Serialize;
@@ -66,7 +66,7 @@ impl Rules {
     }
 
     pub(super) fn detector(&self) -> Detector {
-        Detector::new(self.set.clone(), Options::default())
+        Detector::new(self.set.clone(), DetectorOptions::default())
     }
 
     /// Creates a rate without measurements.
@@ -101,7 +101,7 @@ pub(super) fn feed(detector: &mut Detector, raws: &[RawEvent], told: &mut dyn Fn
     let mut effects = Vec::new();
     let mut alerts = 0;
     for (number, raw) in raws.iter().enumerate() {
-        let taken = detector.raw(raw.received_ms, raw, &mut effects);
+        let taken = detector.process_raw(raw.received_ms, raw, &mut effects);
         taken.map_err(|reject| anyhow::anyhow!("event {number}: {}", reject.reason))?;
         if number.is_multiple_of(TICK_EVERY) {
             detector.step(raw.received_ms, Input::Tick, &mut effects);

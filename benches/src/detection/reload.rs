@@ -4,7 +4,7 @@
 use super::RawEvent;
 use super::rate::{TICK_EVERY, feed, thread_seconds};
 use anyhow::{Result, bail, ensure};
-use detection::engine::{Detector, Effect, Options};
+use detection::engine::{Detector, DetectorOptions, Effect};
 use detection::rules::RuleSet;
 use detection::sigma::RuleError;
 use serde::Serialize;
@@ -34,14 +34,14 @@ pub(super) fn run(
     load: impl Fn() -> Result<(RuleSet, Vec<RuleError>)>,
 ) -> Result<Reload> {
     let mut undisturbed = BTreeMap::new();
-    let mut detector = Detector::new(load()?.0, Options::default());
+    let mut detector = Detector::new(load()?.0, DetectorOptions::default());
     feed(&mut detector, raws, &mut |effect| count(effect, &mut undisturbed))?;
 
     // At a tick, so that both runs report the growth of bursts at the same times.
     let half = raws.len() / 2;
     let (first, second) = raws.split_at(if half < TICK_EVERY { half } else { half - half % TICK_EVERY });
     let mut changed = BTreeMap::new();
-    let mut detector = Detector::new(load()?.0, Options::default());
+    let mut detector = Detector::new(load()?.0, DetectorOptions::default());
     feed(&mut detector, first, &mut |effect| count(effect, &mut changed))?;
     let begun = thread_seconds();
     let (rules, errors) = load()?;
@@ -53,7 +53,7 @@ pub(super) fn run(
     let begun = thread_seconds();
     let reloaded = detector.reload(rules);
     let pause_ms = (thread_seconds() - begun) * 1e3;
-    ensure!(reloaded.begun + reloaded.dropped == 0, "{kind}: state was lost: {reloaded:?}");
+    ensure!(reloaded.started + reloaded.dropped == 0, "{kind}: state was lost: {reloaded:?}");
     feed(&mut detector, second, &mut |effect| count(effect, &mut changed))?;
     let lost = apart(&undisturbed, &changed);
     Ok(Reload { kind, rules: count_of_rules, load_ms, pause_ms, keys: reloaded.keys, lost })

@@ -4,7 +4,7 @@ use super::events::{BEGIN_MS, raw};
 use super::rate::thread_seconds;
 use super::{RawEvent, SourceKind};
 use anyhow::{Result, bail, ensure};
-use detection::engine::{Detector, Input, Options};
+use detection::engine::{Detector, DetectorOptions, Input};
 use detection::rules::load_texts;
 use serde::Serialize;
 
@@ -76,14 +76,14 @@ fn cost(distinct: u64, spread: u64, disorder: bool, events: u64) -> Result<f64> 
             RawEvent { received_ms: time_ms, ..raw(place, SourceKind::Ndjson, text) }
         })
         .collect();
-    let mut detector = Detector::new(set, Options::default());
+    let mut detector = Detector::new(set, DetectorOptions::default());
     let mut effects = Vec::new();
     let mut begun = 0.0;
     for (place, raw) in (0..).zip(&raws) {
         if place == full {
             begun = thread_seconds();
         }
-        let taken = detector.raw(raw.received_ms, raw, &mut effects);
+        let taken = detector.process_raw(raw.received_ms, raw, &mut effects);
         taken.map_err(|reject| anyhow::anyhow!("event {place}: {}", reject.reason))?;
         if place % TICK_EVERY == 0 {
             detector.step(raw.received_ms, Input::Tick, &mut effects);
@@ -94,7 +94,7 @@ fn cost(distinct: u64, spread: u64, disorder: bool, events: u64) -> Result<f64> 
     let counts = detector.counts();
     ensure!(counts.matches == raws.len() as u64, "{} of {} events matched", counts.matches, raws.len());
     ensure!(
-        counts.late + counts.entries_lost + counts.keys_evicted + counts.early == 0,
+        counts.late + counts.entries_lost + counts.keys_evicted + counts.finalised_early == 0,
         "{distinct} values: the detector dropped events or state: {counts:?}"
     );
     Ok(seconds * 1e9 / events as f64)

@@ -5,7 +5,7 @@ use crate::audit::Audit;
 use crate::layout::Span;
 use crate::merge::Merge;
 use crate::question::Progress;
-use detection::report::{Backtest, Run};
+use detection::report::{BacktestReport, BacktestRun};
 use detection::rules::RuleSet;
 use std::time::Duration;
 
@@ -24,16 +24,16 @@ impl Default for Bounds {
 }
 
 /// Runs rules over the events of all tenants in a span. Blocks the thread.
-pub fn run(archive: &Archive, rules: &RuleSet, span: Span, bounds: Bounds) -> Backtest {
+pub fn run(archive: &Archive, rules: &RuleSet, span: Span, bounds: Bounds) -> BacktestReport {
     let progress = Progress::default();
     progress.limit(bounds.time);
     let snapshot = archive.snapshot(&Tenants::All, span);
     let audit = Audit::from(Tenants::All);
     let events = Merge::new(snapshot, span, &audit, &progress);
-    let mut backtest = Run::new(rules);
+    let mut backtest = BacktestRun::new(rules);
     for arrived in events.take(bounds.events_max).take_while(|_| progress.end().is_ok()) {
-        backtest.take(&arrived.raw, arrived.owner());
+        backtest.process(&arrived.raw, arrived.owner());
     }
     progress.report(archive);
-    backtest.end()
+    backtest.finish()
 }

@@ -6,7 +6,7 @@ use crate::audit::Audit;
 use crate::layout::Span;
 use crate::merge::Merge;
 use crate::question::{Limits, Progress};
-use detection::engine::{Detector, Effect, Input, Options};
+use detection::engine::{Detector, DetectorOptions, Effect, Input};
 use detection::rules::RuleSet;
 use detection::{Alert, AlertId};
 use events::normalise::normalise_for;
@@ -41,7 +41,7 @@ pub struct Hunt {
     /// The ids of the rules whose alerts are wanted; empty for all. The other rules still feed correlations.
     pub only: BTreeSet<String>,
     /// The detector's options as in live detection. Their tenant is part of the alerts' ids.
-    pub options: Options,
+    pub options: DetectorOptions,
     /// The time up to which events are complete. The clock is not advanced beyond it to close windows.
     pub known_ms: u64,
 }
@@ -76,7 +76,7 @@ pub fn run(archive: &Archive, hunt: Hunt, limits: Limits, progress: &Progress) -
     let mut found = Found::default();
     let mut alerts =
         Alerts { span: hunt.span, only: hunt.only, by_id: BTreeMap::new(), size_bytes: 0, truncated: false };
-    let options = Options { ahead_max_ms: u64::MAX, ..hunt.options };
+    let options = DetectorOptions { clock_ahead_max_ms: u64::MAX, ..hunt.options };
     let mut detector = Detector::new(hunt.rules, options);
     let mut now_ms = 0;
     let mut effects = Vec::new();

@@ -10,7 +10,7 @@ use arrow_array::{Array as _, ArrayRef, RecordBatch};
 use arrow_schema::{ArrowError, DataType, Field, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
 use detection::EntityKind;
-use detection::alert::fields_of;
+use detection::alert::fields_for_kind;
 use events::event::ORIGINAL_MEMBER;
 use events::normalise::OWN_PRODUCT;
 use events::normalise::audit::{AuditFields, SERVICE};
@@ -243,7 +243,7 @@ fn non_empty<'a>(parts: &Parts<'a>, field: &str) -> Option<Cow<'a, str>> {
 /// Returns the user, address or host of an event in lower case, whichever product's field names it.
 fn entity_name<'a>(parts: &Parts<'a>, kind: EntityKind) -> Option<Cow<'a, str>> {
     let valid_name = |field| (parts.text)(field).filter(|name| !matches!(*name, "" | "-"));
-    fields_of(kind).find_map(valid_name).map(|name| name.to_lowercase().into())
+    fields_for_kind(kind).find_map(valid_name).map(|name| name.to_lowercase().into())
 }
 
 /// The `class_uid` of operations on records.

@@ -9,7 +9,7 @@ use archive::question::{Limits, Progress};
 use archive::{Archive, ArchiveError, Entry, LocalArchive, Span, Tenants};
 use common::{NOW_MS, leaf};
 use detection::AlertId;
-use detection::engine::{Detector, Effect, Input, Options};
+use detection::engine::{Detector, DetectorOptions, Effect, Input};
 use detection::rules::{RuleSet, load_texts};
 use events::normalise::normalise_for;
 use events::{Event, EventOwner, Position, RawEvent, SourceKind};
@@ -98,8 +98,8 @@ fn owned(raw: &RawEvent) -> Event {
     normalise_for(raw, EventOwner::Tenant(OWNER)).unwrap()
 }
 
-fn options() -> Options {
-    Options { tenant: OWNER.into(), ..Options::default() }
+fn options() -> DetectorOptions {
+    DetectorOptions { tenant: OWNER.into(), ..DetectorOptions::default() }
 }
 
 /// Returns the alerts of live detection that were not superseded, with the times of their last events.

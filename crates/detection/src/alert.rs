@@ -2,7 +2,7 @@
 //!
 //! The module holds pure data. An alert's id is a hash of its content, so that a replay writes the same record again.
 
-pub use crate::entity::{Entity, EntityCache, EntityKind, SUMMARY_TEXT_CHARACTERS_MAX, fields_of};
+pub use crate::entity::{Entity, EntityCache, EntityKind, SUMMARY_TEXT_CHARACTERS_MAX, fields_for_kind};
 pub use crate::summary::EventSummary;
 
 use crate::entity_counts::EntityCounts;
@@ -125,7 +125,7 @@ impl Alert {
             rule,
             severity,
             group_key,
-            entities: distinct(&events),
+            entities: distinct_entities(&events),
             first_ms: events.iter().map(|event| event.time_ms).min().unwrap_or_default(),
             last_ms: events.iter().map(|event| event.time_ms).max().unwrap_or_default(),
             events,
@@ -137,25 +137,25 @@ impl Alert {
     }
 
     /// Returns the entities that it concerns, each with the number of its events.
-    pub fn whom(&self) -> EntityCounts {
+    pub fn entity_counts(&self) -> EntityCounts {
         let mut counts = EntityCounts::default();
-        self.events.iter().for_each(|event| counts.note(event));
+        self.events.iter().for_each(|event| counts.add_event(event));
         if self.events_left_out > 0 {
             let listed: BTreeSet<&Entity> = self.events.iter().flat_map(|event| &event.entities).collect();
             self.entities.iter().filter(|entity| !listed.contains(entity)).for_each(|entity| counts.add(entity, 1));
         }
-        counts.miss(self.entities_left_out);
+        counts.add_overflow(self.entities_left_out);
         counts
     }
 }
 
-fn distinct(events: &[Arc<EventSummary>]) -> BTreeSet<Entity> {
+fn distinct_entities(events: &[Arc<EventSummary>]) -> BTreeSet<Entity> {
     let mut entities = Vec::new();
     let mut previous: Option<&BTreeSet<Entity>> = None;
     for event in events {
         // Most events concern the same entities as the previous one.
-        let new = event.entities.iter().filter(|entity| previous.is_none_or(|previous| !previous.contains(entity)));
-        entities.extend(new.cloned());
+        let added = event.entities.iter().filter(|entity| previous.is_none_or(|previous| !previous.contains(entity)));
+        entities.extend(added.cloned());
         previous = Some(&event.entities);
     }
     // Sorting once is faster than keeping the entities sorted.
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variants_keep_their_numbers() {
+    fn entity_kind_encoding_is_stable() {
         use EntityKind as Entity;
         let entities = (Entity::User, Entity::Address, Entity::Session, Entity::Host, Entity::Tenant, Entity::Node);
         assert_eq!(model::codec::encode(&(entities, Entity::Region, Entity::Badge)), [1, 0, 1, 2, 3, 4, 5, 6, 7]);

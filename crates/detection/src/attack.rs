@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 /// The version of the matrix that tags are mapped to.
-pub const VERSION: u16 = 19;
+pub const MATRIX_VERSION: u16 = 19;
 /// The most tags that one mapping considers.
 pub const TAGS_MAX: usize = 256;
 
@@ -80,18 +80,18 @@ impl Tactic {
 pub struct Technique {
     number: u16,
     /// The sub-technique; 0 for the technique itself.
-    sub: u16,
+    sub_technique: u16,
 }
 
 impl Technique {
-    const fn new(number: u16, sub: u16) -> Self {
-        Self { number, sub }
+    const fn new(number: u16, sub_technique: u16) -> Self {
+        Self { number, sub_technique }
     }
     /// Returns the current technique for one from an earlier version.
     pub fn current(self) -> Self {
         let mut technique = self;
         // Each renaming leads to a later version, so the chain ends.
-        for _ in 0..CHAIN_MAX {
+        for _ in 0..ALIAS_CHAIN_MAX {
             match ALIASES.binary_search_by_key(&technique, |(old, _, _)| *old) {
                 Ok(index) => technique = ALIASES[index].1,
                 Err(_) => return technique,
@@ -107,20 +107,21 @@ impl Technique {
     /// Parses text such as `t1110.003`.
     pub fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_prefix(['t', 'T'])?;
-        let (number, sub) = digits.split_once('.').map_or((digits, None), |(number, sub)| (number, Some(sub)));
+        let (number, sub_technique) =
+            digits.split_once('.').map_or((digits, None), |(number, sub_technique)| (number, Some(sub_technique)));
         let is_number = |text: &str, length: usize| text.len() == length && text.bytes().all(|b| b.is_ascii_digit());
-        if !is_number(number, 4) || !sub.is_none_or(|sub| is_number(sub, 3)) {
+        if !is_number(number, 4) || !sub_technique.is_none_or(|sub_technique| is_number(sub_technique, 3)) {
             return None;
         }
-        let sub = sub.map_or(Ok(0), str::parse).ok()?;
-        Some(Self::new(number.parse().ok()?, sub))
+        let sub_technique = sub_technique.map_or(Ok(0), str::parse).ok()?;
+        Some(Self::new(number.parse().ok()?, sub_technique))
     }
 }
 
 impl fmt::Display for Technique {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "T{:04}", self.number)?;
-        if self.sub > 0 { write!(f, ".{:03}", self.sub) } else { Ok(()) }
+        if self.sub_technique > 0 { write!(f, ".{:03}", self.sub_technique) } else { Ok(()) }
     }
 }
 impl fmt::Debug for Technique {
@@ -134,9 +135,9 @@ impl Serialize for Technique {
     }
 }
 
-/// The tactics and techniques of a set of tags, in [`VERSION`] of the matrix.
+/// The tactics and techniques of a set of tags, in [`MATRIX_VERSION`] of the matrix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Mapping {
+pub struct AttackMapping {
     /// The version of the matrix.
     pub version: u16,
     /// The tactics, in the usual order of an attack.
@@ -149,19 +150,19 @@ pub struct Mapping {
     pub others: BTreeSet<String>,
 }
 
-impl Mapping {
+impl AttackMapping {
     /// Maps tags as rules write them; ignores tags of other schemes.
-    pub fn of<'a>(tags: impl IntoIterator<Item = &'a str>) -> Self {
-        let mut mapping = Self { version: VERSION, ..Self::default() };
+    pub fn from_tags<'a>(tags: impl IntoIterator<Item = &'a str>) -> Self {
+        let mut mapping = Self { version: MATRIX_VERSION, ..Self::default() };
         for tag in tags.into_iter().take(TAGS_MAX) {
-            let lower = tag.to_ascii_lowercase();
-            let Some(name) = lower.strip_prefix("attack.") else { continue };
+            let lowercase = tag.to_ascii_lowercase();
+            let Some(name) = lowercase.strip_prefix("attack.") else { continue };
             if let Some(technique) = Technique::parse(name) {
                 mapping.techniques.insert(technique.current());
                 if technique.renamed_in().is_some() {
                     mapping.renamed.insert((technique, technique.current()));
                 }
-            } else if let Some(tactic) = tactic(name) {
+            } else if let Some(tactic) = parse_tactic(name) {
                 mapping.tactics.insert(tactic);
             } else {
                 mapping.others.insert(name.to_owned());
@@ -171,18 +172,21 @@ impl Mapping {
     }
 }
 
-fn tactic(name: &str) -> Option<Tactic> {
+fn parse_tactic(name: &str) -> Option<Tactic> {
     let name = name.replace(['_', ' '], "-");
     let number = name.strip_prefix("ta").and_then(|digits| digits.parse::<u16>().ok());
-    TACTICS.iter().find(|(known, id, _)| *known == name || number == Some(*id)).map(|(_, _, tactic)| *tactic)
+    TACTICS
+        .iter()
+        .find(|(tactic_name, id, _)| *tactic_name == name || number == Some(*id))
+        .map(|(_, _, tactic)| *tactic)
 }
 
 /// The longest chain of renamings that is followed.
-const CHAIN_MAX: usize = 4;
+const ALIAS_CHAIN_MAX: usize = 4;
 
 /// A short constructor for the table below.
-const fn t(number: u16, sub: u16) -> Technique {
-    Technique::new(number, sub)
+const fn t(number: u16, sub_technique: u16) -> Technique {
+    Technique::new(number, sub_technique)
 }
 
 /// Renamed, revoked or merged techniques: old number, new number and version of the change. Sorted by old number.
@@ -336,41 +340,41 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn check(tag: &str, tactics: &[Tactic], techniques: &[&str]) {
-        let mapping = Mapping::of([tag]);
+    fn assert_maps_to(tag: &str, tactics: &[Tactic], techniques: &[&str]) {
+        let mapping = AttackMapping::from_tags([tag]);
         assert_eq!(mapping.tactics, tactics.iter().copied().collect(), "{tag}");
         let names: Vec<String> = mapping.techniques.iter().map(Technique::to_string).collect();
         assert_eq!(names, techniques, "{tag}");
     }
 
     #[test]
-    fn a_tag_of_any_version_means_the_same_today() {
-        check("attack.t1110.003", &[], &["T1110.003"]);
-        check("attack.T1086", &[], &["T1059.001"]);
-        check("attack.t1562.008", &[], &["T1685.002"]);
-        check("attack.t1089", &[], &["T1685"]);
-        check("attack.t1574.002", &[], &["T1574.001"]);
-        check("attack.defense_evasion", &[Tactic::Stealth], &[]);
-        check("attack.defense-impairment", &[Tactic::DefenseImpairment], &[]);
-        check("attack.ta0112", &[Tactic::DefenseImpairment], &[]);
-        check("cve.2021.44228", &[], &[]);
-        assert_eq!(Mapping::of(["attack.g0007", "attack.t12"]).others.len(), 2);
+    fn old_tags_map_to_current_techniques() {
+        assert_maps_to("attack.t1110.003", &[], &["T1110.003"]);
+        assert_maps_to("attack.T1086", &[], &["T1059.001"]);
+        assert_maps_to("attack.t1562.008", &[], &["T1685.002"]);
+        assert_maps_to("attack.t1089", &[], &["T1685"]);
+        assert_maps_to("attack.t1574.002", &[], &["T1574.001"]);
+        assert_maps_to("attack.defense_evasion", &[Tactic::Stealth], &[]);
+        assert_maps_to("attack.defense-impairment", &[Tactic::DefenseImpairment], &[]);
+        assert_maps_to("attack.ta0112", &[Tactic::DefenseImpairment], &[]);
+        assert_maps_to("cve.2021.44228", &[], &[]);
+        assert_eq!(AttackMapping::from_tags(["attack.g0007", "attack.t12"]).others.len(), 2);
         assert_eq!(t(1086, 0).renamed_in(), Some(7));
     }
 
     #[test]
-    fn the_alias_table_is_sorted_and_every_row_of_it_ends() {
-        assert!(ALIASES.is_sorted_by(|one, other| one.0 < other.0));
+    fn alias_table_is_sorted_and_terminates() {
+        assert!(ALIASES.is_sorted_by(|left, right| left.0 < right.0));
         for (old, new, version) in ALIASES {
-            assert!(*version <= VERSION);
+            assert!(*version <= MATRIX_VERSION);
             assert_eq!(old.current().renamed_in(), None, "{old:?} to {new:?}");
         }
     }
 
     proptest! {
         #[test]
-        fn no_tag_is_lost_or_panics(tag in "attack\\.\\PC{0,12}|(attack\\.)?t[0-9.]{0,9}|\\PC{0,20}") {
-            let mapping = Mapping::of([tag.as_str()]);
+        fn mapping_never_drops_attack_tags(tag in "attack\\.\\PC{0,12}|(attack\\.)?t[0-9.]{0,9}|\\PC{0,20}") {
+            let mapping = AttackMapping::from_tags([tag.as_str()]);
             let count = mapping.tactics.len() + mapping.techniques.len() + mapping.others.len();
             prop_assert_eq!(count, usize::from(tag.to_ascii_lowercase().starts_with("attack.")));
         }

@@ -2,7 +2,7 @@
 //!
 //! Placeholders for a missing name are not entities, because they would join unrelated alerts.
 
-use crate::matched::Matched;
+use crate::matched::MatchedEvent;
 use events::event::PARSER_FIELD;
 use rustc_hash::FxBuildHasher;
 use serde::{Deserialize, Serialize};
@@ -17,27 +17,27 @@ const PLACEHOLDERS: [&str; 12] =
 
 /// Returns the entity of a kind and a name as logged; `None` if the name is empty or a placeholder.
 pub fn normalise(kind: EntityKind, name: &str) -> Option<Entity> {
-    let plain: String = name.chars().filter(|character| !character.is_control()).collect();
-    let plain = plain.trim();
+    let cleaned: String = name.chars().filter(|character| !character.is_control()).collect();
+    let cleaned = cleaned.trim();
     let name = match kind {
-        EntityKind::Session | EntityKind::Tenant => plain.to_owned(),
-        EntityKind::User | EntityKind::Node | EntityKind::Region => plain.to_lowercase(),
-        EntityKind::Host => plain.to_lowercase().trim_end_matches('.').to_owned(),
+        EntityKind::Session | EntityKind::Tenant => cleaned.to_owned(),
+        EntityKind::User | EntityKind::Node | EntityKind::Region => cleaned.to_lowercase(),
+        EntityKind::Host => cleaned.to_lowercase().trim_end_matches('.').to_owned(),
         EntityKind::Badge => {
-            plain.to_lowercase().chars().filter(|c| !c.is_whitespace() && !matches!(c, '-' | ':')).collect()
+            cleaned.to_lowercase().chars().filter(|c| !c.is_whitespace() && !matches!(c, '-' | ':')).collect()
         }
         EntityKind::Number => {
-            plain.to_lowercase().chars().filter(|c| !c.is_whitespace() && !matches!(c, '-' | '(' | ')')).collect()
+            cleaned.to_lowercase().chars().filter(|c| !c.is_whitespace() && !matches!(c, '-' | '(' | ')')).collect()
         }
-        EntityKind::Address => address(plain)?,
+        EntityKind::Address => normalise_address(cleaned)?,
     };
-    let short: String = name.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
-    let short = match kind {
-        EntityKind::Host | EntityKind::Address => short.trim_end_matches(|c: char| c == '.' || c.is_whitespace()),
-        _ => short.trim_end(),
+    let truncated: String = name.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
+    let truncated = match kind {
+        EntityKind::Host | EntityKind::Address => truncated.trim_end_matches(|c: char| c == '.' || c.is_whitespace()),
+        _ => truncated.trim_end(),
     };
-    let is_name = !short.is_empty() && !PLACEHOLDERS.contains(&short.to_lowercase().as_str());
-    is_name.then(|| Entity { kind, name: short.into() })
+    let is_name = !truncated.is_empty() && !PLACEHOLDERS.contains(&truncated.to_lowercase().as_str());
+    is_name.then(|| Entity { kind, name: truncated.into() })
 }
 
 /// The names of entity kinds in API, policies and command line.
@@ -54,28 +54,28 @@ const KINDS: [(&str, EntityKind); 9] = [
 ];
 
 pub fn kind_name(kind: EntityKind) -> &'static str {
-    KINDS.iter().find(|(_, known)| *known == kind).map_or("", |(name, _)| name)
+    KINDS.iter().find(|(_, candidate)| *candidate == kind).map_or("", |(name, _)| name)
 }
 
 /// Parses a kind's name and an entity's name, such as `user` and `Ann`; `None` if either is invalid.
 pub fn parse(kind: &str, name: &str) -> Option<Entity> {
-    let (_, kind) = KINDS.iter().find(|(known, _)| *known == kind)?;
+    let (_, kind) = KINDS.iter().find(|(kind_text, _)| *kind_text == kind)?;
     normalise(*kind, name)
 }
 
 /// Returns kind and name, such as `user:ann`.
-pub fn text(entity: &Entity) -> String {
+pub fn qualified_name(entity: &Entity) -> String {
     format!("{}:{}", kind_name(entity.kind), entity.name)
 }
 
 /// Normalises an entity; `None` if its name is empty or a placeholder.
-pub fn normalised(entity: &Entity) -> Option<Entity> {
+pub fn normalise_entity(entity: &Entity) -> Option<Entity> {
     normalise(entity.kind, &entity.name)
 }
 
 /// Normalises an address: removes port, brackets and zone, and turns mapped IPv6 into IPv4. Treats other text as a host
 /// name. Returns `None` for the unspecified address.
-fn address(text: &str) -> Option<String> {
+fn normalise_address(text: &str) -> Option<String> {
     let bare = text.trim_start_matches('[').trim_end_matches(['.', ']']);
     let parsed = text
         .parse::<SocketAddr>()
@@ -104,10 +104,10 @@ pub fn is_public_address(name: &str) -> bool {
 }
 
 /// Returns whether an entity never joins alerts, because every host has it.
-pub fn joins_nothing(entity: &Entity) -> bool {
-    let loopback = |address: IpAddr| address.is_loopback();
+pub fn is_ubiquitous(entity: &Entity) -> bool {
+    let is_loopback = |address: IpAddr| address.is_loopback();
     match entity.kind {
-        EntityKind::Address => &*entity.name == "localhost" || entity.name.parse().is_ok_and(loopback),
+        EntityKind::Address => &*entity.name == "localhost" || entity.name.parse().is_ok_and(is_loopback),
         EntityKind::Host => matches!(&*entity.name, "localhost" | "localhost.localdomain"),
         // Callers who withhold their number have a word instead.
         EntityKind::Number => !entity.name.contains(|c: char| c.is_ascii_digit()),
@@ -211,8 +211,8 @@ pub(crate) fn entity_fields(parser: Option<&str>) -> impl Iterator<Item = (&'sta
 }
 
 /// Returns the fields that name entities of a kind, the most precise first.
-pub fn fields_of(kind: EntityKind) -> impl Iterator<Item = &'static str> {
-    ENTITY_FIELDS.iter().filter(move |(_, of)| *of == kind).map(|(field, _)| *field)
+pub fn fields_for_kind(kind: EntityKind) -> impl Iterator<Item = &'static str> {
+    ENTITY_FIELDS.iter().filter(move |(_, field_kind)| *field_kind == kind).map(|(field, _)| *field)
 }
 
 /// A cache of recently named entities. Most events name the same few, which can then be shared.
@@ -223,30 +223,30 @@ pub struct EntityCache {
 
 impl EntityCache {
     /// Returns the entities that an event concerns.
-    pub fn entities(&mut self, event: &impl Matched) -> BTreeSet<Entity> {
-        let named = entity_fields(event.text(PARSER_FIELD)).filter_map(|(field, kind)| {
+    pub fn entities(&mut self, event: &impl MatchedEvent) -> BTreeSet<Entity> {
+        let entities = entity_fields(event.text(PARSER_FIELD)).filter_map(|(field, kind)| {
             let text = event.text(field).filter(|text| !text.is_empty())?;
-            Some(self.entity(kind, text))
+            Some(self.get_or_insert(kind, text))
         });
-        named.collect()
+        entities.collect()
     }
 
-    pub(crate) fn entity(&mut self, kind: EntityKind, text: &str) -> Entity {
+    pub(crate) fn get_or_insert(&mut self, kind: EntityKind, text: &str) -> Entity {
         if text.len() > SUMMARY_TEXT_CHARACTERS_MAX {
-            return entity(kind, text);
+            return entity_from_log(kind, text);
         }
         self.slots.resize(CACHE_SLOTS, None);
         let hash = FxBuildHasher.hash_one((kind, text));
         let slot = &mut self.slots[hash as usize % CACHE_SLOTS];
         match slot {
-            Some((known, entity)) if entity.kind == kind && **known == *text => entity.clone(),
-            _ => slot.insert((text.into(), entity(kind, text))).1.clone(),
+            Some((cached_text, entity)) if entity.kind == kind && **cached_text == *text => entity.clone(),
+            _ => slot.insert((text.into(), entity_from_log(kind, text))).1.clone(),
         }
     }
 }
 
 /// Returns an entity as alerts list it: only shortened and in lower case. [`normalise`] gives its canonical name.
-pub(crate) fn entity(kind: EntityKind, text: &str) -> Entity {
+pub(crate) fn entity_from_log(kind: EntityKind, text: &str) -> Entity {
     let text: String = text.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
     let name = match kind {
         EntityKind::User | EntityKind::Address | EntityKind::Host => text.to_lowercase(),
@@ -260,52 +260,52 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn check(kind: EntityKind, written: &str, expect: Option<&str>) {
-        let is = normalise(kind, written);
-        assert_eq!(is.as_ref().map(|entity| &*entity.name), expect, "{kind:?} {written:?}");
+    fn assert_normalises(kind: EntityKind, logged: &str, expected: Option<&str>) {
+        let actual = normalise(kind, logged);
+        assert_eq!(actual.as_ref().map(|entity| &*entity.name), expected, "{kind:?} {logged:?}");
     }
 
     #[test]
-    fn a_cloud_s_own_fields_name_entities_only_where_no_parser_has_read_them() {
-        let names = |more: &str| {
+    fn cloud_fields_name_entities_only_without_parser() {
+        let count_entities = |extra_fields: &str| {
             let line = format!(
-                r#"{{{more}"eventSource":"s3.amazonaws.com","eventName":"GetObject","sourceIPAddress":"AWS Internal",
+                r#"{{{extra_fields}"eventSource":"s3.amazonaws.com","eventName":"GetObject","sourceIPAddress":"AWS Internal",
                     "userIdentity":{{"userName":"HIDDEN_DUE_TO_SECURITY_REASONS"}}}}"#
             );
             let source = events::SourceKind::Ndjson;
             let raw = events::RawEvent { source, received_ms: 1_781_489_104_000, position: None, bytes: line.into() };
             EntityCache::default().entities(&events::normalise::normalise(&raw).unwrap()).len()
         };
-        assert_eq!((names(""), names(r#""class_uid":6003,"#)), (0, 2));
+        assert_eq!((count_entities(""), count_entities(r#""class_uid":6003,"#)), (0, 2));
     }
 
     #[test]
-    fn the_same_thing_has_the_same_name() {
-        check(EntityKind::Address, "::ffff:10.0.0.1", Some("10.0.0.1"));
-        check(EntityKind::Address, "10.0.0.1:22", Some("10.0.0.1"));
-        check(EntityKind::Address, "[2001:DB8::1]:443", Some("2001:db8::1"));
-        check(EntityKind::Address, "fe80::1%eth0", Some("fe80::1"));
-        check(EntityKind::Address, "Host.Example.", Some("host.example"));
-        check(EntityKind::User, " CORP\\Ann ", Some("corp\\ann"));
-        check(EntityKind::Badge, "00-12 Ab", Some("0012ab"));
-        check(EntityKind::Number, "+53 (7) 555-0100", Some("+5375550100"));
-        check(EntityKind::Session, "AbC", Some("AbC"));
+    fn spelling_variants_normalise_to_one_name() {
+        assert_normalises(EntityKind::Address, "::ffff:10.0.0.1", Some("10.0.0.1"));
+        assert_normalises(EntityKind::Address, "10.0.0.1:22", Some("10.0.0.1"));
+        assert_normalises(EntityKind::Address, "[2001:DB8::1]:443", Some("2001:db8::1"));
+        assert_normalises(EntityKind::Address, "fe80::1%eth0", Some("fe80::1"));
+        assert_normalises(EntityKind::Address, "Host.Example.", Some("host.example"));
+        assert_normalises(EntityKind::User, " CORP\\Ann ", Some("corp\\ann"));
+        assert_normalises(EntityKind::Badge, "00-12 Ab", Some("0012ab"));
+        assert_normalises(EntityKind::Number, "+53 (7) 555-0100", Some("+5375550100"));
+        assert_normalises(EntityKind::Session, "AbC", Some("AbC"));
         let long = "x".repeat(SUMMARY_TEXT_CHARACTERS_MAX - 1);
-        check(EntityKind::User, &format!("{long} y"), Some(&long));
-        for nobody in ["", " ", "-", "N/A", "(None)", "unknown\n"] {
-            check(EntityKind::User, nobody, None);
+        assert_normalises(EntityKind::User, &format!("{long} y"), Some(&long));
+        for placeholder in ["", " ", "-", "N/A", "(None)", "unknown\n"] {
+            assert_normalises(EntityKind::User, placeholder, None);
         }
-        check(EntityKind::Address, "0.0.0.0", None);
-        check(EntityKind::Address, "::", None);
+        assert_normalises(EntityKind::Address, "0.0.0.0", None);
+        assert_normalises(EntityKind::Address, "::", None);
     }
 
     proptest! {
         #[test]
-        fn a_normal_name_is_its_own_normal_name(kind in 0..9usize, name in "\\PC{0,300}|[0-9a-fA-F.:%\\[\\]]{0,24}") {
+        fn normalise_is_idempotent(kind in 0..9usize, name in "\\PC{0,300}|[0-9a-fA-F.:%\\[\\]]{0,24}") {
             use EntityKind::*;
             let kind = [User, Address, Session, Host, Tenant, Node, Region, Badge, Number][kind];
             if let Some(entity) = normalise(kind, &name) {
-                prop_assert_eq!(normalised(&entity), Some(entity.clone()));
+                prop_assert_eq!(normalise_entity(&entity), Some(entity.clone()));
                 prop_assert!(entity.name.chars().count() <= SUMMARY_TEXT_CHARACTERS_MAX);
             }
         }

@@ -1,7 +1,7 @@
 //! An event that a rule has matched, as alerts and correlations read it.
 
 use crate::id::{EventId, IdHasher};
-use crate::sigma::view::whole;
+use crate::sigma::view::integer_text;
 use events::Event;
 use events::normalise::products::ignores_case;
 use serde_json::Value;
@@ -12,7 +12,7 @@ const TEXT_BYTES_MAX: usize = 256;
 
 /// The properties of an event other than its fields.
 #[derive(Clone, Copy, Debug)]
-pub struct Head {
+pub struct EventHeader {
     pub id: EventId,
     pub time_ms: u64,
     /// The position in its stream, if it has one.
@@ -22,18 +22,24 @@ pub struct Head {
 }
 
 /// Read access to an event.
-pub trait Matched {
-    fn head(&self) -> Head;
+pub trait MatchedEvent {
+    fn header(&self) -> EventHeader;
     /// Returns a field if it is a text.
     fn text(&self, field: &str) -> Option<&str>;
     fn value(&self, field: &str) -> Option<Cow<'_, Value>>;
     fn raw(&self) -> &[u8];
 }
 
-impl Matched for Event {
-    fn head(&self) -> Head {
+impl MatchedEvent for Event {
+    fn header(&self) -> EventHeader {
         let Self { id, time_ms, class_uid, activity_id, .. } = *self;
-        Head { id, time_ms, sequence: self.position.as_ref().map(|position| position.sequence), class_uid, activity_id }
+        EventHeader {
+            id,
+            time_ms,
+            sequence: self.position.as_ref().map(|position| position.sequence),
+            class_uid,
+            activity_id,
+        }
     }
 
     fn text(&self, field: &str) -> Option<&str> {
@@ -51,7 +57,7 @@ impl Matched for Event {
 
 /// Returns the text of a field that is counted or grouped by. A long text is truncated and gets its hash appended, to
 /// stay distinct. User names are lower-cased if their product ignores case.
-pub(crate) fn text_of(event: &impl Matched, name: &str) -> Option<String> {
+pub(crate) fn grouping_text(event: &impl MatchedEvent, name: &str) -> Option<String> {
     let text = match event.value(name)?.into_owned() {
         Value::Null => return None,
         Value::String(text) if text.is_empty() => return None,
@@ -59,7 +65,7 @@ pub(crate) fn text_of(event: &impl Matched, name: &str) -> Option<String> {
             text.to_lowercase()
         }
         Value::String(text) => text,
-        Value::Number(number) => whole(&number).unwrap_or_else(|| number.to_string()),
+        Value::Number(number) => integer_text(&number).unwrap_or_else(|| number.to_string()),
         other => other.to_string(),
     };
     if text.len() <= TEXT_BYTES_MAX {
@@ -67,6 +73,6 @@ pub(crate) fn text_of(event: &impl Matched, name: &str) -> Option<String> {
     }
     let mut hash = IdHasher::new("holdfast long text 1");
     hash.add_part(text.as_bytes());
-    let begin = &text[..text.floor_char_boundary(TEXT_BYTES_MAX / 2)];
-    Some(format!("{begin}\u{2026}{}", EventId::from_hasher(hash)))
+    let prefix = &text[..text.floor_char_boundary(TEXT_BYTES_MAX / 2)];
+    Some(format!("{prefix}\u{2026}{}", EventId::from_hasher(hash)))
 }

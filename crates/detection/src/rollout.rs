@@ -18,7 +18,7 @@ pub const RULES_MAX: usize = crate::rules::RULES_MAX;
 const DAY_MS: f64 = model::duration::DAY_MS as f64;
 
 /// The id of a rule set: its [`crate::rules::RuleSet::fingerprint`].
-pub type SetId = crate::id::SemanticHash;
+pub type RuleSetId = crate::id::SemanticHash;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -45,18 +45,18 @@ impl Default for RolloutLimits {
 pub enum Input {
     /// A new set was compiled.
     Propose {
-        set: SetId,
+        set: RuleSetId,
         /// The number of its documents that were refused; if there are any, the set is not rolled out.
         refused: usize,
     },
     /// The backtest of a set finished. The set stays in shadow until then, unless an operator activates it.
     Forecast {
-        set: SetId,
+        set: RuleSetId,
         /// The forecast volume of each rule that the backtest covered, by rule id.
         forecast: BTreeMap<Arc<str>, Forecast>,
     },
     /// The new set processed more events, and its rules raised alerts, or would have raised them in shadow.
-    Seen {
+    Progress {
         /// The number of additional events.
         events: u64,
         /// The number of additional alerts by rule id.
@@ -66,12 +66,12 @@ pub enum Input {
     Failed {
         /// The rule's id.
         rule: Arc<str>,
-        why: String,
+        reason: String,
     },
     /// An operator cancels the rollout.
-    Abandon,
+    Cancel,
     /// An operator promotes the set in shadow immediately. It is still watched.
-    Charge,
+    Promote,
     Tick,
 }
 
@@ -79,36 +79,36 @@ pub enum Input {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Effect {
     /// Run the set in shadow beside the active one.
-    Shadow(SetId),
+    Shadow(RuleSetId),
     /// Activate the set and keep the old one. Correlations with the same semantic hash keep their state.
-    Promote(SetId),
+    Promote(RuleSetId),
     /// Activate the old set again.
     RollBack {
         /// The set that is rolled back.
-        from: SetId,
+        from: RuleSetId,
         /// The set that was active before.
-        to: SetId,
-        why: Fault,
+        to: RuleSetId,
+        reason: AbortReason,
     },
     /// Drop a set that never was active.
-    Discard { set: SetId, why: Fault },
+    Discard { set: RuleSetId, reason: AbortReason },
     /// The active set stays; the one before it can be dropped.
-    Settled(SetId),
+    Settled(RuleSetId),
 }
 
 /// The reason why a set is dropped or rolled back.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Fault {
+pub enum AbortReason {
     /// Some of its documents were refused.
-    Refused { documents: usize },
+    InvalidRules { documents: usize },
     /// A rule failed.
     Failed {
         /// The rule's id.
         rule: Arc<str>,
-        why: String,
+        reason: String,
     },
     /// A rule raised more alerts than allowed.
-    Volume {
+    TooManyAlerts {
         /// The rule's id.
         rule: Arc<str>,
         /// The number of alerts that it raised.
@@ -119,37 +119,37 @@ pub enum Fault {
     /// A newer set was proposed.
     Replaced,
     /// The previously active set was proposed again.
-    TakenBack,
+    Reverted,
     /// An operator cancelled the rollout.
-    Abandoned,
+    Cancelled,
 }
 
-impl Fault {
+impl AbortReason {
     /// Returns whether the set was dropped because another one was proposed, and not because it failed.
     pub fn is_intended(&self) -> bool {
-        matches!(self, Self::Replaced | Self::TakenBack)
+        matches!(self, Self::Replaced | Self::Reverted)
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Phase {
+pub enum RolloutPhase {
     /// One set is active and no rollout is in progress.
     Steady,
     /// A set runs in shadow.
-    Shadow(Trial),
+    Shadow(RolloutCandidate),
     /// A new set is active; the one before it is kept.
     Watched {
         /// The active set.
-        trial: Trial,
+        candidate: RolloutCandidate,
         /// The set that was active before.
-        before: SetId,
+        previous: RuleSetId,
     },
 }
 
 /// The set that is being rolled out, with its counts in the current phase.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Trial {
-    set: SetId,
+pub struct RolloutCandidate {
+    set: RuleSetId,
     since_ms: u64,
     events: u64,
     alerts: BTreeMap<Arc<str>, u64>,
@@ -160,30 +160,30 @@ pub struct Trial {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rollout {
     limits: RolloutLimits,
-    active: SetId,
-    phase: Phase,
+    active: RuleSetId,
+    phase: RolloutPhase,
 }
 
 impl Rollout {
     /// Starts in the steady phase, with the set that is active at process start.
-    pub fn new(active: SetId, limits: RolloutLimits) -> Self {
-        Self { limits, active, phase: Phase::Steady }
+    pub fn new(active: RuleSetId, limits: RolloutLimits) -> Self {
+        Self { limits, active, phase: RolloutPhase::Steady }
     }
 
-    pub fn active(&self) -> SetId {
+    pub fn active(&self) -> RuleSetId {
         self.active
     }
 
-    pub fn phase(&self) -> &Phase {
+    pub fn phase(&self) -> &RolloutPhase {
         &self.phase
     }
 
     /// Returns the set that is kept beside the active one: the candidate in shadow, or the target of a rollback.
-    pub fn beside(&self) -> Option<SetId> {
+    pub fn secondary(&self) -> Option<RuleSetId> {
         match &self.phase {
-            Phase::Steady => None,
-            Phase::Shadow(trial) => Some(trial.set),
-            Phase::Watched { before, .. } => Some(*before),
+            RolloutPhase::Steady => None,
+            RolloutPhase::Shadow(candidate) => Some(candidate.set),
+            RolloutPhase::Watched { previous, .. } => Some(*previous),
         }
     }
 
@@ -192,107 +192,113 @@ impl Rollout {
         match input {
             Input::Propose { set, refused } => self.propose(now_ms, set, refused, effects),
             Input::Forecast { set, forecast } => {
-                if let Some(trial) = self.trial().filter(|trial| trial.set == set) {
+                if let Some(candidate) = self.candidate_mut().filter(|candidate| candidate.set == set) {
                     // Keep the first forecast: a later backtest would include the alerts that the forecast is to judge.
-                    trial.forecast.get_or_insert(forecast);
+                    candidate.forecast.get_or_insert(forecast);
                 }
                 self.advance(now_ms, effects);
             }
-            Input::Seen { events, alerts } => {
-                if let Some(trial) = self.trial() {
-                    trial.events = trial.events.saturating_add(events);
-                    for (rule, more) in alerts {
-                        if trial.alerts.len() < RULES_MAX || trial.alerts.contains_key(&rule) {
-                            let count = trial.alerts.entry(rule).or_default();
-                            *count = count.saturating_add(more);
+            Input::Progress { events, alerts } => {
+                if let Some(candidate) = self.candidate_mut() {
+                    candidate.events = candidate.events.saturating_add(events);
+                    for (rule, added) in alerts {
+                        if candidate.alerts.len() < RULES_MAX || candidate.alerts.contains_key(&rule) {
+                            let count = candidate.alerts.entry(rule).or_default();
+                            *count = count.saturating_add(added);
                         }
                     }
                 }
                 self.advance(now_ms, effects);
             }
-            Input::Failed { rule, why } => self.end(Fault::Failed { rule, why }, effects),
-            Input::Abandon => self.end(Fault::Abandoned, effects),
-            Input::Charge => match std::mem::replace(&mut self.phase, Phase::Steady) {
-                Phase::Shadow(trial) => self.promote(now_ms, trial, effects),
+            Input::Failed { rule, reason } => self.abort(AbortReason::Failed { rule, reason }, effects),
+            Input::Cancel => self.abort(AbortReason::Cancelled, effects),
+            Input::Promote => match std::mem::replace(&mut self.phase, RolloutPhase::Steady) {
+                RolloutPhase::Shadow(candidate) => self.promote(now_ms, candidate, effects),
                 phase => self.phase = phase,
             },
             Input::Tick => self.advance(now_ms, effects),
         }
     }
 
-    fn trial(&mut self) -> Option<&mut Trial> {
+    fn candidate_mut(&mut self) -> Option<&mut RolloutCandidate> {
         match &mut self.phase {
-            Phase::Steady => None,
-            Phase::Shadow(trial) | Phase::Watched { trial, .. } => Some(trial),
+            RolloutPhase::Steady => None,
+            RolloutPhase::Shadow(candidate) | RolloutPhase::Watched { candidate, .. } => Some(candidate),
         }
     }
 
-    fn propose(&mut self, now_ms: u64, set: SetId, refused: usize, effects: &mut Vec<Effect>) {
+    fn propose(&mut self, now_ms: u64, set: RuleSetId, refused: usize, effects: &mut Vec<Effect>) {
         if set == self.active {
             // Drop a set in shadow, because the active one is wanted again. A watched active set stays watched.
-            if matches!(self.phase, Phase::Shadow(_)) {
-                self.end(Fault::TakenBack, effects);
+            if matches!(self.phase, RolloutPhase::Shadow(_)) {
+                self.abort(AbortReason::Reverted, effects);
             }
             return;
         }
         if refused > 0 {
-            return effects.push(Effect::Discard { set, why: Fault::Refused { documents: refused } });
+            return effects.push(Effect::Discard { set, reason: AbortReason::InvalidRules { documents: refused } });
         }
         match &self.phase {
-            Phase::Shadow(trial) if trial.set == set => return,
-            Phase::Watched { before, .. } if *before == set => return self.end(Fault::TakenBack, effects),
+            RolloutPhase::Shadow(candidate) if candidate.set == set => return,
+            RolloutPhase::Watched { previous, .. } if *previous == set => {
+                return self.abort(AbortReason::Reverted, effects);
+            }
             _ => {}
         }
         // There is one candidate at a time: a newer set settles a watched one and replaces one in shadow.
-        match std::mem::replace(&mut self.phase, Phase::Steady) {
-            Phase::Shadow(trial) => effects.push(Effect::Discard { set: trial.set, why: Fault::Replaced }),
-            Phase::Watched { trial, .. } => effects.push(Effect::Settled(trial.set)),
-            Phase::Steady => {}
+        match std::mem::replace(&mut self.phase, RolloutPhase::Steady) {
+            RolloutPhase::Shadow(candidate) => {
+                effects.push(Effect::Discard { set: candidate.set, reason: AbortReason::Replaced })
+            }
+            RolloutPhase::Watched { candidate, .. } => effects.push(Effect::Settled(candidate.set)),
+            RolloutPhase::Steady => {}
         }
         effects.push(Effect::Shadow(set));
         let alerts = BTreeMap::new();
         let forecast = None;
-        self.phase = Phase::Shadow(Trial { set, since_ms: now_ms, events: 0, alerts, forecast });
+        self.phase = RolloutPhase::Shadow(RolloutCandidate { set, since_ms: now_ms, events: 0, alerts, forecast });
     }
 
     /// Aborts the rollout if a rule raised too many alerts, and otherwise enters the next phase if it is due.
     fn advance(&mut self, now_ms: u64, effects: &mut Vec<Effect>) {
         let limits = self.limits.clone();
         // Without a forecast a set is neither rolled back for its volume nor promoted or settled.
-        let Some(trial) = self.trial().filter(|trial| trial.is_foretold()) else { return };
-        if let Some(fault) = trial.excess(now_ms, &limits) {
-            return self.end(fault, effects);
+        let Some(candidate) = self.candidate_mut().filter(|candidate| candidate.has_forecast()) else { return };
+        if let Some(reason) = candidate.check_volume(now_ms, &limits) {
+            return self.abort(reason, effects);
         }
-        let elapsed_ms = now_ms.saturating_sub(trial.since_ms);
-        let is_shadow_done = elapsed_ms >= limits.shadow_ms || trial.events >= limits.shadow_events;
-        match std::mem::replace(&mut self.phase, Phase::Steady) {
-            Phase::Shadow(trial) if is_shadow_done => self.promote(now_ms, trial, effects),
-            Phase::Watched { trial, .. } if elapsed_ms >= limits.watch_ms => effects.push(Effect::Settled(trial.set)),
+        let elapsed_ms = now_ms.saturating_sub(candidate.since_ms);
+        let is_shadow_done = elapsed_ms >= limits.shadow_ms || candidate.events >= limits.shadow_events;
+        match std::mem::replace(&mut self.phase, RolloutPhase::Steady) {
+            RolloutPhase::Shadow(candidate) if is_shadow_done => self.promote(now_ms, candidate, effects),
+            RolloutPhase::Watched { candidate, .. } if elapsed_ms >= limits.watch_ms => {
+                effects.push(Effect::Settled(candidate.set))
+            }
             phase => self.phase = phase,
         }
     }
 
-    fn promote(&mut self, now_ms: u64, trial: Trial, effects: &mut Vec<Effect>) {
-        effects.push(Effect::Promote(trial.set));
-        let before = std::mem::replace(&mut self.active, trial.set);
-        let trial = Trial { since_ms: now_ms, events: 0, alerts: BTreeMap::new(), ..trial };
-        self.phase = Phase::Watched { trial, before };
+    fn promote(&mut self, now_ms: u64, candidate: RolloutCandidate, effects: &mut Vec<Effect>) {
+        effects.push(Effect::Promote(candidate.set));
+        let previous = std::mem::replace(&mut self.active, candidate.set);
+        let candidate = RolloutCandidate { since_ms: now_ms, events: 0, alerts: BTreeMap::new(), ..candidate };
+        self.phase = RolloutPhase::Watched { candidate, previous };
     }
 
-    fn end(&mut self, why: Fault, effects: &mut Vec<Effect>) {
-        match std::mem::replace(&mut self.phase, Phase::Steady) {
-            Phase::Steady => {}
-            Phase::Shadow(trial) => effects.push(Effect::Discard { set: trial.set, why }),
-            Phase::Watched { trial, before } => {
-                self.active = before;
-                effects.push(Effect::RollBack { from: trial.set, to: before, why });
+    fn abort(&mut self, reason: AbortReason, effects: &mut Vec<Effect>) {
+        match std::mem::replace(&mut self.phase, RolloutPhase::Steady) {
+            RolloutPhase::Steady => {}
+            RolloutPhase::Shadow(candidate) => effects.push(Effect::Discard { set: candidate.set, reason }),
+            RolloutPhase::Watched { candidate, previous } => {
+                self.active = previous;
+                effects.push(Effect::RollBack { from: candidate.set, to: previous, reason });
             }
         }
     }
 }
 
-impl Trial {
-    pub fn set(&self) -> SetId {
+impl RolloutCandidate {
+    pub fn set(&self) -> RuleSetId {
         self.set
     }
 
@@ -312,22 +318,22 @@ impl Trial {
     }
 
     /// Returns whether the forecast has arrived.
-    pub fn is_foretold(&self) -> bool {
+    pub fn has_forecast(&self) -> bool {
         self.forecast.is_some()
     }
 
     /// Returns how many alerts a rule may have raised in this phase until `now_ms`; `None` without a forecast.
-    pub fn allowed(&self, rule: &str, now_ms: u64, limits: &RolloutLimits) -> Option<u64> {
+    pub fn allowed_alerts(&self, rule: &str, now_ms: u64, limits: &RolloutLimits) -> Option<u64> {
         // Count at least one hour: a shorter time is too little to extrapolate from.
         let days = now_ms.saturating_sub(self.since_ms).max(HOUR_MS) as f64 / DAY_MS;
-        let at_most = self.forecast.as_ref()?.get(rule).map_or(0.0, |forecast| forecast.at_most_per_day);
-        Some(limits.alerts_free.max((limits.factor * at_most * days).ceil() as u64))
+        let daily_max = self.forecast.as_ref()?.get(rule).map_or(0.0, |forecast| forecast.at_most_per_day);
+        Some(limits.alerts_free.max((limits.factor * daily_max * days).ceil() as u64))
     }
 
-    fn excess(&self, now_ms: u64, limits: &RolloutLimits) -> Option<Fault> {
+    fn check_volume(&self, now_ms: u64, limits: &RolloutLimits) -> Option<AbortReason> {
         self.alerts.iter().find_map(|(rule, alerts)| {
-            let allowed = self.allowed(rule, now_ms, limits)?;
-            (*alerts > allowed).then(|| Fault::Volume { rule: rule.clone(), alerts: *alerts, allowed })
+            let allowed = self.allowed_alerts(rule, now_ms, limits)?;
+            (*alerts > allowed).then(|| AbortReason::TooManyAlerts { rule: rule.clone(), alerts: *alerts, allowed })
         })
     }
 }

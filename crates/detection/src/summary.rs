@@ -2,13 +2,13 @@
 
 use crate::entity::{Entity, EntityCache, SUMMARY_TEXT_CHARACTERS_MAX};
 use crate::id::EventId;
-use crate::matched::{Head, Matched};
+use crate::matched::{EventHeader, MatchedEvent};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The fields that summaries and the detector read of most events that match, beside those that name entities.
-pub(crate) const FIELDS: [&str; 14] = [
+pub(crate) const SUMMARY_FIELDS: [&str; 14] = [
     "api.operation",
     "call.direction",
     "call.outcome",
@@ -45,15 +45,17 @@ pub struct EventSummary {
 
 impl EventSummary {
     /// Returns the summary of an event whose text must not leave its region.
-    pub fn without_text(event: &impl Matched, entity_cache: &mut EntityCache) -> Self {
-        let Head { id, time_ms, class_uid, activity_id, .. } = event.head();
-        let text = phrase(event).unwrap_or_default().to_owned();
+    pub fn without_text(event: &impl MatchedEvent, entity_cache: &mut EntityCache) -> Self {
+        let EventHeader { id, time_ms, class_uid, activity_id, .. } = event.header();
+        let text = describe_outcome(event).unwrap_or_default().to_owned();
         Self { id, time_ms, class_uid, activity_id, text, entities: entity_cache.entities(event) }
     }
 
     /// Returns the summary of an event. Its text is the message, else the action in words, else the raw event.
-    pub fn of(event: &impl Matched, entity_cache: &mut EntityCache) -> Self {
-        let message = command(event).or_else(|| event.text("message").map(str::to_owned)).or_else(|| action(event));
+    pub fn from_event(event: &impl MatchedEvent, entity_cache: &mut EntityCache) -> Self {
+        let message = describe_command(event)
+            .or_else(|| event.text("message").map(str::to_owned))
+            .or_else(|| describe_action(event));
         let mut text = message.unwrap_or_else(|| String::from_utf8_lossy(event.raw()).trim().to_owned());
         if text.len() > SUMMARY_TEXT_CHARACTERS_MAX {
             text = text.chars().take(SUMMARY_TEXT_CHARACTERS_MAX).collect();
@@ -63,16 +65,16 @@ impl EventSummary {
 }
 
 /// Describes a process of auditd, whose own record has the arguments in hexadecimal.
-fn command(event: &impl Matched) -> Option<String> {
+fn describe_command(event: &impl MatchedEvent) -> Option<String> {
     let is_auditd = event.text(events::event::PARSER_FIELD) == Some("auditd") && event.text("type") == Some("EXECVE");
     Some(format!("Started: {}", event.text("process.cmd_line").filter(|_| is_auditd)?))
 }
 
 /// Describes a login or a call with its outcome, in words that quote nothing.
-fn phrase(event: &impl Matched) -> Option<&'static str> {
+fn describe_outcome(event: &impl MatchedEvent) -> Option<&'static str> {
     use events::normalise::class::{AUTHENTICATION, DATASTORE};
     let status_id = || event.value("status_id")?.as_u64();
-    Some(match (event.head().class_uid, event.head().activity_id) {
+    Some(match (event.header().class_uid, event.header().activity_id) {
         (DATASTORE, _) => return None,
         (AUTHENTICATION, 1) if status_id()? == 1 => "Login succeeded",
         (AUTHENTICATION, 1 | 99) if status_id()? == 2 => "Login failed",
@@ -87,7 +89,7 @@ fn phrase(event: &impl Matched) -> Option<&'static str> {
 }
 
 /// Describes an audit event in words: `role.grant auditor, soc to sam by root from 192.0.2.7`.
-fn action(event: &impl Matched) -> Option<String> {
+fn describe_action(event: &impl MatchedEvent) -> Option<String> {
     let operation = event.text("api.operation")?;
     let mut line = String::with_capacity(128) + operation;
     let mut append = |prefix: &str, text: Option<&str>| {
@@ -96,10 +98,10 @@ fn action(event: &impl Matched) -> Option<String> {
     let user = event.text("user.name");
     let actor = event.text("actor.user.name");
     // The user of a call of an API is its caller, not its object.
-    let user = user.filter(|_| event.head().class_uid != events::normalise::class::API_ACTIVITY);
+    let user = user.filter(|_| event.header().class_uid != events::normalise::class::API_ACTIVITY);
     let privileges = event.value("privileges");
-    let privileges = privileges.as_deref().and_then(Value::as_array).map(|all| {
-        let names: Vec<&str> = all.iter().filter_map(Value::as_str).collect();
+    let privileges = privileges.as_deref().and_then(Value::as_array).map(|values| {
+        let names: Vec<&str> = values.iter().filter_map(Value::as_str).collect();
         names.join(", ")
     });
     append(" ", privileges.as_deref());

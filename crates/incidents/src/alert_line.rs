@@ -47,7 +47,7 @@ impl AlertLine {
         let count = alert.events.len();
         let half = EVENTS_OF_ALERT_MAX / 2;
         let ends = alert.events.iter().enumerate().filter(|(index, _)| *index < half || *index + half >= count);
-        let counts = alert.whom();
+        let counts = alert.entity_counts();
         Self {
             rule: truncate(&alert.rule.id, NAME_CHARACTERS_MAX),
             title: truncate(&alert.rule.title, NAME_CHARACTERS_MAX),
@@ -55,7 +55,7 @@ impl AlertLine {
             tags: alert.rule.tags.iter().take(TAGS_MAX).map(|tag| truncate(tag, TAG_CHARACTERS_MAX)).collect(),
             entities: counts.iter().map(|(entity, _)| entity.clone()).collect(),
             events_of: counts.iter().map(|(_, events)| events).collect(),
-            beyond: counts.beyond(),
+            beyond: counts.overflow(),
             count: count as u64 + alert.events_left_out,
             first_ms: alert.first_ms,
             last_ms: alert.last_ms,
@@ -66,18 +66,18 @@ impl AlertLine {
     /// Returns the entities concerned with their numbers of events; one each if they were not counted.
     pub fn whom(&self) -> EntityCounts {
         let events = self.events_of.iter().copied().chain(std::iter::repeat(1));
-        EntityCounts::of(self.entities.iter().cloned().zip(events), self.beyond)
+        EntityCounts::from_counts(self.entities.iter().cloned().zip(events), self.beyond)
     }
 
     /// Adds later counts of the same burst. Returns whether they changed anything.
     pub(super) fn learn(&mut self, later: &EntityCounts) -> bool {
         let mut counts = self.whom();
-        if later.is_empty() || !counts.learn(later) {
+        if later.is_empty() || !counts.merge_max(later) {
             return false;
         }
         self.entities = counts.iter().map(|(entity, _)| entity.clone()).collect();
         self.events_of = counts.iter().map(|(_, events)| events).collect();
-        self.beyond = counts.beyond();
+        self.beyond = counts.overflow();
         true
     }
 }

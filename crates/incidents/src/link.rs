@@ -91,7 +91,7 @@ pub fn joining<'a>(
 ) -> impl Iterator<Item = &'a Entity> {
     let precise = entities.iter().any(|entity| !entity::is_broad(entity.kind));
     entities.iter().filter(move |entity| {
-        (!precise || !entity::is_broad(entity.kind)) && !stop_list.contains(*entity) && !entity::joins_nothing(entity)
+        (!precise || !entity::is_broad(entity.kind)) && !stop_list.contains(*entity) && !entity::is_ubiquitous(entity)
     })
 }
 

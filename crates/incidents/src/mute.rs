@@ -67,7 +67,7 @@ impl Mute {
     pub fn id(&self) -> MuteId {
         let mut hash = IdHasher::new("holdfast mute 1");
         match &self.subject {
-            Subject::Entity(entity) => hash.add_part(b"entity").add_part(entity::text(entity).as_bytes()),
+            Subject::Entity(entity) => hash.add_part(b"entity").add_part(entity::qualified_name(entity).as_bytes()),
             Subject::Rule(rule) => hash.add_part(b"rule").add_part(rule.as_bytes()),
         };
         hash.add_part(self.tenant.as_deref().unwrap_or_default().as_bytes());

@@ -10,7 +10,7 @@ use crate::link::decayed;
 use crate::state::Incident;
 use crate::status::Priority;
 use detection::alert::{Entity, Severity};
-use detection::attack::{Mapping, Tactic};
+use detection::attack::{AttackMapping, Tactic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -182,7 +182,7 @@ fn chain(lines: &[&AlertLine]) -> Vec<Tactic> {
     let mut best: BTreeMap<Tactic, Vec<Tactic>> = BTreeMap::new();
     for line in lines {
         let before = best.clone();
-        for tactic in Mapping::of(line.tags.iter().map(AsRef::as_ref)).tactics {
+        for tactic in AttackMapping::from_tags(line.tags.iter().map(AsRef::as_ref)).tactics {
             let mut sequence =
                 before.range(..tactic).map(|(_, chain)| chain).max_by_key(|it| it.len()).cloned().unwrap_or_default();
             sequence.push(tactic);

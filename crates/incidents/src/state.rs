@@ -172,11 +172,11 @@ impl Incident {
         // Alerts of one rule have different events, so their counts add up. Across rules the highest count wins.
         let mut by_rule: BTreeMap<&str, EntityCounts> = BTreeMap::new();
         for line in self.alerts.values() {
-            by_rule.entry(&line.rule).or_default().absorb(&line.whom());
+            by_rule.entry(&line.rule).or_default().add_all(&line.whom());
         }
         let mut counts = EntityCounts::default();
         for of_rule in by_rule.values() {
-            counts.learn(of_rule);
+            counts.merge_max(of_rule);
         }
         counts
     }

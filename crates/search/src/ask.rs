@@ -384,8 +384,8 @@ fn term(name: &str, op: Op, value: &str, quoted: bool) -> Result<Expr, ArchiveEr
 
 /// Matches events that name an entity of an incident, in any field for its kind.
 fn any_field(kind: EntityKind, name: &str) -> Expr {
-    let terms =
-        entity::fields_of(kind).map(|field| functions::matches().call(vec![col("fields"), lit(field), lit(name)]));
+    let terms = entity::fields_for_kind(kind)
+        .map(|field| functions::matches().call(vec![col("fields"), lit(field), lit(name)]));
     terms.reduce(Expr::or).unwrap_or(lit(false))
 }
 

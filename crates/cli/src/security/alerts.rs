@@ -43,7 +43,7 @@ pub struct List {
     #[arg(long)]
     entity: Option<String>,
     /// Only alerts of this last period, such as 90m, 24h or 7d.
-    #[arg(long, conflicts_with = "from")]
+    #[arg(long, conflicts_with = "host_event")]
     since: Option<String>,
     /// Only alerts from this time on, such as 2026-03-02T09:00:00Z.
     #[arg(long)]

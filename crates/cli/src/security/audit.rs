@@ -56,7 +56,7 @@ pub struct Filter {
     #[arg(long, value_parser = ["success", "failure", "denied"])]
     outcome: Option<String>,
     /// Only entries of this last period, such as 90m, 24h or 7d.
-    #[arg(long, value_name = "DURATION", value_parser = parse_span, conflicts_with = "from")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_span, conflicts_with = "host_event")]
     since: Option<u64>,
     /// Only entries from this day or time on, such as 2026-03-02 or 2026-03-02T09:00:00Z.
     #[arg(long, value_name = "TIME", value_parser = parse_start)]

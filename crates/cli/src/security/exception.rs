@@ -5,7 +5,7 @@ use crate::terminal::show::{plain, text};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use detection::EntityKind;
-use detection::alert::fields_of;
+use detection::alert::fields_for_kind;
 use holdfast_client::encode;
 use node::settings::files::EXCEPTIONS;
 use node::types::SettingsChange;
@@ -94,7 +94,7 @@ fn selections(entities: &[String]) -> anyhow::Result<Vec<Excepted>> {
         let Some((_, kind)) = KINDS.iter().find(|(known, _)| *known == kind) else {
             bail!("'{kind}' is none of user, address, host and badge")
         };
-        Ok((name.to_owned(), fields_of(*kind).map(|field| (field.to_owned(), literal(name))).collect()))
+        Ok((name.to_owned(), fields_for_kind(*kind).map(|field| (field.to_owned(), literal(name))).collect()))
     };
     entities.iter().map(one).collect()
 }

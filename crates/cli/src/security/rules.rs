@@ -7,7 +7,7 @@ mod live;
 use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use detection::normalise::normalise;
-use detection::report::{self, CASES_FILE_BYTES_MAX, CheckReport, FindingKind, Known};
+use detection::report::{self, CASES_FILE_BYTES_MAX, CheckReport, EventCatalog, FindingKind};
 use input::{Events, Format, Rules};
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -93,12 +93,12 @@ pub async fn run(command: &Command) -> Result<()> {
 fn check(rules: &Rules, events: Option<&Path>, format: Format) -> Result<()> {
     let (set, errors) = rules.load()?;
     // The log sources and fields that events are known to have: the platform's own, and those in `--events`.
-    let mut known = Known::platform();
+    let mut known = EventCatalog::platform();
     if let Some(path) = events {
         let path = (path != Path::new("-")).then(|| path.to_owned());
         let raws = Events { events: path, format }.read()?;
         let events: Vec<_> = raws.iter().filter_map(|raw| normalise(raw).ok()).collect();
-        known = known.and_of(&events);
+        known = known.with_samples(&events);
     }
     let report = CheckReport { shadowed: rules.shadowed()?, ..report::check(&set, &errors, &known) };
     if !rules.print_json(&report)? {
@@ -122,14 +122,14 @@ fn check(rules: &Rules, events: Option<&Path>, format: Format) -> Result<()> {
                 }
                 FindingKind::NeverFed => "never fires: too few of its rules ever match".to_owned(),
                 FindingKind::EmptyBounds => "never fires: no number is within its bounds".to_owned(),
-                FindingKind::OddAlias { why } => why.clone(),
+                FindingKind::OddAlias { message: why } => why.clone(),
                 FindingKind::NarrowsNothing => "narrows no rule".to_owned(),
                 FindingKind::EvaluatedAlways => "slow: it is evaluated for every event of its log source".to_owned(),
             };
             println!("{}:{}: {}: {what}", finding.file, finding.line, finding.rule);
         }
         let never: BTreeSet<_> =
-            report.findings.iter().filter(|f| f.kind.is_never()).map(|f| (&f.file, f.line)).collect();
+            report.findings.iter().filter(|f| f.kind.never_fires()).map(|f| (&f.file, f.line)).collect();
         println!(
             "{} rules, {} correlations and {} filters; {} never fire, {} documents are refused",
             report.rules,
@@ -157,7 +157,7 @@ fn test(rules: &Rules, cases: Option<&Path>) -> Result<()> {
         }
     }
     files.sort();
-    let report = report::test(&set, &files);
+    let report = report::run_tests(&set, &files);
     if !rules.print_json(&report)? {
         for case in &report.cases {
             let list = |what: &str, rules: &[String]| {
@@ -172,8 +172,8 @@ fn test(rules: &Rules, cases: Option<&Path>) -> Result<()> {
         if !report.untested.is_empty() {
             println!("without a case: {}", report.untested.join(", "));
         }
-        if !report.unspared.is_empty() {
-            println!("without a case near them: {}", report.unspared.join(", "));
+        if !report.without_near_miss.is_empty() {
+            println!("without a case near them: {}", report.without_near_miss.join(", "));
         }
         println!("{} passed, {} failed", report.passed, report.failed);
     }

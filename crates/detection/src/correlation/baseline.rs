@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The number of past days that a window is compared with.
-const DAYS: u64 = 28;
-pub(super) const HISTORY_MS: u64 = DAYS * DAY_MS;
+const HISTORY_DAYS: u64 = 28;
+pub(super) const HISTORY_MS: u64 = HISTORY_DAYS * DAY_MS;
 /// The number of days for which a new key only records peaks and raises no alert.
 const LEARNING_DAYS: u64 = 7;
 
@@ -18,18 +18,18 @@ const LEARNING_DAYS: u64 = 7;
 pub(super) struct Baseline(BTreeMap<u64, i128>);
 
 impl Baseline {
-    pub(super) fn learn(&mut self, time_ms: u64, measure: f64) {
+    pub(super) fn record(&mut self, time_ms: u64, measure: f64) {
         let peak = self.0.entry(time_ms / DAY_MS).or_default();
         *peak = to_fixed(measure).max(*peak);
-        if self.0.len() as u64 > DAYS + 1 {
+        if self.0.len() as u64 > HISTORY_DAYS + 1 {
             self.0.pop_first();
         }
     }
 
     /// Returns the highest peak of the days before `time_ms`, or `None` while the key is still learning.
-    pub(super) fn usual(&self, time_ms: u64) -> Option<f64> {
+    pub(super) fn usual_peak(&self, time_ms: u64) -> Option<f64> {
         let today = time_ms / DAY_MS;
-        let peak = self.0.range(today.saturating_sub(DAYS)..today).map(|(_, peak)| *peak).max();
+        let peak = self.0.range(today.saturating_sub(HISTORY_DAYS)..today).map(|(_, peak)| *peak).max();
         (self.0.keys().next()? + LEARNING_DAYS <= today).then(|| from_fixed(peak.unwrap_or(0)))
     }
 

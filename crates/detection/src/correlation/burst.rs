@@ -6,9 +6,9 @@
 //! Invariant: finalised events are counted once, in order. Pending events are only counted on a copy, so a report does
 //! not depend on their order of arrival.
 
-use super::entry::{OrderKey, Role};
+use super::entry::{BurstRole, OrderKey};
+use super::evaluator::BurstUpdate;
 use super::pending::PendingEntries;
-use super::reading::Growth;
 use crate::alert::Alert;
 use crate::entity_counts::EntityCounts;
 use crate::id::{AlertId, EventId};
@@ -18,9 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The maximum delay before new entities are reported.
-const NAMES_WITHIN_MS: u64 = 60_000;
+const ENTITIES_DELAY_MAX_MS: u64 = 60_000;
 /// The maximum delay before a higher count is reported.
-const COUNT_WITHIN_MS: u64 = 3_600_000;
+const COUNT_DELAY_MAX_MS: u64 = 3_600_000;
 /// The minimum number of pending entries for which their counts are cached between two reports.
 const CACHED_ENTRIES_MIN: usize = 16;
 
@@ -31,24 +31,24 @@ struct Burst {
     last_ms: u64,
     count: u64,
     /// The entities of the counted events.
-    whom: EntityCounts,
+    entities: EntityCounts,
     /// The number of events and of entities in the alert itself.
-    began: (u64, u64),
+    initial_counts: (u64, u64),
     /// Events since the last satisfied window. They join the burst when another window is satisfied.
-    since: (u64, EntityCounts),
+    trailing: (u64, EntityCounts),
     /// The time of the newest counted events. Later windows may contain them again, so `newest_ids` holds their ids.
     newest_ms: u64,
-    newest: BTreeSet<EventId>,
+    newest_ids: BTreeSet<EventId>,
 }
 
 /// The time and the counts of the last report about a burst.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct LastReport {
     /// The time of the first report; `last_ms` is that of the last one.
-    since_ms: u64,
-    at_ms: u64,
-    count: u64,
-    names: u64,
+    first_ms: u64,
+    last_ms: u64,
+    event_count: u64,
+    entity_count: u64,
 }
 
 /// The bursts of a key that are not fully reported yet.
@@ -70,109 +70,118 @@ pub(super) struct Bursts {
 
 impl Burst {
     fn new(alert: &Alert) -> Self {
-        let mut whom = EntityCounts::default();
-        alert.events.iter().for_each(|event| whom.note(event));
-        let last = alert.events.iter().filter(|event| event.time_ms == alert.last_ms);
+        let mut entities = EntityCounts::default();
+        alert.events.iter().for_each(|event| entities.add_event(event));
+        let last_events = alert.events.iter().filter(|event| event.time_ms == alert.last_ms);
         let count = alert.events.len() as u64;
         Self {
             alert: alert.id,
             first_ms: alert.first_ms,
             last_ms: alert.last_ms,
             count,
-            began: (count, whom.len() as u64),
-            whom,
-            since: (0, EntityCounts::default()),
+            initial_counts: (count, entities.len() as u64),
+            entities,
+            trailing: (0, EntityCounts::default()),
             newest_ms: alert.last_ms,
-            newest: last.map(|event| event.id).collect(),
+            newest_ids: last_events.map(|event| event.id).collect(),
         }
     }
 
     /// Counts the events of an entry: into the burst if the entry satisfied a window, otherwise into `trailing`.
-    fn count_events(&mut self, at_ms: u64, events: &[Arc<EventSummary>], is_satisfied: bool) {
+    fn count_events(&mut self, time_ms: u64, events: &[Arc<EventSummary>], is_satisfied: bool) {
         if is_satisfied {
-            let (count, whom) = std::mem::take(&mut self.since);
+            let (count, entities) = std::mem::take(&mut self.trailing);
             self.count += count;
-            self.whom.absorb(&whom);
-            self.last_ms = self.last_ms.max(at_ms);
+            self.entities.add_all(&entities);
+            self.last_ms = self.last_ms.max(time_ms);
         }
-        let (count, whom) =
-            if is_satisfied { (&mut self.count, &mut self.whom) } else { (&mut self.since.0, &mut self.since.1) };
+        let (count, entities) = if is_satisfied {
+            (&mut self.count, &mut self.entities)
+        } else {
+            (&mut self.trailing.0, &mut self.trailing.1)
+        };
         for event in events {
             if event.time_ms > self.newest_ms {
                 self.newest_ms = event.time_ms;
-                self.newest = BTreeSet::new();
+                self.newest_ids = BTreeSet::new();
             }
-            if event.time_ms == self.newest_ms && self.newest.insert(event.id) {
+            if event.time_ms == self.newest_ms && self.newest_ids.insert(event.id) {
                 *count += 1;
-                whom.note(event);
+                entities.add_event(event);
             }
         }
     }
 
     /// Returns a new report if the burst has grown and one is due: it is the final or the first one, or the delay since
     /// the last one has passed.
-    fn due_report(&self, now_ms: u64, is_over: bool, report: Option<&LastReport>) -> Option<LastReport> {
-        let (count, names) = report.map_or(self.began, |report| (report.count, report.names));
-        let now = (self.count, self.whom.len() as u64);
-        if now == (count, names) {
+    fn due_report(&self, now_ms: u64, is_final: bool, report: Option<&LastReport>) -> Option<LastReport> {
+        let (event_count, entity_count) =
+            report.map_or(self.initial_counts, |report| (report.event_count, report.entity_count));
+        let current = (self.count, self.entities.len() as u64);
+        if current == (event_count, entity_count) {
             return None;
         }
-        let is_time = report.is_none_or(|report| now_ms >= report.next_due_ms(now_ms, now.1 > names));
-        let since_ms = report.map_or(now_ms, |report| report.since_ms);
-        (is_over || is_time).then_some(LastReport { since_ms, at_ms: now_ms, count: now.0, names: now.1 })
+        let is_due = report.is_none_or(|report| now_ms >= report.next_due_ms(now_ms, current.1 > entity_count));
+        let first_ms = report.map_or(now_ms, |report| report.first_ms);
+        (is_final || is_due).then_some(LastReport {
+            first_ms,
+            last_ms: now_ms,
+            event_count: current.0,
+            entity_count: current.1,
+        })
     }
 }
 
 impl LastReport {
     /// Returns when the next report is due: after a quarter of the time since the first one, up to the maximum delay.
-    fn next_due_ms(&self, now_ms: u64, has_names: bool) -> u64 {
-        let most_ms = if has_names { NAMES_WITHIN_MS } else { COUNT_WITHIN_MS };
-        self.at_ms.saturating_add((now_ms.saturating_sub(self.since_ms) / 4).min(most_ms))
+    fn next_due_ms(&self, now_ms: u64, has_new_entities: bool) -> u64 {
+        let delay_max_ms = if has_new_entities { ENTITIES_DELAY_MAX_MS } else { COUNT_DELAY_MAX_MS };
+        self.last_ms.saturating_add((now_ms.saturating_sub(self.first_ms) / 4).min(delay_max_ms))
     }
 }
 
 impl Bursts {
     /// Returns a burst of which only the count is known, for a key that was stored without a row of bursts.
-    pub(super) fn of_count(alert: AlertId, count: u64, last_ms: u64) -> Self {
-        let since = (0, EntityCounts::default());
-        let whom = EntityCounts::default();
-        let newest = BTreeSet::new();
+    pub(super) fn from_count(alert: AlertId, count: u64, last_ms: u64) -> Self {
+        let trailing = (0, EntityCounts::default());
+        let entities = EntityCounts::default();
+        let newest_ids = BTreeSet::new();
         let first_ms = last_ms;
         let newest_ms = last_ms;
-        let began = (count, 0);
-        let last = Burst { alert, first_ms, last_ms, count, whom, began, since, newest_ms, newest };
+        let initial_counts = (count, 0);
+        let last = Burst { alert, first_ms, last_ms, count, entities, initial_counts, trailing, newest_ms, newest_ids };
         Self { last: Some(Box::new(last)), ..Self::default() }
     }
 
     /// Counts events that the watermark has passed, in order.
-    pub(super) fn fold(&mut self, key: OrderKey, events: &[Arc<EventSummary>], role: &Role) {
+    pub(super) fn add_finalised(&mut self, key: OrderKey, events: &[Arc<EventSummary>], role: &BurstRole) {
         self.is_up_to_date = false;
-        self.cache.take_if(|(last, _)| key > *last || matches!(role, Role::Begins(_)));
-        if let Role::Begins(alert) = role {
-            self.ended.extend(self.last.replace(Box::new(Burst::new(alert))).map(|before| *before));
+        self.cache.take_if(|(last, _)| key > *last || matches!(role, BurstRole::Starts(_)));
+        if let BurstRole::Starts(alert) = role {
+            self.ended.extend(self.last.replace(Box::new(Burst::new(alert))).map(|previous| *previous));
         } else if let Some(last) = &mut self.last {
-            last.count_events(key.time_ms, events, matches!(role, Role::Continues));
+            last.count_events(key.time_ms, events, matches!(role, BurstRole::Continues));
         }
     }
 
     /// Counts late events if they lie within the last burst. Others may still complete windows of pending events.
-    pub(super) fn add_late(&mut self, at_ms: u64, events: &[Arc<EventSummary>]) {
+    pub(super) fn add_late(&mut self, time_ms: u64, events: &[Arc<EventSummary>]) {
         self.is_up_to_date = false;
         self.cache = None;
-        if let Some(last) = self.last.as_mut().filter(|last| (last.first_ms..=last.last_ms).contains(&at_ms)) {
+        if let Some(last) = self.last.as_mut().filter(|last| (last.first_ms..=last.last_ms).contains(&time_ms)) {
             last.count += events.len() as u64;
-            events.iter().for_each(|event| last.whom.note(event));
+            events.iter().for_each(|event| last.entities.add_event(event));
         }
     }
 
     /// Records that a pending entry was added or removed.
     pub(super) fn mark_dirty(&mut self, key: OrderKey) {
         self.is_up_to_date = false;
-        self.recount_from(key);
+        self.invalidate_from(key);
     }
 
     /// Records that the roles of the pending entries from this one on may change.
-    pub(super) fn recount_from(&mut self, key: OrderKey) {
+    pub(super) fn invalidate_from(&mut self, key: OrderKey) {
         self.cache.take_if(|(last, _)| key <= *last);
     }
 
@@ -187,8 +196,10 @@ impl Bursts {
         };
         for (entry, role) in pending.roles_after(after) {
             match (&role, bursts.last_mut()) {
-                (Role::Begins(alert), _) => bursts.push(Burst::new(alert)),
-                (_, Some(last)) => last.count_events(entry.key.time_ms, &entry.events, matches!(role, Role::Continues)),
+                (BurstRole::Starts(alert), _) => bursts.push(Burst::new(alert)),
+                (_, Some(last)) => {
+                    last.count_events(entry.key.time_ms, &entry.events, matches!(role, BurstRole::Continues))
+                }
                 (_, None) => {}
             }
         }
@@ -202,40 +213,40 @@ impl Bursts {
     pub(super) fn take_reports(
         &mut self,
         now_ms: u64,
-        is_over: bool,
+        is_final: bool,
         pending: Option<&PendingEntries>,
-    ) -> (Vec<Growth>, bool) {
+    ) -> (Vec<BurstUpdate>, bool) {
         let is_throttled = |report: &LastReport| now_ms < report.next_due_ms(now_ms, true);
         let all_throttled = || !self.reports.is_empty() && self.reports.values().all(is_throttled);
         // Nothing is due if nothing changed, or if no burst has ended and even the shorter delay is not up for any.
-        if self.is_up_to_date || (!is_over && self.ended.is_empty() && all_throttled()) {
+        if self.is_up_to_date || (!is_final && self.ended.is_empty() && all_throttled()) {
             return (Vec::new(), false);
         }
         // The ended bursts come first, then a copy of the last one, extended by the pending entries and their bursts.
-        let mut all = std::mem::take(&mut self.ended);
-        let ended = all.len();
-        all.extend(self.count_pending(pending));
-        let mut growths = Vec::new();
+        let mut bursts = std::mem::take(&mut self.ended);
+        let ended_count = bursts.len();
+        bursts.extend(self.count_pending(pending));
+        let mut updates = Vec::new();
         let mut is_up_to_date = true;
-        let mut before = std::mem::take(&mut self.reports);
-        let reports_before = before.len();
-        for (index, burst) in all.into_iter().enumerate() {
-            let has_ended = index < ended;
-            let report = before.remove(&burst.alert);
-            let due = burst.due_report(now_ms, is_over || has_ended, report.as_ref());
+        let mut previous_reports = std::mem::take(&mut self.reports);
+        let reports_before = previous_reports.len();
+        for (index, burst) in bursts.into_iter().enumerate() {
+            let has_ended = index < ended_count;
+            let report = previous_reports.remove(&burst.alert);
+            let due = burst.due_report(now_ms, is_final || has_ended, report.as_ref());
             // A burst is up to date if it is reported now or has not grown.
             is_up_to_date &= due.is_some() || burst.due_report(now_ms, true, report.as_ref()).is_none();
             if !has_ended {
                 self.reports.extend(due.clone().or(report).map(|report| (burst.alert, report)));
             }
             if due.is_some() {
-                let Burst { alert, count, last_ms, whom, .. } = burst;
-                growths.push(Growth { alert, count, last_ms, whom });
+                let Burst { alert, count, last_ms, entities, .. } = burst;
+                updates.push(BurstUpdate { alert, count, last_ms, entities });
             }
         }
         self.is_up_to_date = is_up_to_date;
-        let is_changed = ended > 0 || !growths.is_empty() || self.reports.len() != reports_before;
-        (growths, is_changed)
+        let is_changed = ended_count > 0 || !updates.is_empty() || self.reports.len() != reports_before;
+        (updates, is_changed)
     }
 
     /// Returns the number of events of the last burst, which the key's row stores.
@@ -249,7 +260,9 @@ impl Bursts {
 
     /// Returns the approximate memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
-        const NAME_BYTES: usize = 96;
-        self.last.as_ref().map_or(0, |last| size_of::<Burst>() + (last.whom.len() + last.since.1.len()) * NAME_BYTES)
+        const ENTITY_NAME_BYTES: usize = 96;
+        self.last
+            .as_ref()
+            .map_or(0, |last| size_of::<Burst>() + (last.entities.len() + last.trailing.1.len()) * ENTITY_NAME_BYTES)
     }
 }

@@ -2,23 +2,23 @@
 //!
 //! Invariant: applying the drained changes in order to the stored set gives the current set.
 
-use super::ordered::OrderedMap;
+use super::ordered_map::OrderedMap;
 
 /// Keys that were added or removed. A key that was added and removed since the last store leaves no trace.
 #[derive(Clone, Debug)]
-pub(crate) struct Delta<K> {
+pub(crate) struct SetDelta<K> {
     added: OrderedMap<K, ()>,
     removed: OrderedMap<K, ()>,
 }
 
-impl<K> Default for Delta<K> {
+impl<K> Default for SetDelta<K> {
     fn default() -> Self {
         Self { added: OrderedMap::default(), removed: OrderedMap::default() }
     }
 }
 
-impl<K: Ord + Copy> Delta<K> {
-    pub(crate) fn put(&mut self, key: K) {
+impl<K: Ord + Copy> SetDelta<K> {
+    pub(crate) fn insert(&mut self, key: K) {
         self.added.insert(key, ());
     }
 
@@ -34,7 +34,7 @@ impl<K: Ord + Copy> Delta<K> {
     }
 
     /// Reports every change, with `true` for an added key, and clears the record.
-    pub(crate) fn take(&mut self, mut emit: impl FnMut(K, bool)) {
+    pub(crate) fn drain(&mut self, mut emit: impl FnMut(K, bool)) {
         for key in std::mem::take(&mut self.removed).keys() {
             emit(key, false);
         }

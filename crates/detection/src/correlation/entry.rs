@@ -32,36 +32,37 @@ pub(crate) struct OrderKey {
 
 /// How a stream delivers its events, which decides whether windows wait for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub(crate) enum StreamActivity {
     /// Events arrive soon after they happen. The stream holds windows open.
-    Steady,
+    Live,
     /// Events arrive long after they happened, for example from a replayed log. Windows of other streams do not wait.
-    Behind,
+    Lagging,
     /// No events arrive, or their timestamps do not advance. The detector's clock closes windows instead.
-    Silent,
+    Idle,
 }
 
 /// The event time up to which a stream is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Watermark {
     pub(crate) time_ms: u64,
-    pub(crate) pace: Pace,
+    pub(crate) activity: StreamActivity,
     /// The watermark as it would be if event time had advanced with the clock since the newest event.
-    pub(crate) quiet_ms: u64,
+    pub(crate) projected_ms: u64,
     /// Events up to this time may belong to keys that were dropped.
     pub(crate) gap_ms: u64,
 }
 
 impl Watermark {
     /// The watermark at the end of all input.
-    pub(crate) const END: Self = Self { time_ms: u64::MAX, pace: Pace::Steady, quiet_ms: u64::MAX, gap_ms: 0 };
+    pub(crate) const END: Self =
+        Self { time_ms: u64::MAX, activity: StreamActivity::Live, projected_ms: u64::MAX, gap_ms: 0 };
 }
 
 /// The watermarks of all streams.
 #[derive(Clone, Copy)]
 pub(crate) struct Watermarks<'a> {
     /// Returns the watermark of a stream, or `None` if the stream was evicted.
-    pub(crate) of: &'a dyn Fn(u32) -> Option<Watermark>,
+    pub(crate) by_stream: &'a dyn Fn(u32) -> Option<Watermark>,
     /// The earliest watermark of all live streams, including those that do not feed the key yet.
     pub(crate) floor_ms: u64,
     /// The earliest watermark of all streams that are not lagging. Idle streams advance with the clock.
@@ -70,7 +71,7 @@ pub(crate) struct Watermarks<'a> {
 
 /// The origin of an entry.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Source<'a> {
+pub(crate) struct EntrySource<'a> {
     /// The time of receipt.
     pub(crate) received_ms: u64,
     pub(crate) streams: &'a [u32],
@@ -80,7 +81,7 @@ pub(crate) struct Source<'a> {
 
 /// The value of an entry that a correlation counts, compares or sums.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) enum Amount {
+pub(crate) enum EntryValue {
     /// The text of the counted fields.
     Text(Arc<str>),
     /// A number in fixed-point units, or the number of the rule if no field is counted.
@@ -89,10 +90,10 @@ pub(crate) enum Amount {
 
 /// An item that a correlation counts: an event that matched a rule, or a satisfied window of another correlation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct WindowEntry {
     pub(crate) key: OrderKey,
     /// The value that is counted, compared or summed.
-    pub(crate) value: Option<Amount>,
+    pub(crate) value: Option<EntryValue>,
     /// Whether the clock of an event was ahead, so that its time of receipt is used instead.
     pub(crate) is_clamped: bool,
     /// The events behind the entry; if there are many, only the first ones.
@@ -101,18 +102,18 @@ pub(crate) struct Entry {
     pub(crate) bytes: usize,
 }
 
-impl Entry {
-    pub(crate) fn new(key: OrderKey, value: Option<Amount>, occurrence: Occurrence) -> Self {
+impl WindowEntry {
+    pub(crate) fn new(key: OrderKey, value: Option<EntryValue>, occurrence: Occurrence) -> Self {
         let Occurrence { is_clamped, events, .. } = occurrence;
-        let text = if let Some(Amount::Text(text)) = &value { text.len() } else { 0 };
-        let bytes = ENTRY_BYTES + text + events.iter().map(|event| summary_bytes(event)).sum::<usize>();
+        let text_bytes = if let Some(EntryValue::Text(text_bytes)) = &value { text_bytes.len() } else { 0 };
+        let bytes = ENTRY_BYTES + text_bytes + events.iter().map(|event| summary_bytes(event)).sum::<usize>();
         Self { key, value, is_clamped, events, bytes }
     }
 }
 
 fn summary_bytes(event: &EventSummary) -> usize {
-    let names = event.entities.iter().map(|entity| ENTITY_BYTES + entity.name.len());
-    size_of::<EventSummary>() + event.text.len() + names.sum::<usize>()
+    let entity_sizes = event.entities.iter().map(|entity| ENTITY_BYTES + entity.name.len());
+    size_of::<EventSummary>() + event.text.len() + entity_sizes.sum::<usize>()
 }
 
 /// The values of the fields by which a correlation groups.
@@ -120,28 +121,31 @@ pub(crate) type GroupKey = Vec<String>;
 
 /// The approximate size of correlation state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Usage {
+pub(crate) struct StateUsage {
     pub(crate) entries: usize,
     pub(crate) bytes: usize,
 }
 
-impl Usage {
+impl StateUsage {
     /// Updates the total after one part has changed from `before` to `after`.
-    pub(crate) fn change(&mut self, before: Self, now: Self) {
-        self.entries = (self.entries + now.entries).saturating_sub(before.entries);
-        self.bytes = (self.bytes + now.bytes).saturating_sub(before.bytes);
+    pub(crate) fn replace(&mut self, before: Self, after: Self) {
+        self.entries = (self.entries + after.entries).saturating_sub(before.entries);
+        self.bytes = (self.bytes + after.bytes).saturating_sub(before.bytes);
     }
 }
 
-impl std::iter::Sum for Usage {
-    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |sum, one| Self { entries: sum.entries + one.entries, bytes: sum.bytes + one.bytes })
+impl std::iter::Sum for StateUsage {
+    fn sum<I: Iterator<Item = Self>>(usages: I) -> Self {
+        usages.fold(Self::default(), |sum, usage| Self {
+            entries: sum.entries + usage.entries,
+            bytes: sum.bytes + usage.bytes,
+        })
     }
 }
 
 impl OrderKey {
-    pub(super) fn to_bytes(self) -> [u8; ORDER_BYTES] {
-        let mut bytes = [0; ORDER_BYTES];
+    pub(super) fn to_bytes(self) -> [u8; ORDER_KEY_BYTES] {
+        let mut bytes = [0; ORDER_KEY_BYTES];
         bytes[..8].copy_from_slice(&self.time_ms.to_be_bytes());
         bytes[8..16].copy_from_slice(&self.sequence.to_be_bytes());
         bytes[16..32].copy_from_slice(self.id.as_bytes());
@@ -172,58 +176,58 @@ pub(crate) struct Occurrence {
 
 /// A match of the correlation: a satisfied window, with an alert if a burst begins with it.
 #[derive(Clone, Debug)]
-pub(super) struct Match {
+pub(super) struct WindowMatch {
     pub(super) occurrence: Occurrence,
     pub(super) alert: Option<Arc<Alert>>,
 }
 
 /// The role of an event in the bursts of its key.
 #[derive(Clone, Debug)]
-pub(super) enum Role {
+pub(super) enum BurstRole {
     /// The event completes no satisfied window.
     Unsatisfied,
     /// The event completes a satisfied window of the current burst.
     Continues,
     /// The event completes a satisfied window that begins a burst.
-    Begins(Arc<Alert>),
+    Starts(Arc<Alert>),
 }
 
-impl Role {
-    pub(super) fn of(matched: Option<&Match>) -> Self {
+impl BurstRole {
+    pub(super) fn from_match(matched: Option<&WindowMatch>) -> Self {
         match matched.map(|matched| &matched.alert) {
             None => Self::Unsatisfied,
             Some(None) => Self::Continues,
-            Some(Some(alert)) => Self::Begins(Arc::clone(alert)),
+            Some(Some(alert)) => Self::Starts(Arc::clone(alert)),
         }
     }
 }
 
 /// A satisfied window: the entry that identifies it, and its events, each once and ordered by time.
 #[derive(Debug)]
-pub(super) struct Satisfied {
+pub(super) struct SatisfiedWindow {
     pub(super) key: OrderKey,
     pub(super) events: Arc<[Arc<EventSummary>]>,
     /// Whether the clock of one of the events was ahead.
     pub(super) is_clamped: bool,
     /// The window's measure and the usual peak, if it was compared with a baseline.
-    pub(super) against: Option<(f64, f64)>,
+    pub(super) baseline_comparison: Option<(f64, f64)>,
 }
 
-impl Satisfied {
-    pub(super) fn of(key: OrderKey, entries: Vec<&Entry>) -> Self {
+impl SatisfiedWindow {
+    pub(super) fn new(key: OrderKey, entries: Vec<&WindowEntry>) -> Self {
         Self::with_limit(key, entries, usize::MAX)
     }
 
     /// Makes a satisfied window from at most `events_max` of the events.
-    pub(super) fn with_limit(key: OrderKey, entries: Vec<&Entry>, events_max: usize) -> Self {
+    pub(super) fn with_limit(key: OrderKey, entries: Vec<&WindowEntry>, events_max: usize) -> Self {
         let is_clamped = entries.iter().any(|entry| entry.is_clamped);
         let events = entries.into_iter().flat_map(|entry| entry.events.iter().cloned());
         let mut events: Vec<_> = events.take(events_max).collect();
         events.sort_by_key(|event| (event.time_ms, event.id));
         events.dedup_by_key(|event| event.id);
-        Self { key, events: events.into(), is_clamped, against: None }
+        Self { key, events: events.into(), is_clamped, baseline_comparison: None }
     }
 }
 
 /// The size of an entry's order key in bytes.
-pub(super) const ORDER_BYTES: usize = 8 + 8 + 16 + 4;
+pub(super) const ORDER_KEY_BYTES: usize = 8 + 8 + 16 + 4;

@@ -1,16 +1,16 @@
 //! Window states. Each reads the entries of one key in event-time order and reports when a window is satisfied.
 //!
 //! The rule's threshold K bounds the state: it retains only the newest entries that could still be part of a satisfied
-//! window. Each variant belongs to the [`Condition`] of the same name; a term is a set of rules that satisfies it.
+//! window. Each variant belongs to the [`CostedCondition`] of the same name; a term is a set of rules that satisfies it.
 //!
 //! Invariant: replaying the retained entries and applying the [`ExtraState`] yields the same state, which is how it is
 //! restored.
 
-use super::absent::Absent;
 use super::baseline::Baseline;
-use super::entry::{Amount, Entry, OrderKey, Satisfied};
-use super::window::{EVIDENCE_MAX, Window};
-use crate::rules::{CorrelationPlan, Shape, from_fixed};
+use super::entry::{EntryValue, OrderKey, SatisfiedWindow, WindowEntry};
+use super::negation::NegationState;
+use super::window::{EVIDENCE_MAX, TumblingWindow};
+use crate::rules::{Condition, CorrelationPlan, from_fixed};
 use crate::sigma::INTERVALS_MAX;
 use rustc_hash::FxBuildHasher;
 use serde::{Deserialize, Serialize};
@@ -18,30 +18,30 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher as _;
 
 /// The maximum number of values kept for a sum. Beyond it the oldest are dropped.
-const SUMMED_MAX: usize = 100_000;
+const SUM_ENTRIES_MAX: usize = 100_000;
 
 /// For each length from 1, the matches of a term's first rules. Of several candidates, the one that began last is kept.
-type Prefixes = Vec<Option<Vec<Entry>>>;
+type Prefixes = Vec<Option<Vec<WindowEntry>>>;
 
 /// The state of one key after all entries read so far.
 #[derive(Clone, Debug)]
 pub(super) enum WindowState {
-    /// The newest K entries; for [`Shape::First`] the newest one.
-    Count(VecDeque<Entry>),
+    /// The newest K entries; for [`Condition::FirstSeen`] the newest one.
+    Count(VecDeque<WindowEntry>),
     /// The intervals that ended last.
-    Overlap(VecDeque<Entry>),
+    Overlap(VecDeque<WindowEntry>),
     /// The newest entry of each of the K newest distinct values.
-    Distinct { newest: BTreeMap<OrderKey, Entry>, by_value: BTreeMap<(u64, Amount), OrderKey> },
+    Distinct { newest: BTreeMap<OrderKey, WindowEntry>, by_value: BTreeMap<(u64, EntryValue), OrderKey> },
     /// The partial sequences of each term, and the index of the term that was satisfied last.
-    Ordered { terms: Vec<Prefixes>, hit: usize },
+    Ordered { terms: Vec<Prefixes>, matched_term: usize },
     /// The newest entry of each rule, by slot, and the term that was satisfied last.
-    Either { newest: BTreeMap<u32, Entry>, hit: Vec<u32> },
+    Unordered { newest: BTreeMap<u32, WindowEntry>, matched_term: Vec<u32> },
     /// The newest values and their sum.
-    Sum { newest: VecDeque<Entry>, sum: i128 },
+    Sum { newest: VecDeque<WindowEntry>, sum: i128 },
     /// A window that is evaluated once it has ended.
-    Window(Window),
+    Window(TumblingWindow),
     /// Entries whose windows are evaluated once they have ended.
-    Absent(Absent),
+    Negation(NegationState),
 }
 
 /// The part of a state that cannot be derived from its kept entries.
@@ -57,39 +57,44 @@ pub(super) struct ExtraState {
 
 /// The result of reading an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct StepResult {
     /// Whether the entry completes a satisfied window.
-    pub(super) satisfied: bool,
+    pub(super) is_satisfied: bool,
     /// The number of entries dropped because of a limit.
     pub(super) lost: u64,
 }
 
 impl WindowState {
     pub(super) fn new(plan: &CorrelationPlan) -> Self {
-        match &plan.shape {
-            Shape::Count { .. } | Shape::First => Self::Count(VecDeque::new()),
-            Shape::Overlap { .. } => Self::Overlap(VecDeque::new()),
-            Shape::Distinct { .. } => Self::Distinct { newest: BTreeMap::new(), by_value: BTreeMap::new() },
-            Shape::Ordered { terms } => {
-                Self::Ordered { terms: terms.iter().map(|term| vec![None; term.len()]).collect(), hit: 0 }
+        match &plan.condition {
+            Condition::Count { .. } | Condition::FirstSeen => Self::Count(VecDeque::new()),
+            Condition::Overlap { .. } => Self::Overlap(VecDeque::new()),
+            Condition::Distinct { .. } => Self::Distinct { newest: BTreeMap::new(), by_value: BTreeMap::new() },
+            Condition::Ordered { terms } => {
+                Self::Ordered { terms: terms.iter().map(|term| vec![None; term.len()]).collect(), matched_term: 0 }
             }
-            Shape::Either { .. } => Self::Either { newest: BTreeMap::new(), hit: Vec::new() },
-            Shape::Sum { .. } => Self::Sum { newest: VecDeque::new(), sum: 0 },
-            Shape::Window { .. } => Self::Window(Window::default()),
-            Shape::Absent { .. } => Self::Absent(Absent::default()),
+            Condition::Unordered { .. } => Self::Unordered { newest: BTreeMap::new(), matched_term: Vec::new() },
+            Condition::Sum { .. } => Self::Sum { newest: VecDeque::new(), sum: 0 },
+            Condition::Window { .. } => Self::Window(TumblingWindow::default()),
+            Condition::Negation { .. } => Self::Negation(NegationState::default()),
         }
     }
 
     /// Reads the next entry. Calls `on_drop` for entries that are no longer kept.
-    pub(super) fn step(&mut self, plan: &CorrelationPlan, entry: &Entry, on_drop: &mut dyn FnMut(&Entry)) -> Step {
+    pub(super) fn step(
+        &mut self,
+        plan: &CorrelationPlan,
+        entry: &WindowEntry,
+        on_drop: &mut dyn FnMut(&WindowEntry),
+    ) -> StepResult {
         let span_ms = plan.timespan_ms;
-        let within = |first: &OrderKey| entry.key.time_ms.saturating_sub(first.time_ms) <= span_ms;
+        let is_in_window = |first: &OrderKey| entry.key.time_ms.saturating_sub(first.time_ms) <= span_ms;
         let mut lost = 0;
-        let satisfied = match (self, &plan.shape) {
-            (Self::Count(newest), Shape::Count { at_least }) => {
+        let satisfied = match (self, &plan.condition) {
+            (Self::Count(newest), Condition::Count { at_least }) => {
                 let at_least = *at_least as usize;
                 newest.push_back(entry.clone());
-                while let Some(first) = newest.pop_front_if(|first| !within(&first.key)) {
+                while let Some(first) = newest.pop_front_if(|first| !is_in_window(&first.key)) {
                     on_drop(&first);
                 }
                 if newest.len() > at_least {
@@ -98,135 +103,143 @@ impl WindowState {
                 assert!(newest.len() <= at_least, "count window holds more entries than its threshold");
                 newest.len() == at_least
             }
-            (Self::Distinct { newest, by_value }, Shape::Distinct { at_least }) => {
+            (Self::Distinct { newest, by_value }, Condition::Distinct { at_least }) => {
                 let at_least = *at_least as usize;
-                let value = hashed(entry);
-                if let Some(before) = by_value.insert(value, entry.key) {
-                    newest.remove(&before).iter().for_each(&mut *on_drop);
+                let value = hashed_value(entry);
+                if let Some(previous_key) = by_value.insert(value, entry.key) {
+                    newest.remove(&previous_key).iter().for_each(&mut *on_drop);
                 }
                 newest.insert(entry.key, entry.clone());
                 while let Some(first) = newest.first_entry() {
                     // Drop the oldest value until the rest lie within the timespan and are at most K.
-                    if within(first.key()) && by_value.len() <= at_least {
+                    if is_in_window(first.key()) && by_value.len() <= at_least {
                         break;
                     }
                     let first = first.remove();
-                    by_value.remove(&hashed(&first));
+                    by_value.remove(&hashed_value(&first));
                     on_drop(&first);
                 }
                 newest.len() == at_least
             }
-            (Self::Ordered { terms: states, hit }, Shape::Ordered { terms }) => {
+            (Self::Ordered { terms: states, matched_term }, Condition::Ordered { terms }) => {
                 let mut satisfied = None;
                 let mut replaced = BTreeMap::from([(entry.key, entry.clone())]);
                 for (index, (prefixes, term)) in states.iter_mut().zip(terms).enumerate() {
-                    if extend_sequence(prefixes, term, entry, &within, &mut replaced) {
+                    if extend_sequence(prefixes, term, entry, &is_in_window, &mut replaced) {
                         satisfied = satisfied.or(Some(index));
                     }
                 }
                 // The new entry and those of overwritten sequences are dropped unless some sequence holds them.
-                let keeps = |key: &OrderKey| states.iter().flatten().flatten().flatten().any(|entry| entry.key == *key);
-                replaced.values().filter(|entry| !keeps(&entry.key)).for_each(on_drop);
-                *hit = satisfied.unwrap_or(*hit);
+                let is_referenced =
+                    |key: &OrderKey| states.iter().flatten().flatten().flatten().any(|entry| entry.key == *key);
+                replaced.values().filter(|entry| !is_referenced(&entry.key)).for_each(on_drop);
+                *matched_term = satisfied.unwrap_or(*matched_term);
                 satisfied.is_some()
             }
-            (Self::Either { newest, hit }, Shape::Either { terms }) => {
-                let expired = newest.extract_if(.., |slot, first| *slot == entry.key.slot || !within(&first.key));
+            (Self::Unordered { newest, matched_term }, Condition::Unordered { terms }) => {
+                let expired = newest.extract_if(.., |slot, first| *slot == entry.key.slot || !is_in_window(&first.key));
                 expired.for_each(|(_, first)| on_drop(&first));
                 newest.insert(entry.key.slot, entry.clone());
-                let is_full =
-                    |set: &&Vec<u32>| set.contains(&entry.key.slot) && set.iter().all(|slot| newest.contains_key(slot));
-                let term = terms.iter().find(is_full);
+                let is_complete = |slots: &&Vec<u32>| {
+                    slots.contains(&entry.key.slot) && slots.iter().all(|slot| newest.contains_key(slot))
+                };
+                let term = terms.iter().find(is_complete);
                 if let Some(term) = term {
-                    hit.clone_from(term);
+                    matched_term.clone_from(term);
                 }
                 term.is_some()
             }
-            (Self::Sum { newest, sum }, Shape::Sum { at_least }) => {
-                let amount = |entry: &Entry| if let Some(Amount::Number(parts)) = entry.value { parts } else { 0 };
+            (Self::Sum { newest, sum }, Condition::Sum { at_least }) => {
+                let amount =
+                    |entry: &WindowEntry| if let Some(EntryValue::Number(units)) = entry.value { units } else { 0 };
                 if amount(entry) <= 0 {
                     on_drop(entry);
-                    return Step::default();
+                    return StepResult::default();
                 }
                 newest.push_back(entry.clone());
                 *sum += amount(entry);
                 while let Some(first) = newest.front() {
                     // Drop the oldest value if the rest reach the threshold, it has expired, or there are too many.
-                    let is_surplus = *sum - amount(first) >= *at_least || !within(&first.key);
-                    let is_lost = newest.len() > SUMMED_MAX;
-                    if !is_surplus && !is_lost {
+                    let is_redundant = *sum - amount(first) >= *at_least || !is_in_window(&first.key);
+                    let is_lost = newest.len() > SUM_ENTRIES_MAX;
+                    if !is_redundant && !is_lost {
                         break;
                     }
-                    lost += u64::from(!is_surplus);
+                    lost += u64::from(!is_redundant);
                     *sum -= amount(first);
                     newest.pop_front().iter().for_each(&mut *on_drop);
                 }
                 *sum >= *at_least
             }
-            (Self::Count(newest), Shape::First) => {
+            (Self::Count(newest), Condition::FirstSeen) => {
                 let previous = newest.pop_front();
                 previous.iter().for_each(&mut *on_drop);
                 newest.push_back(entry.clone());
-                previous.is_none_or(|previous| !within(&previous.key))
+                previous.is_none_or(|previous| !is_in_window(&previous.key))
             }
-            (Self::Overlap(newest), Shape::Overlap { at_least }) => {
-                let satisfied = add_interval(newest, entry, &within, on_drop) >= *at_least as usize;
+            (Self::Overlap(newest), Condition::Overlap { at_least }) => {
+                let satisfied = add_interval(newest, entry, &is_in_window, on_drop) >= *at_least as usize;
                 // Evicted intervals ended before the first retained one, and may overlap this one too.
                 let reaches_back = newest.front().is_some_and(|first| start_ms(entry) < first.key.time_ms);
                 lost = u64::from(!satisfied && reaches_back && newest.len() == INTERVALS_MAX);
                 satisfied
             }
             // A baseline measures only its first rule. Matches of the others just record that the key was active.
-            (Self::Window(window), shape) if entry.key.slot > 0 && shape.times_usual().is_some() => {
-                window.baseline.learn(entry.key.time_ms, 0.0);
+            (Self::Window(window), shape) if entry.key.slot > 0 && shape.baseline_factor().is_some() => {
+                window.baseline.record(entry.key.time_ms, 0.0);
                 on_drop(entry);
                 false
             }
-            (Self::Window(window), Shape::Window { measure, .. }) => {
+            (Self::Window(window), Condition::Window { measure, .. }) => {
                 lost = window.step(*measure, entry, on_drop);
                 false
             }
-            (Self::Absent(absent), Shape::Absent { terms, .. }) => {
-                lost = absent.step(plan, terms, entry, on_drop);
+            (Self::Negation(negation), Condition::Negation { terms, .. }) => {
+                lost = negation.step(plan, terms, entry, on_drop);
                 false
             }
             _ => false,
         };
-        Step { satisfied, lost }
+        StepResult { is_satisfied: satisfied, lost }
     }
 
     /// Inserts an entry that is older than some that were read, so that later windows count it. Returns the number of
     /// entries dropped because of a limit.
-    pub(super) fn add_late(&mut self, plan: &CorrelationPlan, entry: &Entry, on_drop: &mut dyn FnMut(&Entry)) -> u64 {
-        match (&mut *self, &plan.shape) {
-            (Self::Window(window), Shape::Window { .. }) if window.begins_before(&entry.key) => {
+    pub(super) fn add_late(
+        &mut self,
+        plan: &CorrelationPlan,
+        entry: &WindowEntry,
+        on_drop: &mut dyn FnMut(&WindowEntry),
+    ) -> u64 {
+        match (&mut *self, &plan.condition) {
+            (Self::Window(window), Condition::Window { .. }) if window.starts_before(&entry.key) => {
                 self.step(plan, entry, on_drop).lost
             }
-            (Self::Absent(absent), Shape::Absent { terms, .. }) if absent.may_need(plan, &entry.key) => {
-                absent.step(plan, terms, entry, on_drop)
+            (Self::Negation(negation), Condition::Negation { terms, .. }) if negation.may_need(plan, &entry.key) => {
+                negation.step(plan, terms, entry, on_drop)
             }
             // No open window needs it. The eager states below are rebuilt from their entries and the new one.
-            (Self::Window(_) | Self::Absent(_), _) => {
+            (Self::Window(_) | Self::Negation(_), _) => {
                 on_drop(entry);
                 0
             }
             _ => {
-                let kept: BTreeMap<OrderKey, Entry> =
+                let retained: BTreeMap<OrderKey, WindowEntry> =
                     self.entries().chain([entry]).map(|entry| (entry.key, entry.clone())).collect();
                 *self = Self::new(plan);
-                kept.values().map(|entry| self.step(plan, entry, on_drop).lost).sum()
+                retained.values().map(|entry| self.step(plan, entry, on_drop).lost).sum()
             }
         }
     }
 
     /// Inserts an out-of-order entry without evaluating windows; the caller has checked that no result changes. `last`
     /// is the last entry that this state has read.
-    pub(super) fn patch(&mut self, plan: &CorrelationPlan, entry: &Entry, last: OrderKey) {
+    pub(super) fn patch(&mut self, plan: &CorrelationPlan, entry: &WindowEntry, last: OrderKey) {
         let Self::Distinct { newest, by_value } = self else { return };
-        let is_over = last.time_ms.saturating_sub(entry.key.time_ms) > plan.timespan_ms;
-        let value = hashed(entry);
+        let is_expired = last.time_ms.saturating_sub(entry.key.time_ms) > plan.timespan_ms;
+        let value = hashed_value(entry);
         // The state would not keep an entry that has expired, or whose value occurs again later.
-        if is_over || by_value.get(&value).is_some_and(|newer| *newer > entry.key) {
+        if is_expired || by_value.get(&value).is_some_and(|newer| *newer > entry.key) {
             return;
         }
         if let Some(older) = by_value.insert(value, entry.key) {
@@ -237,10 +250,10 @@ impl WindowState {
 
     /// Returns whether it keeps the same entries as another state of its kind.
     pub(super) fn is_equivalent(&self, other: &Self) -> bool {
-        let keys = |entries: &[Entry]| entries.iter().map(|entry| entry.key).collect::<Vec<_>>();
+        let keys = |entries: &[WindowEntry]| entries.iter().map(|entry| entry.key).collect::<Vec<_>>();
         if let (Self::Ordered { terms, .. }, Self::Ordered { terms: others, .. }) = (self, other) {
             let mut steps = terms.iter().flatten().zip(others.iter().flatten());
-            return steps.all(|(one, other)| one.as_deref().map(keys) == other.as_deref().map(keys));
+            return steps.all(|(sequence, other)| sequence.as_deref().map(keys) == other.as_deref().map(keys));
         }
         self.len() == other.len() && self.entries().map(|entry| entry.key).eq(other.entries().map(|entry| entry.key))
     }
@@ -250,40 +263,40 @@ impl WindowState {
         &mut self,
         plan: &CorrelationPlan,
         until_ms: u64,
-        on_drop: &mut dyn FnMut(&Entry),
-    ) -> Option<Satisfied> {
-        match (self, &plan.shape) {
-            (Self::Window(window), Shape::Window { measure, bounds }) => {
+        on_drop: &mut dyn FnMut(&WindowEntry),
+    ) -> Option<SatisfiedWindow> {
+        match (self, &plan.condition) {
+            (Self::Window(window), Condition::Window { measure, bounds }) => {
                 window.close(plan, (*measure, bounds), until_ms, on_drop)
             }
-            (Self::Absent(absent), Shape::Absent { terms, ordered }) => {
-                absent.close(plan, (terms, *ordered), until_ms, on_drop)
+            (Self::Negation(negation), Condition::Negation { terms, ordered }) => {
+                negation.close(plan, (terms, *ordered), until_ms, on_drop)
             }
             _ => None,
         }
     }
 
     /// Returns the kept entries; an entry of a sequence may occur more than once.
-    pub(super) fn entries(&self) -> Box<dyn Iterator<Item = &Entry> + '_> {
+    pub(super) fn entries(&self) -> Box<dyn Iterator<Item = &WindowEntry> + '_> {
         match self {
             Self::Count(newest) | Self::Overlap(newest) | Self::Sum { newest, .. } => Box::new(newest.iter()),
             Self::Distinct { newest, .. } => Box::new(newest.values()),
             Self::Ordered { terms, .. } => Box::new(terms.iter().flatten().flatten().flatten()),
-            Self::Either { newest, .. } => Box::new(newest.values()),
-            Self::Window(window) => Box::new(window.kept().values()),
-            Self::Absent(absent) => Box::new(absent.kept().values()),
+            Self::Unordered { newest, .. } => Box::new(newest.values()),
+            Self::Window(window) => Box::new(window.entries().values()),
+            Self::Negation(negation) => Box::new(negation.entries().values()),
         }
     }
 
-    pub(super) fn entry(&self, key: &OrderKey) -> Option<&Entry> {
+    pub(super) fn entry(&self, key: &OrderKey) -> Option<&WindowEntry> {
         match self {
             Self::Count(newest) | Self::Overlap(newest) | Self::Sum { newest, .. } => {
                 newest.get(newest.binary_search_by(|entry| entry.key.cmp(key)).ok()?)
             }
             Self::Distinct { newest, .. } => newest.get(key),
-            Self::Window(window) => window.kept().get(key),
-            Self::Absent(absent) => absent.kept().get(key),
-            Self::Ordered { .. } | Self::Either { .. } => self.entries().find(|entry| entry.key == *key),
+            Self::Window(window) => window.entries().get(key),
+            Self::Negation(negation) => negation.entries().get(key),
+            Self::Ordered { .. } | Self::Unordered { .. } => self.entries().find(|entry| entry.key == *key),
         }
     }
 
@@ -292,9 +305,9 @@ impl WindowState {
         match self {
             Self::Count(newest) | Self::Overlap(newest) | Self::Sum { newest, .. } => newest.len(),
             Self::Distinct { newest, .. } => newest.len(),
-            Self::Either { newest, .. } => newest.len(),
-            Self::Window(window) => window.kept().len(),
-            Self::Absent(absent) => absent.kept().len(),
+            Self::Unordered { newest, .. } => newest.len(),
+            Self::Window(window) => window.entries().len(),
+            Self::Negation(negation) => negation.entries().len(),
             Self::Ordered { terms, .. } => terms.iter().flatten().filter(|step| step.is_some()).count(),
         }
     }
@@ -309,23 +322,27 @@ impl WindowState {
         let newest = match self {
             Self::Count(newest) | Self::Overlap(newest) | Self::Sum { newest, .. } => newest.back(),
             Self::Distinct { newest, .. } => newest.values().next_back(),
-            Self::Window(window) if window.kept().is_empty() => return window.baseline.newest_ms(),
-            Self::Window(window) => window.kept().values().next_back(),
-            Self::Absent(absent) => absent.kept().values().next_back(),
-            Self::Ordered { .. } | Self::Either { .. } => self.entries().max_by_key(|entry| entry.key),
+            Self::Window(window) if window.entries().is_empty() => return window.baseline.newest_ms(),
+            Self::Window(window) => window.entries().values().next_back(),
+            Self::Negation(negation) => negation.entries().values().next_back(),
+            Self::Ordered { .. } | Self::Unordered { .. } => self.entries().max_by_key(|entry| entry.key),
         };
         newest.map_or(0, |entry| entry.key.time_ms)
     }
 
     /// Returns the window that the entry just read has satisfied, with at most `events_max` events.
-    pub(super) fn satisfied(&self, key: OrderKey, events_max: usize) -> Satisfied {
+    pub(super) fn satisfied_window(&self, key: OrderKey, events_max: usize) -> SatisfiedWindow {
         let entries = match self {
-            Self::Ordered { terms, hit } => terms[*hit].last().into_iter().flatten().flatten().collect(),
-            Self::Either { newest, hit } => hit.iter().filter_map(|slot| newest.get(slot)).collect(),
+            Self::Ordered { terms, matched_term } => {
+                terms[*matched_term].last().into_iter().flatten().flatten().collect()
+            }
+            Self::Unordered { newest, matched_term } => {
+                matched_term.iter().filter_map(|slot| newest.get(slot)).collect()
+            }
             Self::Overlap(newest) => overlapping_last(newest).collect(),
-            all => all.entries().collect(),
+            state => state.entries().collect(),
         };
-        Satisfied::with_limit(key, entries, events_max)
+        SatisfiedWindow::with_limit(key, entries, events_max)
     }
 
     /// Returns the part of the state that cannot be derived from the kept entries.
@@ -334,30 +351,30 @@ impl WindowState {
             Self::Window(window) => ExtraState {
                 count: window.count,
                 sum: window.sum,
-                last_evaluated: window.judged,
+                last_evaluated: window.reported,
                 baseline: window.baseline.clone(),
             },
-            Self::Absent(absent) => ExtraState { last_evaluated: absent.judged, ..ExtraState::default() },
+            Self::Negation(negation) => ExtraState { last_evaluated: negation.last_evaluated, ..ExtraState::default() },
             _ => ExtraState::default(),
         }
     }
 
     /// Restores that part after all kept entries were read.
-    pub(super) fn restore(&mut self, beyond: &ExtraState) {
+    pub(super) fn restore(&mut self, extra: &ExtraState) {
         match self {
             Self::Window(window) => {
-                window.judged = beyond.last_evaluated;
-                (window.count, window.sum, window.baseline) = (beyond.count, beyond.sum, beyond.baseline.clone())
+                window.reported = extra.last_evaluated;
+                (window.count, window.sum, window.baseline) = (extra.count, extra.sum, extra.baseline.clone())
             }
-            Self::Absent(absent) => absent.judged = beyond.last_evaluated,
+            Self::Negation(negation) => negation.last_evaluated = extra.last_evaluated,
             _ => {}
         }
     }
 }
 
 /// Returns an entry's value, preceded by its hash, so that a lookup rarely has to compare strings.
-fn hashed(entry: &Entry) -> (u64, Amount) {
-    let value = entry.value.clone().unwrap_or(Amount::Number(0));
+fn hashed_value(entry: &WindowEntry) -> (u64, EntryValue) {
+    let value = entry.value.clone().unwrap_or(EntryValue::Number(0));
     (FxBuildHasher.hash_one(&value), value)
 }
 
@@ -366,18 +383,20 @@ fn hashed(entry: &Entry) -> (u64, Amount) {
 fn extend_sequence(
     prefixes: &mut Prefixes,
     term: &[u32],
-    entry: &Entry,
-    within: &dyn Fn(&OrderKey) -> bool,
-    replaced: &mut BTreeMap<OrderKey, Entry>,
+    entry: &WindowEntry,
+    is_in_window: &dyn Fn(&OrderKey) -> bool,
+    replaced: &mut BTreeMap<OrderKey, WindowEntry>,
 ) -> bool {
     let mut complete = false;
     for step in (0..term.len()).rev().filter(|step| term[*step] == entry.key.slot) {
         let mut sequence = match step.checked_sub(1) {
             None => Vec::with_capacity(term.len()),
-            Some(before) => match prefixes[before].clone().filter(|sequence| within(&sequence[0].key)) {
-                Some(sequence) => sequence,
-                None => continue,
-            },
+            Some(previous_step) => {
+                match prefixes[previous_step].clone().filter(|sequence| is_in_window(&sequence[0].key)) {
+                    Some(sequence) => sequence,
+                    None => continue,
+                }
+            }
         };
         sequence.push(entry.clone());
         complete |= step + 1 == term.len();
@@ -388,48 +407,49 @@ fn extend_sequence(
 
 /// Adds the interval that an entry ends. Returns the highest number of intervals that overlap at any time within it.
 fn add_interval(
-    newest: &mut VecDeque<Entry>,
-    entry: &Entry,
-    within: &dyn Fn(&OrderKey) -> bool,
-    on_drop: &mut dyn FnMut(&Entry),
+    newest: &mut VecDeque<WindowEntry>,
+    entry: &WindowEntry,
+    is_in_window: &dyn Fn(&OrderKey) -> bool,
+    on_drop: &mut dyn FnMut(&WindowEntry),
 ) -> usize {
     if start_ms(entry) >= entry.key.time_ms {
         on_drop(entry);
         return 0;
     }
     newest.push_back(entry.clone());
-    while newest.len() > INTERVALS_MAX || newest.front().is_some_and(|first| !within(&first.key)) {
+    while newest.len() > INTERVALS_MAX || newest.front().is_some_and(|first| !is_in_window(&first.key)) {
         newest.pop_front().iter().for_each(&mut *on_drop);
     }
     let mut starts: Vec<u64> = overlapping_last(newest).map(start_ms).collect();
     starts.sort_unstable();
     // The number is highest just before an end: all intervals that began earlier, less those that have ended.
-    let begun = overlapping_last(newest).map(|one| starts.partition_point(|start| *start < one.key.time_ms));
-    begun.enumerate().map(|(ended, begun)| begun.saturating_sub(ended)).max().unwrap_or(0)
+    let started =
+        overlapping_last(newest).map(|interval| starts.partition_point(|start| *start < interval.key.time_ms));
+    started.enumerate().map(|(ended, started)| started.saturating_sub(ended)).max().unwrap_or(0)
 }
 
 /// Returns the last interval and those that overlap it, in the order of their ends.
-fn overlapping_last(newest: &VecDeque<Entry>) -> impl Iterator<Item = &Entry> {
+fn overlapping_last(newest: &VecDeque<WindowEntry>) -> impl Iterator<Item = &WindowEntry> {
     let from_ms = newest.back().map_or(0, start_ms);
     newest.range(newest.partition_point(|entry| entry.key.time_ms <= from_ms)..)
 }
 
-fn start_ms(entry: &Entry) -> u64 {
-    if let Some(Amount::Number(units)) = entry.value { from_fixed(units).round() as u64 } else { u64::MAX }
+fn start_ms(entry: &WindowEntry) -> u64 {
+    if let Some(EntryValue::Number(units)) = entry.value { from_fixed(units).round() as u64 } else { u64::MAX }
 }
 
 /// The current burst of a key. Satisfied windows that follow each other within the timespan form one burst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Chain {
+pub(super) struct BurstTracker {
     /// The end of the last satisfied window.
     pub(super) last_ms: Option<u64>,
 }
 
-impl Chain {
+impl BurstTracker {
     /// Records a satisfied window and returns whether a new burst begins with it.
-    pub(super) fn begins(&mut self, end_ms: u64, span_ms: u64) -> bool {
-        let begins = self.last_ms.is_none_or(|last_ms| end_ms.saturating_sub(last_ms) > span_ms);
+    pub(super) fn record_window(&mut self, end_ms: u64, span_ms: u64) -> bool {
+        let starts_burst = self.last_ms.is_none_or(|last_ms| end_ms.saturating_sub(last_ms) > span_ms);
         self.last_ms = Some(end_ms);
-        begins
+        starts_burst
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a raw event has the same effects as its normalised form.
 
-use super::streams::Delay;
+use super::streams::EventDelay;
 use super::{Arrival, Detector, Effect};
 use events::event::HOST_FIELD;
 use events::{Event, EventOwner, Position, RawEvent, RejectedEvent};
@@ -14,8 +14,8 @@ impl Detector {
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised. Nothing else happens then.
-    pub fn raw(&mut self, now_ms: u64, raw: &RawEvent, effects: &mut Vec<Effect>) -> Result<(), RejectedEvent> {
-        self.raw_for(now_ms, raw, EventOwner::FromEvent, effects)
+    pub fn process_raw(&mut self, now_ms: u64, raw: &RawEvent, effects: &mut Vec<Effect>) -> Result<(), RejectedEvent> {
+        self.process_raw_for(now_ms, raw, EventOwner::FromEvent, effects)
     }
 
     /// Processes a raw event of `owner`, with the effects of [`Self::step`] on the result of
@@ -23,24 +23,24 @@ impl Detector {
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised. Nothing else happens then.
-    pub fn raw_for(
+    pub fn process_raw_for(
         &mut self,
         now_ms: u64,
         raw: &RawEvent,
         owner: EventOwner<'_>,
         effects: &mut Vec<Effect>,
     ) -> Result<(), RejectedEvent> {
-        self.gather(now_ms, raw, owner, effects)?;
-        self.settle(now_ms, effects);
+        self.process_raw_batched(now_ms, raw, owner, effects)?;
+        self.flush(now_ms, effects);
         Ok(())
     }
 
-    /// Processes a raw event like [`Self::raw_for`], but defers the effects of out-of-order events until
-    /// [`Self::settle`], which evaluates them together. This is much faster if there are many.
+    /// Processes a raw event like [`Self::process_raw_for`], but defers the effects of out-of-order events until
+    /// [`Self::flush`], which evaluates them together. This is much faster if there are many.
     ///
     /// # Errors
     /// Returns a dead letter if the event cannot be normalised. Nothing else happens then.
-    pub fn gather(
+    pub fn process_raw_batched(
         &mut self,
         now_ms: u64,
         raw: &RawEvent,
@@ -48,66 +48,67 @@ impl Detector {
         effects: &mut Vec<Effect>,
     ) -> Result<(), RejectedEvent> {
         let rules = Arc::clone(&self.rules);
-        let scanned = rules.program.run_raw_for(&mut self.worker, raw, owner)?;
+        let scanned = rules.matcher.run_raw_for(&mut self.worker, raw, owner)?;
         self.counts.events += 1;
-        let (time_ms, is_clamped) = self.clamped(scanned.time_ms, raw.received_ms);
-        self.settle_before(time_ms, now_ms, effects);
+        let (time_ms, is_clamped) = self.clamp_time(scanned.time_ms, raw.received_ms);
+        self.flush_before(time_ms, now_ms, effects);
         let (product, host) = match &scanned.event {
             Some(event) => (event.logsource.product.as_deref(), event.text(HOST_FIELD)),
             None => (self.worker.product(), Some(self.worker.host())),
         };
-        let name = name_of(raw.position.as_ref(), product);
+        let name = stream_name(raw.position.as_ref(), product);
         // A batch is stored tenant by tenant, so a host's events are in order only within a tenant.
         let host = host.unwrap_or_default();
-        let of_tenant = if let EventOwner::Tenant(tenant) = owner { Some([tenant, host].join("/")) } else { None };
-        let (stream, delay) = self.streams.arrive(raw.received_ms, name, of_tenant.as_deref().unwrap_or(host), time_ms);
-        let arrival = self.arrival(raw.received_ms, stream, delay, is_clamped);
+        let tenant_host = if let EventOwner::Tenant(tenant) = owner { Some([tenant, host].join("/")) } else { None };
+        let (stream, delay) =
+            self.streams.record_arrival(raw.received_ms, name, tenant_host.as_deref().unwrap_or(host), time_ms);
+        let arrival = self.count_arrival(raw.received_ms, stream, delay, is_clamped);
         match scanned.event {
             _ if self.worker.hits().len() == 0 => {}
             Some(event) => self.process_matches(now_ms, arrival, &Event { time_ms, ..event }, effects),
             None => {
-                let event = rules.program.scanned(&mut self.worker, raw, owner, time_ms);
+                let event = rules.matcher.scanned_event(&mut self.worker, raw, owner, time_ms);
                 self.process_matches(now_ms, arrival, &event, effects);
-                self.worker.reuse(event);
+                self.worker.reclaim_slots(event);
             }
         }
         self.report_stream_loss(raw.received_ms, effects);
         Ok(())
     }
 
-    pub(super) fn gather_event(&mut self, now_ms: u64, mut event: Event, effects: &mut Vec<Effect>) {
+    pub(super) fn process_batched(&mut self, now_ms: u64, mut event: Event, effects: &mut Vec<Effect>) {
         self.counts.events += 1;
-        let (time_ms, is_clamped) = self.clamped(event.time_ms, event.received_ms);
+        let (time_ms, is_clamped) = self.clamp_time(event.time_ms, event.received_ms);
         event.time_ms = time_ms;
-        let name = name_of(event.position.as_ref(), event.logsource.product.as_deref());
+        let name = stream_name(event.position.as_ref(), event.logsource.product.as_deref());
         let host = event.text(HOST_FIELD).unwrap_or_default();
-        self.settle_before(event.time_ms, now_ms, effects);
-        let (stream, delay) = self.streams.arrive(event.received_ms, name, host, event.time_ms);
-        let arrival = self.arrival(event.received_ms, stream, delay, is_clamped);
+        self.flush_before(event.time_ms, now_ms, effects);
+        let (stream, delay) = self.streams.record_arrival(event.received_ms, name, host, event.time_ms);
+        let arrival = self.count_arrival(event.received_ms, stream, delay, is_clamped);
         let rules = Arc::clone(&self.rules);
         self.worker.merger.merge(&mut event);
-        rules.program.run(&mut self.worker, &event);
+        rules.matcher.run(&mut self.worker, &event);
         if self.worker.hits().len() > 0 {
             self.process_matches(now_ms, arrival, &event, effects);
         }
         self.report_stream_loss(event.received_ms, effects);
     }
 
-    fn arrival(&mut self, received_ms: u64, stream: u32, delay: Delay, is_clamped: bool) -> Arrival {
+    fn count_arrival(&mut self, received_ms: u64, stream: u32, delay: EventDelay, is_clamped: bool) -> Arrival {
         self.counts.late += u64::from(delay.is_late);
-        self.counts.behind += u64::from(delay.is_behind);
+        self.counts.lagging += u64::from(delay.is_lagging);
         Arrival { received_ms, stream, is_late: delay.is_late, is_clamped }
     }
 
     /// Returns the time to use for an event, and whether that is the time of receipt because its clock was far ahead.
-    fn clamped(&mut self, time_ms: u64, received_ms: u64) -> (u64, bool) {
-        let trusted_ms = self.options.trusted_ms(time_ms, received_ms);
-        self.counts.ahead += u64::from(trusted_ms != time_ms);
+    fn clamp_time(&mut self, time_ms: u64, received_ms: u64) -> (u64, bool) {
+        let trusted_ms = self.options.effective_time_ms(time_ms, received_ms);
+        self.counts.clamped += u64::from(trusted_ms != time_ms);
         (trusted_ms, trusted_ms != time_ms)
     }
 }
 
 /// Returns the name of an event's stream: that of its position, or else its product.
-fn name_of<'a>(position: Option<&'a Position>, product: Option<&'a str>) -> &'a str {
+fn stream_name<'a>(position: Option<&'a Position>, product: Option<&'a str>) -> &'a str {
     position.map_or(product.unwrap_or_default(), |position| &position.stream)
 }

@@ -18,36 +18,36 @@ const COUNTERS_MAX: usize = 100_000;
 pub const QUOTA_RULE: &str = "holdfast-tenant-quota-exceeded";
 
 /// The hour, tenant and rule of a counter, so that the oldest sort first.
-pub(super) type Key = (u64, Arc<str>, Arc<str>);
+pub(super) type QuotaKey = (u64, Arc<str>, Arc<str>);
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Counter {
-    key: Key,
+pub(super) struct QuotaRow {
+    key: QuotaKey,
     alerts: u32,
 }
 
 /// The numbers of raised alerts.
 #[derive(Debug, Default)]
 pub(super) struct Quotas {
-    alerts: BTreeMap<Key, u32>,
-    changed: BTreeSet<Key>,
+    alerts: BTreeMap<QuotaKey, u32>,
+    changed: BTreeSet<QuotaKey>,
 }
 
 /// The result for an alert beyond the quota.
-pub(super) struct Excess {
+pub(super) struct QuotaExcess {
     /// The alert about the exceeded quota, the first time only.
-    pub(super) first: Option<Alert>,
+    pub(super) alert: Option<Alert>,
 }
 
 impl Quotas {
     /// Counts an alert. Returns `None` if it is within the quota.
-    pub(super) fn charge(&mut self, alerts_max: u32, alert: &Alert) -> Option<Excess> {
-        let key: Key = (alert.last_ms / HOUR_MS, alert.tenant.clone(), alert.rule.id.clone());
+    pub(super) fn charge(&mut self, alerts_max: u32, alert: &Alert) -> Option<QuotaExcess> {
+        let key: QuotaKey = (alert.last_ms / HOUR_MS, alert.tenant.clone(), alert.rule.id.clone());
         let count = self.alerts.entry(key.clone()).or_default();
-        let before = *count;
+        let count_before = *count;
         // One more than the quota is enough to know that the excess was reported.
-        *count = before.saturating_add(1).min(alerts_max.saturating_add(1));
-        if before != *count {
+        *count = count_before.saturating_add(1).min(alerts_max.saturating_add(1));
+        if count_before != *count {
             self.changed.insert(key);
         }
         while self.alerts.len() > COUNTERS_MAX {
@@ -55,23 +55,25 @@ impl Quotas {
                 self.changed.insert(oldest);
             }
         }
-        (before >= alerts_max).then(|| Excess { first: (before == alerts_max).then(|| quota_alert(alerts_max, alert)) })
+        (count_before >= alerts_max)
+            .then(|| QuotaExcess { alert: (count_before == alerts_max).then(|| quota_alert(alerts_max, alert)) })
     }
 
     /// Returns the counters that changed since the last call, by id; `None` stands for a dropped one.
-    pub(super) fn take(&mut self) -> Vec<([u8; 16], Option<Counter>)> {
+    pub(super) fn take_changes(&mut self) -> Vec<([u8; 16], Option<QuotaRow>)> {
         let changed = std::mem::take(&mut self.changed);
-        let row =
-            |key: Key| (name(&key), self.alerts.get(&key).map(|alerts| Counter { alerts: *alerts, key: key.clone() }));
-        changed.into_iter().map(row).collect()
+        let to_row = |key: QuotaKey| {
+            (counter_id(&key), self.alerts.get(&key).map(|alerts| QuotaRow { alerts: *alerts, key: key.clone() }))
+        };
+        changed.into_iter().map(to_row).collect()
     }
 
-    pub(super) fn restore(&mut self, stored: Counter) {
-        self.alerts.insert(stored.key, stored.alerts);
+    pub(super) fn restore(&mut self, row: QuotaRow) {
+        self.alerts.insert(row.key, row.alerts);
     }
 }
 
-fn name((hour, tenant, rule): &Key) -> [u8; 16] {
+fn counter_id((hour, tenant, rule): &QuotaKey) -> [u8; 16] {
     let mut hash = IdHasher::new("holdfast detector quota 1");
     hash.add_part(&hour.to_le_bytes()).add_part(tenant.as_bytes()).add_part(rule.as_bytes());
     *EventId::from_hasher(hash).as_bytes()
@@ -81,7 +83,7 @@ fn name((hour, tenant, rule): &Key) -> [u8; 16] {
 fn quota_alert(alerts_max: u32, alert: &Alert) -> Alert {
     let hour = alert.last_ms / HOUR_MS;
     let event = EventSummary {
-        id: EventId::from_bytes(name(&(hour, alert.tenant.clone(), alert.rule.id.clone()))),
+        id: EventId::from_bytes(counter_id(&(hour, alert.tenant.clone(), alert.rule.id.clone()))),
         time_ms: hour * HOUR_MS,
         class_uid: 0,
         activity_id: 0,

@@ -6,9 +6,9 @@
 //! Invariant: a detector that is restored from all rows continues as if it had never stopped, and reports nothing
 //! twice. A damaged row of a correlation costs only its group key.
 
-use super::streams::{Remembered, Stream};
-use super::{Detector, Loss, Options};
-use crate::correlation::{Correlator, NAME_BYTES, Name, ROW_KIND, Stored};
+use super::streams::{DedupEntry, StreamState};
+use super::{Detector, DetectorOptions, RuleLoss};
+use crate::correlation::{Correlator, ROW_KIND, STATE_ID_BYTES, StateId, StoredKey};
 use crate::id::EventId;
 use crate::rules::RuleSet;
 use model::codec::{CodecError, decode, encode};
@@ -17,19 +17,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The key and the bytes of a row; `None` deletes the row.
-pub type Row = (Vec<u8>, Option<Vec<u8>>);
+pub type RowChange = (Vec<u8>, Option<Vec<u8>>);
 
 // The kinds of rows. A number is never used again for another kind.
-const CLOCK: u8 = 5;
-const STREAM: u8 = 6;
-const REMEMBERED: u8 = 2;
-const QUOTA: u8 = 4;
+const META_ROW: u8 = 5;
+const STREAM_ROW: u8 = 6;
+const DEDUP_ROW: u8 = 2;
+const QUOTA_ROW: u8 = 4;
 
 /// The result of restoring a detector.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoreSummary {
     /// The number of correlations that continue with their state.
-    pub carried: usize,
+    pub retained: usize,
     /// The number of keys of these correlations.
     pub keys: usize,
     /// The number of rows whose rule was removed or changed. The next [`Detector::take_rows`] deletes them.
@@ -48,83 +48,83 @@ pub enum RestoreError {
 }
 
 /// The reason why a row is not restored.
-enum Refused {
+enum RowError {
     /// It belongs to no rule.
     Obsolete,
     /// It cannot be read.
     Damaged,
 }
 
-impl From<CodecError> for Refused {
+impl From<CodecError> for RowError {
     fn from(_: CodecError) -> Self {
         Self::Damaged
     }
 }
 
 /// Identifies a group key: the index of its correlation and the hash of its values.
-type KeyId = (usize, Name);
+type KeyId = (usize, StateId);
 
 /// The part of a correlation's state that a state id stands for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
-    State,
+enum StatePart {
+    Entries,
     Bursts,
 }
 
 /// Rows that were decoded but not yet assigned.
 #[derive(Default)]
-struct Decoded {
-    by_name: BTreeMap<Name, (usize, Part)>,
-    memory: Vec<Remembered>,
-    keys: BTreeMap<KeyId, Stored>,
+struct DecodedRows {
+    by_state_id: BTreeMap<StateId, (usize, StatePart)>,
+    dedup_entries: Vec<DedupEntry>,
+    keys: BTreeMap<KeyId, StoredKey>,
 }
 
-impl Decoded {
+impl DecodedRows {
     /// Splits a correlation's row key, without its kind, into group key, part and the rest (an entry's order key).
-    fn locate<'a>(&self, suffix: &'a [u8]) -> Result<(KeyId, Part, &'a [u8]), Refused> {
-        let (name, rest) = suffix.split_first_chunk().ok_or(Refused::Damaged)?;
-        let (group, rest) = rest.split_first_chunk().ok_or(Refused::Damaged)?;
-        let (correlation, part) = self.by_name.get(name).ok_or(Refused::Obsolete)?;
+    fn locate<'a>(&self, suffix: &'a [u8]) -> Result<(KeyId, StatePart, &'a [u8]), RowError> {
+        let (state_id, rest) = suffix.split_first_chunk().ok_or(RowError::Damaged)?;
+        let (group, rest) = rest.split_first_chunk().ok_or(RowError::Damaged)?;
+        let (correlation, part) = self.by_state_id.get(state_id).ok_or(RowError::Obsolete)?;
         Ok(((*correlation, *group), *part, rest))
     }
 }
 
 /// The row with the state that belongs to no stream and no correlation.
 #[derive(Debug, Serialize, Deserialize)]
-struct Clock {
-    swept_ms: u64,
-    blind: BTreeMap<Arc<str>, Loss>,
-    next_number: u32,
+struct MetaRow {
+    last_sweep_ms: u64,
+    losses: BTreeMap<Arc<str>, RuleLoss>,
+    next_stream_id: u32,
 }
 
 impl Detector {
     /// Returns the rows that changed since the last call, ordered by key; `None` deletes a row. Together with the rows
     /// stored before, they form the whole state. If the caller fails to store them, it must drop the detector and
     /// restore a new one.
-    pub fn take_rows(&mut self) -> Vec<Row> {
+    pub fn take_rows(&mut self) -> Vec<RowChange> {
         let mut rows: BTreeMap<Vec<u8>, Option<Vec<u8>>> =
             std::mem::take(&mut self.obsolete_rows).into_iter().map(|key| (key, None)).collect();
-        let clock = encode(&Clock {
-            swept_ms: self.swept_ms,
-            blind: self.losses.clone(),
-            next_number: self.streams.next_number,
+        let meta_row = encode(&MetaRow {
+            last_sweep_ms: self.last_sweep_ms,
+            losses: self.losses.clone(),
+            next_stream_id: self.streams.next_id,
         });
-        if clock != self.stored_clock {
-            self.stored_clock.clone_from(&clock);
-            rows.insert(vec![CLOCK], Some(clock));
+        if meta_row != self.stored_meta_row {
+            self.stored_meta_row.clone_from(&meta_row);
+            rows.insert(vec![META_ROW], Some(meta_row));
         }
-        let mut memory = Vec::new();
-        self.streams.take(
-            |number, stream| {
-                rows.insert([&[STREAM][..], &number.to_be_bytes()].concat(), stream.map(encode));
+        let mut dedup_rows = Vec::new();
+        self.streams.take_changes(
+            |stream_id, stream| {
+                rows.insert([&[STREAM_ROW][..], &stream_id.to_be_bytes()].concat(), stream.map(encode));
             },
-            |(number, time_ms, id), is_added| {
-                memory.push((remembered_key((number, time_ms, id)), is_added.then(|| encode(&()))));
+            |(stream_id, time_ms, id), is_added| {
+                dedup_rows.push((dedup_row_key((stream_id, time_ms, id)), is_added.then(|| encode(&()))));
             },
         );
-        rows.extend(memory);
-        for (name, used) in self.quotas.take() {
-            rows.insert([&[QUOTA][..], &name].concat(), used.as_ref().map(encode));
+        rows.extend(dedup_rows);
+        for (counter_id, counter) in self.quotas.take_changes() {
+            rows.insert([&[QUOTA_ROW][..], &counter_id].concat(), counter.as_ref().map(encode));
         }
         for correlator in &mut self.correlators {
             correlator.take_rows(&mut rows);
@@ -138,110 +138,111 @@ impl Detector {
     /// Returns an error if there are rows and all of them are damaged.
     pub fn restore(
         rules: impl Into<Arc<RuleSet>>,
-        options: Options,
+        options: DetectorOptions,
         rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>,
-    ) -> Result<(Self, Restored), RestoreError> {
+    ) -> Result<(Self, RestoreSummary), RestoreError> {
         let rows: Vec<(Vec<u8>, Vec<u8>)> = rows.into_iter().collect();
         let mut detector = Self::new(rules, options);
-        let by_name =
-            detector.correlators.iter().enumerate().flat_map(|(index, one)| {
-                [(one.name(), (index, Part::State)), (one.bursts_name(), (index, Part::Bursts))]
-            });
-        let mut decoded = Decoded { by_name: by_name.collect(), ..Decoded::default() };
-        let mut restored = Restored::default();
+        let by_state_id = detector.correlators.iter().enumerate().flat_map(|(index, correlator)| {
+            [(correlator.state_id(), (index, StatePart::Entries)), (correlator.bursts_id(), (index, StatePart::Bursts))]
+        });
+        let mut decoded = DecodedRows { by_state_id: by_state_id.collect(), ..DecodedRows::default() };
+        let mut summary = RestoreSummary::default();
         let mut damaged: BTreeSet<KeyId> = BTreeSet::new();
         // Decode all rows first: deduplication ids and group keys wait in `decoded` until their other rows are read. A
         // damaged row of a correlation (`ROW_KIND`) marks its group key, and any other is discarded alone.
         for (key, bytes) in &rows {
             match detector.read_row(&mut decoded, key, bytes) {
                 Ok(()) => {}
-                Err(Refused::Obsolete) => {
-                    restored.dropped += 1;
+                Err(RowError::Obsolete) => {
+                    summary.dropped += 1;
                     detector.obsolete_rows.push(key.clone());
                 }
-                Err(Refused::Damaged) => match decoded.locate(key.get(1..).unwrap_or_default()) {
+                Err(RowError::Damaged) => match decoded.locate(key.get(1..).unwrap_or_default()) {
                     Ok((id, ..)) if key[0] == ROW_KIND => drop(damaged.insert(id)),
-                    _ => detector.discard(key, &mut restored),
+                    _ => detector.discard(key, &mut summary),
                 },
             }
         }
         // New streams must not reuse an id that a key refers to, even if that stream's row is lost.
-        let number = decoded.keys.values().filter_map(Stored::highest_stream).max();
-        let number = number.map_or(0, |number| number.saturating_add(1));
-        detector.streams.next_number = detector.streams.next_number.max(number);
-        for event in decoded.memory.split_off(0) {
-            if !detector.streams.remember(event) {
-                detector.discard(&remembered_key(event), &mut restored);
+        let next_stream_id = decoded.keys.values().filter_map(StoredKey::highest_stream).max();
+        let next_stream_id = next_stream_id.map_or(0, |next_stream_id| next_stream_id.saturating_add(1));
+        detector.streams.next_id = detector.streams.next_id.max(next_stream_id);
+        for dedup_entry in decoded.dedup_entries.split_off(0) {
+            if !detector.streams.restore_dedup_entry(dedup_entry) {
+                detector.discard(&dedup_row_key(dedup_entry), &mut summary);
             }
         }
         // Keys are sorted by correlation, so each change of the index is one more correlation that keeps its state.
-        let mut last = None;
+        let mut last_correlation = None;
         for (id, stored) in std::mem::take(&mut decoded.keys) {
             if damaged.contains(&id) || detector.correlators[id.0].restore(stored).is_err() {
                 damaged.insert(id);
                 continue;
             }
-            restored.keys += 1;
-            restored.carried += usize::from(last.replace(id.0) != Some(id.0));
+            summary.keys += 1;
+            summary.retained += usize::from(last_correlation.replace(id.0) != Some(id.0));
         }
         // One damaged row invalidates all rows of its group key.
         if !damaged.is_empty() {
-            let of_damaged = |key: &&(Vec<u8>, Vec<u8>)| {
+            let belongs_to_damaged = |key: &&(Vec<u8>, Vec<u8>)| {
                 let (kind, suffix) = key.0.split_first().unwrap_or((&0, &[]));
                 *kind == ROW_KIND && decoded.locate(suffix).is_ok_and(|(id, ..)| damaged.contains(&id))
             };
-            for (key, _) in rows.iter().filter(of_damaged) {
-                detector.discard(key, &mut restored);
+            for (key, _) in rows.iter().filter(belongs_to_damaged) {
+                detector.discard(key, &mut summary);
             }
         }
         detector.usage = detector.correlators.iter().map(Correlator::usage).sum();
-        detector.streams.tick(detector.swept_ms);
-        if restored.damaged == rows.len() && !rows.is_empty() {
+        detector.streams.tick(detector.last_sweep_ms);
+        if summary.damaged == rows.len() && !rows.is_empty() {
             return Err(RestoreError::Unreadable { rows: rows.len() });
         }
-        Ok((detector, restored))
+        Ok((detector, summary))
     }
 
-    fn read_row(&mut self, decoded: &mut Decoded, key: &[u8], bytes: &[u8]) -> Result<(), Refused> {
-        let (kind, suffix) = key.split_first().ok_or(Refused::Damaged)?;
+    fn read_row(&mut self, decoded: &mut DecodedRows, key: &[u8], bytes: &[u8]) -> Result<(), RowError> {
+        let (kind, suffix) = key.split_first().ok_or(RowError::Damaged)?;
         match *kind {
-            CLOCK => {
-                let clock: Clock = decode(bytes)?;
-                self.swept_ms = clock.swept_ms;
-                self.losses = clock.blind;
-                self.streams.next_number = self.streams.next_number.max(clock.next_number);
-                self.stored_clock = bytes.to_vec();
+            META_ROW => {
+                let meta_row: MetaRow = decode(bytes)?;
+                self.last_sweep_ms = meta_row.last_sweep_ms;
+                self.losses = meta_row.losses;
+                self.streams.next_id = self.streams.next_id.max(meta_row.next_stream_id);
+                self.stored_meta_row = bytes.to_vec();
             }
-            STREAM => {
-                let number = suffix.try_into().map_err(|_| Refused::Damaged)?;
-                self.streams.restore(u32::from_be_bytes(number), decode::<Stream>(bytes)?);
+            STREAM_ROW => {
+                let stream_id = suffix.try_into().map_err(|_| RowError::Damaged)?;
+                self.streams.restore(u32::from_be_bytes(stream_id), decode::<StreamState>(bytes)?);
             }
-            REMEMBERED => {
+            DEDUP_ROW => {
                 decode::<()>(bytes)?;
-                decoded.memory.push(remembered(suffix).ok_or(Refused::Damaged)?);
+                decoded.dedup_entries.push(parse_dedup_key(suffix).ok_or(RowError::Damaged)?);
             }
-            QUOTA => self.quotas.restore(decode(bytes)?),
+            QUOTA_ROW => self.quotas.restore(decode(bytes)?),
             ROW_KIND => {
                 let (key, part, rest) = decoded.locate(suffix)?;
                 let stored = decoded.keys.entry(key).or_default();
                 match part {
-                    Part::State => stored.read(rest, bytes)?,
-                    Part::Bursts => stored.read_bursts(bytes)?,
+                    StatePart::Entries => stored.decode_row(rest, bytes)?,
+                    StatePart::Bursts => stored.decode_bursts(bytes)?,
                 }
             }
-            _ => return Err(Refused::Damaged),
+            _ => return Err(RowError::Damaged),
         }
         Ok(())
     }
 
     /// Counts a damaged row and lists it for deletion and for the next report of lost state.
-    fn discard(&mut self, key: &[u8], restored: &mut Restored) {
-        restored.damaged += 1;
-        let name = key.get(1..).and_then(|suffix| suffix.split_first_chunk::<NAME_BYTES>());
-        let name = name.filter(|_| key[0] == ROW_KIND).map(|(name, _)| *name);
-        let has = |one: &&Correlator| name.is_some_and(|name| name == one.name() || name == one.bursts_name());
-        let of = self.correlators.iter().find(has);
-        let reference = of.map(|correlator| &correlator.plan.header.reference);
+    fn discard(&mut self, key: &[u8], summary: &mut RestoreSummary) {
+        summary.damaged += 1;
+        let state_id = key.get(1..).and_then(|suffix| suffix.split_first_chunk::<STATE_ID_BYTES>());
+        let state_id = state_id.filter(|_| key[0] == ROW_KIND).map(|(state_id, _)| *state_id);
+        let owns_row = |candidate: &&Correlator| {
+            state_id.is_some_and(|state_id| state_id == candidate.state_id() || state_id == candidate.bursts_id())
+        };
+        let owner = self.correlators.iter().find(owns_row);
+        let reference = owner.map(|correlator| &correlator.plan.header.reference);
         let rule = reference.map_or_else(
             || ("state".into(), "State of the detector".into()),
             |reference| (reference.id.clone(), reference.title.clone()),
@@ -256,39 +257,50 @@ impl Detector {
     }
 }
 
-fn remembered_key((number, time_ms, id): Remembered) -> Vec<u8> {
-    [&[REMEMBERED][..], &number.to_be_bytes(), &time_ms.to_be_bytes(), id.as_bytes()].concat()
+fn dedup_row_key((stream_id, time_ms, id): DedupEntry) -> Vec<u8> {
+    [&[DEDUP_ROW][..], &stream_id.to_be_bytes(), &time_ms.to_be_bytes(), id.as_bytes()].concat()
 }
 
-fn remembered(suffix: &[u8]) -> Option<(u32, u64, EventId)> {
-    let (number, rest) = suffix.split_first_chunk()?;
+fn parse_dedup_key(suffix: &[u8]) -> Option<(u32, u64, EventId)> {
+    let (stream_id, rest) = suffix.split_first_chunk()?;
     let (time, rest) = rest.split_first_chunk()?;
     let id: [u8; 16] = rest.try_into().ok()?;
-    Some((u32::from_be_bytes(*number), u64::from_be_bytes(*time), EventId::from_bytes(id)))
+    Some((u32::from_be_bytes(*stream_id), u64::from_be_bytes(*time), EventId::from_bytes(id)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::correlation::EvictionCounts;
+    use crate::correlation::LossCounts;
     use std::fmt::Debug;
 
     /// Checks that a row is encoded as expected and decodes to the same value.
     #[track_caller]
-    fn check<T: Serialize + for<'a> Deserialize<'a> + Debug>(row: &T, golden: &str) {
+    fn assert_encoding<T: Serialize + for<'a> Deserialize<'a> + Debug>(row: &T, golden: &str) {
         let hex: String = encode(row).iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, golden, "row encoding changed: add a new row kind and keep decoding the old format");
-        let read: T = decode(&encode(row)).expect("encoded row decodes");
-        assert_eq!(format!("{read:?}"), format!("{row:?}"));
+        let decoded: T = decode(&encode(row)).expect("encoded row decodes");
+        assert_eq!(format!("{decoded:?}"), format!("{row:?}"));
     }
 
     #[test]
-    fn rows_are_written_as_they_were() {
-        let lost =
-            EvictionCounts { keys: 1, entries: 2, early: 3, remembered: 4, streams: 5, late: 6, stalled: 7, rows: 8 };
-        let blind = BTreeMap::from([("x".into(), Loss::example(lost))]);
-        check(&Clock { swept_ms: 300, blind, next_number: 3 }, "01ac02010178015801010203040506070803");
-        check(&Stream::example(), "01096576656e74732f657501689003ac02f403f303020109");
-        assert_eq!((CLOCK, STREAM, REMEMBERED, ROW_KIND, QUOTA), (5, 6, 2, 3, 4));
+    fn row_encoding_is_stable() {
+        let lost = LossCounts {
+            keys: 1,
+            entries: 2,
+            finalised_early: 3,
+            dedup_ids: 4,
+            streams: 5,
+            late: 6,
+            stalled: 7,
+            rows: 8,
+        };
+        let losses = BTreeMap::from([("x".into(), RuleLoss::example(lost))]);
+        assert_encoding(
+            &MetaRow { last_sweep_ms: 300, losses, next_stream_id: 3 },
+            "01ac02010178015801010203040506070803",
+        );
+        assert_encoding(&StreamState::example(), "01096576656e74732f657501689003ac02f403f303020109");
+        assert_eq!((META_ROW, STREAM_ROW, DEDUP_ROW, ROW_KIND, QUOTA_ROW), (5, 6, 2, 3, 4));
     }
 }

@@ -8,10 +8,10 @@
 //! Invariant: a stream's watermark never decreases. The state depends only on event times and times of receipt, never
 //! on when a stream is read.
 
-use super::Options;
-use crate::correlation::{Delta, EvictionCounts, Pace, Watermark};
+use super::DetectorOptions;
+use crate::correlation::{LossCounts, SetDelta, StreamActivity, Watermark};
 use crate::id::{EventId, IdHasher};
-use crate::matched::Matched;
+use crate::matched::MatchedEvent;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,18 +19,18 @@ use std::sync::Arc;
 /// The maximum number of streams. Beyond it, those that were idle for the longest time are evicted.
 pub(super) const STREAMS_MAX: usize = 16_384;
 /// The idle time after which a stream expires, so that short-lived hosts do not add up to that number.
-const GONE_AFTER_MS: u64 = 30 * model::duration::DAY_MS;
+const EXPIRE_AFTER_MS: u64 = 30 * model::duration::DAY_MS;
 /// The number of streams that are evicted at once, so that the search for them is rare.
-const EVICTED_AT_ONCE: usize = 64;
+const EVICTION_BATCH: usize = 64;
 /// The minimum number of consecutive events without a newer timestamp before a stream is reported as stalled.
-const STILL_MIN: u32 = 8;
+const STALL_EVENTS_MIN: u32 = 8;
 
 /// The field that holds the identity given to an event by its source.
 const IDENTITY_FIELD: &str = "metadata.uid";
 
 /// The stored state of a stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Stream {
+pub(super) struct StreamState {
     /// The source partition.
     pub(super) name: Arc<str>,
     /// The host that wrote the events. Each host has its own stream, because clocks and delays differ, and a log
@@ -41,232 +41,262 @@ pub(super) struct Stream {
     /// The watermark, which only grows.
     watermark_ms: u64,
     /// The time at which the last event was received.
-    seen_ms: u64,
+    last_received_ms: u64,
     /// The time at which the event with the newest timestamp was received.
-    moved_ms: u64,
+    last_advanced_ms: u64,
     /// The number of events since then.
-    still: u32,
+    events_since_advance: u32,
     /// Whether it was reported that its timestamps do not advance.
-    is_told: bool,
+    is_stall_reported: bool,
     /// Events up to this time may belong to keys that were dropped because none of the stream's events arrived.
     gap_ms: u64,
 }
 
 #[cfg(test)]
-impl Stream {
+impl StreamState {
     pub(super) fn example() -> Self {
         let name = "events/eu".into();
         let host = "h".into();
         let newest_ms = 400;
         let watermark_ms = 300;
-        let seen_ms = 500;
-        let moved_ms = 499;
-        Self { name, host, newest_ms, watermark_ms, seen_ms, moved_ms, still: 2, is_told: true, gap_ms: 9 }
+        let last_received_ms = 500;
+        let last_advanced_ms = 499;
+        Self {
+            name,
+            host,
+            newest_ms,
+            watermark_ms,
+            last_received_ms,
+            last_advanced_ms,
+            events_since_advance: 2,
+            is_stall_reported: true,
+            gap_ms: 9,
+        }
     }
 }
 
 /// A stream in memory, with the event time and deduplication id of its recent events.
 #[derive(Clone, Debug)]
-struct Tracked {
-    stream: Stream,
+struct TrackedStream {
+    stream: StreamState,
     is_stored: bool,
-    remembered: BTreeSet<(u64, EventId)>,
+    dedup_ids: BTreeSet<(u64, EventId)>,
 }
 
 /// The delay of an event, compared with its stream and with the clock.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Delay {
+pub(super) struct EventDelay {
     /// Whether the event is older than its stream's watermark.
     pub(super) is_late: bool,
     /// Whether all events of its stream arrive long after they happened.
-    pub(super) is_behind: bool,
+    pub(super) is_lagging: bool,
 }
 
 /// A recent event: the id of its stream, its time and its deduplication id.
-pub(super) type Remembered = (u32, u64, EventId);
+pub(super) type DedupEntry = (u32, u64, EventId);
 
 #[derive(Clone, Debug)]
 pub(super) struct Streams {
     lateness_ms: u64,
     idle_after_ms: u64,
-    behind_max_ms: u64,
-    remembered_max: usize,
-    remembered_for_ms: u64,
-    remembered: usize,
+    lag_max_ms: u64,
+    dedup_ids_max: usize,
+    dedup_window_ms: u64,
+    dedup_id_count: usize,
     /// The reader's progress: everything received before this time was read.
     read_ms: u64,
     /// A cache of [`Self::floor_ms`], with the id of the stream that determines it; `None` if it is invalid.
-    floor: Option<(u64, u32)>,
-    pub(super) next_number: u32,
+    cached_floor: Option<(u64, u32)>,
+    pub(super) next_id: u32,
     /// The ids of streams by source partition and host.
-    numbers: BTreeMap<Arc<str>, BTreeMap<Arc<str>, u32>>,
-    known: BTreeMap<u32, Tracked>,
+    ids: BTreeMap<Arc<str>, BTreeMap<Arc<str>, u32>>,
+    tracked: BTreeMap<u32, TrackedStream>,
     changed: BTreeSet<u32>,
-    forgotten: BTreeSet<u32>,
+    evicted: BTreeSet<u32>,
     /// The changes to the deduplication ids since they were last stored.
-    memory: Delta<Remembered>,
-    lost: EvictionCounts,
+    dedup_delta: SetDelta<DedupEntry>,
+    lost: LossCounts,
 }
 
 impl Streams {
-    pub(super) fn new(options: &Options) -> Self {
+    pub(super) fn new(options: &DetectorOptions) -> Self {
         Self {
             lateness_ms: options.allowed_lateness_ms,
             idle_after_ms: options.idle_after_ms,
-            behind_max_ms: options.behind_max_ms,
-            remembered_max: options.remembered_max.max(1),
-            remembered_for_ms: options.remembered_for_ms,
-            remembered: 0,
+            lag_max_ms: options.lag_max_ms,
+            dedup_ids_max: options.dedup_ids_max.max(1),
+            dedup_window_ms: options.dedup_window_ms,
+            dedup_id_count: 0,
             read_ms: 0,
-            floor: None,
-            next_number: 0,
-            numbers: BTreeMap::new(),
-            known: BTreeMap::new(),
+            cached_floor: None,
+            next_id: 0,
+            ids: BTreeMap::new(),
+            tracked: BTreeMap::new(),
             changed: BTreeSet::new(),
-            forgotten: BTreeSet::new(),
-            memory: Delta::default(),
-            lost: EvictionCounts::default(),
+            evicted: BTreeSet::new(),
+            dedup_delta: SetDelta::default(),
+            lost: LossCounts::default(),
         }
     }
 
     /// Returns whether another detector's streams have the same ids.
-    pub(super) fn has_same_numbers(&self, other: &Self) -> bool {
-        self.numbers == other.numbers
+    pub(super) fn has_same_ids(&self, other: &Self) -> bool {
+        self.ids == other.ids
     }
 
-    pub(super) fn remembered(&self) -> usize {
-        self.remembered
+    pub(super) fn dedup_id_count(&self) -> usize {
+        self.dedup_id_count
     }
 
     /// Returns the watermark of a stream, or `None` if the stream was evicted.
-    pub(super) fn watermark(&self, number: u32) -> Option<Watermark> {
-        let stream = &self.known.get(&number)?.stream;
-        let projected_ms = stream.newest_ms.saturating_add(self.read_ms.saturating_sub(stream.moved_ms));
+    pub(super) fn watermark(&self, stream_id: u32) -> Option<Watermark> {
+        let stream = &self.tracked.get(&stream_id)?.stream;
+        let projected_ms = stream.newest_ms.saturating_add(self.read_ms.saturating_sub(stream.last_advanced_ms));
         Some(Watermark {
             time_ms: stream.watermark_ms,
-            pace: self.pace(stream),
-            quiet_ms: projected_ms.saturating_sub(self.lateness_ms).max(stream.watermark_ms),
+            activity: self.activity(stream),
+            projected_ms: projected_ms.saturating_sub(self.lateness_ms).max(stream.watermark_ms),
             gap_ms: stream.gap_ms,
         })
     }
 
     /// Returns the earliest watermark of the live streams. None of them is expected to deliver an older event.
     pub(super) fn floor_ms(&mut self) -> u64 {
-        let floor = self.floor.unwrap_or_else(|| {
-            let steady = self.known.iter().filter(|(_, known)| self.pace(&known.stream) == Pace::Steady);
-            steady.map(|(number, known)| (known.stream.watermark_ms, *number)).min().unwrap_or((u64::MAX, u32::MAX))
+        let floor = self.cached_floor.unwrap_or_else(|| {
+            let live =
+                self.tracked.iter().filter(|(_, tracked)| self.activity(&tracked.stream) == StreamActivity::Live);
+            live.map(|(stream_id, tracked)| (tracked.stream.watermark_ms, *stream_id))
+                .min()
+                .unwrap_or((u64::MAX, u32::MAX))
         });
-        self.floor = Some(floor);
+        self.cached_floor = Some(floor);
         floor.0
     }
 
     /// Returns the earliest watermark of the streams that are not lagging. Idle streams advance with the clock.
     pub(super) fn slowest_ms(&self) -> u64 {
-        let all = self.known.iter().filter(|(_, known)| !is_behind(&known.stream, self.behind_max_ms));
-        let marks = all.filter_map(|(number, _)| self.watermark(*number));
-        marks.map(|mark| if mark.pace == Pace::Steady { mark.time_ms } else { mark.quiet_ms }).min().unwrap_or(u64::MAX)
+        let not_lagging = self.tracked.iter().filter(|(_, tracked)| !is_lagging(&tracked.stream, self.lag_max_ms));
+        let watermarks = not_lagging.filter_map(|(stream_id, _)| self.watermark(*stream_id));
+        watermarks
+            .map(|stream_watermark| {
+                if stream_watermark.activity == StreamActivity::Live {
+                    stream_watermark.time_ms
+                } else {
+                    stream_watermark.projected_ms
+                }
+            })
+            .min()
+            .unwrap_or(u64::MAX)
     }
 
-    fn pace(&self, stream: &Stream) -> Pace {
-        let is_idle = self.read_ms > stream.seen_ms.saturating_add(self.idle_after_ms);
+    fn activity(&self, stream: &StreamState) -> StreamActivity {
+        let is_idle = self.read_ms > stream.last_received_ms.saturating_add(self.idle_after_ms);
         if is_idle || self.is_stalled(stream) {
-            Pace::Silent
-        } else if is_behind(stream, self.behind_max_ms) {
-            Pace::Behind
+            StreamActivity::Idle
+        } else if is_lagging(stream, self.lag_max_ms) {
+            StreamActivity::Lagging
         } else {
-            Pace::Steady
+            StreamActivity::Live
         }
     }
 
     /// Returns whether its timestamps stand still while the clock advances.
-    fn is_stalled(&self, stream: &Stream) -> bool {
+    fn is_stalled(&self, stream: &StreamState) -> bool {
         let after_ms = self.idle_after_ms.saturating_add(self.lateness_ms);
-        self.read_ms > stream.moved_ms.saturating_add(after_ms)
+        self.read_ms > stream.last_advanced_ms.saturating_add(after_ms)
     }
 
     /// Records the arrival of an event. Returns the id of its stream and the event's delay.
-    pub(super) fn arrive(&mut self, received_ms: u64, name: &str, host: &str, time_ms: u64) -> (u32, Delay) {
-        let number = match self.numbers.get(name).and_then(|hosts| hosts.get(host)) {
-            Some(number) => *number,
-            None => self.begin(received_ms, name.into(), host.into()),
+    pub(super) fn record_arrival(
+        &mut self,
+        received_ms: u64,
+        name: &str,
+        host: &str,
+        time_ms: u64,
+    ) -> (u32, EventDelay) {
+        let stream_id = match self.ids.get(name).and_then(|hosts| hosts.get(host)) {
+            Some(stream_id) => *stream_id,
+            None => self.register(received_ms, name.into(), host.into()),
         };
-        let mut delay = Delay::default();
-        let Some(known) = self.known.get_mut(&number) else { return (number, delay) };
-        self.changed.insert(number);
-        let stream = &mut known.stream;
-        stream.seen_ms = stream.seen_ms.max(received_ms);
+        let mut delay = EventDelay::default();
+        let Some(tracked) = self.tracked.get_mut(&stream_id) else { return (stream_id, delay) };
+        self.changed.insert(stream_id);
+        let stream = &mut tracked.stream;
+        stream.last_received_ms = stream.last_received_ms.max(received_ms);
         delay.is_late = time_ms < stream.watermark_ms;
         if time_ms > stream.newest_ms {
             stream.newest_ms = time_ms;
-            stream.moved_ms = stream.seen_ms;
-            stream.still = 0;
-            stream.is_told = false;
+            stream.last_advanced_ms = stream.last_received_ms;
+            stream.events_since_advance = 0;
+            stream.is_stall_reported = false;
         } else {
-            stream.still = stream.still.saturating_add(1);
+            stream.events_since_advance = stream.events_since_advance.saturating_add(1);
         }
-        delay.is_behind = is_behind(stream, self.behind_max_ms);
+        delay.is_lagging = is_lagging(stream, self.lag_max_ms);
         let watermark_ms = stream.newest_ms.saturating_sub(self.lateness_ms).max(stream.watermark_ms);
         // The cached floor stays valid unless this stream determines it or lies below it.
-        self.floor = self.floor.filter(|(floor_ms, by)| *by != number && watermark_ms >= *floor_ms);
-        self.advance_watermark(number, watermark_ms);
-        (number, delay)
+        self.cached_floor = self
+            .cached_floor
+            .filter(|(floor_ms, floor_stream)| *floor_stream != stream_id && watermark_ms >= *floor_ms);
+        self.advance_watermark(stream_id, watermark_ms);
+        (stream_id, delay)
     }
 
     /// Records the deduplication id of a matching event, if it has one. Returns whether the event arrived before.
-    pub(super) fn is_duplicate(&mut self, number: u32, event: &impl Matched) -> bool {
-        let time_ms = event.head().time_ms;
-        let (Some(known), Some(identity)) = (self.known.get_mut(&number), identity(event)) else { return false };
+    pub(super) fn is_duplicate(&mut self, stream_id: u32, event: &impl MatchedEvent) -> bool {
+        let time_ms = event.header().time_ms;
+        let (Some(tracked), Some(event_id)) = (self.tracked.get_mut(&stream_id), dedup_id(event)) else { return false };
         // The ids of events this old are no longer retained.
-        if time_ms < known.stream.watermark_ms.saturating_sub(self.remembered_for_ms) {
+        if time_ms < tracked.stream.watermark_ms.saturating_sub(self.dedup_window_ms) {
             return false;
         }
-        if !known.remembered.insert((time_ms, identity)) {
+        if !tracked.dedup_ids.insert((time_ms, event_id)) {
             return true;
         }
-        self.memory.put((number, time_ms, identity));
-        self.remembered += 1;
+        self.dedup_delta.insert((stream_id, time_ms, event_id));
+        self.dedup_id_count += 1;
         // Beyond the limit, evict this stream's oldest ids and move its watermark past them: it is better that an event
         // counts as late than twice.
-        while self.remembered > self.remembered_max {
-            let Some(known) = self.known.get_mut(&number) else { break };
-            let Some((time_ms, identity)) = known.remembered.pop_first() else { break };
-            let is_early = time_ms >= known.stream.watermark_ms;
-            self.memory.remove((number, time_ms, identity));
-            self.remembered -= 1;
+        while self.dedup_id_count > self.dedup_ids_max {
+            let Some(tracked) = self.tracked.get_mut(&stream_id) else { break };
+            let Some((time_ms, event_id)) = tracked.dedup_ids.pop_first() else { break };
+            let is_early = time_ms >= tracked.stream.watermark_ms;
+            self.dedup_delta.remove((stream_id, time_ms, event_id));
+            self.dedup_id_count -= 1;
             if is_early {
-                self.lost.remembered += 1;
-                self.advance_watermark(number, time_ms + 1);
+                self.lost.dedup_ids += 1;
+                self.advance_watermark(stream_id, time_ms + 1);
             }
         }
         false
     }
 
     /// Returns what was evicted because of limits since the last call.
-    pub(super) fn take_lost(&mut self) -> EvictionCounts {
+    pub(super) fn take_lost(&mut self) -> LossCounts {
         std::mem::take(&mut self.lost)
     }
 
     /// Advances a stream's watermark and drops the deduplication ids that are far enough behind it.
-    fn advance_watermark(&mut self, number: u32, watermark_ms: u64) {
-        let Some(known) = self.known.get_mut(&number) else { return };
-        known.stream.watermark_ms = known.stream.watermark_ms.max(watermark_ms);
-        let kept_ms = known.stream.watermark_ms.saturating_sub(self.remembered_for_ms);
-        while let Some(&(time_ms, id)) = known.remembered.first() {
-            if time_ms >= kept_ms {
+    fn advance_watermark(&mut self, stream_id: u32, watermark_ms: u64) {
+        let Some(tracked) = self.tracked.get_mut(&stream_id) else { return };
+        tracked.stream.watermark_ms = tracked.stream.watermark_ms.max(watermark_ms);
+        let retain_from_ms = tracked.stream.watermark_ms.saturating_sub(self.dedup_window_ms);
+        while let Some(&(time_ms, event_id)) = tracked.dedup_ids.first() {
+            if time_ms >= retain_from_ms {
                 break;
             }
-            known.remembered.pop_first();
-            self.memory.remove((number, time_ms, id));
-            self.remembered -= 1;
+            tracked.dedup_ids.pop_first();
+            self.dedup_delta.remove((stream_id, time_ms, event_id));
+            self.dedup_id_count -= 1;
         }
     }
 
     /// Advances the watermarks of all streams.
     pub(super) fn advance_all(&mut self, watermark_ms: u64) {
-        self.floor = None;
-        for number in self.known.keys().copied().collect::<Vec<_>>() {
-            self.advance_watermark(number, watermark_ms);
-            self.changed.insert(number);
+        self.cached_floor = None;
+        for stream_id in self.tracked.keys().copied().collect::<Vec<_>>() {
+            self.advance_watermark(stream_id, watermark_ms);
+            self.changed.insert(stream_id);
         }
     }
 
@@ -274,25 +304,32 @@ impl Streams {
     /// open.
     pub(super) fn tick(&mut self, read_ms: u64) {
         self.read_ms = self.read_ms.max(read_ms);
-        self.floor = None;
-        let gone = self.known.iter().filter(|(_, known)| known.stream.seen_ms.saturating_add(GONE_AFTER_MS) < read_ms);
-        for number in gone.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.evict(number);
+        self.cached_floor = None;
+        let expired = self
+            .tracked
+            .iter()
+            .filter(|(_, tracked)| tracked.stream.last_received_ms.saturating_add(EXPIRE_AFTER_MS) < read_ms);
+        for stream_id in expired.map(|(stream_id, _)| *stream_id).collect::<Vec<_>>() {
+            self.evict(stream_id);
         }
         // Report once a lagging stream whose events kept arriving long after its timestamps last advanced.
         let stall_ms = self.idle_after_ms.saturating_add(self.lateness_ms);
-        let is_newly_stalled = |stream: &Stream| {
-            !stream.is_told
-                && stream.still >= STILL_MIN
-                && stream.seen_ms > stream.moved_ms.saturating_add(stall_ms)
-                && is_behind(stream, self.behind_max_ms)
+        let is_newly_stalled = |stream: &StreamState| {
+            !stream.is_stall_reported
+                && stream.events_since_advance >= STALL_EVENTS_MIN
+                && stream.last_received_ms > stream.last_advanced_ms.saturating_add(stall_ms)
+                && is_lagging(stream, self.lag_max_ms)
         };
-        let stalled: Vec<u32> =
-            self.known.iter().filter(|(_, known)| is_newly_stalled(&known.stream)).map(|(number, _)| *number).collect();
-        for number in stalled {
-            if let Some(known) = self.known.get_mut(&number) {
-                known.stream.is_told = true;
-                self.changed.insert(number);
+        let stalled: Vec<u32> = self
+            .tracked
+            .iter()
+            .filter(|(_, tracked)| is_newly_stalled(&tracked.stream))
+            .map(|(stream_id, _)| *stream_id)
+            .collect();
+        for stream_id in stalled {
+            if let Some(tracked) = self.tracked.get_mut(&stream_id) {
+                tracked.stream.is_stall_reported = true;
+                self.changed.insert(stream_id);
                 self.lost.stalled += 1;
             }
         }
@@ -300,103 +337,103 @@ impl Streams {
 
     /// Records that a key was dropped because no more events were expected for it. If events of the stream up to
     /// `until_ms` arrive after all, they may have belonged to that key.
-    pub(super) fn leave_gap(&mut self, number: u32, until_ms: u64) {
-        if let Some(known) = self.known.get_mut(&number).filter(|known| known.stream.gap_ms < until_ms) {
-            known.stream.gap_ms = until_ms;
-            self.changed.insert(number);
+    pub(super) fn record_gap(&mut self, stream_id: u32, until_ms: u64) {
+        if let Some(tracked) = self.tracked.get_mut(&stream_id).filter(|tracked| tracked.stream.gap_ms < until_ms) {
+            tracked.stream.gap_ms = until_ms;
+            self.changed.insert(stream_id);
         }
     }
 
-    fn begin(&mut self, received_ms: u64, name: Arc<str>, host: Arc<str>) -> u32 {
-        if self.known.len() >= STREAMS_MAX {
-            let mut seen: Vec<(u64, u32)> =
-                self.known.iter().map(|(number, known)| (known.stream.seen_ms, *number)).collect();
-            seen.select_nth_unstable(EVICTED_AT_ONCE);
-            for (_, number) in &seen[..EVICTED_AT_ONCE] {
-                self.evict(*number);
+    fn register(&mut self, received_ms: u64, name: Arc<str>, host: Arc<str>) -> u32 {
+        if self.tracked.len() >= STREAMS_MAX {
+            let mut by_age: Vec<(u64, u32)> =
+                self.tracked.iter().map(|(stream_id, tracked)| (tracked.stream.last_received_ms, *stream_id)).collect();
+            by_age.select_nth_unstable(EVICTION_BATCH);
+            for (_, stream_id) in &by_age[..EVICTION_BATCH] {
+                self.evict(*stream_id);
             }
-            self.lost.streams += EVICTED_AT_ONCE as u64;
+            self.lost.streams += EVICTION_BATCH as u64;
         }
-        let number = self.next_number;
-        self.next_number = self.next_number.wrapping_add(1);
-        let stream = Stream {
+        let stream_id = self.next_id;
+        self.next_id = self.next_id.wrapping_add(1);
+        let stream = StreamState {
             name,
             host,
             newest_ms: 0,
             watermark_ms: 0,
-            seen_ms: received_ms,
-            moved_ms: received_ms,
-            still: 0,
-            is_told: false,
+            last_received_ms: received_ms,
+            last_advanced_ms: received_ms,
+            events_since_advance: 0,
+            is_stall_reported: false,
             gap_ms: 0,
         };
-        self.put(number, stream, false);
-        number
+        self.insert(stream_id, stream, false);
+        stream_id
     }
 
-    fn put(&mut self, number: u32, stream: Stream, is_stored: bool) {
-        self.numbers.entry(stream.name.clone()).or_default().insert(stream.host.clone(), number);
-        self.known.insert(number, Tracked { stream, is_stored, remembered: BTreeSet::new() });
-        self.floor = None;
+    fn insert(&mut self, stream_id: u32, stream: StreamState, is_stored: bool) {
+        self.ids.entry(stream.name.clone()).or_default().insert(stream.host.clone(), stream_id);
+        self.tracked.insert(stream_id, TrackedStream { stream, is_stored, dedup_ids: BTreeSet::new() });
+        self.cached_floor = None;
     }
 
-    fn evict(&mut self, number: u32) {
-        let Some(known) = self.known.remove(&number) else { return };
-        self.floor = None;
-        if let Some(hosts) = self.numbers.get_mut(&known.stream.name) {
-            hosts.remove(&known.stream.host);
+    fn evict(&mut self, stream_id: u32) {
+        let Some(tracked) = self.tracked.remove(&stream_id) else { return };
+        self.cached_floor = None;
+        if let Some(hosts) = self.ids.get_mut(&tracked.stream.name) {
+            hosts.remove(&tracked.stream.host);
             if hosts.is_empty() {
-                self.numbers.remove(&known.stream.name);
+                self.ids.remove(&tracked.stream.name);
             }
         }
-        for (time_ms, id) in &known.remembered {
-            self.memory.remove((number, *time_ms, *id));
+        for (time_ms, event_id) in &tracked.dedup_ids {
+            self.dedup_delta.remove((stream_id, *time_ms, *event_id));
         }
-        self.remembered -= known.remembered.len();
-        self.changed.remove(&number);
-        if known.is_stored {
-            self.forgotten.insert(number);
+        self.dedup_id_count -= tracked.dedup_ids.len();
+        self.changed.remove(&stream_id);
+        if tracked.is_stored {
+            self.evicted.insert(stream_id);
         }
     }
 
     /// Passes the changes since the last call to the callbacks: streams (`None` if evicted) and deduplication ids.
-    pub(super) fn take(
+    pub(super) fn take_changes(
         &mut self,
-        mut stream: impl FnMut(u32, Option<&Stream>),
-        mut remembered: impl FnMut(Remembered, bool),
+        mut on_stream: impl FnMut(u32, Option<&StreamState>),
+        mut on_dedup_entry: impl FnMut(DedupEntry, bool),
     ) {
-        for number in std::mem::take(&mut self.forgotten) {
-            stream(number, None);
+        for stream_id in std::mem::take(&mut self.evicted) {
+            on_stream(stream_id, None);
         }
-        for number in std::mem::take(&mut self.changed) {
-            if let Some(known) = self.known.get_mut(&number) {
-                known.is_stored = true;
-                stream(number, Some(&known.stream));
+        for stream_id in std::mem::take(&mut self.changed) {
+            if let Some(tracked) = self.tracked.get_mut(&stream_id) {
+                tracked.is_stored = true;
+                on_stream(stream_id, Some(&tracked.stream));
             }
         }
-        self.memory.take(&mut remembered);
+        self.dedup_delta.drain(&mut on_dedup_entry);
     }
 
-    pub(super) fn restore(&mut self, number: u32, stream: Stream) {
-        self.next_number = self.next_number.max(number.saturating_add(1));
-        self.put(number, stream, true);
+    pub(super) fn restore(&mut self, stream_id: u32, stream: StreamState) {
+        self.next_id = self.next_id.max(stream_id.saturating_add(1));
+        self.insert(stream_id, stream, true);
     }
 
     /// Restores a deduplication id. Returns whether its stream is known.
-    pub(super) fn remember(&mut self, (number, time_ms, id): Remembered) -> bool {
-        let Some(known) = self.known.get_mut(&number) else { return false };
-        self.remembered += usize::from(known.remembered.insert((time_ms, id)));
+    pub(super) fn restore_dedup_entry(&mut self, (stream_id, time_ms, event_id): DedupEntry) -> bool {
+        let Some(tracked) = self.tracked.get_mut(&stream_id) else { return false };
+        self.dedup_id_count += usize::from(tracked.dedup_ids.insert((time_ms, event_id)));
         true
     }
 }
 
 /// Returns whether its events arrive so long after they happened that other streams must not wait for them.
-fn is_behind(stream: &Stream, behind_max_ms: u64) -> bool {
-    stream.seen_ms.saturating_sub(stream.newest_ms) > behind_max_ms
+fn is_lagging(stream: &StreamState, lag_max_ms: u64) -> bool {
+    stream.last_received_ms.saturating_sub(stream.newest_ms) > lag_max_ms
 }
 
 /// Returns an event's deduplication id: a hash of its `metadata.uid`, or else its own id if it has no stream position.
-fn identity(event: &impl Matched) -> Option<EventId> {
+fn dedup_id(event: &impl MatchedEvent) -> Option<EventId> {
     let uid = event.text(IDENTITY_FIELD).filter(|uid| !uid.is_empty());
     match uid {
         Some(uid) => {
@@ -404,7 +441,7 @@ fn identity(event: &impl Matched) -> Option<EventId> {
             hash.add_part(uid.as_bytes());
             Some(EventId::from_hasher(hash))
         }
-        None if event.head().sequence.is_none() => Some(event.head().id),
+        None if event.header().sequence.is_none() => Some(event.header().id),
         None => None,
     }
 }

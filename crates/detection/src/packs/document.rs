@@ -1,6 +1,6 @@
 //! The format of `packs.toml`. Unknown keys are errors.
 
-use crate::sigma::{Reason, RuleError};
+use crate::sigma::{RuleError, RuleErrorKind};
 use serde::Deserialize;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,20 +9,20 @@ use toml::Spanned;
 /// The content of the file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Document {
+pub(super) struct PacksFile {
     /// The defaults for all tenants.
     #[serde(default)]
-    pub(super) tenants: Tenants,
+    pub(super) tenants: TenantDefaults,
     #[serde(default)]
-    pub(super) pack: Vec<Spanned<Pack>>,
+    pub(super) pack: Vec<Spanned<PackConfig>>,
     #[serde(default)]
-    pub(super) tenant: Vec<Spanned<Tenant>>,
+    pub(super) tenant: Vec<Spanned<TenantConfig>>,
 }
 
 /// Quotas and residency of tenants.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Tenants {
+pub(super) struct TenantDefaults {
     /// The maximum number of a tenant's own rules, including copies of rules that its filters narrow.
     pub(super) rules_max: usize,
     /// The maximum number of alerts that one rule may raise in an hour.
@@ -31,7 +31,7 @@ pub(super) struct Tenants {
     pub(super) alerts_show_text: bool,
 }
 
-impl Default for Tenants {
+impl Default for TenantDefaults {
     fn default() -> Self {
         Self { rules_max: 500, alerts_per_rule_hour: 100, alerts_show_text: false }
     }
@@ -39,7 +39,7 @@ impl Default for Tenants {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Pack {
+pub(super) struct PackConfig {
     pub(super) name: String,
     /// The folders with rules, relative to the file.
     pub(super) folders: Vec<PathBuf>,
@@ -59,7 +59,7 @@ pub(super) struct Pack {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Tenant {
+pub(super) struct TenantConfig {
     pub(super) name: String,
     /// A file or folder of rules and filters, relative to the file. The default is `tenants/<name>`, if it exists.
     pub(super) rules: Option<PathBuf>,
@@ -74,15 +74,19 @@ pub(super) struct Tenant {
     pub(super) alerts_show_text: Option<bool>,
 }
 
-pub(super) fn read(file: &Arc<str>, text: &str) -> Result<Document, RuleError> {
+pub(super) fn parse(file: &Arc<str>, text: &str) -> Result<PacksFile, RuleError> {
     toml::from_str(text).map_err(|error| {
-        let line = line_of(text, error.span().map_or(0, |span| span.start));
-        RuleError { file: file.clone(), line, reason: Reason::Configuration { why: error.message().to_owned() } }
+        let line = line_at(text, error.span().map_or(0, |span| span.start));
+        RuleError {
+            file: file.clone(),
+            line,
+            reason: RuleErrorKind::Configuration { message: error.message().to_owned() },
+        }
     })
 }
 
 /// Returns the line of a byte position in a text, from 1.
-pub(super) fn line_of(text: &str, offset: usize) -> u32 {
+pub(super) fn line_at(text: &str, offset: usize) -> u32 {
     let before = text.as_bytes().get(..offset).unwrap_or_default();
     u32::try_from(before.iter().filter(|byte| **byte == b'\n').count()).unwrap_or(u32::MAX - 1) + 1
 }
@@ -96,7 +100,7 @@ mod tests {
         #[test]
         fn arbitrary_text_never_panics(text: String, keys in "(\\[\\[(pack|tenant)\\]\\]|name|folders|rules| = |\\[|\\]|\"|\n|a){0,20}") {
             for text in [text, keys] {
-                if let Err(error) = read(&"packs.toml".into(), &text) {
+                if let Err(error) = parse(&"packs.toml".into(), &text) {
                     prop_assert!(error.line as usize <= text.lines().count() + 1);
                 }
             }

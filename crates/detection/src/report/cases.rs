@@ -2,9 +2,9 @@
 //!
 //! The rule pack's `README.md` describes the format of the files.
 
-use crate::engine::{Detector, Effect, Input, Options};
+use crate::engine::{Detector, DetectorOptions, Effect, Input};
 use crate::rules::RuleSet;
-use crate::sigma::yaml::weigh;
+use crate::sigma::yaml::check_weight;
 use events::normalise::normalise;
 use events::{Position, RawEvent, SourceKind};
 use serde::{Deserialize, Serialize};
@@ -22,9 +22,9 @@ const EVENTS_MAX: u64 = 100_000;
 /// The maximum total size of a case's events in bytes, because a case may repeat a long event many times.
 const EVENTS_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The time of the first event of each case: 2026-11-23 10:00:00 UTC.
-const BEGIN_MS: u64 = 1_795_428_000_000;
+const START_MS: u64 = 1_795_428_000_000;
 /// The time of receipt of all events. Any time after the last event will do.
-const NOW_MS: u64 = BEGIN_MS + 366 * 86_400_000;
+const NOW_MS: u64 = START_MS + 366 * 86_400_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct TestReport {
@@ -34,7 +34,8 @@ pub struct TestReport {
     /// Rules and correlations that raise alerts and that no case expects.
     pub untested: Vec<String>,
     /// Rules and correlations that no case names under `near`, so that no test shows whether they match too much.
-    pub unspared: Vec<String>,
+    #[serde(rename = "unspared")]
+    pub without_near_miss: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -52,21 +53,21 @@ pub struct CaseResult {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Case {
+struct TestCase {
     name: String,
     expect: Vec<String>,
     /// Rules that the events almost match and that must not raise alerts. They are named so that rules without such a
     /// case can be reported.
     #[serde(default)]
     near: Vec<String>,
-    events: Vec<Step>,
+    events: Vec<EventSpec>,
 }
 
 /// `count` events (default 1) of one kind. They begin `after_s` later than the next free time and are `every_s` apart
 /// (default 1). `{n}` and `{time}` in their text are replaced by their number and time.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Step {
+struct EventSpec {
     #[serde(default)]
     after_s: u64,
     every_s: Option<u64>,
@@ -77,10 +78,10 @@ struct Step {
 }
 
 /// Maps each rule's id and name to its canonical name: the name, or the id if it has none. Cases may use either.
-struct Names<'a>(BTreeMap<&'a str, &'a str>);
+struct RuleNames<'a>(BTreeMap<&'a str, &'a str>);
 
-impl<'a> Names<'a> {
-    fn of(rules: &'a RuleSet) -> Self {
+impl<'a> RuleNames<'a> {
+    fn new(rules: &'a RuleSet) -> Self {
         let mut names = BTreeMap::new();
         for header in rules.headers() {
             let id = &*header.reference.id;
@@ -96,20 +97,20 @@ impl<'a> Names<'a> {
         if let Some(name) = self.0.get(rule) {
             return (*name).to_owned();
         }
-        let of_tenant = rule.split_once('/').and_then(|(tenant, rule)| Some((tenant, self.0.get(rule)?)));
-        of_tenant.map_or_else(|| rule.to_owned(), |(tenant, name)| format!("{tenant}/{name}"))
+        let tenant_rule = rule.split_once('/').and_then(|(tenant, rule)| Some((tenant, self.0.get(rule)?)));
+        tenant_rule.map_or_else(|| rule.to_owned(), |(tenant, name)| format!("{tenant}/{name}"))
     }
 }
 
 /// Runs the cases of files, given as pairs of name and text.
-pub fn test(rules: &RuleSet, files: &[(String, String)]) -> TestReport {
+pub fn run_tests(rules: &RuleSet, files: &[(String, String)]) -> TestReport {
     let mut report = TestReport::default();
-    let names = Names::of(rules);
-    let alerting = alerting(rules, &names);
+    let names = RuleNames::new(rules);
+    let alerting = alerting_rules(rules, &names);
     let mut tested = BTreeSet::new();
     let mut near_tested = BTreeSet::new();
     for (file, text) in files {
-        let cases: Vec<Case> = match read(text) {
+        let cases: Vec<TestCase> = match parse_cases(text) {
             Ok(cases) => cases,
             Err(error) => {
                 let error = Some(error);
@@ -129,7 +130,7 @@ pub fn test(rules: &RuleSet, files: &[(String, String)]) -> TestReport {
                 report.cases.push(CaseResult { file: file.clone(), name: case.name, error, ..CaseResult::default() });
                 break;
             }
-            let mut result = run(rules, &names, file, &case);
+            let mut result = run_case(rules, &names, file, &case);
             if let Some(rule) = case.near.iter().find(|rule| !alerting.contains(rule) || case.expect.contains(rule)) {
                 result.error = Some(format!("'{rule}' is listed under near, but raises no alerts or is also expected"));
             }
@@ -140,36 +141,40 @@ pub fn test(rules: &RuleSet, files: &[(String, String)]) -> TestReport {
             near_tested.extend(case.near);
         }
     }
-    let is_good = |case: &&CaseResult| case.error.is_none() && case.missing.is_empty() && case.unexpected.is_empty();
-    report.passed = report.cases.iter().filter(is_good).count();
+    let has_passed = |case: &&CaseResult| case.error.is_none() && case.missing.is_empty() && case.unexpected.is_empty();
+    report.passed = report.cases.iter().filter(has_passed).count();
     report.failed = report.cases.len() - report.passed;
-    let without = |named: &BTreeSet<String>| alerting.iter().filter(|rule| !named.contains(*rule)).cloned().collect();
-    report.untested = without(&tested);
-    report.unspared = without(&near_tested);
+    let rules_not_in =
+        |covered: &BTreeSet<String>| alerting.iter().filter(|rule| !covered.contains(*rule)).cloned().collect();
+    report.untested = rules_not_in(&tested);
+    report.without_near_miss = rules_not_in(&near_tested);
     report
 }
 
-fn read(text: &str) -> Result<Vec<Case>, String> {
+fn parse_cases(text: &str) -> Result<Vec<TestCase>, String> {
     if text.len() > CASES_FILE_BYTES_MAX {
         return Err(format!("larger than {CASES_FILE_BYTES_MAX} bytes"));
     }
-    weigh(text, CASES_WEIGHT_MAX).map_err(|reason| reason.to_string())?;
+    check_weight(text, CASES_WEIGHT_MAX).map_err(|reason| reason.to_string())?;
     serde_yaml_ng::from_str(text).map_err(|error| error.to_string())
 }
 
-fn alerting(rules: &RuleSet, names: &Names<'_>) -> Vec<String> {
-    let single = rules.rules().iter().enumerate().filter(|(index, _)| rules.raises_alerts(*index));
-    let correlations = rules.correlations().iter().filter(|correlation| correlation.alerts);
-    let single = single.map(|(_, rule)| &rule.header);
-    single.chain(correlations.map(|plan| &plan.header)).map(|header| names.canonical(&header.reference.id)).collect()
+fn alerting_rules(rules: &RuleSet, names: &RuleNames<'_>) -> Vec<String> {
+    let single_event = rules.rules().iter().enumerate().filter(|(index, _)| rules.raises_alerts(*index));
+    let correlations = rules.correlations().iter().filter(|correlation| correlation.raises_alerts);
+    let single_event = single_event.map(|(_, rule)| &rule.header);
+    single_event
+        .chain(correlations.map(|plan| &plan.header))
+        .map(|header| names.canonical(&header.reference.id))
+        .collect()
 }
 
-fn run(rules: &RuleSet, names: &Names<'_>, file: &str, case: &Case) -> CaseResult {
+fn run_case(rules: &RuleSet, names: &RuleNames<'_>, file: &str, case: &TestCase) -> CaseResult {
     let mut result = CaseResult { file: file.to_owned(), name: case.name.clone(), ..CaseResult::default() };
     let mut raised: BTreeSet<(String, crate::AlertId)> = BTreeSet::new();
-    let mut detector = Detector::new(rules.clone(), Options::default());
+    let mut detector = Detector::new(rules.clone(), DetectorOptions::default());
     let mut effects = Vec::new();
-    match events(case) {
+    match generate_events(case) {
         Ok(events) => {
             for raw in events {
                 match normalise(&raw) {
@@ -184,7 +189,7 @@ fn run(rules: &RuleSet, names: &Names<'_>, file: &str, case: &Case) -> CaseResul
     for effect in effects {
         match effect {
             Effect::Alert(alert) => {
-                let is_platform = alert.tenant == Options::default().tenant;
+                let is_platform = alert.tenant == DetectorOptions::default().tenant;
                 let rule = names.canonical(&alert.rule.id);
                 let name = if is_platform { rule } else { format!("{}/{rule}", alert.tenant) };
                 raised.insert((name, alert.id));
@@ -200,35 +205,35 @@ fn run(rules: &RuleSet, names: &Names<'_>, file: &str, case: &Case) -> CaseResul
     result
 }
 
-fn events(case: &Case) -> Result<Vec<RawEvent>, String> {
+fn generate_events(case: &TestCase) -> Result<Vec<RawEvent>, String> {
     let mut events = Vec::new();
     let mut size_bytes = 0;
-    let mut at_ms = BEGIN_MS;
-    for step in &case.events {
-        at_ms = at_ms.saturating_add(step.after_s.saturating_mul(1_000));
-        for number in 0..step.count.unwrap_or(1) {
+    let mut time_ms = START_MS;
+    for spec in &case.events {
+        time_ms = time_ms.saturating_add(spec.after_s.saturating_mul(1_000));
+        for number in 0..spec.count.unwrap_or(1) {
             if events.len() as u64 >= EVENTS_MAX || size_bytes > EVENTS_BYTES_MAX {
                 return Err("too many or too large events in the case".to_owned());
             }
-            let (source, text) = body(step, at_ms, number)?;
+            let (source, text) = render_event(spec, time_ms, number)?;
             size_bytes += text.len();
             let position = Some(Position { stream: "test".into(), sequence: events.len() as u64 });
             events.push(RawEvent { source, received_ms: NOW_MS, position, bytes: text.into() });
-            at_ms = at_ms.saturating_add(step.every_s.unwrap_or(1).saturating_mul(1_000));
+            time_ms = time_ms.saturating_add(spec.every_s.unwrap_or(1).saturating_mul(1_000));
         }
     }
     Ok(events)
 }
 
-fn body(step: &Step, at_ms: u64, number: u64) -> Result<(SourceKind, String), String> {
-    let time =
-        jiff::Timestamp::from_millisecond(i64::try_from(at_ms).unwrap_or(i64::MAX)).map_err(|e| e.to_string())?;
+fn render_event(spec: &EventSpec, time_ms: u64, number: u64) -> Result<(SourceKind, String), String> {
+    let time = jiff::Timestamp::from_millisecond(i64::try_from(time_ms).unwrap_or(i64::MAX))
+        .map_err(|error| error.to_string())?;
     let fill = |text: &str| text.replace("{n}", &number.to_string()).replace("{time}", &time.to_string());
-    match (&step.audit, &step.syslog, &step.json) {
+    match (&spec.audit, &spec.syslog, &spec.json) {
         (Some(body), None, None) => {
             let mut body = body.clone();
             let fields = body.as_object_mut().ok_or("audit must be a mapping")?;
-            fields.insert("time_ms".to_owned(), at_ms.into());
+            fields.insert("time_ms".to_owned(), time_ms.into());
             for (key, value) in [("region", "eu"), ("node", "eu-1")] {
                 fields.entry(key).or_insert_with(|| value.into());
             }
@@ -237,7 +242,7 @@ fn body(step: &Step, at_ms: u64, number: u64) -> Result<(SourceKind, String), St
         (None, Some(line), None) => Ok((SourceKind::Syslog, fill(line))),
         (None, None, Some(body)) => {
             let mut body = body.clone();
-            body.as_object_mut().ok_or("json must be a mapping")?.entry("time").or_insert_with(|| at_ms.into());
+            body.as_object_mut().ok_or("json must be a mapping")?.entry("time").or_insert_with(|| time_ms.into());
             Ok((SourceKind::Ndjson, fill(&body.to_string())))
         }
         _ => Err("each event needs exactly one of audit, syslog and json".to_owned()),

@@ -1,16 +1,16 @@
 //! Checks of rules: errors in their files, and rules that can never match.
 
-pub use super::known::{Known, Schema};
-pub use super::never::FindingKind;
+pub use super::catalog::{EventCatalog, EventSchema};
+pub use super::satisfiability::FindingKind;
 
-use super::fed;
-use super::known::{is_known, schema_of};
-use super::never::{self, Verdict};
-use crate::program::ProgramSize;
-use crate::rules::{RuleSet, Shadowed};
-use crate::sigma::matcher::{Matcher, Node};
+use super::catalog::{has_field, schema_for};
+use super::check_correlation;
+use super::satisfiability::{self, Satisfiability};
+use crate::matcher::MatcherSize;
+use crate::rules::{BuiltInOverride, RuleSet};
+use crate::sigma::tree::{ConditionNode, ValueMatcher};
 use crate::sigma::view::FieldId;
-use crate::sigma::{Header, Rule, RuleError};
+use crate::sigma::{Rule, RuleError, RuleHeader};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
@@ -23,14 +23,15 @@ pub struct CheckReport {
     /// The number of accepted filters.
     pub filters: usize,
     /// The errors of refused documents.
-    pub errors: Vec<Problem>,
+    pub errors: Vec<ReportedError>,
     /// The problems of accepted documents.
     pub findings: Vec<Finding>,
     /// The rules and files that take the place of built-in ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub shadowed: Vec<Shadowed>,
+    pub shadowed: Vec<BuiltInOverride>,
     /// The size of the compiled rules.
-    pub program: ProgramSize,
+    #[serde(rename = "program")]
+    pub matcher: MatcherSize,
 }
 
 impl CheckReport {
@@ -42,7 +43,7 @@ impl CheckReport {
 
 /// The error of a refused document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Problem {
+pub struct ReportedError {
     pub file: String,
     /// The line, from 1.
     pub line: u32,
@@ -62,51 +63,51 @@ pub struct Finding {
 }
 
 /// Checks a rule set. `errors` are those that occurred while it was read.
-pub fn check(rules: &RuleSet, errors: &[RuleError], known: &Known) -> CheckReport {
+pub fn check(rules: &RuleSet, errors: &[RuleError], catalog: &EventCatalog) -> CheckReport {
     let mut report = CheckReport {
         rules: rules.rules().len(),
         correlations: rules.correlations().len(),
         filters: rules.filters.len(),
-        shadowed: rules.shadowed().to_vec(),
-        program: rules.program().size(),
+        shadowed: rules.built_in_overrides().to_vec(),
+        matcher: rules.matcher().size(),
         ..CheckReport::default()
     };
     report.errors = errors
         .iter()
-        .map(|error| Problem { file: error.file.to_string(), line: error.line, reason: error.reason.to_string() })
+        .map(|error| ReportedError { file: error.file.to_string(), line: error.line, reason: error.reason.to_string() })
         .collect();
     let mut never_matches = Vec::with_capacity(rules.rules().len());
     for rule in rules.rules() {
-        let before = report.findings.len();
-        let mut find = |kind| report.findings.push(finding(&rule.header, kind));
-        if never::verdict(rule, &BTreeSet::new()) == Verdict::Contradiction {
-            find(FindingKind::Contradiction);
+        let first_finding = report.findings.len();
+        let mut add_finding = |kind| report.findings.push(new_finding(&rule.header, kind));
+        if satisfiability::check_rule(rule, &BTreeSet::new()) == Satisfiability::Contradiction {
+            add_finding(FindingKind::Contradiction);
         }
-        if !known.sources.is_empty() && !known.sources.iter().any(|source| rule.source.admits(source)) {
-            find(FindingKind::UnmatchedSource { source: rule.source.clone() });
+        if !catalog.sources.is_empty() && !catalog.sources.iter().any(|source| rule.source.matches(source)) {
+            add_finding(FindingKind::UnmatchedSource { source: rule.source.clone() });
         }
-        let unknown = unknown_fields(rule, rules, known);
-        let ids = unknown.iter().filter_map(|name| rules.names().id(name)).collect();
-        let never = !unknown.is_empty() && never::verdict(rule, &ids) != Verdict::CanMatch;
+        let unknown = unknown_fields(rule, rules, catalog);
+        let ids = unknown.iter().filter_map(|name| rules.field_names().id(name)).collect();
+        let never = !unknown.is_empty() && satisfiability::check_rule(rule, &ids) != Satisfiability::CanMatch;
         for field in unknown {
-            find(FindingKind::UnknownField { field, never });
+            add_finding(FindingKind::UnknownField { field, never });
         }
-        if crate::program::is_evaluated_always(rule) {
-            find(FindingKind::EvaluatedAlways);
+        if crate::matcher::has_no_prefilter(rule) {
+            add_finding(FindingKind::EvaluatedAlways);
         }
-        never_matches.push(report.findings[before..].iter().any(|finding| finding.kind.is_never()));
+        never_matches.push(report.findings[first_finding..].iter().any(|finding| finding.kind.never_fires()));
     }
-    for (index, kind) in fed::findings(rules, known, &never_matches) {
-        report.findings.push(finding(&rules.correlations()[index].header, kind));
+    for (index, kind) in check_correlation::correlation_findings(rules, catalog, &never_matches) {
+        report.findings.push(new_finding(&rules.correlations()[index].header, kind));
     }
-    let idle = rules.filters.iter().filter(|(_, narrowed)| *narrowed == 0);
-    report.findings.extend(idle.map(|(filter, _)| finding(&filter.header, FindingKind::NarrowsNothing)));
+    let unused_filters = rules.filters.iter().filter(|(_, narrowed)| *narrowed == 0);
+    report.findings.extend(unused_filters.map(|(filter, _)| new_finding(&filter.header, FindingKind::NarrowsNothing)));
     report
 }
 
 impl FindingKind {
     /// Returns whether the affected rule can never fire.
-    pub fn is_never(&self) -> bool {
+    pub fn never_fires(&self) -> bool {
         match self {
             Self::Contradiction | Self::UnmatchedSource { .. } | Self::NeverFed | Self::EmptyBounds => true,
             Self::UnknownField { never, .. } => *never,
@@ -115,28 +116,30 @@ impl FindingKind {
     }
 }
 
-fn finding(header: &Header, kind: FindingKind) -> Finding {
+fn new_finding(header: &RuleHeader, kind: FindingKind) -> Finding {
     Finding { rule: header.reference.id.to_string(), file: header.file.to_string(), line: header.line, kind }
 }
 
-pub(super) fn unknown_fields(rule: &Rule, rules: &RuleSet, known: &Known) -> Vec<String> {
-    let Some(schema) = schema_of(rule, known) else { return Vec::new() };
+pub(super) fn unknown_fields(rule: &Rule, rules: &RuleSet, catalog: &EventCatalog) -> Vec<String> {
+    let Some(schema) = schema_for(rule, catalog) else { return Vec::new() };
     let mut fields = BTreeSet::new();
-    rule.conditions.iter().for_each(|node| fields_of(node, &mut fields));
+    rule.conditions.iter().for_each(|node| collect_fields(node, &mut fields));
     fields.remove(&FieldId::ANY);
-    let names = fields.into_iter().map(|field| rules.names().name(field));
-    names.filter(|name| !is_known(&schema, name)).map(str::to_owned).collect()
+    let names = fields.into_iter().map(|field| rules.field_names().name(field));
+    names.filter(|name| !has_field(&schema, name)).map(str::to_owned).collect()
 }
 
-fn fields_of(node: &Node, fields: &mut BTreeSet<FieldId>) {
+fn collect_fields(node: &ConditionNode, fields: &mut BTreeSet<FieldId>) {
     match node {
-        Node::All(nodes) | Node::Any(nodes) => nodes.iter().for_each(|node| fields_of(node, fields)),
-        Node::Not(inner) => fields_of(inner, fields),
-        Node::Selection(selection) => fields_of(&selection.node, fields),
-        Node::Field(test) => {
+        ConditionNode::All(nodes) | ConditionNode::Any(nodes) => {
+            nodes.iter().for_each(|node| collect_fields(node, fields))
+        }
+        ConditionNode::Not(inner) => collect_fields(inner, fields),
+        ConditionNode::Selection(selection) => collect_fields(&selection.node, fields),
+        ConditionNode::Field(test) => {
             fields.insert(test.field);
             fields.extend(test.matchers.iter().filter_map(|matcher| {
-                if let Matcher::FieldReference { other, .. } = matcher { Some(*other) } else { None }
+                if let ValueMatcher::FieldReference { other, .. } = matcher { Some(*other) } else { None }
             }));
         }
     }
@@ -144,13 +147,13 @@ fn fields_of(node: &Node, fields: &mut BTreeSet<FieldId>) {
 
 #[cfg(test)]
 mod tests {
-    use crate::report::known::OWN_FIELDS;
+    use crate::report::catalog::PLATFORM_FIELDS;
     use events::normalise::normalise;
     use events::{RawEvent, SourceKind};
     use serde_json::json;
 
     #[test]
-    fn every_field_of_the_platform_s_own_events_is_known() {
+    fn platform_schema_covers_audit_event_fields() {
         for action in
             ["login", "login.failed", "session.refused", "user.lock", "role.grant", "record.put", "denied", "x"]
         {
@@ -162,7 +165,8 @@ mod tests {
                 let bytes = body.to_string().into();
                 let raw = RawEvent { source: SourceKind::Audit, received_ms, position: None, bytes };
                 let event = normalise(&raw).unwrap();
-                let unknown: Vec<_> = event.fields.keys().filter(|name| !OWN_FIELDS.contains(&name.as_str())).collect();
+                let unknown: Vec<_> =
+                    event.fields.keys().filter(|name| !PLATFORM_FIELDS.contains(&name.as_str())).collect();
                 assert!(unknown.iter().all(|name| name.starts_with("unmapped.")), "{action}: {unknown:?}");
             }
         }

@@ -1,8 +1,8 @@
 //! The ATT&CK tactics and techniques in the tags of rules, under their current names.
 
-use crate::attack::Mapping;
+use crate::attack::AttackMapping;
 use crate::rules::RuleSet;
-use crate::sigma::{Header, LogSourceFilter};
+use crate::sigma::{LogSourceFilter, RuleHeader};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,9 +13,9 @@ pub struct CoverageReport {
     /// The number of them that have no technique.
     pub without_technique: usize,
     /// The rules for each tactic, such as `credential-access`.
-    pub tactics: BTreeMap<String, Covered>,
+    pub tactics: BTreeMap<String, CoverageEntry>,
     /// The rules for each technique, such as `T1110.003`.
-    pub techniques: BTreeMap<String, Covered>,
+    pub techniques: BTreeMap<String, CoverageEntry>,
     /// The number of rules for each log source, given as `product/category/service`.
     pub sources: BTreeMap<String, usize>,
     /// Tags with an outdated name, and the current name under which they were counted.
@@ -24,7 +24,7 @@ pub struct CoverageReport {
 
 /// The rules for one tactic or technique.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Covered {
+pub struct CoverageEntry {
     pub rules: usize,
     /// The number of them that raise alerts themselves.
     pub alerting: usize,
@@ -38,37 +38,37 @@ pub struct Covered {
 pub fn coverage(rules: &RuleSet) -> CoverageReport {
     let mut report = CoverageReport::default();
     for (index, rule) in rules.rules().iter().enumerate() {
-        let source = name_of(&rule.source);
+        let source = source_label(&rule.source);
         *report.sources.entry(source.clone()).or_default() += 1;
-        count(&mut report, &rule.header, Some(source), rules.raises_alerts(index));
+        count_rule(&mut report, &rule.header, Some(source), rules.raises_alerts(index));
     }
     for correlation in rules.correlations() {
-        count(&mut report, &correlation.header, None, correlation.alerts);
+        count_rule(&mut report, &correlation.header, None, correlation.raises_alerts);
     }
     report
 }
 
-fn name_of(source: &LogSourceFilter) -> String {
+fn source_label(source: &LogSourceFilter) -> String {
     [&source.product, &source.category, &source.service].map(|part| part.as_deref().unwrap_or("*")).join("/")
 }
 
-fn count(report: &mut CoverageReport, header: &Header, source: Option<String>, alerts: bool) {
+fn count_rule(report: &mut CoverageReport, header: &RuleHeader, source: Option<String>, raises_alerts: bool) {
     report.rules += 1;
-    let mapping = Mapping::of(header.reference.tags.iter().map(AsRef::as_ref));
+    let mapping = AttackMapping::from_tags(header.reference.tags.iter().map(AsRef::as_ref));
     report.without_technique += usize::from(mapping.techniques.is_empty());
     for (old, new) in &mapping.renamed {
         report.renamed.insert(old.to_string().to_ascii_lowercase(), new.to_string());
     }
-    let cover = |covered: &mut Covered| {
-        covered.rules += 1;
-        covered.alerting += usize::from(alerts);
-        *covered.levels.entry(header.severity.name()).or_default() += 1;
-        covered.sources.extend(source.clone());
+    let add_rule = |entry: &mut CoverageEntry| {
+        entry.rules += 1;
+        entry.alerting += usize::from(raises_alerts);
+        *entry.levels.entry(header.severity.name()).or_default() += 1;
+        entry.sources.extend(source.clone());
     };
     for tactic in &mapping.tactics {
-        cover(report.tactics.entry(tactic.name().to_owned()).or_default());
+        add_rule(report.tactics.entry(tactic.name().to_owned()).or_default());
     }
     for technique in &mapping.techniques {
-        cover(report.techniques.entry(technique.to_string()).or_default());
+        add_rule(report.techniques.entry(technique.to_string()).or_default());
     }
 }

@@ -1,8 +1,8 @@
 //! Explanations why a rule matched an event or did not, for each selection and with the values of the tested fields.
 
 use crate::rules::RuleSet;
-use crate::sigma::matcher::{Node, Selection, Test};
-use crate::sigma::view::View;
+use crate::sigma::tree::{ConditionNode, FieldTest, Selection};
+use crate::sigma::view::EventView;
 use crate::sigma::{ExtraKind, FieldId, FieldNames, LogSourceFilter, Rule, Taxonomy};
 use events::{Event, LogSource};
 use serde::Serialize;
@@ -14,7 +14,7 @@ const CHARACTERS_MAX: usize = 200;
 
 /// The explanation why a rule matched an event or did not.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Explanation {
+pub struct RuleExplanation {
     /// The rule's id.
     pub rule: String,
     pub title: String,
@@ -27,26 +27,26 @@ pub struct Explanation {
     /// Whether the rule is for the event's log source.
     pub source_fits: bool,
     /// The conditions, of which one must hold.
-    pub conditions: Vec<ConditionExplained>,
+    pub conditions: Vec<ConditionExplanation>,
     /// The selections that the conditions use.
-    pub selections: Vec<SelectionExplained>,
+    pub selections: Vec<SelectionExplanation>,
     /// The additional conditions of pipeline and filters.
-    pub added: Vec<AddedExplained>,
+    pub added: Vec<ExtraExplanation>,
 }
 
 /// An additional condition of a rule, with its result.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct AddedExplained {
+pub struct ExtraExplanation {
     /// Whether a filter added it. Otherwise the pipeline did.
     pub is_filter: bool,
     /// The condition. A filter is named by its title.
     #[serde(flatten)]
-    pub selection: SelectionExplained,
+    pub selection: SelectionExplanation,
 }
 
 /// A condition with its result.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct ConditionExplained {
+pub struct ConditionExplanation {
     /// The text in the rule.
     pub condition: String,
     /// Whether it holds together with the additional conditions.
@@ -57,34 +57,34 @@ pub struct ConditionExplained {
 
 /// A selection with its result.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct SelectionExplained {
+pub struct SelectionExplanation {
     pub name: String,
     pub holds: bool,
     /// The explanation of the result.
-    pub part: Part,
+    pub part: NodeExplanation,
 }
 
 /// A part of a selection.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
-pub enum Part {
+pub enum NodeExplanation {
     /// All parts must hold.
-    All { holds: bool, parts: Vec<Part> },
+    All { holds: bool, parts: Vec<NodeExplanation> },
     /// One of the parts must hold.
-    Any { holds: bool, parts: Vec<Part> },
+    Any { holds: bool, parts: Vec<NodeExplanation> },
     /// The part must not hold.
     Not {
         /// Whether the negation holds.
         holds: bool,
-        part: Box<Part>,
+        part: Box<NodeExplanation>,
     },
     /// A field must pass a test.
-    Field(FieldExplained),
+    Field(FieldExplanation),
 }
 
 /// A test on a field, with the values of the field.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct FieldExplained {
+pub struct FieldExplanation {
     pub holds: bool,
     /// The field's name in events; `any field` for keywords.
     pub field: String,
@@ -103,39 +103,39 @@ pub struct FieldExplained {
 }
 
 /// Explains one rule of a set for an event. `rule` is its position in [`RuleSet::rules`].
-pub fn explain(rules: &RuleSet, rule: usize, event: &Event) -> Option<Explanation> {
-    let view = View::new(rules.names(), event);
-    rules.rules().get(rule).map(|rule| explain_rule(rule, rules.names(), event, &view))
+pub fn explain(rules: &RuleSet, rule: usize, event: &Event) -> Option<RuleExplanation> {
+    let view = EventView::new(rules.field_names(), event);
+    rules.rules().get(rule).map(|rule| explain_rule(rule, rules.field_names(), event, &view))
 }
 
 /// Explains every rule with the given id or name. Without one, explains every rule that matches.
-pub fn explain_all(rules: &RuleSet, key: Option<&str>, event: &Event) -> Vec<Explanation> {
-    let view = View::new(rules.names(), event);
-    let wanted = |rule: &&Rule| match key {
+pub fn explain_all(rules: &RuleSet, key: Option<&str>, event: &Event) -> Vec<RuleExplanation> {
+    let view = EventView::new(rules.field_names(), event);
+    let is_wanted = |rule: &&Rule| match key {
         Some(key) => &*rule.header.reference.id == key || rule.header.name.as_deref() == Some(key),
-        None => rule.source.admits(&event.logsource) && rule.matches(&view),
+        None => rule.source.matches(&event.logsource) && rule.matches(&view),
     };
-    rules.rules().iter().filter(wanted).map(|rule| explain_rule(rule, rules.names(), event, &view)).collect()
+    rules.rules().iter().filter(is_wanted).map(|rule| explain_rule(rule, rules.field_names(), event, &view)).collect()
 }
 
-fn explain_rule(rule: &Rule, names: &FieldNames, event: &Event, view: &View<'_>) -> Explanation {
-    let source_fits = rule.source.admits(&event.logsource);
+fn explain_rule(rule: &Rule, names: &FieldNames, event: &Event, view: &EventView<'_>) -> RuleExplanation {
+    let source_fits = rule.source.matches(&event.logsource);
     let explainer = Explainer { names, view, taxonomy: &rule.taxonomy };
-    let conditions: Vec<ConditionExplained> = rule
-        .texts
+    let conditions: Vec<ConditionExplanation> = rule
+        .condition_texts
         .iter()
         .zip(&rule.conditions)
-        .map(|(text, node)| ConditionExplained {
+        .map(|(text, node)| ConditionExplanation {
             condition: text.clone(),
             holds: node.holds(view),
-            holds_alone: rule.own(node).holds(view),
+            holds_alone: rule.without_extras(node).holds(view),
         })
         .collect();
-    let added = rule.extras.iter().map(|extra| AddedExplained {
+    let added = rule.extras.iter().map(|extra| ExtraExplanation {
         is_filter: extra.kind == ExtraKind::Filter,
-        selection: explainer.selection(&extra.selection),
+        selection: explainer.explain_selection(&extra.selection),
     });
-    Explanation {
+    RuleExplanation {
         rule: rule.header.reference.id.to_string(),
         title: rule.header.reference.title.to_string(),
         matches: source_fits && conditions.iter().any(|condition| condition.holds),
@@ -143,7 +143,7 @@ fn explain_rule(rule: &Rule, names: &FieldNames, event: &Event, view: &View<'_>)
         source: event.logsource.clone(),
         source_fits,
         conditions,
-        selections: rule.selections.iter().map(|selection| explainer.selection(selection)).collect(),
+        selections: rule.selections.iter().map(|selection| explainer.explain_selection(selection)).collect(),
         added: added.collect(),
     }
 }
@@ -151,59 +151,59 @@ fn explain_rule(rule: &Rule, names: &FieldNames, event: &Event, view: &View<'_>)
 /// The context in which parts of a rule are explained.
 struct Explainer<'a, 'e> {
     names: &'a FieldNames,
-    view: &'a View<'e>,
+    view: &'a EventView<'e>,
     taxonomy: &'a Taxonomy,
 }
 
 impl Explainer<'_, '_> {
-    fn selection(&self, selection: &Selection) -> SelectionExplained {
+    fn explain_selection(&self, selection: &Selection) -> SelectionExplanation {
         let holds = selection.node.holds(self.view);
-        SelectionExplained { name: selection.name.clone(), holds, part: self.part(&selection.node) }
+        SelectionExplanation { name: selection.name.clone(), holds, part: self.explain_node(&selection.node) }
     }
 
-    fn part(&self, node: &Node) -> Part {
+    fn explain_node(&self, node: &ConditionNode) -> NodeExplanation {
         let holds = node.holds(self.view);
-        let parts = |nodes: &[Node]| nodes.iter().map(|node| self.part(node)).collect();
+        let parts = |nodes: &[ConditionNode]| nodes.iter().map(|node| self.explain_node(node)).collect();
         match node {
-            Node::All(nodes) => Part::All { holds, parts: parts(nodes) },
-            Node::Any(nodes) => Part::Any { holds, parts: parts(nodes) },
-            Node::Not(inner) => Part::Not { holds, part: Box::new(self.part(inner)) },
-            Node::Selection(selection) => self.part(&selection.node),
-            Node::Field(test) => Part::Field(self.field(test)),
+            ConditionNode::All(nodes) => NodeExplanation::All { holds, parts: parts(nodes) },
+            ConditionNode::Any(nodes) => NodeExplanation::Any { holds, parts: parts(nodes) },
+            ConditionNode::Not(inner) => NodeExplanation::Not { holds, part: Box::new(self.explain_node(inner)) },
+            ConditionNode::Selection(selection) => self.explain_node(&selection.node),
+            ConditionNode::Field(test) => NodeExplanation::Field(self.explain_field(test)),
         }
     }
 
-    fn field(&self, test: &Test) -> FieldExplained {
+    fn explain_field(&self, test: &FieldTest) -> FieldExplanation {
         let (met, unmet): (Vec<_>, Vec<_>) =
             test.matchers.iter().partition(|matcher| matcher.holds(test.field, self.view));
-        let list = |matchers: &[&crate::sigma::matcher::Matcher]| -> Vec<String> {
-            matchers.iter().take(LISTED_MAX).map(|matcher| short(&matcher.to_string())).collect()
+        let list = |matchers: &[&crate::sigma::tree::ValueMatcher]| -> Vec<String> {
+            matchers.iter().take(LISTED_MAX).map(|matcher| truncate(&matcher.to_string())).collect()
         };
         let items = if test.field == FieldId::ANY { &[][..] } else { self.view.items(test.field) };
         let field = self.names.name(test.field).to_owned();
         let mut written = if test.field == FieldId::ANY { Vec::new() } else { self.taxonomy.rule_names(&field) };
         written.retain(|name| *name != field);
-        FieldExplained {
+        FieldExplanation {
             holds: test.holds(self.view),
             field,
             written,
-            all: test.all,
+            all: test.requires_all,
             met: list(&met),
             unmet: list(&unmet),
             values: items
                 .iter()
                 .take(LISTED_MAX)
-                .map(|item| if item.is_null { "null".to_owned() } else { short(&item.text) })
+                .map(|item| if item.is_null { "null".to_owned() } else { truncate(&item.text) })
                 .collect(),
             shortened: met.len().max(unmet.len()).max(items.len()) > LISTED_MAX,
         }
     }
 }
 
-fn short(text: &str) -> String {
-    let mut short: String = text.chars().take(CHARACTERS_MAX).collect();
-    if short.len() < text.len() {
-        short.push('…');
+fn truncate(text: &str) -> String {
+    let mut truncated: String = text.chars().take(CHARACTERS_MAX).collect();
+    if truncated.len() < text.len() {
+        truncated.push('…');
     }
-    short
+    truncated
 }

@@ -1,18 +1,18 @@
 //! Lists of rules, and of tenants with their limits.
 
-use crate::rules::{CorrelationPlan, Measure, RuleSet, Shape, View};
-use crate::sigma::{Audience, Header};
+use crate::rules::{Condition, CorrelationPlan, RuleSet, TenantRuleView, WindowMeasure};
+use crate::sigma::{Audience, RuleHeader};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A rule or correlation of a set.
 #[derive(Clone, Debug)]
-pub struct Listed<'a> {
-    pub header: &'a Header,
+pub struct ListedRule<'a> {
+    pub header: &'a RuleHeader,
     /// `rule`, or the type of the correlation.
     pub kind: &'static str,
     /// Whether it raises alerts itself or only feeds correlations.
-    pub alerts: bool,
+    pub raises_alerts: bool,
 }
 
 /// The rules and limits of a tenant.
@@ -23,7 +23,7 @@ pub struct TenantRules {
     /// The number of rules on single events that apply to its events, without those of the platform.
     pub rules: usize,
     /// The number of its own rules and correlations, including copies of rules that its filters narrow.
-    pub own: usize,
+    pub own_rules: usize,
     /// The maximum number of its own rules.
     pub rules_max: usize,
     /// The maximum number of alerts that one rule may raise in an hour. Further ones are only counted.
@@ -36,57 +36,67 @@ pub struct TenantRules {
 
 /// Returns the rules and correlations of a set, ordered by id. For a tenant, `rules` comes from
 /// [`RuleSet::for_tenant`], and the rules that the tenant has disabled are left out.
-pub fn listing<'a>(rules: &'a RuleSet, tenant: Option<&str>) -> Vec<Listed<'a>> {
-    let single = rules.rules().iter().enumerate();
-    let single =
-        single.map(|(index, rule)| Listed { header: &rule.header, kind: "rule", alerts: rules.raises_alerts(index) });
+pub fn list_rules<'a>(rules: &'a RuleSet, tenant: Option<&str>) -> Vec<ListedRule<'a>> {
+    let single_event = rules.rules().iter().enumerate();
+    let single_event = single_event.map(|(index, rule)| ListedRule {
+        header: &rule.header,
+        kind: "rule",
+        raises_alerts: rules.raises_alerts(index),
+    });
     let correlations = rules.correlations().iter();
-    let correlations =
-        correlations.map(|plan| Listed { header: &plan.header, kind: kind(plan), alerts: plan.raises_alerts() });
-    let silent = tenant.and_then(|tenant| rules.tenancy.view(tenant)).map(|view| &view.silent);
-    let is_wanted = |one: &Listed<'_>| silent.is_none_or(|silent| !silent.contains(&one.header.reference.id));
-    let mut all: Vec<Listed<'a>> = single.chain(correlations).filter(is_wanted).collect();
-    all.sort_by(|one, other| one.header.reference.id.cmp(&other.header.reference.id));
-    all
+    let correlations = correlations.map(|plan| ListedRule {
+        header: &plan.header,
+        kind: correlation_type(plan),
+        raises_alerts: plan.raises_alerts(),
+    });
+    let disabled = tenant.and_then(|tenant| rules.tenancy.view(tenant)).map(|view| &view.disabled);
+    let is_wanted = |listed_rule: &ListedRule<'_>| {
+        disabled.is_none_or(|disabled| !disabled.contains(&listed_rule.header.reference.id))
+    };
+    let mut listed: Vec<ListedRule<'a>> = single_event.chain(correlations).filter(is_wanted).collect();
+    listed.sort_by(|listed_rule, other| listed_rule.header.reference.id.cmp(&other.header.reference.id));
+    listed
 }
 
 /// Returns the type as the author wrote it.
-fn kind(plan: &CorrelationPlan) -> &'static str {
+fn correlation_type(plan: &CorrelationPlan) -> &'static str {
     let distinct = if plan.counts_rules() { "temporal" } else { "value_count" };
-    match &plan.shape {
-        Shape::Count { .. } | Shape::Window { measure: Measure::Events, .. } => "event_count",
-        Shape::Distinct { .. } | Shape::Window { measure: Measure::Distinct, .. } => distinct,
-        Shape::Ordered { .. } | Shape::Window { measure: Measure::InOrder, .. } => "temporal_ordered",
-        Shape::Absent { ordered: true, .. } => "temporal_ordered",
-        Shape::Either { .. } | Shape::Absent { ordered: false, .. } => "temporal",
-        Shape::Sum { .. } | Shape::Window { measure: Measure::Sum, .. } => "value_sum",
-        Shape::Window { measure: Measure::Average, .. } => "value_avg",
-        Shape::Window { measure: Measure::Percentile(_) | Measure::Share, .. } => "value_percentile",
-        Shape::First => "first_seen",
-        Shape::Overlap { .. } => "overlap",
+    match &plan.condition {
+        Condition::Count { .. } | Condition::Window { measure: WindowMeasure::EventCount, .. } => "event_count",
+        Condition::Distinct { .. } | Condition::Window { measure: WindowMeasure::DistinctCount, .. } => distinct,
+        Condition::Ordered { .. } | Condition::Window { measure: WindowMeasure::SequenceLength, .. } => {
+            "temporal_ordered"
+        }
+        Condition::Negation { ordered: true, .. } => "temporal_ordered",
+        Condition::Unordered { .. } | Condition::Negation { ordered: false, .. } => "temporal",
+        Condition::Sum { .. } | Condition::Window { measure: WindowMeasure::Sum, .. } => "value_sum",
+        Condition::Window { measure: WindowMeasure::Average, .. } => "value_avg",
+        Condition::Window { measure: WindowMeasure::Percentile(_) | WindowMeasure::Share, .. } => "value_percentile",
+        Condition::FirstSeen => "first_seen",
+        Condition::Overlap { .. } => "overlap",
     }
 }
 
 /// Returns the limits of all named tenants, then those of all others if there are rules for them.
-pub fn tenants(rules: &RuleSet) -> Vec<TenantRules> {
-    let single = rules.rules().iter().map(|rule| &rule.header);
-    let mut own: BTreeMap<&str, usize> = BTreeMap::new();
-    for header in single.chain(rules.correlations().iter().map(|plan| &plan.header)) {
+pub fn list_tenants(rules: &RuleSet) -> Vec<TenantRules> {
+    let single_event = rules.rules().iter().map(|rule| &rule.header);
+    let mut own_counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for header in single_event.chain(rules.correlations().iter().map(|plan| &plan.header)) {
         if let Audience::Tenant(tenant) = &header.audience {
-            *own.entry(tenant).or_default() += 1;
+            *own_counts.entry(tenant).or_default() += 1;
         }
     }
-    let view = |tenant: Option<&Arc<str>>, view: &View| TenantRules {
+    let view = |tenant: Option<&Arc<str>>, view: &TenantRuleView| TenantRules {
         tenant: tenant.cloned(),
         rules: view.rules.len(),
-        own: tenant.and_then(|tenant| own.get(&**tenant)).copied().unwrap_or(0),
+        own_rules: tenant.and_then(|tenant| own_counts.get(&**tenant)).copied().unwrap_or(0),
         rules_max: view.rules_max,
         alerts_per_rule_hour: view.alerts_max,
         shows_text: view.shows_text,
-        disabled: view.silent.iter().cloned().collect(),
+        disabled: view.disabled.iter().cloned().collect(),
     };
-    let named = rules.tenancy.named.iter().map(|(name, of)| view(Some(name), of));
-    named.chain(rules.tenancy.others.iter().map(|of| view(None, of))).collect()
+    let named = rules.tenancy.named.iter().map(|(name, tenant_view)| view(Some(name), tenant_view));
+    named.chain(rules.tenancy.fallback.iter().map(|tenant_view| view(None, tenant_view))).collect()
 }
 
 #[cfg(test)]
@@ -94,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn correlations_are_listed_under_the_types_their_authors_know() {
+    fn correlations_are_listed_by_sigma_type() {
         let rule = "title: A\nname: a\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
         let cases = [
             ("event_count", "condition: {gte: 3}", "event_count"),
@@ -107,17 +117,17 @@ mod tests {
             ("value_avg", "condition: {gt: 3, field: y}", "value_avg"),
             ("value_percentile", "condition: {gt: 3, field: y, percentile: 95}", "value_percentile"),
         ];
-        for (of, condition, expect) in cases {
+        for (type_name, condition, expected) in cases {
             let text = format!(
-                "{rule}---\ntitle: C\nname: c\ncorrelation: {{type: {of}, rules: [a], group-by: [z], timespan: 5m, \
+                "{rule}---\ntitle: C\nname: c\ncorrelation: {{type: {type_name}, rules: [a], group-by: [z], timespan: 5m, \
                  {condition}}}\n"
             );
             let (rules, errors) = crate::rules::load_texts(vec![("a.yml".into(), text)]);
-            assert!(errors.is_empty(), "{of}: {errors:?}");
-            let listed = listing(&rules, None);
+            assert!(errors.is_empty(), "{type_name}: {errors:?}");
+            let listed = list_rules(&rules, None);
             assert_eq!(
-                listed.iter().map(|one| (one.kind, one.alerts)).collect::<Vec<_>>(),
-                [("rule", false), (expect, true)]
+                listed.iter().map(|entry| (entry.kind, entry.raises_alerts)).collect::<Vec<_>>(),
+                [("rule", false), (expected, true)]
             );
         }
     }

@@ -4,23 +4,24 @@
 
 mod backtest;
 mod cases;
+mod catalog;
 mod check;
-mod correlated;
+mod check_correlation;
 mod coverage;
 mod explain;
-mod fed;
-mod known;
+mod explain_correlation;
+mod inactive_rules;
 mod listing;
-mod never;
-mod unfed;
+mod satisfiability;
 
-pub use backtest::{Backtest, Forecast, RuleHits, Run, backtest};
-pub use cases::{CASES_FILE_BYTES_MAX, CASES_MAX, CaseResult, TestReport, test};
-pub use check::{CheckReport, Finding, FindingKind, Known, Problem, Schema, check};
-pub use correlated::{CorrelationExplained, FeedExplained, GroupExplained, explain_correlations};
-pub use coverage::{CoverageReport, Covered, coverage};
+pub use backtest::{BacktestReport, BacktestRun, Forecast, RuleHits, backtest};
+pub use cases::{CASES_FILE_BYTES_MAX, CASES_MAX, CaseResult, TestReport, run_tests};
+pub use check::{CheckReport, EventCatalog, EventSchema, Finding, FindingKind, ReportedError, check};
+pub use coverage::{CoverageEntry, CoverageReport, coverage};
 pub use explain::{
-    AddedExplained, ConditionExplained, Explanation, FieldExplained, Part, SelectionExplained, explain, explain_all,
+    ConditionExplanation, ExtraExplanation, FieldExplanation, NodeExplanation, RuleExplanation, SelectionExplanation,
+    explain, explain_all,
 };
-pub use listing::{Listed, TenantRules, listing, tenants};
-pub use unfed::{Unfed, unfed};
+pub use explain_correlation::{CorrelationExplanation, FeedExplanation, GroupExplanation, explain_correlations};
+pub use inactive_rules::{InactiveRule, find_inactive_rules};
+pub use listing::{ListedRule, TenantRules, list_rules, list_tenants};

@@ -4,16 +4,16 @@
 pub(crate) struct Bitmap(Vec<u64>);
 
 impl Bitmap {
-    pub(crate) fn has(&self, index: usize) -> bool {
+    pub(crate) fn contains(&self, index: usize) -> bool {
         self.0.get(index / 64).is_some_and(|word| word >> (index % 64) & 1 == 1)
     }
 
-    pub(crate) fn set(&mut self, index: usize, is_in: bool) {
+    pub(crate) fn set(&mut self, index: usize, value: bool) {
         if self.0.len() <= index / 64 {
             self.0.resize(index / 64 + 1, 0);
         }
         let word = &mut self.0[index / 64];
-        *word = if is_in { *word | 1 << (index % 64) } else { *word & !(1 << (index % 64)) };
+        *word = if value { *word | 1 << (index % 64) } else { *word & !(1 << (index % 64)) };
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -21,9 +21,10 @@ impl Bitmap {
     }
 
     /// Copies the bits of `other` whose index is `selected`. They are renumbered consecutively, starting at `offset`.
-    pub(crate) fn add(&mut self, from: usize, other: &Self, selected: &[bool]) {
-        for (new, (index, _)) in selected.iter().enumerate().filter(|(_, is_selected)| **is_selected).enumerate() {
-            self.set(from + new, other.has(index));
+    pub(crate) fn copy_selected(&mut self, offset: usize, other: &Self, selected: &[bool]) {
+        for (new_index, (index, _)) in selected.iter().enumerate().filter(|(_, is_selected)| **is_selected).enumerate()
+        {
+            self.set(offset + new_index, other.contains(index));
         }
     }
 }

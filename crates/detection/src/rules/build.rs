@@ -4,12 +4,16 @@
 //! change them. If a tenant's filter narrows such a rule, the tenant gets a copy and all others keep the original.
 
 use super::bitmap::Bitmap;
-use super::{COST_BYTES_MAX, FILTERS_OF_RULE_MAX, Origin, RULES_MAX, RuleSet, Tenancy, error_at, keys_of, resolve};
+use super::{
+    COST_BYTES_MAX, FILTERS_PER_RULE_MAX, RULES_MAX, RuleIndex, RuleSet, Tenancy, error_at, id_and_name,
+    link_correlations,
+};
 use crate::id::{IdHasher, SemanticHash};
-use crate::sigma::budget::{Budget, FILE_COST_BYTES_MAX, PART_COST_BYTES};
-use crate::sigma::matcher::Selection;
+use crate::sigma::budget::{FILE_COST_BYTES_MAX, MemoryBudget, PART_COST_BYTES};
+use crate::sigma::tree::Selection;
 use crate::sigma::{
-    Audience, Correlation, Document, Filter, FilterTarget, Header, Pipeline, Reason, RuleError, Taxonomy, parse_with,
+    Audience, Correlation, FilterTarget, Pipeline, RuleDocument, RuleError, RuleErrorKind, RuleHeader, SigmaFilter,
+    Taxonomy, parse_with,
 };
 use events::event::TENANT_FIELD;
 use std::collections::BTreeMap;
@@ -17,7 +21,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// Names and ids with the rules that they refer to. `None` stands for a correlation that is not linked yet.
-pub(super) type Taken = BTreeMap<Arc<str>, Option<Origin>>;
+pub(super) type NameTable = BTreeMap<Arc<str>, Option<RuleIndex>>;
 
 /// Reads rule files, given as pairs of name and text.
 pub fn load_texts(files: Vec<(String, String)>) -> (RuleSet, Vec<RuleError>) {
@@ -26,63 +30,72 @@ pub fn load_texts(files: Vec<(String, String)>) -> (RuleSet, Vec<RuleError>) {
 
 /// Reads rule files, given as pairs of name and text, and applies a pipeline.
 pub fn load_texts_with(files: Vec<(String, String)>, pipeline: &Pipeline) -> (RuleSet, Vec<RuleError>) {
-    let mut builder = Builder::default();
-    builder.add(files, &Arc::new(pipeline.clone()), RULES_MAX);
+    let mut builder = RuleSetBuilder::default();
+    builder.add_group(files, &Arc::new(pipeline.clone()), RULES_MAX);
     builder.finish(Tenancy::default())
 }
 
 /// The rules and names of a group of files.
 #[derive(Debug)]
-pub(crate) struct Group {
-    pub(super) taken: Taken,
+pub(crate) struct FileGroup {
+    pub(super) names: NameTable,
     pub(crate) rules: Range<usize>,
     pub(super) correlations: Range<usize>,
 }
 
 /// A rule set under construction.
 #[derive(Debug, Default)]
-pub(crate) struct Builder {
+pub(crate) struct RuleSetBuilder {
     pub(super) set: RuleSet,
     pub(crate) errors: Vec<RuleError>,
     /// The built-in rules, by their own names.
-    pub(super) built_in: BTreeMap<Arc<str>, Origin>,
-    count: usize,
+    pub(super) built_in: BTreeMap<Arc<str>, RuleIndex>,
+    document_count: usize,
     cost_bytes: usize,
 }
 
 /// The correlations and filters of a group.
 #[derive(Default)]
-pub(super) struct Others {
+pub(super) struct UnlinkedDocuments {
     pub(super) correlations: Vec<Correlation>,
-    pub(super) filters: Vec<Filter>,
+    pub(super) filters: Vec<SigmaFilter>,
 }
 
-impl Builder {
+impl RuleSetBuilder {
     /// Adds a group of files for the platform.
-    pub(crate) fn add(&mut self, files: Vec<(String, String)>, pipeline: &Arc<Pipeline>, rules_max: usize) -> Group {
-        let rules = self.set.rules.len();
-        let correlations = self.set.correlations.len();
-        let mut taken = Taken::new();
-        let others = self.read(files, pipeline, &mut taken, rules_max);
-        for filter in &others.filters {
-            let indexes = self.targets(filter, &taken, rules..self.set.rules.len());
-            self.narrow(filter, pipeline, indexes);
+    pub(crate) fn add_group(
+        &mut self,
+        files: Vec<(String, String)>,
+        pipeline: &Arc<Pipeline>,
+        rules_max: usize,
+    ) -> FileGroup {
+        let first_rule = self.set.rules.len();
+        let first_correlation = self.set.correlations.len();
+        let mut names = NameTable::new();
+        let unlinked = self.parse_files(files, pipeline, &mut names, rules_max);
+        for filter in &unlinked.filters {
+            let indexes = self.filter_targets(filter, &names, first_rule..self.set.rules.len());
+            self.apply_filter(filter, pipeline, indexes);
         }
-        self.set.rule_alerts.resize(self.set.rules.len(), true);
-        resolve(&mut self.set, others.correlations, &mut taken, &mut self.errors);
-        Group { taken, rules: rules..self.set.rules.len(), correlations: correlations..self.set.correlations.len() }
+        self.set.raises_alerts.resize(self.set.rules.len(), true);
+        link_correlations(&mut self.set, unlinked.correlations, &mut names, &mut self.errors);
+        FileGroup {
+            names,
+            rules: first_rule..self.set.rules.len(),
+            correlations: first_correlation..self.set.correlations.len(),
+        }
     }
 
     /// Assigns a group to tenants. Each tenant's events are then counted separately.
-    pub(crate) fn assign(&mut self, group: &Group, audience: &Audience, owner: &str) {
+    pub(crate) fn assign(&mut self, group: &FileGroup, audience: &Audience, owner: &str) {
         for rule in &mut self.set.rules[group.rules.clone()] {
             rule.header.audience = audience.clone();
         }
         for plan in &mut self.set.correlations[group.correlations.clone()] {
             let plan = Arc::make_mut(plan);
             if std::mem::take(&mut plan.header.across_regions) {
-                let what = "across_regions in rules for tenants (they run in each region separately)".to_owned();
-                self.errors.push(error_at(&plan.header, Reason::Unsupported { what }));
+                let feature = "across_regions in rules for tenants (they run in each region separately)".to_owned();
+                self.errors.push(error_at(&plan.header, RuleErrorKind::Unsupported { feature }));
             }
             plan.header.audience = audience.clone();
             plan.group_by.insert(0, TENANT_FIELD.to_owned());
@@ -94,10 +107,10 @@ impl Builder {
     }
 
     /// Puts a group in shadow, so that it counts its alerts without raising them.
-    pub(crate) fn shadow(&mut self, group: &Group) {
-        self.set.rules[group.rules.clone()].iter_mut().for_each(|rule| rule.header.shadow = true);
+    pub(crate) fn set_shadow(&mut self, group: &FileGroup) {
+        self.set.rules[group.rules.clone()].iter_mut().for_each(|rule| rule.header.is_shadow = true);
         let plans = &mut self.set.correlations[group.correlations.clone()];
-        plans.iter_mut().for_each(|plan| Arc::make_mut(plan).header.shadow = true);
+        plans.iter_mut().for_each(|plan| Arc::make_mut(plan).header.is_shadow = true);
     }
 
     /// Adds a tenant's own files. `visible` holds the groups of its packs. `view` holds the tenant's rules from these
@@ -106,82 +119,90 @@ impl Builder {
         &mut self,
         (files, pipeline): (Vec<(String, String)>, &Arc<Pipeline>),
         tenant: &str,
-        visible: &[&Group],
+        visible: &[&FileGroup],
         view: &mut Bitmap,
         rules_max: usize,
     ) {
-        let rules = self.set.rules.len();
-        let correlations = self.set.correlations.len();
-        let mut taken: Taken = visible.iter().flat_map(|group| group.taken.clone()).collect();
-        let others = self.read(files, pipeline, &mut taken, rules_max);
+        let first_rule = self.set.rules.len();
+        let first_correlation = self.set.correlations.len();
+        let mut names: NameTable = visible.iter().flat_map(|group| group.names.clone()).collect();
+        let unlinked = self.parse_files(files, pipeline, &mut names, rules_max);
         // Rules below `first_rule` are shared. The tenant's own follow, and its copies are appended after them.
-        let own = rules..self.set.rules.len();
-        self.set.rule_alerts.resize(self.set.rules.len(), true);
+        let own_rules = first_rule..self.set.rules.len();
+        self.set.raises_alerts.resize(self.set.rules.len(), true);
         // Maps each shared rule that a filter narrows to the tenant's private copy.
         let mut copies: BTreeMap<usize, usize> = BTreeMap::new();
-        for filter in &others.filters {
-            let shared: Vec<usize> = (0..rules).filter(|index| view.has(*index)).collect();
+        for filter in &unlinked.filters {
+            let shared: Vec<usize> = (0..first_rule).filter(|index| view.contains(*index)).collect();
             let mut narrowed = Vec::new();
-            for index in self.targets(filter, &taken, shared.into_iter().chain(own.clone())) {
-                if own.contains(&index) {
+            for index in self.filter_targets(filter, &names, shared.into_iter().chain(own_rules.clone())) {
+                if own_rules.contains(&index) {
                     narrowed.push(index);
                     continue;
                 }
                 // A rule that the tenant has disabled stays disabled.
-                if !view.has(index) {
+                if !view.contains(index) {
                     continue;
                 }
                 if !copies.contains_key(&index) {
-                    if own.len() + copies.len() >= rules_max {
-                        self.errors.push(error_at(&filter.header, Reason::OverQuota { max: rules_max }));
+                    if own_rules.len() + copies.len() >= rules_max {
+                        self.errors.push(error_at(&filter.header, RuleErrorKind::OverQuota { max: rules_max }));
                         break;
                     }
                     copies.insert(index, self.set.rules.len());
                     self.set.rules.push(self.set.rules[index].clone());
-                    self.set.rule_alerts.push(self.set.rule_alerts[index]);
+                    self.set.raises_alerts.push(self.set.raises_alerts[index]);
                 }
                 narrowed.push(copies[&index]);
             }
-            self.narrow(filter, pipeline, narrowed);
+            self.apply_filter(filter, pipeline, narrowed);
         }
-        self.replace(&copies, &mut taken, visible, view);
+        self.substitute_copies(&copies, &mut names, visible, view);
         // Linking silences the rules that feed a correlation. A tenant must not silence shared rules: restore them.
-        let alerts: Vec<bool> = self.set.rule_alerts[..rules].to_vec();
-        let saved_correlations: Vec<bool> = self.set.correlations.iter().map(|plan| plan.alerts).collect();
-        resolve(&mut self.set, others.correlations, &mut taken, &mut self.errors);
-        self.set.rule_alerts[..rules].copy_from_slice(&alerts);
+        let saved_rules: Vec<bool> = self.set.raises_alerts[..first_rule].to_vec();
+        let saved_correlations: Vec<bool> = self.set.correlations.iter().map(|plan| plan.raises_alerts).collect();
+        link_correlations(&mut self.set, unlinked.correlations, &mut names, &mut self.errors);
+        self.set.raises_alerts[..first_rule].copy_from_slice(&saved_rules);
         let plans = self.set.correlations.iter_mut().zip(saved_correlations);
-        for (plan, saved) in plans.filter(|(plan, saved)| plan.alerts != *saved) {
-            Arc::make_mut(plan).alerts = saved;
+        for (plan, was_alerting) in plans.filter(|(plan, was_alerting)| plan.raises_alerts != *was_alerting) {
+            Arc::make_mut(plan).raises_alerts = was_alerting;
         }
-        own.for_each(|index| view.set(index, true));
-        let group = Group {
-            taken,
-            rules: rules..self.set.rules.len(),
-            correlations: correlations..self.set.correlations.len(),
+        own_rules.for_each(|index| view.set(index, true));
+        let group = FileGroup {
+            names,
+            rules: first_rule..self.set.rules.len(),
+            correlations: first_correlation..self.set.correlations.len(),
         };
         self.assign(&group, &Audience::Tenant(tenant.into()), tenant);
     }
 
     /// Puts the tenant's copies into its view in place of the originals, and lets them feed the same correlations.
-    fn replace(&mut self, copies: &BTreeMap<usize, usize>, taken: &mut Taken, visible: &[&Group], view: &mut Bitmap) {
+    fn substitute_copies(
+        &mut self,
+        copies: &BTreeMap<usize, usize>,
+        names: &mut NameTable,
+        visible: &[&FileGroup],
+        view: &mut Bitmap,
+    ) {
         for (index, copy) in copies {
             view.set(*index, false);
             view.set(*copy, true);
         }
-        let copy_of = |origin| match origin {
-            Origin::Rule(index) => copies.get(&index).map(|copy| Origin::Rule(*copy)),
-            Origin::Correlation(_) => None,
+        let copy_of = |rule_index| match rule_index {
+            RuleIndex::Rule(index) => copies.get(&index).map(|copy| RuleIndex::Rule(*copy)),
+            RuleIndex::Correlation(_) => None,
         };
-        for origin in taken.values_mut().flatten() {
-            *origin = copy_of(*origin).unwrap_or(*origin);
+        for rule_index in names.values_mut().flatten() {
+            *rule_index = copy_of(*rule_index).unwrap_or(*rule_index);
         }
         for index in visible.iter().flat_map(|group| group.correlations.clone()) {
             let feeds = &self.set.correlations[index].feeds;
-            let more: Vec<_> =
-                feeds.iter().filter_map(|f| Some(super::Feed { origin: copy_of(f.origin)?, ..f.clone() })).collect();
-            if !more.is_empty() {
-                Arc::make_mut(&mut self.set.correlations[index]).feeds.extend(more);
+            let copied_feeds: Vec<_> = feeds
+                .iter()
+                .filter_map(|feed| Some(super::Feed { input: copy_of(feed.input)?, ..feed.clone() }))
+                .collect();
+            if !copied_feeds.is_empty() {
+                Arc::make_mut(&mut self.set.correlations[index]).feeds.extend(copied_feeds);
             }
         }
     }
@@ -194,21 +215,21 @@ impl Builder {
     }
 
     /// Removes a rule from a tenant's view by its id or name. Returns the id of that rule or correlation.
-    pub(crate) fn disable(&self, id: &str, visible: &[&Group], view: &mut Bitmap) -> Option<Arc<str>> {
-        let header = match visible.iter().find_map(|group| *group.taken.get(id)?)? {
-            Origin::Rule(index) => {
+    pub(crate) fn disable(&self, id: &str, visible: &[&FileGroup], view: &mut Bitmap) -> Option<Arc<str>> {
+        let header = match visible.iter().find_map(|group| *group.names.get(id)?)? {
+            RuleIndex::Rule(index) => {
                 view.set(index, false);
                 &self.set.rules[index].header
             }
-            Origin::Correlation(index) => &self.set.correlations[index].header,
+            RuleIndex::Correlation(index) => &self.set.correlations[index].header,
         };
         Some(Arc::clone(&header.reference.id))
     }
 
     /// Adds a filter's condition to rules, compiled once for each taxonomy (the log source and pipeline that determine
     /// a rule's field names). Stops at the first error or exceeded limit.
-    pub(super) fn narrow(&mut self, filter: &Filter, pipeline: &Arc<Pipeline>, indexes: Vec<usize>) {
-        let own = Taxonomy { source: filter.source.clone(), pipeline: Arc::clone(pipeline) };
+    pub(super) fn apply_filter(&mut self, filter: &SigmaFilter, pipeline: &Arc<Pipeline>, indexes: Vec<usize>) {
+        let filter_taxonomy = Taxonomy { source: filter.source.clone(), pipeline: Arc::clone(pipeline) };
         let mut compiled: Vec<(Taxonomy, Arc<Selection>)> = Vec::new();
         let mut narrowed = 0;
         let mut indexes: Vec<Option<usize>> = indexes.into_iter().map(Some).collect();
@@ -217,13 +238,14 @@ impl Builder {
             indexes.push(None);
         }
         for index in indexes {
-            let taxonomy = index.map_or(&own, |index| &self.set.rules[index].taxonomy).clone();
-            let known = compiled.iter().find(|(known, _)| known.is_same(&taxonomy)).map(|(_, known)| Arc::clone(known));
-            let mut budget = Budget::new(FILE_COST_BYTES_MAX.min(COST_BYTES_MAX - self.cost_bytes));
-            let before = budget.left();
-            let condition = match known {
-                Some(known) => known,
-                None => match filter.condition(&taxonomy, &mut self.set.names, &mut budget) {
+            let taxonomy = index.map_or(&filter_taxonomy, |index| &self.set.rules[index].taxonomy).clone();
+            let cached =
+                compiled.iter().find(|(cached, _)| cached.is_same(&taxonomy)).map(|(_, cached)| Arc::clone(cached));
+            let mut budget = MemoryBudget::new(FILE_COST_BYTES_MAX.min(COST_BYTES_MAX - self.cost_bytes));
+            let budget_before = budget.remaining_bytes();
+            let condition = match cached {
+                Some(cached) => cached,
+                None => match filter.compile(&taxonomy, &mut self.set.field_names, &mut budget) {
                     Ok(condition) => {
                         compiled.push((taxonomy, Arc::clone(&condition)));
                         condition
@@ -234,91 +256,96 @@ impl Builder {
                     }
                 },
             };
-            self.cost_bytes += before - budget.left();
+            self.cost_bytes += budget_before - budget.remaining_bytes();
             let Some(index) = index else { break };
             // The matcher contains the condition once for each rule.
             let cost_bytes = condition.node.size() * PART_COST_BYTES;
-            let is_full = self.set.rules[index].filters() >= FILTERS_OF_RULE_MAX;
+            let is_full = self.set.rules[index].filter_count() >= FILTERS_PER_RULE_MAX;
             if is_full || self.cost_bytes + cost_bytes > COST_BYTES_MAX {
-                self.errors.push(error_at(&filter.header, Reason::TooCostly));
+                self.errors.push(error_at(&filter.header, RuleErrorKind::TooCostly));
                 break;
             }
             self.cost_bytes += cost_bytes;
-            self.set.rules[index].narrow(filter, condition);
+            self.set.rules[index].apply_filter(filter, condition);
             narrowed += 1;
         }
         self.set.filters.push((filter.clone(), narrowed));
     }
 
     /// Parses files and adds their rules within the limits. Returns the correlations and filters, to be linked later.
-    pub(super) fn read(
+    pub(super) fn parse_files(
         &mut self,
         files: Vec<(String, String)>,
         pipeline: &Arc<Pipeline>,
-        taken: &mut Taken,
+        names: &mut NameTable,
         rules_max: usize,
-    ) -> Others {
-        let mut others = Others::default();
-        let mut own = 0;
+    ) -> UnlinkedDocuments {
+        let mut unlinked = UnlinkedDocuments::default();
+        let mut group_count = 0;
         for (file, text) in files {
-            let (documents, errors) = parse_with(&file.into(), &text, &mut self.set.names, pipeline);
+            let (documents, errors) = parse_with(&file.into(), &text, &mut self.set.field_names, pipeline);
             self.errors.extend(errors);
             for document in documents {
-                self.count += 1;
-                own += 1;
-                let header = header_of(&document);
-                let keys = keys_of(header);
-                let cost_bytes = if let Document::Rule(rule) = &document { rule.cost_bytes } else { 0 };
-                let reason = if self.count > RULES_MAX {
-                    Some(Reason::TooMany)
+                self.document_count += 1;
+                group_count += 1;
+                let header = document_header(&document);
+                let keys = id_and_name(header);
+                let cost_bytes = if let RuleDocument::Rule(rule) = &document { rule.cost_bytes } else { 0 };
+                let reason = if self.document_count > RULES_MAX {
+                    Some(RuleErrorKind::TooManyRules)
                 } else if self.cost_bytes + cost_bytes > COST_BYTES_MAX {
-                    Some(Reason::TooCostly)
-                } else if own > rules_max {
-                    Some(Reason::OverQuota { max: rules_max })
+                    Some(RuleErrorKind::TooCostly)
+                } else if group_count > rules_max {
+                    Some(RuleErrorKind::OverQuota { max: rules_max })
                 } else {
-                    let name = keys.iter().find(|key| taken.contains_key(*key));
-                    name.map(|name| Reason::Duplicate { name: name.to_string() })
+                    let name = keys.iter().find(|key| names.contains_key(*key));
+                    name.map(|name| RuleErrorKind::Duplicate { name: name.to_string() })
                 };
                 if let Some(reason) = reason {
                     self.errors.push(error_at(header, reason));
                     continue;
                 }
                 self.cost_bytes += cost_bytes;
-                let origin = match document {
-                    Document::Rule(rule) => {
+                let rule_index = match document {
+                    RuleDocument::Rule(rule) => {
                         self.set.rules.push(rule);
-                        Some(Origin::Rule(self.set.rules.len() - 1))
+                        Some(RuleIndex::Rule(self.set.rules.len() - 1))
                     }
-                    Document::Correlation(correlation) => {
-                        others.correlations.push(correlation);
+                    RuleDocument::Correlation(correlation) => {
+                        unlinked.correlations.push(correlation);
                         None
                     }
-                    Document::Filter(filter) => {
-                        others.filters.push(filter);
+                    RuleDocument::Filter(filter) => {
+                        unlinked.filters.push(filter);
                         continue;
                     }
                 };
-                taken.extend(keys.into_iter().map(|key| (key, origin)));
+                names.extend(keys.into_iter().map(|key| (key, rule_index)));
             }
         }
-        others
+        unlinked
     }
 
     /// Returns the rules that a filter targets. Reports an error for each name that refers to no rule on single events.
-    pub(super) fn targets(&mut self, filter: &Filter, taken: &Taken, every: impl Iterator<Item = usize>) -> Vec<usize> {
+    pub(super) fn filter_targets(
+        &mut self,
+        filter: &SigmaFilter,
+        names: &NameTable,
+        candidates: impl Iterator<Item = usize>,
+    ) -> Vec<usize> {
         let mut indexes: Vec<usize> = match &filter.target {
-            FilterTarget::Every => every.collect(),
-            FilterTarget::Rules(names) => {
+            FilterTarget::All => candidates.collect(),
+            FilterTarget::Rules(target_names) => {
                 let mut indexes = Vec::new();
-                for name in names {
-                    let reason = match taken.get(name.as_str()) {
-                        Some(Some(Origin::Rule(index))) => {
+                for name in target_names {
+                    let reason = match names.get(name.as_str()) {
+                        Some(Some(RuleIndex::Rule(index))) => {
                             indexes.push(*index);
                             continue;
                         }
                         // A correlation can be filtered only through the rules that feed it.
-                        Some(_) => Reason::NotFilterable { name: name.clone() },
-                        None => Reason::UnknownRule { name: name.clone() },
+                        Some(_) => RuleErrorKind::NotFilterable { name: name.clone() },
+                        None => RuleErrorKind::UnknownRule { name: name.clone() },
                     };
                     self.errors.push(error_at(&filter.header, reason));
                 }
@@ -327,15 +354,15 @@ impl Builder {
                 indexes
             }
         };
-        indexes.retain(|index| filter.is_for(&self.set.rules[*index]));
+        indexes.retain(|index| filter.applies_to(&self.set.rules[*index]));
         indexes
     }
 }
 
-fn header_of(document: &Document) -> &Header {
+fn document_header(document: &RuleDocument) -> &RuleHeader {
     match document {
-        Document::Rule(rule) => &rule.header,
-        Document::Correlation(correlation) => &correlation.header,
-        Document::Filter(filter) => &filter.header,
+        RuleDocument::Rule(rule) => &rule.header,
+        RuleDocument::Correlation(correlation) => &correlation.header,
+        RuleDocument::Filter(filter) => &filter.header,
     }
 }

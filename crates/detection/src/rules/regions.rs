@@ -7,15 +7,15 @@
 //! Invariant: after [`RuleSet::across_regions`], such a correlation is fed only by twins and by other such
 //! correlations, so it counts a local match only through its match record.
 
-use super::{Origin, RuleSet};
-use crate::sigma::{Document, FieldNames, Rule, parse};
+use super::{RuleIndex, RuleSet};
+use crate::sigma::{FieldNames, Rule, RuleDocument, parse};
 use events::match_record::RULE_FIELD;
 use events::normalise::{MATCH_RECORDS, OWN_PRODUCT};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The suffix that a twin's id adds to the id of the original rule.
-pub(super) const TWIN: &str = "@regions";
+pub(super) const TWIN_SUFFIX: &str = "@regions";
 
 impl RuleSet {
     /// Returns the rules for a cluster of several regions. Correlations across regions then read match records.
@@ -26,8 +26,8 @@ impl RuleSet {
         for index in (0..is_global.len()).rev() {
             let feeds = if is_global[index] { &self.correlations[index].feeds[..] } else { &[] };
             for feed in feeds {
-                if let Origin::Correlation(below) = feed.origin {
-                    is_global[below] = true;
+                if let RuleIndex::Correlation(input) = feed.input {
+                    is_global[input] = true;
                 }
             }
         }
@@ -35,18 +35,18 @@ impl RuleSet {
         for index in (0..is_global.len()).filter(|index| is_global[*index]) {
             let plan = Arc::make_mut(&mut self.correlations[index]);
             for feed in &mut plan.feeds {
-                let Origin::Rule(rule) = feed.origin else { continue };
-                let carried = feed.group_fields.iter().chain(&feed.value_fields).flatten().cloned();
-                let carries = self.rules[rule].carries.get_or_insert_default();
-                Arc::make_mut(carries).extend(carried);
-                let next = self.rules.len();
-                let twin = *twins.entry(rule).or_insert(next);
-                if twin == next {
-                    let twin = twin_of(&self.rules[rule], &mut self.names);
+                let RuleIndex::Rule(rule) = feed.input else { continue };
+                let needed_fields = feed.group_fields.iter().chain(&feed.value_fields).flatten().cloned();
+                let exported_fields = self.rules[rule].exported_fields.get_or_insert_default();
+                Arc::make_mut(exported_fields).extend(needed_fields);
+                let next_index = self.rules.len();
+                let twin = *twins.entry(rule).or_insert(next_index);
+                if twin == next_index {
+                    let twin = build_twin(&self.rules[rule], &mut self.field_names);
                     self.rules.push(twin);
-                    self.rule_alerts.push(false);
+                    self.raises_alerts.push(false);
                 }
-                feed.origin = Origin::Rule(twin);
+                feed.input = RuleIndex::Rule(twin);
             }
         }
         if !twins.is_empty() {
@@ -57,26 +57,28 @@ impl RuleSet {
 }
 
 /// Returns the rule on match records for another rule.
-fn twin_of(rule: &Rule, names: &mut FieldNames) -> Rule {
+fn build_twin(rule: &Rule, names: &mut FieldNames) -> Rule {
     let header = &rule.header;
     let id = &header.reference.id;
     // Escapes the Sigma wildcards in the id.
-    let literal: String =
-        id.chars().flat_map(|one| ['\\', one].into_iter().skip(usize::from(!"\\*?".contains(one)))).collect();
+    let literal: String = id
+        .chars()
+        .flat_map(|character| ['\\', character].into_iter().skip(usize::from(!"\\*?".contains(character))))
+        .collect();
     let document = serde_json::json!({
         "title": &*header.reference.title,
-        "id": format!("{id}{TWIN}"),
+        "id": format!("{id}{TWIN_SUFFIX}"),
         "logsource": {"product": OWN_PRODUCT, "service": MATCH_RECORDS},
         "detection": {"tuple": {format!("{RULE_FIELD}|cased"): literal}, "condition": "tuple"},
         "level": header.severity.name(),
     });
     // JSON is valid YAML.
     let (documents, errors) = parse(&header.file, &document.to_string(), names);
-    let Some(Document::Rule(mut twin)) = documents.into_iter().next() else {
+    let Some(RuleDocument::Rule(mut twin)) = documents.into_iter().next() else {
         unreachable!("generated twin rule does not parse: {errors:?}")
     };
     twin.header.line = header.line;
-    twin.header.shadow = header.shadow;
+    twin.header.is_shadow = header.is_shadow;
     twin.header.runbook.clone_from(&header.runbook);
     twin.header.description.clone_from(&header.description);
     twin

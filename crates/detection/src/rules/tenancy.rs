@@ -1,6 +1,6 @@
 //! The rules of tenants: which apply to a tenant's events, how many alerts they may raise, and what these contain.
 //!
-//! Rules are compiled once for all tenants, and each tenant has a [`View`] with the indexes of its rules. A rule for
+//! Rules are compiled once for all tenants, and each tenant has a [`TenantRuleView`] with the indexes of its rules. A rule for
 //! tenants never applies to an event without a tenant.
 
 use super::RuleSet;
@@ -15,16 +15,16 @@ pub const OTHER_TENANTS: &str = "*";
 
 /// The ids of rules, grouped by the tenants that have them. Its size depends on the packs, not on rules times tenants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Assignments(BTreeMap<Assignees, Vec<Arc<str>>>);
+pub struct RuleAssignments(BTreeMap<TenantSet, Vec<Arc<str>>>);
 
 /// All tenants or none, with exceptions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Assignees {
+struct TenantSet {
     is_all: bool,
     except: BTreeSet<Arc<str>>,
 }
 
-impl Assignments {
+impl RuleAssignments {
     /// Returns each tenant, or [`OTHER_TENANTS`], with each rule that the next set has but no longer applies to it.
     pub fn withdrawn(&self, next: &RuleSet) -> BTreeSet<(Arc<str>, Arc<str>)> {
         // Ids repeat: in other packs, among tenants' own rules, and in the copies that their filters narrow.
@@ -32,30 +32,31 @@ impl Assignments {
         for (index, rule) in next.rules.iter().enumerate() {
             positions.entry(&rule.header.reference.id).or_default().push(index);
         }
-        let others: Arc<str> = OTHER_TENANTS.into();
-        let mut found = BTreeSet::new();
-        for (Assignees { is_all, except }, ids) in &self.0 {
+        let wildcard: Arc<str> = OTHER_TENANTS.into();
+        let mut withdrawn = BTreeSet::new();
+        for (TenantSet { is_all, except }, ids) in &self.0 {
             let tenants: Vec<&Arc<str>> = match *is_all {
-                true => next.tenancy.named.keys().filter(|name| !except.contains(*name)).chain([&others]).collect(),
+                true => next.tenancy.named.keys().filter(|name| !except.contains(*name)).chain([&wildcard]).collect(),
                 false => except.iter().collect(),
             };
             for id in ids {
-                let Some(now) = positions.get(id) else { continue };
-                let losers = tenants.iter().filter(|tenant| !now.iter().any(|rule| next.is_for_tenant(*rule, tenant)));
-                found.extend(losers.map(|tenant| (Arc::clone(tenant), id.clone())));
+                let Some(indexes) = positions.get(id) else { continue };
+                let affected =
+                    tenants.iter().filter(|tenant| !indexes.iter().any(|rule| next.is_for_tenant(*rule, tenant)));
+                withdrawn.extend(affected.map(|tenant| (Arc::clone(tenant), id.clone())));
             }
         }
-        found
+        withdrawn
     }
 }
 
 /// The rules and limits of one tenant.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct View {
+pub(crate) struct TenantRuleView {
     /// The rules for tenants that apply to its events.
     pub(crate) rules: Bitmap,
     /// The ids of rules and correlations that raise no alerts for its events.
-    pub(crate) silent: BTreeSet<Arc<str>>,
+    pub(crate) disabled: BTreeSet<Arc<str>>,
     /// The maximum number of alerts that one rule may raise in an hour.
     pub(crate) alerts_max: u32,
     /// The maximum number of its own rules. Rules beyond it were refused when they were read.
@@ -67,50 +68,51 @@ pub(crate) struct View {
 /// The rules and limits of all tenants.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tenancy {
-    pub(crate) named: BTreeMap<Arc<str>, View>,
+    pub(crate) named: BTreeMap<Arc<str>, TenantRuleView>,
     /// The view for tenants that are not named. `None` if all rules are for the platform.
-    pub(crate) others: Option<View>,
+    pub(crate) fallback: Option<TenantRuleView>,
 }
 
 impl Tenancy {
-    pub(crate) fn view(&self, tenant: &str) -> Option<&View> {
-        self.named.get(tenant).or(self.others.as_ref())
+    pub(crate) fn view(&self, tenant: &str) -> Option<&TenantRuleView> {
+        self.named.get(tenant).or(self.fallback.as_ref())
     }
 
     /// Returns the same settings without rules.
-    pub(super) fn settings(&self) -> Self {
-        let bare = |view: &View| View { rules: Bitmap::default(), ..view.clone() };
+    pub(super) fn without_rules(&self) -> Self {
+        let clear_rules = |view: &TenantRuleView| TenantRuleView { rules: Bitmap::default(), ..view.clone() };
         Self {
-            named: self.named.iter().map(|(name, view)| (name.clone(), bare(view))).collect(),
-            others: self.others.as_ref().map(bare),
+            named: self.named.iter().map(|(name, view)| (name.clone(), clear_rules(view))).collect(),
+            fallback: self.fallback.as_ref().map(clear_rules),
         }
     }
 
     /// Copies the tenants' views of the selected rules of another set. In this set their indexes start at `offset`.
-    pub(super) fn add(&mut self, from: usize, other: &Self, marks: &[bool]) {
+    pub(super) fn extend_from(&mut self, offset: usize, other: &Self, selected: &[bool]) {
         for (name, view) in &other.named {
-            let initial = self.others.clone().unwrap_or_else(|| View { rules: Bitmap::default(), ..view.clone() });
+            let initial =
+                self.fallback.clone().unwrap_or_else(|| TenantRuleView { rules: Bitmap::default(), ..view.clone() });
             self.named.entry(name.clone()).or_insert(initial);
         }
         for (name, view) in &mut self.named {
             if let Some(other_view) = other.view(name) {
-                view.rules.add(from, &other_view.rules, marks);
+                view.rules.copy_selected(offset, &other_view.rules, selected);
             }
         }
-        if let (Some(view), Some(other_view)) = (&mut self.others, &other.others) {
-            view.rules.add(from, &other_view.rules, marks);
+        if let (Some(view), Some(other_view)) = (&mut self.fallback, &other.fallback) {
+            view.rules.copy_selected(offset, &other_view.rules, selected);
         }
     }
 }
 
 impl RuleSet {
     /// Returns the owner of the alert if a rule matches a tenant's event; `None` if it does not apply to that tenant.
-    pub(crate) fn owner(&self, rule: usize, platform: &Arc<str>, tenant: Option<&str>) -> Option<Arc<str>> {
+    pub(crate) fn alert_owner(&self, rule: usize, platform: &Arc<str>, tenant: Option<&str>) -> Option<Arc<str>> {
         if self.rules[rule].header.audience == Audience::Platform {
             return Some(platform.clone());
         }
         let tenant = tenant.filter(|tenant| !tenant.is_empty())?;
-        self.tenancy.view(tenant).filter(|view| view.rules.has(rule)).map(|_| tenant.into())
+        self.tenancy.view(tenant).filter(|view| view.rules.contains(rule)).map(|_| tenant.into())
     }
 
     /// Returns whether alerts contain text of a tenant's events. They do so only if a setting allows it, because alerts
@@ -120,31 +122,31 @@ impl RuleSet {
     }
 
     /// Returns each tenant with each rule that it has disabled, also with those of other shards.
-    pub fn disabled(&self) -> BTreeSet<(Arc<str>, Arc<str>)> {
+    pub fn disabled_rules(&self) -> BTreeSet<(Arc<str>, Arc<str>)> {
         let views = self.tenancy.named.iter();
-        views.flat_map(|(tenant, view)| view.silent.iter().map(move |id| (tenant.clone(), id.clone()))).collect()
+        views.flat_map(|(tenant, view)| view.disabled.iter().map(move |id| (tenant.clone(), id.clone()))).collect()
     }
 
     /// Returns which tenants have which rules.
-    pub fn assignments(&self) -> Assignments {
-        let mut groups: BTreeMap<Assignees, Vec<Arc<str>>> = BTreeMap::new();
+    pub fn assignments(&self) -> RuleAssignments {
+        let mut groups: BTreeMap<TenantSet, Vec<Arc<str>>> = BTreeMap::new();
         for (index, rule) in self.rules.iter().enumerate() {
             let is_all = self.is_for_tenant(index, OTHER_TENANTS);
-            let differing = self.tenancy.named.iter().filter(|(_, view)| view.rules.has(index) != is_all);
+            let differing = self.tenancy.named.iter().filter(|(_, view)| view.rules.contains(index) != is_all);
             let except = differing.map(|(name, _)| name.clone()).collect();
-            groups.entry(Assignees { is_all, except }).or_default().push(rule.header.reference.id.clone());
+            groups.entry(TenantSet { is_all, except }).or_default().push(rule.header.reference.id.clone());
         }
-        Assignments(groups)
+        RuleAssignments(groups)
     }
 
     /// Returns the number of rules for tenants that apply to a tenant's events.
-    pub fn rules_of_tenant(&self, tenant: &str) -> usize {
+    pub fn tenant_rule_count(&self, tenant: &str) -> usize {
         self.tenancy.view(tenant).map_or(0, |view| view.rules.len())
     }
 
     /// Returns whether a rule applies to a tenant's events. `rule` is its position in [`Self::rules`].
     pub fn is_for_tenant(&self, rule: usize, tenant: &str) -> bool {
-        self.tenancy.view(tenant).is_some_and(|view| view.rules.has(rule))
+        self.tenancy.view(tenant).is_some_and(|view| view.rules.contains(rule))
     }
 }
 
@@ -155,7 +157,7 @@ impl Audience {
         match (self, group.first()) {
             (Self::Platform, _) => Some(platform.clone()),
             (Self::Tenants, Some(tenant)) if !tenant.is_empty() => Some(tenant.as_str().into()),
-            (Self::Tenant(only), Some(tenant)) if **only == **tenant => Some(only.clone()),
+            (Self::Tenant(assigned), Some(tenant)) if **assigned == **tenant => Some(assigned.clone()),
             (Self::Tenants | Self::Tenant(_), _) => None,
         }
     }

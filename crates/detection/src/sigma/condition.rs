@@ -1,10 +1,10 @@
 //! Conditions over selections: `and`, `or`, `not`, parentheses, `1 of name*`, `all of them`.
 
-use super::budget::{Budget, PART_COST_BYTES};
-use super::error::Reason;
-use super::grammar::{self, Formula, Words};
-use super::matcher::{Node, Selection};
+use super::budget::{MemoryBudget, PART_COST_BYTES};
+use super::error::RuleErrorKind;
+use super::grammar::{self, Formula, WordCursor};
 use super::pipeline::name_pattern;
+use super::tree::{ConditionNode, Selection};
 use events::source::text::fold_case;
 use std::sync::Arc;
 
@@ -12,14 +12,20 @@ use std::sync::Arc;
 pub(super) type Selections = Vec<Arc<Selection>>;
 
 /// Parses a condition over selections.
-pub(super) fn read(text: &str, selections: &Selections, budget: &mut Budget) -> Result<Node, Reason> {
+pub(super) fn parse(
+    text: &str,
+    selections: &Selections,
+    budget: &mut MemoryBudget,
+) -> Result<ConditionNode, RuleErrorKind> {
     if text.contains('|') {
-        return Err(Reason::Unsupported { what: "aggregation in a condition (use a correlation)".to_owned() });
+        return Err(RuleErrorKind::Unsupported {
+            feature: "aggregation in a condition (use a correlation)".to_owned(),
+        });
     }
-    grammar::read(text, |words| operand(words, selections, budget))
+    grammar::parse(text, |words| parse_operand(words, selections, budget))
 }
 
-impl Formula for Node {
+impl Formula for ConditionNode {
     fn all(parts: Vec<Self>) -> Self {
         Self::All(parts)
     }
@@ -32,45 +38,49 @@ impl Formula for Node {
 }
 
 /// Parses the name of a selection, or a quantifier and a pattern for names.
-fn operand(words: &mut Words<'_>, selections: &Selections, budget: &mut Budget) -> Result<Node, Reason> {
+fn parse_operand(
+    words: &mut WordCursor<'_>,
+    selections: &Selections,
+    budget: &mut MemoryBudget,
+) -> Result<ConditionNode, RuleErrorKind> {
     let Some(word) = words.peek() else { return Err(words.unexpected()) };
-    if words.ahead(1).is_some_and(|next| next.eq_ignore_ascii_case("of")) {
-        let Some(name) = words.ahead(2) else {
+    if words.peek_at(1).is_some_and(|next| next.eq_ignore_ascii_case("of")) {
+        let Some(name) = words.peek_at(2) else {
             words.advance(2);
             return Err(words.unexpected());
         };
-        let nodes = selected(name, selections)?;
+        let nodes = matching_selections(name, selections)?;
         budget.spend(nodes.len() * PART_COST_BYTES)?;
         let node = match word.to_ascii_lowercase().as_str() {
-            "all" => Node::All(nodes),
-            "1" | "any" => Node::Any(nodes),
+            "all" => ConditionNode::All(nodes),
+            "1" | "any" => ConditionNode::Any(nodes),
             other => match other.parse::<usize>() {
-                Ok(count) => return Err(Reason::Unsupported { what: format!("{count} of") }),
+                Ok(count) => return Err(RuleErrorKind::Unsupported { feature: format!("{count} of") }),
                 Err(_) => return Err(words.unexpected()),
             },
         };
         words.advance(3);
         return Ok(node);
     }
-    let name = words.name()?;
+    let name = words.peek_name()?;
     let selection = selections.iter().find(|selection| selection.name == name);
-    let selection = selection.ok_or_else(|| Reason::UnknownSelection { name: name.to_owned() })?;
+    let selection = selection.ok_or_else(|| RuleErrorKind::UnknownSelection { name: name.to_owned() })?;
     budget.spend(PART_COST_BYTES)?;
     words.advance(1);
-    Ok(Node::Selection(Arc::clone(selection)))
+    Ok(ConditionNode::Selection(Arc::clone(selection)))
 }
 
-/// Returns the selections that a pattern names. `them` means all whose names do not begin with `_`.
-fn selected(name: &str, selections: &Selections) -> Result<Vec<Node>, Reason> {
-    let them = name.eq_ignore_ascii_case("them");
+/// Returns the selections that a pattern names. `is_them` means all whose names do not begin with `_`.
+fn matching_selections(name: &str, selections: &Selections) -> Result<Vec<ConditionNode>, RuleErrorKind> {
+    let is_them = name.eq_ignore_ascii_case("them");
     let pattern = name_pattern(name);
-    let nodes: Vec<Node> = selections
+    let nodes: Vec<ConditionNode> = selections
         .iter()
         .filter(|selection| {
             let name = &selection.name;
-            if them { !name.starts_with('_') } else { pattern.matches(&fold_case(name)) }
+            if is_them { !name.starts_with('_') } else { pattern.matches(&fold_case(name)) }
         })
-        .map(|selection| Node::Selection(Arc::clone(selection)))
+        .map(|selection| ConditionNode::Selection(Arc::clone(selection)))
         .collect();
-    if nodes.is_empty() { Err(Reason::UnknownSelection { name: name.to_owned() }) } else { Ok(nodes) }
+    if nodes.is_empty() { Err(RuleErrorKind::UnknownSelection { name: name.to_owned() }) } else { Ok(nodes) }
 }

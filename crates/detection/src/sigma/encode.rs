@@ -1,6 +1,6 @@
 //! Encoded forms of texts, as attackers use them: UTF-16 and base64, at every offset.
 
-use super::pattern::{DASHES, Token};
+use super::pattern::{DASHES, PatternToken};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
@@ -40,34 +40,39 @@ impl Encoding {
 ///
 /// # Errors
 /// Returns the requirement that the text does not meet.
-pub(super) fn forms(tokens: &[Token], encodings: &[Encoding]) -> Result<Vec<Vec<Token>>, &'static str> {
+pub(super) fn encoded_forms(
+    tokens: &[PatternToken],
+    encodings: &[Encoding],
+) -> Result<Vec<Vec<PatternToken>>, &'static str> {
     let mut forms = Vec::new();
-    for text in texts(tokens)? {
+    for text in expand_dashes(tokens)? {
         for bytes in encode(&text, encodings) {
             if bytes.is_empty() {
                 return Err("long enough to encode independently of the surrounding text");
             }
             let text = String::from_utf8(bytes).map_err(|_| "ASCII, or encoded with base64 as well")?;
-            forms.push(text.chars().map(Token::Literal).collect());
+            forms.push(text.chars().map(PatternToken::Literal).collect());
         }
     }
     Ok(forms)
 }
 
 /// Returns the texts that tokens without wildcards stand for.
-fn texts(tokens: &[Token]) -> Result<Vec<String>, &'static str> {
+fn expand_dashes(tokens: &[PatternToken]) -> Result<Vec<String>, &'static str> {
     let mut texts = vec![String::new()];
     for token in tokens {
         match token {
-            Token::Literal(character) => texts.iter_mut().for_each(|text| text.push(*character)),
-            Token::Dash if texts.len() * DASHES.len() * tokens.len() > WIDENED_CHARACTERS_MAX => {
+            PatternToken::Literal(character) => texts.iter_mut().for_each(|text| text.push(*character)),
+            PatternToken::Dash if texts.len() * DASHES.len() * tokens.len() > WIDENED_CHARACTERS_MAX => {
                 return Err("shorter, or have fewer dashes");
             }
-            Token::Dash => {
-                let with = |text: &String| DASHES.map(|dash| format!("{text}{dash}"));
-                texts = texts.iter().flat_map(with).collect();
+            PatternToken::Dash => {
+                let with_dashes = |text: &String| DASHES.map(|dash| format!("{text}{dash}"));
+                texts = texts.iter().flat_map(with_dashes).collect();
             }
-            Token::Many | Token::One => return Err("without wildcards, which have no meaning in encoded text"),
+            PatternToken::AnySequence | PatternToken::AnyCharacter => {
+                return Err("without wildcards, which have no meaning in encoded text");
+            }
         }
     }
     Ok(texts)
@@ -91,9 +96,9 @@ fn encode(text: &str, encodings: &[Encoding]) -> Vec<Vec<u8>> {
     forms
 }
 
-fn utf16(bytes: &[u8], unit: impl Fn(u16) -> [u8; 2], byte_order_mark: &[u8]) -> Vec<u8> {
+fn utf16(bytes: &[u8], to_bytes: impl Fn(u16) -> [u8; 2], byte_order_mark: &[u8]) -> Vec<u8> {
     let mut wide = byte_order_mark.to_vec();
-    wide.extend(String::from_utf8_lossy(bytes).encode_utf16().flat_map(unit));
+    wide.extend(String::from_utf8_lossy(bytes).encode_utf16().flat_map(to_bytes));
     wide
 }
 
@@ -114,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn base64_offsets_are_those_of_the_specification() {
+    fn base64_offsets_match_specification() {
         let forms: Vec<String> =
             (0..3).map(|offset| String::from_utf8(base64_at(b"foobar", offset)).unwrap()).collect();
         assert_eq!(forms, ["Zm9vYmFy", "Zvb2Jhc", "mb29iYX"]);

@@ -10,7 +10,7 @@ pub struct RuleError {
     pub file: Arc<str>,
     /// The line, from 1. If the exact line is unknown, the first line of the document.
     pub line: u32,
-    pub reason: Reason,
+    pub reason: RuleErrorKind,
 }
 
 impl fmt::Display for RuleError {
@@ -22,7 +22,7 @@ impl std::error::Error for RuleError {}
 
 /// The reason why a rule was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Reason {
+pub enum RuleErrorKind {
     #[error("cannot be read: {cause}")]
     Unreadable {
         /// The error of the operating system.
@@ -33,7 +33,7 @@ pub enum Reason {
     TooManyFiles,
     /// A folder is a link, which may lead anywhere and even form a loop.
     #[error("symbolic links to folders are not followed")]
-    LinkedFolder,
+    SymlinkedFolder,
     /// The file is larger than [`super::FILE_SIZE_BYTES_MAX`], or its YAML aliases expand it too far.
     #[error("the file is too large")]
     TooLarge,
@@ -42,17 +42,17 @@ pub enum Reason {
     #[error("patterns and conditions exceed the memory limit")]
     TooCostly,
     #[error("invalid YAML: {cause}")]
-    NotYaml {
+    InvalidYaml {
         /// The error of the parser.
         cause: String,
     },
     #[error("a rule must be a mapping")]
     NotAMapping,
     #[error("{key} is missing")]
-    Missing { key: String },
+    MissingKey { key: String },
     /// A value has the wrong type or is out of range.
     #[error("{key} must be {expected}")]
-    Wrong { key: String, expected: &'static str },
+    InvalidValue { key: String, expected: &'static str },
     #[error("unknown modifier {modifier}")]
     UnknownModifier { modifier: String },
     /// Modifiers cannot be combined.
@@ -63,7 +63,7 @@ pub enum Reason {
     UnfilledPlaceholder { name: String },
     /// A pipeline drops all of a selection or of a part of one, which would then match everything.
     #[error("the pipeline drops every field of '{name}'")]
-    Emptied {
+    EmptySelection {
         /// The selection.
         name: String,
     },
@@ -77,35 +77,35 @@ pub enum Reason {
     #[error("{text} is not a network in CIDR notation")]
     BadCidr { text: String },
     /// A condition cannot be parsed.
-    #[error("syntax error in the condition at {at:?}")]
+    #[error("syntax error in the condition at {word:?}")]
     BadCondition {
         /// The word at which parsing stopped.
-        at: String,
+        word: String,
     },
     /// A condition names a selection that does not exist.
     #[error("unknown selection '{name}'")]
     UnknownSelection { name: String },
     /// An extended condition does not name one of the correlation's rules, which would be silenced for no reason.
     #[error("rule '{name}' is listed but not used in the condition")]
-    UnnamedRule {
+    UnusedRule {
         /// Its id or name.
         name: String,
     },
     /// A condition is longer than 64 KB.
     #[error("the condition is too long")]
-    TooLong,
+    ConditionTooLong,
     /// A condition or selection is nested deeper than [`super::DEPTH_MAX`].
     #[error("nested too deeply")]
     TooDeep,
     #[error("more than {max} opening brackets in one document")]
     TooManyBrackets { max: usize },
-    #[error("{what} is not supported")]
-    Unsupported { what: String },
+    #[error("{feature} is not supported")]
+    Unsupported { feature: String },
     /// A pipeline refuses rules for this log source.
-    #[error("refused by the pipeline: {why}")]
-    Refused {
+    #[error("refused by the pipeline: {message}")]
+    RefusedByPipeline {
         /// The reason given in the pipeline.
-        why: String,
+        message: String,
     },
     /// A filter targets a rule that is not a rule on single events.
     #[error("cannot filter '{name}': it is a correlation")]
@@ -115,13 +115,13 @@ pub enum Reason {
     },
     /// There are more rules than [`crate::rules::RULES_MAX`].
     #[error("too many rules in the rule set")]
-    TooMany,
+    TooManyRules,
     /// The tenant has more rules than its quota allows. Copies of rules that its filters narrow count too.
     #[error("tenant exceeds its quota of {max} rules")]
     OverQuota { max: usize },
     /// The configuration of packs and tenants is invalid.
-    #[error("{why}")]
-    Configuration { why: String },
+    #[error("{message}")]
+    Configuration { message: String },
     /// A correlation refers to a rule that is not loaded.
     #[error("unknown rule '{name}'")]
     UnknownRule {

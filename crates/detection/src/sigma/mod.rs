@@ -9,32 +9,32 @@
 
 pub(crate) mod budget;
 mod condition;
+mod context;
 mod correlate;
 mod document;
-mod effect;
 mod encode;
 mod error;
 mod grammar;
 mod keys;
-pub(crate) mod matcher;
+mod lines;
 mod modifier;
 pub(crate) mod pattern;
 mod pipeline;
 pub(crate) mod renumber;
 mod rule;
-mod scan;
 mod selection;
 mod time_part;
+pub(crate) mod tree;
 pub(crate) mod view;
 pub(crate) mod yaml;
 
-pub use document::{Document, parse, parse_with};
-pub use error::{Reason, RuleError};
+pub use document::{RuleDocument, parse, parse_with};
+pub use error::{RuleError, RuleErrorKind};
 pub use pipeline::Pipeline;
-pub use rule::{Filter, FilterTarget, Rule};
-pub use view::{FieldId, FieldNames, View};
+pub use rule::{FilterTarget, Rule, SigmaFilter};
+pub use view::{EventView, FieldId, FieldNames};
 
-pub(crate) use effect::Taxonomy;
+pub(crate) use context::Taxonomy;
 pub(crate) use rule::ExtraKind;
 
 use crate::alert::{RuleReference, Severity};
@@ -52,7 +52,7 @@ pub const VALUES_MAX: usize = 20_000;
 
 /// The properties of a rule apart from its detection.
 #[derive(Clone, Debug)]
-pub struct Header {
+pub struct RuleHeader {
     /// The rule's id (or name, or title), title, semantic hash and tags.
     pub reference: RuleReference,
     /// The rule's `name`, by which correlations may refer to it.
@@ -61,7 +61,7 @@ pub struct Header {
     /// Whether the rule raises alerts even if a correlation uses it: `alerts: true` beside the title.
     pub always_alerts: bool,
     /// Whether the rule only counts the alerts that it would raise: `shadow: true` beside the title.
-    pub shadow: bool,
+    pub is_shadow: bool,
     pub description: Option<Arc<str>>,
     /// The runbook for the rule's alerts: the first of its `references` that is a file and not a URL.
     pub runbook: Option<Arc<str>>,
@@ -97,31 +97,31 @@ pub struct LogSourceFilter {
 
 impl LogSourceFilter {
     /// Returns whether the rule is for events of that source. Case and surrounding space of labels do not matter.
-    pub fn admits(&self, source: &LogSource) -> bool {
-        let among = |wanted: &Option<Arc<str>>, mut labels: &mut dyn Iterator<Item = &str>| {
-            wanted.as_deref().is_none_or(|wanted| Iterator::any(&mut labels, |label| is_same(wanted, label)))
+    pub fn matches(&self, source: &LogSource) -> bool {
+        let matches_any = |wanted: &Option<Arc<str>>, mut labels: &mut dyn Iterator<Item = &str>| {
+            wanted.as_deref().is_none_or(|wanted| Iterator::any(&mut labels, |label| labels_equal(wanted, label)))
         };
-        among(&self.product, &mut source.product.as_deref().into_iter())
-            && among(&self.category, &mut source.categories())
-            && among(&self.service, &mut source.services.iter().map(AsRef::as_ref))
+        matches_any(&self.product, &mut source.product.as_deref().into_iter())
+            && matches_any(&self.category, &mut source.categories())
+            && matches_any(&self.service, &mut source.services.iter().map(AsRef::as_ref))
     }
 
     /// Returns whether every event that `other` matches is also matched by this filter.
     pub fn contains(&self, other: &Self) -> bool {
-        let holds = |wanted: &Option<Arc<str>>, label: &Option<Arc<str>>| match (wanted, label) {
+        let covers = |wanted: &Option<Arc<str>>, label: &Option<Arc<str>>| match (wanted, label) {
             (None, _) => true,
-            (Some(wanted), Some(label)) => is_same(wanted, label),
+            (Some(wanted), Some(label)) => labels_equal(wanted, label),
             (Some(_), None) => false,
         };
-        holds(&self.product, &other.product)
-            && holds(&self.category, &other.category)
-            && holds(&self.service, &other.service)
+        covers(&self.product, &other.product)
+            && covers(&self.category, &other.category)
+            && covers(&self.service, &other.service)
     }
 }
 
 /// Returns whether two labels of log sources are equal.
-fn is_same(one: &str, other: &str) -> bool {
-    one == other || events::source::text::fold_case(one.trim()) == events::source::text::fold_case(other.trim())
+fn labels_equal(left: &str, right: &str) -> bool {
+    left == right || events::source::text::fold_case(left.trim()) == events::source::text::fold_case(right.trim())
 }
 
 /// The type of a correlation.
@@ -136,22 +136,22 @@ pub enum CorrelationKind {
     /// A minimum number of the rules, in their order.
     TemporalOrdered { at_least: u32 },
     /// The number of matching rules, within bounds that further matches may violate again.
-    Rules {
+    BoundedRuleCount {
         /// Whether only rules that match in their order count.
         ordered: bool,
         /// The bounds, all of which must hold.
         bounds: Vec<Bound>,
     },
     /// A number of events, or of distinct values of fields, within bounds that further events may violate again.
-    Count {
+    BoundedCount {
         /// The fields whose values are counted. If there are none, events are counted.
         fields: Vec<String>,
         /// The bounds, all of which must hold.
         bounds: Vec<Bound>,
     },
     /// An aggregate of the values of a field, within bounds.
-    Value {
-        of: Aggregate,
+    Aggregation {
+        aggregate: Aggregate,
         field: String,
         /// The bounds, all of which must hold.
         bounds: Vec<Bound>,
@@ -176,13 +176,13 @@ impl CorrelationKind {
             Self::ValueCount { .. } => "value_count",
             Self::Temporal { .. } => "temporal",
             Self::TemporalOrdered { .. } => "temporal_ordered",
-            Self::Rules { ordered: false, .. } => "temporal with bounds other than gt or gte",
-            Self::Rules { ordered: true, .. } => "temporal_ordered with bounds other than gt or gte",
-            Self::Count { fields, .. } if fields.is_empty() => "event_count with bounds other than gt or gte",
-            Self::Count { .. } => "value_count with bounds other than gt or gte",
-            Self::Value { of: Aggregate::Sum, .. } => "value_sum",
-            Self::Value { of: Aggregate::Average, .. } => "value_avg",
-            Self::Value { of: Aggregate::Percentile(_) | Aggregate::Share, .. } => "value_percentile",
+            Self::BoundedRuleCount { ordered: false, .. } => "temporal with bounds other than gt or gte",
+            Self::BoundedRuleCount { ordered: true, .. } => "temporal_ordered with bounds other than gt or gte",
+            Self::BoundedCount { fields, .. } if fields.is_empty() => "event_count with bounds other than gt or gte",
+            Self::BoundedCount { .. } => "value_count with bounds other than gt or gte",
+            Self::Aggregation { aggregate: Aggregate::Sum, .. } => "value_sum",
+            Self::Aggregation { aggregate: Aggregate::Average, .. } => "value_avg",
+            Self::Aggregation { aggregate: Aggregate::Percentile(_) | Aggregate::Share, .. } => "value_percentile",
             Self::Expression { ordered: false, .. } => "temporal with an extended condition",
             Self::Expression { ordered: true, .. } => "temporal_ordered with an extended condition",
             Self::FirstSeen => "first_seen",
@@ -191,19 +191,25 @@ impl CorrelationKind {
     }
 
     /// Returns whether it tells its rules apart (the temporal types) instead of pooling their matches.
-    pub(crate) fn is_about_rules(&self) -> bool {
+    pub(crate) fn is_temporal(&self) -> bool {
         match self {
-            Self::Temporal { .. } | Self::TemporalOrdered { .. } | Self::Rules { .. } | Self::Expression { .. } => true,
-            Self::EventCount { .. } | Self::ValueCount { .. } | Self::Count { .. } | Self::Value { .. } => false,
+            Self::Temporal { .. }
+            | Self::TemporalOrdered { .. }
+            | Self::BoundedRuleCount { .. }
+            | Self::Expression { .. } => true,
+            Self::EventCount { .. }
+            | Self::ValueCount { .. }
+            | Self::BoundedCount { .. }
+            | Self::Aggregation { .. } => false,
             Self::FirstSeen | Self::Overlap { .. } => false,
         }
     }
 
     /// Returns the fields whose values it uses.
-    pub(crate) fn fields(&self) -> Vec<String> {
+    pub(crate) fn value_fields(&self) -> Vec<String> {
         match self {
-            Self::ValueCount { fields, .. } | Self::Count { fields, .. } => fields.clone(),
-            Self::Value { field, .. } | Self::Overlap { field, .. } => vec![field.clone()],
+            Self::ValueCount { fields, .. } | Self::BoundedCount { fields, .. } => fields.clone(),
+            Self::Aggregation { field, .. } | Self::Overlap { field, .. } => vec![field.clone()],
             _ => Vec::new(),
         }
     }
@@ -249,7 +255,7 @@ pub enum Comparison {
 
 impl Comparison {
     /// Returns its mathematical sign.
-    pub(crate) const fn sign(self) -> &'static str {
+    pub(crate) const fn symbol(self) -> &'static str {
         match self {
             Self::Greater => ">",
             Self::GreaterOrEqual => "≥",
@@ -278,7 +284,7 @@ pub enum RuleExpression {
 /// A parsed correlation rule. It names the rules that it uses; they are resolved when a rule set is built.
 #[derive(Clone, Debug)]
 pub struct Correlation {
-    pub header: Header,
+    pub header: RuleHeader,
     /// Its type and threshold.
     pub kind: CorrelationKind,
     /// The ids or names of the rules that it uses, in order.

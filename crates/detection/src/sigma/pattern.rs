@@ -5,12 +5,12 @@ use std::fmt;
 
 /// An element of a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Token {
+pub(crate) enum PatternToken {
     Literal(char),
     /// Any number of characters, including none.
-    Many,
+    AnySequence,
     /// Any single character.
-    One,
+    AnyCharacter,
     /// Any of the characters that begin a command-line option.
     Dash,
 }
@@ -19,30 +19,33 @@ pub(crate) enum Token {
 pub(super) const DASHES: [char; 5] = ['-', '/', '\u{2013}', '\u{2014}', '\u{2015}'];
 
 /// Parses the wildcards and escapes of a text. A `\` before any character except `*`, `?` and `\` is literal.
-pub(crate) fn read(text: &str) -> Vec<Token> {
+pub(crate) fn tokenise(text: &str) -> Vec<PatternToken> {
     let mut tokens = Vec::with_capacity(text.len());
     let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         tokens.push(match character {
-            '*' => Token::Many,
-            '?' => Token::One,
+            '*' => PatternToken::AnySequence,
+            '?' => PatternToken::AnyCharacter,
             '\\' => match characters.next_if(|next| matches!(next, '*' | '?' | '\\')) {
-                Some(escaped) => Token::Literal(escaped),
-                None => Token::Literal('\\'),
+                Some(escaped) => PatternToken::Literal(escaped),
+                None => PatternToken::Literal('\\'),
             },
-            other => Token::Literal(other),
+            other => PatternToken::Literal(other),
         });
     }
     tokens
 }
 
-/// Implements `windash`: replaces each `-` or `/` that begins an option with [`Token::Dash`].
-pub(crate) fn widen_dashes(tokens: &mut [Token]) {
-    let is_word = |token: Option<&Token>| matches!(token, Some(Token::Literal(c)) if c.is_alphanumeric() || *c == '_');
+/// Implements `windash`: replaces each `-` or `/` that begins an option with [`PatternToken::Dash`].
+pub(crate) fn widen_dashes(tokens: &mut [PatternToken]) {
+    let is_word = |token: Option<&PatternToken>| matches!(token, Some(PatternToken::Literal(c)) if c.is_alphanumeric() || *c == '_');
     for index in 0..tokens.len() {
         let before = index.checked_sub(1).and_then(|before| tokens.get(before));
-        if matches!(tokens[index], Token::Literal('-' | '/')) && !is_word(before) && is_word(tokens.get(index + 1)) {
-            tokens[index] = Token::Dash;
+        if matches!(tokens[index], PatternToken::Literal('-' | '/'))
+            && !is_word(before)
+            && is_word(tokens.get(index + 1))
+        {
+            tokens[index] = PatternToken::Dash;
         }
     }
 }
@@ -54,20 +57,20 @@ pub(crate) enum Pattern {
     StartsWith(String),
     EndsWith(String),
     Anything,
-    Glob(Vec<Token>),
+    Glob(Vec<PatternToken>),
 }
 
 impl Pattern {
     /// Returns the cheapest pattern for the tokens. It is folded unless case matters.
-    pub(crate) fn new(tokens: &[Token], cased: bool) -> Self {
-        let open_start = tokens.first() == Some(&Token::Many);
-        let open_end = tokens.last() == Some(&Token::Many);
-        if tokens.iter().all(|token| *token == Token::Many) && open_start {
+    pub(crate) fn new(tokens: &[PatternToken], cased: bool) -> Self {
+        let open_start = tokens.first() == Some(&PatternToken::AnySequence);
+        let open_end = tokens.last() == Some(&PatternToken::AnySequence);
+        if tokens.iter().all(|token| *token == PatternToken::AnySequence) && open_start {
             return Self::Anything;
         }
         let inner = &tokens[usize::from(open_start)..tokens.len() - usize::from(open_end)];
         let literal: Option<String> =
-            inner.iter().map(|token| if let Token::Literal(c) = token { Some(*c) } else { None }).collect();
+            inner.iter().map(|token| if let PatternToken::Literal(c) = token { Some(*c) } else { None }).collect();
         let Some(literal) = literal else {
             return Self::Glob(if cased { tokens.to_vec() } else { fold_tokens(tokens) });
         };
@@ -88,7 +91,7 @@ impl Pattern {
             Self::StartsWith(literal) => text.starts_with(literal.as_str()),
             Self::EndsWith(literal) => text.ends_with(literal.as_str()),
             Self::Anything => true,
-            Self::Glob(tokens) => glob(tokens, text),
+            Self::Glob(tokens) => matches_glob(tokens, text),
         }
     }
 }
@@ -105,10 +108,10 @@ impl fmt::Display for Pattern {
                 f.write_str("is like \"")?;
                 for token in tokens {
                     match token {
-                        Token::Literal(character) => write!(f, "{}", character.escape_debug())?,
-                        Token::Many => f.write_str("*")?,
-                        Token::One => f.write_str("?")?,
-                        Token::Dash => f.write_str("[-/–—―]")?,
+                        PatternToken::Literal(character) => write!(f, "{}", character.escape_debug())?,
+                        PatternToken::AnySequence => f.write_str("*")?,
+                        PatternToken::AnyCharacter => f.write_str("?")?,
+                        PatternToken::Dash => f.write_str("[-/–—―]")?,
                     }
                 }
                 f.write_str("\"")
@@ -117,11 +120,11 @@ impl fmt::Display for Pattern {
     }
 }
 
-fn fold_tokens(tokens: &[Token]) -> Vec<Token> {
+fn fold_tokens(tokens: &[PatternToken]) -> Vec<PatternToken> {
     let mut folded = Vec::with_capacity(tokens.len());
     for token in tokens {
         match token {
-            Token::Literal(c) => folded.extend(fold_character_case(*c).map(Token::Literal)),
+            PatternToken::Literal(c) => folded.extend(fold_character_case(*c).map(PatternToken::Literal)),
             other => folded.push(*other),
         }
     }
@@ -129,19 +132,19 @@ fn fold_tokens(tokens: &[Token]) -> Vec<Token> {
 }
 
 /// Matches a text with a single backtracking position, in time proportional to pattern length times text length.
-pub(crate) fn glob(tokens: &[Token], text: &str) -> bool {
+pub(crate) fn matches_glob(tokens: &[PatternToken], text: &str) -> bool {
     let mut rest = text;
     let mut index = 0;
     let mut last_star: Option<(usize, &str)> = None;
     loop {
         let first = rest.chars().next();
         match (tokens.get(index), first) {
-            (Some(Token::Many), _) => {
+            (Some(PatternToken::AnySequence), _) => {
                 index += 1;
                 last_star = Some((index, rest));
                 continue;
             }
-            (Some(token), Some(character)) if accepts(*token, character) => {
+            (Some(token), Some(character)) if token_matches(*token, character) => {
                 index += 1;
                 rest = &rest[character.len_utf8()..];
                 continue;
@@ -158,12 +161,12 @@ pub(crate) fn glob(tokens: &[Token], text: &str) -> bool {
     }
 }
 
-fn accepts(token: Token, character: char) -> bool {
+fn token_matches(token: PatternToken, character: char) -> bool {
     match token {
-        Token::Literal(literal) => literal == character,
-        Token::One => true,
-        Token::Dash => DASHES.contains(&character),
-        Token::Many => false,
+        PatternToken::Literal(literal) => literal == character,
+        PatternToken::AnyCharacter => true,
+        PatternToken::Dash => DASHES.contains(&character),
+        PatternToken::AnySequence => false,
     }
 }
 
@@ -172,35 +175,35 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(pattern: &str, text: &str, expect: bool) {
-        let pattern = Pattern::new(&read(pattern), false);
-        assert_eq!(pattern.matches(&fold_case(text)), expect, "{pattern:?} on {text}");
+    fn assert_match(pattern: &str, text: &str, expected: bool) {
+        let pattern = Pattern::new(&tokenise(pattern), false);
+        assert_eq!(pattern.matches(&fold_case(text)), expected, "{pattern:?} on {text}");
     }
 
     #[test]
-    fn wildcards_and_escapes_follow_the_specification() {
-        check("abc", "ABC", true);
-        check("a*c", "abbbc", true);
-        check("a*c", "abbbd", false);
-        check("a?c", "abc", true);
-        check("a?c", "ac", false);
-        check("*b*", "abc", true);
-        check(r"a\*c", "a*c", true);
-        check(r"a\*c", "abc", false);
-        check(r"C:\Windows\*", r"c:\windows\system32", false);
-        check(r"C:\Windows\\*", r"c:\windows\system32", true);
-        check(r"\\\\server\share", r"\\server\share", true);
-        check(r"*\cmd.exe", r"C:\cmd.exe", true);
-        check("*a*b*c*", "xxaxxbxxc", true);
-        check("*a*b*c*", "xxaxxcxxb", false);
-        check("", "", true);
-        check("", "a", false);
-        check("*", "", true);
+    fn wildcards_and_escapes_follow_specification() {
+        assert_match("abc", "ABC", true);
+        assert_match("a*c", "abbbc", true);
+        assert_match("a*c", "abbbd", false);
+        assert_match("a?c", "abc", true);
+        assert_match("a?c", "ac", false);
+        assert_match("*b*", "abc", true);
+        assert_match(r"a\*c", "a*c", true);
+        assert_match(r"a\*c", "abc", false);
+        assert_match(r"C:\Windows\*", r"c:\windows\system32", false);
+        assert_match(r"C:\Windows\\*", r"c:\windows\system32", true);
+        assert_match(r"\\\\server\share", r"\\server\share", true);
+        assert_match(r"*\cmd.exe", r"C:\cmd.exe", true);
+        assert_match("*a*b*c*", "xxaxxbxxc", true);
+        assert_match("*a*b*c*", "xxaxxcxxb", false);
+        assert_match("", "", true);
+        assert_match("", "a", false);
+        assert_match("*", "", true);
     }
 
     #[test]
-    fn dashes_widen_only_where_an_option_begins() {
-        let mut tokens = read("a -enc x-y");
+    fn windash_widens_only_option_dashes() {
+        let mut tokens = tokenise("a -enc x-y");
         widen_dashes(&mut tokens);
         let pattern = Pattern::new(&tokens, false);
         assert!(pattern.matches("a /enc x-y"));

@@ -4,10 +4,10 @@
 //! placeholders and add conditions. Conditions on fields use the names in the rules. Unsupported elements of a pipeline
 //! are errors and never ignored.
 
-use super::error::{Reason, RuleError};
-use super::pattern::{Pattern, read};
-use super::yaml::{self, log_source, strings};
-use super::{FILE_SIZE_BYTES_MAX, LogSourceFilter, scan};
+use super::error::{RuleError, RuleErrorKind};
+use super::pattern::{Pattern, tokenise};
+use super::yaml::{self, parse_log_source, string_list};
+use super::{FILE_SIZE_BYTES_MAX, LogSourceFilter, lines};
 use events::source::text::fold_case;
 use regex::{Regex, RegexBuilder};
 use serde_yaml_ng::{Mapping, Value};
@@ -22,7 +22,7 @@ pub const PLACEHOLDER_VALUES_MAX: usize = 10_000;
 const REGEX_SIZE_BYTES_MAX: usize = 512 * 1024;
 
 /// The pipeline from Sigma's Windows and Linux names to those of OCSF, for rules from SigmaHQ.
-const TO_OCSF: &str = include_str!("ocsf.yml");
+const OCSF_PIPELINE_YAML: &str = include_str!("ocsf.yml");
 
 /// The translation of rules. The default changes nothing.
 #[derive(Clone, Debug, Default)]
@@ -33,7 +33,7 @@ pub struct Pipeline {
 
 #[derive(Clone, Debug)]
 struct Transformation {
-    action: Action,
+    action: TransformAction,
     /// The log sources of the rules that it applies to. If there are none, it applies to every rule.
     sources: Vec<LogSourceFilter>,
     /// The fields whose values it applies to. If there are none, it applies to every field.
@@ -41,56 +41,56 @@ struct Transformation {
 }
 
 #[derive(Clone, Debug)]
-enum Action {
+enum TransformAction {
     Rename(BTreeMap<String, Vec<String>>),
     Prefix(String),
     Suffix(String),
-    Source(LogSourceFilter),
+    ChangeSource(LogSourceFilter),
     /// Replacements for whole values.
-    Values(BTreeMap<String, Vec<String>>),
+    MapValues(BTreeMap<String, Vec<String>>),
     /// A replacement for parts of values.
     Replace(Regex, String),
     FillPlaceholders,
-    AnyPlaceholder,
-    Add(Mapping),
-    Drop(Vec<String>),
+    WildcardPlaceholders,
+    AddCondition(Mapping),
+    DropFields(Vec<String>),
     Refuse(String),
 }
 
 /// The replacement of a placeholder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Filling<'a> {
+pub(super) enum PlaceholderValues<'a> {
     Values(&'a [String]),
-    Anything,
-    Nothing,
+    Wildcard,
+    Undefined,
 }
 
 impl Pipeline {
     /// Returns the pipeline from Sigma's names to those of OCSF.
     pub fn ocsf() -> Self {
-        Self::read(&"ocsf.yml".into(), TO_OCSF).expect("built-in OCSF pipeline is valid")
+        Self::parse(&"ocsf.yml".into(), OCSF_PIPELINE_YAML).expect("built-in OCSF pipeline is valid")
     }
 
     /// Parses a pipeline.
     ///
     /// # Errors
     /// Returns the error with file and line if the pipeline is invalid.
-    pub fn read(file: &Arc<str>, text: &str) -> Result<Self, RuleError> {
+    pub fn parse(file: &Arc<str>, text: &str) -> Result<Self, RuleError> {
         let error = |line, reason| RuleError { file: file.clone(), line, reason };
         if text.len() > FILE_SIZE_BYTES_MAX {
-            return Err(error(1, Reason::TooLarge));
+            return Err(error(1, RuleErrorKind::TooLarge));
         }
-        let value = yaml::read(text).map_err(|(line, reason)| error(line + 1, reason))?;
-        parse(&value).map_err(|(key, reason)| error(scan::line_of(text, 1, &key), reason))
+        let value = yaml::parse(text).map_err(|(line, reason)| error(line + 1, reason))?;
+        parse_pipeline(&value).map_err(|(key, reason)| error(lines::find_line(text, 1, &key), reason))
     }
 
     /// Adds values for a placeholder to those in the file's `vars`.
     #[must_use]
     pub fn with_values(mut self, placeholder: &str, values: Vec<String>) -> Self {
         self.variables.insert(placeholder.to_owned(), values);
-        if !self.transformations.iter().any(|t| matches!(t.action, Action::FillPlaceholders)) {
+        if !self.transformations.iter().any(|step| matches!(step.action, TransformAction::FillPlaceholders)) {
             self.transformations.push(Transformation {
-                action: Action::FillPlaceholders,
+                action: TransformAction::FillPlaceholders,
                 sources: Vec::new(),
                 fields: Vec::new(),
             });
@@ -111,11 +111,11 @@ impl Pipeline {
         let mut names = vec![field.to_owned()];
         for action in self.actions(source) {
             names = match action {
-                Action::Rename(map) => {
+                TransformAction::Rename(map) => {
                     names.into_iter().flat_map(|name| map.get(&name).cloned().unwrap_or_else(|| vec![name])).collect()
                 }
-                Action::Prefix(prefix) => names.into_iter().map(|name| format!("{prefix}{name}")).collect(),
-                Action::Suffix(suffix) => names.into_iter().map(|name| format!("{name}{suffix}")).collect(),
+                TransformAction::Prefix(prefix) => names.into_iter().map(|name| format!("{prefix}{name}")).collect(),
+                TransformAction::Suffix(suffix) => names.into_iter().map(|name| format!("{name}{suffix}")).collect(),
                 _ => names,
             };
         }
@@ -126,14 +126,14 @@ impl Pipeline {
     /// [`Self::event_names`].
     pub fn rule_names(&self, source: &LogSourceFilter, field: &str) -> Vec<String> {
         let mut names = vec![field.to_owned()];
-        let actions: Vec<&Action> = self.actions(source).collect();
+        let actions: Vec<&TransformAction> = self.actions(source).collect();
         for action in actions.into_iter().rev() {
             names = match action {
-                Action::Rename(map) => names.into_iter().flat_map(|name| renamed_from(map, name)).collect(),
-                Action::Prefix(prefix) => {
+                TransformAction::Rename(map) => names.into_iter().flat_map(|name| original_names(map, name)).collect(),
+                TransformAction::Prefix(prefix) => {
                     names.into_iter().filter_map(|name| name.strip_prefix(prefix.as_str()).map(str::to_owned)).collect()
                 }
-                Action::Suffix(suffix) => {
+                TransformAction::Suffix(suffix) => {
                     names.into_iter().filter_map(|name| name.strip_suffix(suffix.as_str()).map(str::to_owned)).collect()
                 }
                 _ => names,
@@ -142,21 +142,23 @@ impl Pipeline {
         names
     }
 
-    fn actions(&self, source: &LogSourceFilter) -> impl Iterator<Item = &Action> {
-        self.transformations.iter().filter(|step| step.is_for(source)).map(|step| &step.action)
+    fn actions(&self, source: &LogSourceFilter) -> impl Iterator<Item = &TransformAction> {
+        self.transformations.iter().filter(|step| step.applies_to_source(source)).map(|step| &step.action)
     }
 
     /// Returns the texts that events use for a value of a rule, or `None` if it is unchanged. If there are several, any
     /// of them may occur.
-    pub(super) fn values(&self, source: &LogSourceFilter, field: &str, text: &str) -> Option<Vec<String>> {
+    pub(super) fn event_values(&self, source: &LogSourceFilter, field: &str, text: &str) -> Option<Vec<String>> {
         let mut texts = vec![text.to_owned()];
-        for step in self.transformations.iter().filter(|step| step.is_for(source) && step.is_for_field(field)) {
+        for step in
+            self.transformations.iter().filter(|step| step.applies_to_source(source) && step.applies_to_field(field))
+        {
             texts = match &step.action {
-                Action::Values(map) => {
+                TransformAction::MapValues(map) => {
                     texts.into_iter().flat_map(|text| map.get(&text).cloned().unwrap_or_else(|| vec![text])).collect()
                 }
-                Action::Replace(regex, by) => {
-                    texts.iter().map(|text| regex.replace_all(text, by.as_str()).into_owned()).collect()
+                TransformAction::Replace(regex, replacement) => {
+                    texts.iter().map(|text| regex.replace_all(text, replacement.as_str()).into_owned()).collect()
                 }
                 _ => texts,
             };
@@ -165,89 +167,96 @@ impl Pipeline {
     }
 
     /// Returns the log source after `change_logsource`; the last one that applies wins.
-    pub(super) fn source(&self, source: &LogSourceFilter) -> LogSourceFilter {
+    pub(super) fn event_source(&self, source: &LogSourceFilter) -> LogSourceFilter {
         let replaced = self.actions(source).filter_map(|action| match action {
-            Action::Source(replacement) => Some(replacement.clone()),
+            TransformAction::ChangeSource(replacement) => Some(replacement.clone()),
             _ => None,
         });
         replaced.last().unwrap_or_else(|| source.clone())
     }
 
-    pub(super) fn added(&self, source: &LogSourceFilter) -> impl Iterator<Item = &Mapping> {
-        self.actions(source).filter_map(|action| if let Action::Add(fields) = action { Some(fields) } else { None })
+    pub(super) fn added_conditions(&self, source: &LogSourceFilter) -> impl Iterator<Item = &Mapping> {
+        self.actions(source)
+            .filter_map(|action| if let TransformAction::AddCondition(fields) = action { Some(fields) } else { None })
     }
 
-    pub(super) fn drops(&self, source: &LogSourceFilter, field: &str) -> bool {
-        self.actions(source)
-            .any(|action| matches!(action, Action::Drop(fields) if fields.iter().any(|name| name == field)))
+    pub(super) fn drops_field(&self, source: &LogSourceFilter, field: &str) -> bool {
+        self.actions(source).any(
+            |action| matches!(action, TransformAction::DropFields(fields) if fields.iter().any(|name| name == field)),
+        )
     }
 
     pub(super) fn refusal(&self, source: &LogSourceFilter) -> Option<&str> {
-        self.actions(source).find_map(|action| if let Action::Refuse(why) = action { Some(why.as_str()) } else { None })
+        self.actions(source).find_map(|action| {
+            if let TransformAction::Refuse(message) = action { Some(message.as_str()) } else { None }
+        })
     }
 
     /// Returns the values of a placeholder. The first transformation that can fill it decides.
-    pub(super) fn fill(&self, source: &LogSourceFilter, placeholder: &str) -> Filling<'_> {
+    pub(super) fn placeholder_values(&self, source: &LogSourceFilter, placeholder: &str) -> PlaceholderValues<'_> {
         for action in self.actions(source) {
             match (action, self.variables.get(placeholder)) {
-                (Action::FillPlaceholders, Some(values)) if !values.is_empty() => return Filling::Values(values),
-                (Action::AnyPlaceholder, _) => return Filling::Anything,
+                (TransformAction::FillPlaceholders, Some(values)) if !values.is_empty() => {
+                    return PlaceholderValues::Values(values);
+                }
+                (TransformAction::WildcardPlaceholders, _) => return PlaceholderValues::Wildcard,
                 _ => {}
             }
         }
-        Filling::Nothing
+        PlaceholderValues::Undefined
     }
 }
 
 /// Returns the names that a map translates to `name`, or `name` itself if there are none.
-fn renamed_from(map: &BTreeMap<String, Vec<String>>, name: String) -> Vec<String> {
-    let mut from: Vec<String> =
-        map.iter().filter(|(_, names)| names.contains(&name)).map(|(from, _)| from.clone()).collect();
-    if from.is_empty() || !map.contains_key(&name) && from.contains(&name) {
-        from.push(name);
+fn original_names(map: &BTreeMap<String, Vec<String>>, name: String) -> Vec<String> {
+    let mut originals: Vec<String> =
+        map.iter().filter(|(_, names)| names.contains(&name)).map(|(originals, _)| originals.clone()).collect();
+    if originals.is_empty() || !map.contains_key(&name) && originals.contains(&name) {
+        originals.push(name);
     }
-    from
+    originals
 }
 
 impl Transformation {
-    fn is_for(&self, source: &LogSourceFilter) -> bool {
+    fn applies_to_source(&self, source: &LogSourceFilter) -> bool {
         self.sources.is_empty() || self.sources.iter().any(|wanted| wanted.contains(source))
     }
 
-    fn is_for_field(&self, field: &str) -> bool {
+    fn applies_to_field(&self, field: &str) -> bool {
         self.fields.is_empty() || self.fields.iter().any(|wanted| wanted == field)
     }
 }
 
-type Failure = (String, Reason);
+type PipelineKeyError = (String, RuleErrorKind);
 
-fn wrong(key: &str, expected: &'static str) -> Failure {
-    (key.to_owned(), Reason::Wrong { key: key.to_owned(), expected })
+fn invalid_value(key: &str, expected: &'static str) -> PipelineKeyError {
+    (key.to_owned(), RuleErrorKind::InvalidValue { key: key.to_owned(), expected })
 }
 
-fn unsupported(key: &str, what: &str) -> Failure {
-    (what.to_owned(), Reason::Unsupported { what: format!("{key} {what}") })
+fn unsupported(key: &str, value: &str) -> PipelineKeyError {
+    (value.to_owned(), RuleErrorKind::Unsupported { feature: format!("{key} {value}") })
 }
 
-fn parse(value: &Value) -> Result<Pipeline, Failure> {
-    let root = value.as_mapping().ok_or((String::new(), Reason::NotAMapping))?;
+fn parse_pipeline(value: &Value) -> Result<Pipeline, PipelineKeyError> {
+    let root = value.as_mapping().ok_or((String::new(), RuleErrorKind::NotAMapping))?;
     let mut pipeline = Pipeline::default();
     for (key, value) in root {
         match key.as_str().unwrap_or_default() {
             "name" | "priority" | "allowed_backends" => {}
             "vars" => {
-                let variables = value.as_mapping().ok_or_else(|| wrong("vars", "a mapping"))?;
+                let variables = value.as_mapping().ok_or_else(|| invalid_value("vars", "a mapping"))?;
                 for (name, values) in variables {
-                    let name = name.as_str().ok_or_else(|| wrong("vars", "a mapping with string keys"))?;
-                    let values = texts(values).filter(|values| (1..=PLACEHOLDER_VALUES_MAX).contains(&values.len()));
-                    let values = values.ok_or_else(|| wrong(name, "a value or a list of 1 to 10000"))?;
+                    let name = name.as_str().ok_or_else(|| invalid_value("vars", "a mapping with string keys"))?;
+                    let values =
+                        parse_scalars(values).filter(|values| (1..=PLACEHOLDER_VALUES_MAX).contains(&values.len()));
+                    let values = values.ok_or_else(|| invalid_value(name, "a value or a list of 1 to 10000"))?;
                     pipeline.variables.insert(name.to_owned(), values);
                 }
             }
             "transformations" => {
                 let steps = value.as_sequence().filter(|steps| steps.len() <= TRANSFORMATIONS_MAX);
-                let steps = steps.ok_or_else(|| wrong("transformations", "a list of at most 1024"))?;
-                pipeline.transformations = steps.iter().map(transformation).collect::<Result<_, _>>()?;
+                let steps = steps.ok_or_else(|| invalid_value("transformations", "a list of at most 1024"))?;
+                pipeline.transformations = steps.iter().map(parse_transformation).collect::<Result<_, _>>()?;
             }
             other => return Err(unsupported("pipeline key", other)),
         }
@@ -255,33 +264,35 @@ fn parse(value: &Value) -> Result<Pipeline, Failure> {
     Ok(pipeline)
 }
 
-fn transformation(value: &Value) -> Result<Transformation, Failure> {
-    let step = value.as_mapping().ok_or_else(|| wrong("transformations", "a list of mappings"))?;
-    let text = |key: &'static str| step.get(key).and_then(Value::as_str).ok_or_else(|| wrong(key, "a string"));
+fn parse_transformation(value: &Value) -> Result<Transformation, PipelineKeyError> {
+    let step = value.as_mapping().ok_or_else(|| invalid_value("transformations", "a list of mappings"))?;
+    let text = |key: &'static str| step.get(key).and_then(Value::as_str).ok_or_else(|| invalid_value(key, "a string"));
     let action = match text("type")? {
-        "field_name_mapping" => Action::Rename(renaming(step.get("mapping"))?),
-        "field_name_prefix" => Action::Prefix(text("prefix")?.to_owned()),
-        "field_name_suffix" => Action::Suffix(text("suffix")?.to_owned()),
-        "map_string" => Action::Values(renaming(step.get("mapping"))?),
+        "field_name_mapping" => TransformAction::Rename(parse_mapping(step.get("mapping"))?),
+        "field_name_prefix" => TransformAction::Prefix(text("prefix")?.to_owned()),
+        "field_name_suffix" => TransformAction::Suffix(text("suffix")?.to_owned()),
+        "map_string" => TransformAction::MapValues(parse_mapping(step.get("mapping"))?),
         "replace_string" => {
             let regex = RegexBuilder::new(text("regex")?).size_limit(REGEX_SIZE_BYTES_MAX).build();
             let regex = regex.map_err(|error| (text("regex").unwrap_or_default().to_owned(), bad_regex(&error)))?;
-            Action::Replace(regex, text("replacement")?.to_owned())
+            TransformAction::Replace(regex, text("replacement")?.to_owned())
         }
-        "change_logsource" => Action::Source(log_source(step).map_err(|key| wrong(&key, "a string"))?),
-        "value_placeholders" => Action::FillPlaceholders,
-        "wildcard_placeholders" => Action::AnyPlaceholder,
+        "change_logsource" => {
+            TransformAction::ChangeSource(parse_log_source(step).map_err(|key| invalid_value(&key, "a string"))?)
+        }
+        "value_placeholders" => TransformAction::FillPlaceholders,
+        "wildcard_placeholders" => TransformAction::WildcardPlaceholders,
         "add_condition" => {
             let fields = step.get("conditions").and_then(Value::as_mapping);
-            Action::Add(fields.ok_or_else(|| wrong("conditions", "a mapping"))?.clone())
+            TransformAction::AddCondition(fields.ok_or_else(|| invalid_value("conditions", "a mapping"))?.clone())
         }
-        "drop_detection_item" => {
-            Action::Drop(step.get("fields").and_then(strings).ok_or_else(|| wrong("fields", "a list of fields"))?)
-        }
-        "rule_failure" => Action::Refuse(text("message")?.to_owned()),
+        "drop_detection_item" => TransformAction::DropFields(
+            step.get("fields").and_then(string_list).ok_or_else(|| invalid_value("fields", "a list of fields"))?,
+        ),
+        "rule_failure" => TransformAction::Refuse(text("message")?.to_owned()),
         other => return Err(unsupported("transformation", other)),
     };
-    let known = [
+    let known_keys = [
         "id",
         "type",
         "mapping",
@@ -299,7 +310,7 @@ fn transformation(value: &Value) -> Result<Transformation, Failure> {
         "rule_conditions",
         "rule_cond_op",
     ];
-    if let Some(key) = step.keys().filter_map(Value::as_str).find(|key| !known.contains(key)) {
+    if let Some(key) = step.keys().filter_map(Value::as_str).find(|key| !known_keys.contains(key)) {
         return Err(unsupported("key", key));
     }
     if step.get("rule_cond_op").and_then(Value::as_str).is_some_and(|operator| operator != "or") {
@@ -307,52 +318,54 @@ fn transformation(value: &Value) -> Result<Transformation, Failure> {
     }
     let mut sources = Vec::new();
     for condition in step.get("rule_conditions").and_then(Value::as_sequence).unwrap_or(&Vec::new()) {
-        let condition = condition.as_mapping().ok_or_else(|| wrong("rule_conditions", "a list of mappings"))?;
+        let condition = condition.as_mapping().ok_or_else(|| invalid_value("rule_conditions", "a list of mappings"))?;
         match condition.get("type").and_then(Value::as_str) {
-            Some("logsource") => sources.push(log_source(condition).map_err(|key| wrong(&key, "a string"))?),
+            Some("logsource") => {
+                sources.push(parse_log_source(condition).map_err(|key| invalid_value(&key, "a string"))?)
+            }
             other => return Err(unsupported("rule condition", other.unwrap_or("without a type"))),
         }
     }
     let mut fields = Vec::new();
     for condition in step.get("field_name_conditions").and_then(Value::as_sequence).unwrap_or(&Vec::new()) {
-        let is_known = condition.get("type").and_then(Value::as_str) == Some("include_fields");
-        let is_of_values = matches!(action, Action::Values(_) | Action::Replace(..));
-        let named = condition.get("fields").and_then(strings).filter(|_| is_known && is_of_values);
+        let is_include = condition.get("type").and_then(Value::as_str) == Some("include_fields");
+        let replaces_values = matches!(action, TransformAction::MapValues(_) | TransformAction::Replace(..));
+        let included = condition.get("fields").and_then(string_list).filter(|_| is_include && replaces_values);
         let expected = "include_fields, in map_string or replace_string";
-        fields.extend(named.ok_or_else(|| wrong("field_name_conditions", expected))?);
+        fields.extend(included.ok_or_else(|| invalid_value("field_name_conditions", expected))?);
     }
     Ok(Transformation { action, sources, fields })
 }
 
-fn bad_regex(error: &regex::Error) -> Reason {
-    Reason::BadRegex { cause: error.to_string().lines().last().unwrap_or_default().trim().to_owned() }
+fn bad_regex(error: &regex::Error) -> RuleErrorKind {
+    RuleErrorKind::BadRegex { cause: error.to_string().lines().last().unwrap_or_default().trim().to_owned() }
 }
 
-fn renaming(value: Option<&Value>) -> Result<BTreeMap<String, Vec<String>>, Failure> {
-    let map = value.and_then(Value::as_mapping).ok_or_else(|| wrong("mapping", "a mapping"))?;
+fn parse_mapping(value: Option<&Value>) -> Result<BTreeMap<String, Vec<String>>, PipelineKeyError> {
+    let map = value.and_then(Value::as_mapping).ok_or_else(|| invalid_value("mapping", "a mapping"))?;
     map.iter()
         .map(|(from, to)| {
-            let to = strings(to).filter(|names| !names.is_empty());
+            let to = string_list(to).filter(|names| !names.is_empty());
             Some((from.as_str()?.to_owned(), to?))
         })
         .collect::<Option<_>>()
-        .ok_or_else(|| wrong("mapping", "a mapping from a name to one or more names"))
+        .ok_or_else(|| invalid_value("mapping", "a mapping from a name to one or more names"))
 }
 
-fn texts(value: &Value) -> Option<Vec<String>> {
-    let one = |value: &Value| match value {
+fn parse_scalars(value: &Value) -> Option<Vec<String>> {
+    let scalar = |value: &Value| match value {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
         Value::Bool(flag) => Some(flag.to_string()),
         _ => None,
     };
     match value {
-        Value::Sequence(values) => values.iter().map(one).collect(),
-        single => Some(vec![one(single)?]),
+        Value::Sequence(values) => values.iter().map(scalar).collect(),
+        single => Some(vec![scalar(single)?]),
     }
 }
 
 /// Compiles a pattern for names in a condition, such as `selection_*`.
 pub(super) fn name_pattern(text: &str) -> Pattern {
-    Pattern::new(&read(&fold_case(text)), false)
+    Pattern::new(&tokenise(&fold_case(text)), false)
 }

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 /// The limit below which a number means seconds since 1970 instead of milliseconds.
-const SECONDS_BELOW: f64 = 1e11;
+const EPOCH_SECONDS_MAX: f64 = 1e11;
 /// The last millisecond of the year 9999.
 const TIME_MAX_MS: f64 = 253_402_300_799_999.0;
 
@@ -38,22 +38,22 @@ impl TimePart {
 
     /// Returns this part of the time in a text. The text is a time as [`time::parse_text`] reads it, or a number of
     /// seconds or milliseconds since 1970.
-    pub(crate) fn of(self, text: &str) -> Option<f64> {
-        let at = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(milliseconds(text.trim())?).ok()?);
+    pub(crate) fn extract(self, text: &str) -> Option<f64> {
+        let datetime = TimeZone::UTC.to_datetime(Timestamp::from_millisecond(parse_time_ms(text.trim())?).ok()?);
         Some(f64::from(match self {
-            Self::Minute => i16::from(at.minute()),
-            Self::Hour => i16::from(at.hour()),
-            Self::Day => i16::from(at.day()),
-            Self::Week => i16::from(at.date().iso_week_date().week()),
-            Self::Month => i16::from(at.month()),
-            Self::Year => at.year(),
+            Self::Minute => i16::from(datetime.minute()),
+            Self::Hour => i16::from(datetime.hour()),
+            Self::Day => i16::from(datetime.day()),
+            Self::Week => i16::from(datetime.date().iso_week_date().week()),
+            Self::Month => i16::from(datetime.month()),
+            Self::Year => datetime.year(),
         }))
     }
 }
 
-fn milliseconds(text: &str) -> Option<i64> {
+fn parse_time_ms(text: &str) -> Option<i64> {
     if let Ok(number) = text.parse::<f64>() {
-        let ms = if number < SECONDS_BELOW { number * 1_000.0 } else { number };
+        let ms = if number < EPOCH_SECONDS_MAX { number * 1_000.0 } else { number };
         return (0.0..=TIME_MAX_MS).contains(&ms).then_some(ms as i64);
     }
     // A time without a year is not accepted here.
@@ -65,11 +65,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_of_a_time_are_those_of_the_calendar() {
+    fn time_parts_match_calendar() {
         let parts = [TimePart::Minute, TimePart::Hour, TimePart::Day, TimePart::Week, TimePart::Month, TimePart::Year];
         for text in ["2026-11-24T01:07:09Z", "2026-11-24 01:07:09", "1795482429", "1795482429000"] {
-            assert_eq!(parts.map(|part| part.of(text)), [7, 1, 24, 48, 11, 2026].map(|n| Some(f64::from(n))), "{text}");
+            assert_eq!(
+                parts.map(|part| part.extract(text)),
+                [7, 1, 24, 48, 11, 2026].map(|n| Some(f64::from(n))),
+                "{text}"
+            );
         }
-        assert_eq!(TimePart::Hour.of("noon"), None);
+        assert_eq!(TimePart::Hour.extract("noon"), None);
     }
 }

@@ -59,25 +59,25 @@ impl FieldNames {
 
 /// One value of a field.
 #[derive(Debug)]
-pub(crate) struct Item<'a> {
+pub(crate) struct FieldValue<'a> {
     pub(crate) is_null: bool,
     pub(crate) text: Cow<'a, str>,
     pub(crate) folded: Cow<'a, str>,
 }
 
-impl<'a> Item<'a> {
+impl<'a> FieldValue<'a> {
     /// Returns a value as text. A whole number that is written with a fraction yields both notations.
-    fn of(value: &'a Value) -> impl Iterator<Item = Self> {
+    fn from_json(value: &'a Value) -> impl Iterator<Item = Self> {
         let text: Cow<'a, str> = match value {
             Value::String(text) => Cow::Borrowed(text),
             Value::Null => Cow::Borrowed(""),
             other => Cow::Owned(other.to_string()),
         };
-        let whole = value.as_number().and_then(whole).map(|text| Self::of_text(Cow::Owned(text), false));
-        std::iter::once(Self::of_text(text, value.is_null())).chain(whole)
+        let integer = value.as_number().and_then(integer_text).map(|text| Self::from_text(Cow::Owned(text), false));
+        std::iter::once(Self::from_text(text, value.is_null())).chain(integer)
     }
 
-    fn of_text(text: Cow<'a, str>, is_null: bool) -> Self {
+    fn from_text(text: Cow<'a, str>, is_null: bool) -> Self {
         let folded = match &text {
             Cow::Borrowed(text) => fold_case(text),
             Cow::Owned(text) => Cow::Owned(fold_case(text).into_owned()),
@@ -87,16 +87,16 @@ impl<'a> Item<'a> {
 }
 
 /// The limit above which floating-point numbers cannot represent every whole number.
-const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
+const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// Returns `4625` for `4625.0`, which some shippers write for whole numbers, and `None` for other numbers.
-pub(crate) fn whole(number: &serde_json::Number) -> Option<String> {
-    number.as_f64().filter(|_| number.is_f64()).and_then(whole_of)
+pub(crate) fn integer_text(number: &serde_json::Number) -> Option<String> {
+    number.as_f64().filter(|_| number.is_f64()).and_then(float_integer_text)
 }
 
 /// Returns a float without a fraction as the text of an integer, if it is small enough to be exact.
-pub(crate) fn whole_of(number: f64) -> Option<String> {
-    (number.fract() == 0.0 && number.abs() < WHOLE_MAX).then(|| (number as i64).to_string())
+pub(crate) fn float_integer_text(number: f64) -> Option<String> {
+    (number.fract() == 0.0 && number.abs() < EXACT_INTEGER_MAX).then(|| (number as i64).to_string())
 }
 
 /// Returns the raw bytes as text if they are a line that may hold more than the fields.
@@ -108,43 +108,43 @@ pub(crate) fn raw_line(raw: &[u8]) -> Option<Cow<'_, str>> {
 
 /// An event whose fields are looked up once for all rules.
 #[derive(Debug)]
-pub struct View<'a> {
+pub struct EventView<'a> {
     event: &'a Event,
     /// The values of each field, indexed by [`FieldId`].
-    slots: Vec<Vec<Item<'a>>>,
+    slots: Vec<Vec<FieldValue<'a>>>,
     /// Fields that are objects or lists.
     containers: BTreeSet<FieldId>,
-    everything: OnceCell<Vec<Item<'a>>>,
+    all_items: OnceCell<Vec<FieldValue<'a>>>,
 }
 
-impl<'a> View<'a> {
+impl<'a> EventView<'a> {
     /// Returns the view of an event under the names that loaded rules use.
     pub fn new(names: &FieldNames, event: &'a Event) -> Self {
-        let mut slots: Vec<Vec<Item<'a>>> = Vec::new();
+        let mut slots: Vec<Vec<FieldValue<'a>>> = Vec::new();
         slots.resize_with(names.len(), Vec::new);
         let mut containers = BTreeSet::new();
         for (name, value) in &event.fields {
             if let Some(id) = names.id(name) {
-                slots[id.0 as usize] = values(value).flat_map(Item::of).collect();
+                slots[id.0 as usize] = flatten_list(value).flat_map(FieldValue::from_json).collect();
                 containers.extend(value.is_array().then_some(id));
             }
         }
         match &event.containers {
-            Some(known) => containers.extend(known.iter().filter_map(|name| names.id(name))),
+            Some(container_names) => containers.extend(container_names.iter().filter_map(|name| names.id(name))),
             None => containers.extend(names_from_fields(&event.fields).filter_map(|name| names.id(name))),
         }
-        Self { event, slots, containers, everything: OnceCell::new() }
+        Self { event, slots, containers, all_items: OnceCell::new() }
     }
 
-    pub(crate) fn items(&self, field: FieldId) -> &[Item<'a>] {
+    pub(crate) fn items(&self, field: FieldId) -> &[FieldValue<'a>] {
         if field == FieldId::ANY {
-            return self.everything();
+            return self.all_items();
         }
         self.slots.get(field.0 as usize).map_or(&[], Vec::as_slice)
     }
 
     /// Returns whether the event has the field, even without a value.
-    pub(crate) fn has(&self, field: FieldId) -> bool {
+    pub(crate) fn exists(&self, field: FieldId) -> bool {
         !self.items(field).is_empty() || self.containers.contains(&field)
     }
 
@@ -157,16 +157,17 @@ impl<'a> View<'a> {
     }
 
     /// Returns every value of the event and its raw line, which keywords apply to.
-    fn everything(&self) -> &[Item<'a>] {
-        self.everything.get_or_init(|| {
-            let mut items: Vec<Item<'a>> = self.event.fields.values().flat_map(values).flat_map(Item::of).collect();
-            items.extend(raw_line(&self.event.raw).map(|line| Item::of_text(line, false)));
+    fn all_items(&self) -> &[FieldValue<'a>] {
+        self.all_items.get_or_init(|| {
+            let mut items: Vec<FieldValue<'a>> =
+                self.event.fields.values().flat_map(flatten_list).flat_map(FieldValue::from_json).collect();
+            items.extend(raw_line(&self.event.raw).map(|line| FieldValue::from_text(line, false)));
             items
         })
     }
 }
 
 /// Returns the values of a field, which may be a list.
-fn values(value: &Value) -> impl Iterator<Item = &Value> {
+fn flatten_list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter()
 }

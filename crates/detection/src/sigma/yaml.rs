@@ -3,12 +3,12 @@
 mod weigh;
 
 use super::LogSourceFilter;
-use super::error::Reason;
+use super::error::RuleErrorKind;
 use model::duration::{DAY_MS, HOUR_MS, MINUTE_MS, SECOND_MS};
 use serde_yaml_ng::{Mapping, Value};
 use std::sync::Arc;
 
-pub(crate) use weigh::weigh;
+pub(crate) use weigh::check_weight;
 
 /// The maximum size of a document with its aliases resolved, as [`weigh`] counts. No rule file reaches it without them.
 pub(crate) const WEIGHT_MAX: usize = 16 * 1024 * 1024;
@@ -17,16 +17,16 @@ pub(crate) const WEIGHT_MAX: usize = 16 * 1024 * 1024;
 const TIMESPAN_MAX_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 
 /// Parses a document. Returns the line within the text, from 0, and the reason if it is invalid.
-pub(super) fn read(text: &str) -> Result<Value, (u32, Reason)> {
-    weigh(text, WEIGHT_MAX).map_err(|reason| (0, reason))?;
+pub(super) fn parse(text: &str) -> Result<Value, (u32, RuleErrorKind)> {
+    check_weight(text, WEIGHT_MAX).map_err(|reason| (0, reason))?;
     serde_yaml_ng::from_str(text).map_err(|error| {
         let line = error.location().map_or(0, |location| location.line().saturating_sub(1));
-        (u32::try_from(line).unwrap_or(0), Reason::NotYaml { cause: error.to_string() })
+        (u32::try_from(line).unwrap_or(0), RuleErrorKind::InvalidYaml { cause: error.to_string() })
     })
 }
 
 /// Returns the texts in a value that is a text or a list of texts.
-pub(super) fn strings(value: &Value) -> Option<Vec<String>> {
+pub(super) fn string_list(value: &Value) -> Option<Vec<String>> {
     match value {
         Value::String(text) => Some(vec![text.clone()]),
         Value::Sequence(values) => values.iter().map(|value| value.as_str().map(str::to_owned)).collect(),
@@ -35,7 +35,7 @@ pub(super) fn strings(value: &Value) -> Option<Vec<String>> {
 }
 
 /// Returns product, category and service. Returns the key of the first one that is not a text as an error.
-pub(super) fn log_source(source: &Mapping) -> Result<LogSourceFilter, String> {
+pub(super) fn parse_log_source(source: &Mapping) -> Result<LogSourceFilter, String> {
     let part = |key: &str| match source.get(key) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(Arc::<str>::from(text.as_str()))),
@@ -45,7 +45,7 @@ pub(super) fn log_source(source: &Mapping) -> Result<LogSourceFilter, String> {
 }
 
 /// Parses a `timespan` into milliseconds. Sigma's specification has its own units: `M` is months.
-pub(super) fn milliseconds(text: &str) -> Option<u64> {
+pub(super) fn parse_timespan_ms(text: &str) -> Option<u64> {
     let text = text.trim();
     let unit = text.chars().last()?;
     let count: u64 = text[..text.len() - unit.len_utf8()].trim().parse().ok()?;
@@ -64,22 +64,24 @@ pub(super) fn milliseconds(text: &str) -> Option<u64> {
 }
 
 /// Returns a text that is the same for all YAML notations of a value: keys are sorted and strings are quoted.
-pub(super) fn canonical(value: Option<&Value>) -> String {
+pub(super) fn canonical_text(value: Option<&Value>) -> String {
     match value {
         None | Some(Value::Null) => "null".to_owned(),
         Some(Value::Mapping(fields)) => {
-            let mut fields: Vec<String> =
-                fields.iter().map(|(key, value)| canonical(Some(key)) + ":" + &canonical(Some(value))).collect();
+            let mut fields: Vec<String> = fields
+                .iter()
+                .map(|(key, value)| canonical_text(Some(key)) + ":" + &canonical_text(Some(value)))
+                .collect();
             fields.sort_unstable();
             format!("{{{}}}", fields.join(","))
         }
         Some(Value::Sequence(values)) => {
-            let values: Vec<String> = values.iter().map(|value| canonical(Some(value))).collect();
+            let values: Vec<String> = values.iter().map(|value| canonical_text(Some(value))).collect();
             format!("[{}]", values.join(","))
         }
         Some(Value::String(text)) => format!("{text:?}"),
         Some(Value::Bool(flag)) => flag.to_string(),
         Some(Value::Number(number)) => number.to_string(),
-        Some(Value::Tagged(tagged)) => format!("!{}{}", tagged.tag, canonical(Some(&tagged.value))),
+        Some(Value::Tagged(tagged)) => format!("!{}{}", tagged.tag, canonical_text(Some(&tagged.value))),
     }
 }

@@ -5,31 +5,31 @@
 use crate::random;
 use crate::support;
 
-use detection::program::Program;
+use detection::matcher::RuleMatcher;
 use detection::rules::{RuleSet, load_texts, load_tree};
-use detection::sigma::{Pipeline, View};
+use detection::sigma::{EventView, Pipeline};
 use events::normalise::{normalise, normalise_for};
 use events::{Event, EventOwner, Position, RawEvent, SourceKind};
 use proptest::prelude::*;
-use random::{event, rule, rules_of};
+use random::{build_rule_set, event, rule};
 use serde_json::{Value, json};
-use support::{NOW_MS, decompressed, unpacked};
+use support::{NOW_MS, decompress, unpack_archive};
 
-fn raw_of(text: &str) -> RawEvent {
+fn raw_event(text: &str) -> RawEvent {
     let position = Some(Position { stream: "s".into(), sequence: 1 });
     RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position, bytes: text.to_owned().into() }
 }
 
 /// Returns the matching rules according to the naive evaluator.
-fn naive(rules: &RuleSet, event: &Event) -> Vec<usize> {
-    let view = View::new(rules.names(), event);
-    let admitted = rules.rules().iter().enumerate().filter(|(_, rule)| rule.source.admits(&event.logsource));
-    admitted.filter(|(_, rule)| rule.matches(&view)).map(|(place, _)| place).collect()
+fn naive_hits(rules: &RuleSet, event: &Event) -> Vec<usize> {
+    let view = EventView::new(rules.field_names(), event);
+    let for_source = rules.rules().iter().enumerate().filter(|(_, rule)| rule.source.matches(&event.logsource));
+    for_source.filter(|(_, rule)| rule.matches(&view)).map(|(index, _)| index).collect()
 }
 
-fn compiled(program: &Program, event: &Event) -> Vec<usize> {
-    let mut worker = program.worker();
-    program.run(&mut worker, event);
+fn compiled_hits(matcher: &RuleMatcher, event: &Event) -> Vec<usize> {
+    let mut worker = matcher.new_worker();
+    matcher.run(&mut worker, event);
     worker.hits().collect()
 }
 
@@ -38,54 +38,59 @@ proptest! {
 
     // Invariant (detection): Compiled rules match what plain evaluation matches.
     #[test]
-    fn program_and_naive_evaluator_agree(
+    fn matcher_agrees_with_naive_evaluator(
         rules in proptest::collection::vec(rule(), 1..10),
         events in proptest::collection::vec(event(), 1..16),
     ) {
-        let rules = rules_of(&rules);
-        let program = rules.program();
-        let mut worker = program.worker();
+        let rules = build_rule_set(&rules);
+        let matcher = rules.matcher();
+        let mut worker = matcher.new_worker();
         for text in &events {
-            let raw = raw_of(text);
+            let raw = raw_event(text);
             let Ok(event) = normalise(&raw) else {
-                prop_assert!(program.run_raw(&mut worker, &raw).is_err());
+                prop_assert!(matcher.run_raw(&mut worker, &raw).is_err());
                 continue;
             };
-            let expect = naive(&rules, &event);
-            prop_assert_eq!(&compiled(program, &event), &expect, "event {}", text);
-            let look = program.run_raw(&mut worker, &raw).unwrap();
-            prop_assert_eq!(look.time_ms, event.time_ms);
-            prop_assert_eq!(&worker.hits().collect::<Vec<_>>(), &expect, "raw {}", text);
+            let expected = naive_hits(&rules, &event);
+            prop_assert_eq!(&compiled_hits(matcher, &event), &expected, "event {}", text);
+            let scanned = matcher.run_raw(&mut worker, &raw).unwrap();
+            prop_assert_eq!(scanned.time_ms, event.time_ms);
+            prop_assert_eq!(&worker.hits().collect::<Vec<_>>(), &expected, "raw {}", text);
         }
     }
 
     #[test]
-    fn arbitrary_bytes_are_read_as_normalising_reads_them(bytes: Vec<u8>, text in "[\\[\\]{}\",:0-9a-c \\\\ue.-]{0,60}") {
-        let (rules, _) = load_texts(vec![("r.yml".to_owned(), RULE_ON_ANY.to_owned())]);
-        let mut worker = rules.program().worker();
+    fn fast_path_accepts_same_bytes_as_normaliser(bytes: Vec<u8>, text in "[\\[\\]{}\",:0-9a-c \\\\ue.-]{0,60}") {
+        let (rules, _) = load_texts(vec![("r.yml".to_owned(), KEYWORD_RULE.to_owned())]);
+        let mut worker = rules.matcher().new_worker();
         for bytes in [bytes, text.clone().into_bytes(), format!("{{\"a\":{text}}}").into_bytes()] {
             for source in [SourceKind::Ndjson, SourceKind::Audit, SourceKind::Syslog] {
-                let raw = RawEvent { source, ..raw_of("") };
+                let raw = RawEvent { source, ..raw_event("") };
                 let raw = RawEvent { bytes: bytes.clone().into(), ..raw };
-                let is_read = rules.program().run_raw(&mut worker, &raw).is_ok();
-                prop_assert_eq!(is_read, normalise(&raw).is_ok(), "{}", String::from_utf8_lossy(&bytes));
+                let is_accepted = rules.matcher().run_raw(&mut worker, &raw).is_ok();
+                prop_assert_eq!(is_accepted, normalise(&raw).is_ok(), "{}", String::from_utf8_lossy(&bytes));
             }
         }
     }
 }
 
 #[test]
-fn whose_an_event_is_says_whoever_brought_it_however_it_is_read() {
+fn owner_overrides_tenant_field_on_both_paths() {
     let rule = |number: usize, detection: &str| {
         format!("title: t{number}\nlogsource: {{}}\ndetection: {{s: {detection}, condition: s}}\n---\n")
     };
-    let named = ["{metadata.tenant_uid: acme}", "{metadata.tenant_uid|contains: olt}", "{metadata.tenant_uid: null}"];
-    let anywhere = ["[acme]", "{user: ann, metadata.tenant_uid|startswith: a}"];
-    for fields in [&named[..], &anywhere, &[named, ["[bolt]", "{user: ann}", "{user: bob}"]].concat()] {
+    let field_selections =
+        ["{metadata.tenant_uid: acme}", "{metadata.tenant_uid|contains: olt}", "{metadata.tenant_uid: null}"];
+    let keyword_selections = ["[acme]", "{user: ann, metadata.tenant_uid|startswith: a}"];
+    for fields in [
+        &field_selections[..],
+        &keyword_selections,
+        &[field_selections, ["[bolt]", "{user: ann}", "{user: bob}"]].concat(),
+    ] {
         let text: String = (0..).zip(fields).map(|(number, fields)| rule(number, fields)).collect();
         let (rules, errors) = load_texts(vec![("r.yml".to_owned(), text)]);
         assert!(errors.is_empty(), "{errors:?}");
-        let mut worker = rules.program().worker();
+        let mut worker = rules.matcher().new_worker();
         for line in [
             json!({"user": "ann"}),
             json!({"user": "acme, who is not the tenant"}),
@@ -95,7 +100,7 @@ fn whose_an_event_is_says_whoever_brought_it_however_it_is_read() {
             json!({"metadata": {"tenant_uid": {"a": "acme"}}}),
             json!({"metadata": {"tenant_uid": []}}),
         ] {
-            let raw = raw_of(&line.to_string());
+            let raw = raw_event(&line.to_string());
             for owner in
                 [EventOwner::FromEvent, EventOwner::NoTenant, EventOwner::Tenant("acme"), EventOwner::Tenant("bolt")]
             {
@@ -103,18 +108,18 @@ fn whose_an_event_is_says_whoever_brought_it_however_it_is_read() {
                 if let EventOwner::Tenant(tenant) = owner {
                     assert_eq!(event.text("metadata.tenant_uid"), Some(tenant));
                 }
-                rules.program().run_raw_for(&mut worker, &raw, owner).unwrap();
+                rules.matcher().run_raw_for(&mut worker, &raw, owner).unwrap();
                 let hits: Vec<usize> = worker.hits().collect();
-                assert_eq!(hits, naive(&rules, &event), "{line} of {owner:?} under {fields:?}");
+                assert_eq!(hits, naive_hits(&rules, &event), "{line} of {owner:?} under {fields:?}");
             }
         }
     }
 }
 
-const RULE_ON_ANY: &str = "title: t\nlogsource: {}\ndetection: {k: [a], s: {a: b}, condition: k or s}\n";
+const KEYWORD_RULE: &str = "title: t\nlogsource: {}\ndetection: {k: [a], s: {a: b}, condition: k or s}\n";
 
 #[test]
-fn a_name_given_twice_is_read_as_normalising_reads_it() {
+fn duplicate_keys_match_as_in_normaliser() {
     let rule = |field: &str| {
         format!("title: {field}\nlogsource: {{}}\ndetection:\n  s: {{{field}: evil}}\n  condition: s\n---\n")
     };
@@ -137,16 +142,16 @@ fn a_name_given_twice_is_read_as_normalising_reads_it() {
         r#"{"f":"\ud83d\ude00"}"#,
         r#"{"":{"f":"evil"}}"#,
     ] {
-        let raw = raw_of(line);
-        let expect = naive(&rules, &normalise(&raw).unwrap());
-        let mut worker = rules.program().worker();
-        rules.program().run_raw(&mut worker, &raw).unwrap();
-        assert_eq!(worker.hits().collect::<Vec<_>>(), expect, "{line}");
+        let raw = raw_event(line);
+        let expected = naive_hits(&rules, &normalise(&raw).unwrap());
+        let mut worker = rules.matcher().new_worker();
+        rules.matcher().run_raw(&mut worker, &raw).unwrap();
+        assert_eq!(worker.hits().collect::<Vec<_>>(), expected, "{line}");
     }
 }
 
 #[test]
-fn lists_where_one_value_is_expected_are_read_as_normalising_reads_them() {
+fn lists_in_scalar_fields_match_as_in_normaliser() {
     let rule = |source: &str, field: &str| {
         let rule = json!({"title": format!("{source} {field}"), "logsource": {source: "s"}, "detection": {"s": {format!("{field}|exists"): true}, "condition": "s"}});
         format!("{rule}\n---\n")
@@ -157,7 +162,7 @@ fn lists_where_one_value_is_expected_are_read_as_normalising_reads_them() {
         ["product", "category", "service"].map(|source| fields.map(|field| rule(source, field)).concat()).concat();
     let (rules, errors) = load_texts(vec![("r.yml".to_owned(), text)]);
     assert!(errors.is_empty(), "{errors:?}");
-    let mut worker = rules.program().worker();
+    let mut worker = rules.matcher().new_worker();
     for field in [
         "product",
         "category",
@@ -194,10 +199,10 @@ fn lists_where_one_value_is_expected_are_read_as_normalising_reads_them() {
                 let nested =
                     format!(r#"{{"logsource":{{"{field}":{value}}},"f":1{}}}"#, rest.replace("logsource", "source"));
                 for line in [format!(r#"{{"{field}":{value},"f":1{rest}}}"#), nested] {
-                    let raw = raw_of(&line);
-                    let expect = normalise(&raw).map(|event| naive(&rules, &event));
-                    let told = rules.program().run_raw(&mut worker, &raw).map(|_| worker.hits().collect::<Vec<_>>());
-                    assert_eq!(told, expect, "{line}");
+                    let raw = raw_event(&line);
+                    let expected = normalise(&raw).map(|event| naive_hits(&rules, &event));
+                    let actual = rules.matcher().run_raw(&mut worker, &raw).map(|_| worker.hits().collect::<Vec<_>>());
+                    assert_eq!(actual, expected, "{line}");
                 }
             }
         }
@@ -205,7 +210,7 @@ fn lists_where_one_value_is_expected_are_read_as_normalising_reads_them() {
 }
 
 #[test]
-fn audit_events_are_read_as_normalising_reads_them() {
+fn audit_fast_path_agrees_with_normaliser() {
     let fields = [
         "api.operation",
         "status",
@@ -275,20 +280,20 @@ fn audit_events_are_read_as_normalising_reads_them() {
     }
     let (rules, errors) = load_texts(vec![("r.yml".to_owned(), text)]);
     assert!(errors.is_empty(), "{errors:?}");
-    let mut worker = rules.program().worker();
-    let full = json!({"time_ms": 7, "region": "eu", "node": "eu-1", "group": 7, "action": "login.failed", "outcome": "failure",
+    let mut worker = rules.matcher().new_worker();
+    let complete_event = json!({"time_ms": 7, "region": "eu", "node": "eu-1", "group": 7, "action": "login.failed", "outcome": "failure",
         "reason": "7", "tenant": "ann", "user": "ann", "session": "1", "address": "a/b", "resource": "users/ann", "fields": ["a", "b"],
         "request_id": "2", "detail_digest": "1", "country": "ann"});
-    let mut events = vec![full.clone()];
+    let mut events = vec![complete_event.clone()];
     for action in ["login", "logout", "user.lock", "role.grant", "record.put", "denied", "x", ""] {
         for outcome in ["success", "failure", "denied", "perhaps"] {
-            let mut event = full.clone();
+            let mut event = complete_event.clone();
             event["action"] = json!(action);
             event["outcome"] = json!(outcome);
             events.push(event);
         }
     }
-    for key in full.as_object().unwrap().keys() {
+    for key in complete_event.as_object().unwrap().keys() {
         for value in [
             Value::Null,
             json!(""),
@@ -300,61 +305,64 @@ fn audit_events_are_read_as_normalising_reads_them() {
             json!(["ann", "b"]),
             json!([1]),
         ] {
-            let mut event = full.clone();
+            let mut event = complete_event.clone();
             event[key] = value;
             event["action"] = if key == "action" { event[key].clone() } else { json!("user.lock") };
             events.push(event);
         }
-        let mut event = full.clone();
+        let mut event = complete_event.clone();
         event.as_object_mut().unwrap().remove(key);
         events.push(event);
     }
-    let mut read = 0;
+    let mut accepted = 0;
     let mut rejected = 0;
     for event in events {
-        let raw = RawEvent { source: SourceKind::Audit, ..raw_of(&event.to_string()) };
-        match (normalise(&raw), rules.program().run_raw(&mut worker, &raw)) {
-            (Ok(event), Ok(look)) => {
-                assert_eq!(worker.hits().collect::<Vec<_>>(), naive(&rules, &event), "{event:?}");
-                assert_eq!(look.time_ms, event.time_ms);
-                read += 1;
+        let raw = RawEvent { source: SourceKind::Audit, ..raw_event(&event.to_string()) };
+        match (normalise(&raw), rules.matcher().run_raw(&mut worker, &raw)) {
+            (Ok(event), Ok(scanned)) => {
+                assert_eq!(worker.hits().collect::<Vec<_>>(), naive_hits(&rules, &event), "{event:?}");
+                assert_eq!(scanned.time_ms, event.time_ms);
+                accepted += 1;
             }
-            (Err(expect), Err(reject)) => {
-                assert_eq!(reject, expect);
+            (Err(expected), Err(reject)) => {
+                assert_eq!(reject, expected);
                 rejected += 1;
             }
-            (expect, got) => panic!("{event}: {expect:?}, {got:?}"),
+            (expected, actual) => panic!("{event}: {expected:?}, {actual:?}"),
         }
     }
-    let slowly = worker.read_slowly() - rejected;
-    assert!(read > 50 && rejected > 50 && slowly < 6, "{read} read, {slowly} of them slowly, {rejected} rejected");
+    let slow_path_count = worker.slow_path_count() - rejected;
+    assert!(
+        accepted > 50 && rejected > 50 && slow_path_count < 6,
+        "{accepted} read, {slow_path_count} of them slowly, {rejected} rejected"
+    );
 }
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn public_rules_and_events_give_what_the_naive_evaluator_says() {
-    let archive = unpacked("sigma/sigmahq-rules.tar.gz");
+fn public_rules_agree_with_naive_evaluator() {
+    let archive = unpack_archive("sigma/sigmahq-rules.tar.gz");
     let (rules, errors) = load_tree(&archive.path().join("rules"), &Pipeline::default());
     assert!(errors.is_empty(), "{errors:?}");
-    let lines = decompressed("load/otrf_win_20k_mixed.ndjson.gz");
-    let mut worker = rules.program().worker();
+    let lines = decompress("load/otrf_win_20k_mixed.ndjson.gz");
+    let mut worker = rules.matcher().new_worker();
     let mut events = 0;
     let mut hits = 0;
     for line in lines.lines().step_by(23) {
-        let raw = raw_of(line);
+        let raw = raw_event(line);
         let event = normalise(&raw).unwrap();
-        let expect = naive(&rules, &event);
-        rules.program().run_raw(&mut worker, &raw).unwrap();
-        assert_eq!(worker.hits().collect::<Vec<_>>(), expect, "{line}");
+        let expected = naive_hits(&rules, &event);
+        rules.matcher().run_raw(&mut worker, &raw).unwrap();
+        assert_eq!(worker.hits().collect::<Vec<_>>(), expected, "{line}");
         events += 1;
-        hits += expect.len();
+        hits += expected.len();
     }
     eprintln!(
         "{events} events, {} rules, {hits} matches, {} evaluated, {} read slowly; {:?}",
         rules.rules().len(),
-        worker.evaluated(),
-        worker.read_slowly(),
-        rules.program().size()
+        worker.evaluated_count(),
+        worker.slow_path_count(),
+        rules.matcher().size()
     );
-    assert!(worker.evaluated() < events * 40 && worker.read_slowly() * 20 < events);
+    assert!(worker.evaluated_count() < events * 40 && worker.slow_path_count() * 20 < events);
 }

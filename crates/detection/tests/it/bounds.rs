@@ -3,34 +3,34 @@
 
 use crate::support;
 
-use detection::engine::{COVERAGE_DEGRADED, Detector, Effect, Input, Options, ReprocessSpans};
-use detection::report::Run;
+use detection::engine::{COVERAGE_DEGRADED, Detector, DetectorOptions, Effect, Input, ReprocessSpan};
+use detection::report::BacktestRun;
 use detection::rules::{RuleSet, load_dir};
 use events::{Event, EventOwner, Position, RawEvent, SourceKind};
 use serde_json::json;
 use std::collections::BTreeSet;
-use support::{NOW_MS, audit, plain};
+use support::{NOW_MS, audit_event, plain_event};
 
-const BEGIN_MS: u64 = NOW_MS - 10_000_000;
+const START_MS: u64 = NOW_MS - 10_000_000;
 
-fn rules(correlations: &[&str]) -> RuleSet {
+fn rules_with(correlations: &[&str]) -> RuleSet {
     let mut text = String::new();
     for name in ["a", "b"] {
         text += &format!(
             "title: {name}\nname: {name}\nlogsource: {{}}\ndetection: {{s: {{kind: {name}}}, condition: s}}\n---\n"
         );
     }
-    for (place, correlation) in correlations.iter().enumerate() {
-        text += &format!("title: x{place}\nname: x{place}\ncorrelation: {{{correlation}}}\n---\n");
+    for (index, correlation) in correlations.iter().enumerate() {
+        text += &format!("title: x{index}\nname: x{index}\ncorrelation: {{{correlation}}}\n---\n");
     }
-    crate::support::rules(&text)
+    crate::support::load_rules(&text)
 }
 
-fn event(place: u64, time_ms: u64, kind: &str, user: &str) -> Event {
-    plain(place, BEGIN_MS + time_ms, json!({"kind": kind, "user": user}))
+fn event(sequence: u64, time_ms: u64, kind: &str, user: &str) -> Event {
+    plain_event(sequence, START_MS + time_ms, json!({"kind": kind, "user": user}))
 }
 
-fn step(detector: &mut Detector, events: impl IntoIterator<Item = Event>) -> Vec<Effect> {
+fn process_events(detector: &mut Detector, events: impl IntoIterator<Item = Event>) -> Vec<Effect> {
     let mut effects = Vec::new();
     for event in events {
         detector.step(NOW_MS, Input::Event(event), &mut effects);
@@ -38,42 +38,42 @@ fn step(detector: &mut Detector, events: impl IntoIterator<Item = Event>) -> Vec
     effects
 }
 
-fn is_told(effects: &[Effect]) -> bool {
+fn has_coverage_alert(effects: &[Effect]) -> bool {
     effects.iter().any(|effect| matches!(effect, Effect::Alert(alert) if &*alert.rule.id == COVERAGE_DEGRADED))
 }
 
 #[test]
-fn entries_of_one_moment_do_not_wait_without_end() {
-    let rules = rules(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 100000}"]);
-    let mut detector = Detector::new(rules, Options::default());
-    let effects = step(&mut detector, (0..66_000).map(|n| event(n, 0, "a", "ann")));
-    assert_eq!(detector.counts().early, 66_000 - 65_537, "these arrived after their timestamp was finalised");
-    assert!(is_told(&effects));
+fn pending_limit_applies_to_equal_timestamps() {
+    let rules = rules_with(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 100000}"]);
+    let mut detector = Detector::new(rules, DetectorOptions::default());
+    let effects = process_events(&mut detector, (0..66_000).map(|n| event(n, 0, "a", "ann")));
+    assert_eq!(detector.counts().finalised_early, 66_000 - 65_537, "these arrived after their timestamp was finalised");
+    assert!(has_coverage_alert(&effects));
 }
 
 #[test]
-fn a_crowded_key_loses_nothing_until_an_earlier_entry_follows() {
-    let rules = rules(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 70000}"]);
-    let mut detector = Detector::new(rules, Options::default());
-    assert_eq!(step(&mut detector, (0..69_999).map(|n| event(n, n / 10, "a", "ann"))), []);
-    let effects = step(&mut detector, [event(69_999, 7_000, "a", "ann")]);
+fn early_finalisation_loses_only_older_arrivals() {
+    let rules = rules_with(&["type: event_count, rules: a, timespan: 60s, condition: {gte: 70000}"]);
+    let mut detector = Detector::new(rules, DetectorOptions::default());
+    assert_eq!(process_events(&mut detector, (0..69_999).map(|n| event(n, n / 10, "a", "ann"))), []);
+    let effects = process_events(&mut detector, [event(69_999, 7_000, "a", "ann")]);
     assert!(matches!(&effects[..], [Effect::Alert(alert)] if alert.events.len() == 70_000));
-    assert!(is_told(&step(&mut detector, [event(70_000, 1, "a", "ann")])));
+    assert!(has_coverage_alert(&process_events(&mut detector, [event(70_000, 1, "a", "ann")])));
 }
 
 #[test]
-fn a_service_that_reads_steadily_raises_nothing_and_needs_little_state() {
-    let (pack, _) = load_dir(&support::pack());
-    let mut detector = Detector::new(pack, Options::default());
+fn steady_reads_need_little_state() {
+    let (pack, _) = load_dir(&support::pack_path());
+    let mut detector = Detector::new(pack, DetectorOptions::default());
     let mut effects = Vec::new();
     let mut rows = BTreeSet::new();
     // 11,000 reads a second, of which each thousandth is five seconds late.
     for n in 0..80_000 {
         let after_ms = 5_000 + n / 11;
         let late_ms = if n % 1_000 == 999 { 5_000 } else { 0 };
-        let read = json!({"action": "record.view", "outcome": "success", "tenant": "acme", "user": "router",
+        let body = json!({"action": "record.view", "outcome": "success", "tenant": "acme", "user": "router",
             "user_type": "Service", "resource": format!("tenants/acme/tables/routes/records/{}", n % 50)});
-        detector.step(NOW_MS, Input::Event(audit(n, after_ms - late_ms, read)), &mut effects);
+        detector.step(NOW_MS, Input::Event(audit_event(n, after_ms - late_ms, body)), &mut effects);
         if n % 10_000 == 0 {
             for (key, row) in detector.take_rows() {
                 let _ = if row.is_some() { rows.insert(key) } else { rows.remove(&key) };
@@ -81,35 +81,39 @@ fn a_service_that_reads_steadily_raises_nothing_and_needs_little_state() {
             assert!(rows.len() < 10_000, "{} rows after {n} reads", rows.len());
         }
     }
-    assert_eq!((effects, detector.take_late()), (Vec::new(), Vec::new()));
+    assert_eq!((effects, detector.take_reprocess_spans()), (Vec::new(), Vec::new()));
 }
 
 #[test]
-fn late_values_complete_the_same_window_of_a_busy_key() {
-    let rules = rules(&["type: value_count, rules: a, timespan: 2s, condition: {field: user, gte: 4}"]);
+fn late_values_complete_window_after_compaction() {
+    let rules = rules_with(&["type: value_count, rules: a, timespan: 2s, condition: {field: user, gte: 4}"]);
     // `u0` pauses for longer than the timespan, so that only the second of the late events makes four.
     let user = |n: u64| format!("u{}", if (5_000..9_000).contains(&n) { 1 + n % 2 } else { n % 3 });
-    let mut detector = Detector::new(rules, Options::default());
-    assert_eq!(step(&mut detector, (0..20_000).map(|n| event(n, n, "a", &user(n)))), []);
+    let mut detector = Detector::new(rules, DetectorOptions::default());
+    assert_eq!(process_events(&mut detector, (0..20_000).map(|n| event(n, n, "a", &user(n)))), []);
     assert!(detector.take_rows().len() < 5_000);
-    let effects = step(&mut detector, [event(20_000, 6_999, "a", "late"), event(20_001, 12_000, "a", "late")]);
-    assert!(matches!(&effects[..], [Effect::Alert(alert)] if alert.last_ms == BEGIN_MS + 12_000), "{effects:?}");
+    let effects =
+        process_events(&mut detector, [event(20_000, 6_999, "a", "late"), event(20_001, 12_000, "a", "late")]);
+    assert!(matches!(&effects[..], [Effect::Alert(alert)] if alert.last_ms == START_MS + 12_000), "{effects:?}");
 }
 
 #[test]
-fn frequent_matches_of_a_negated_rule_push_nothing_out() {
-    let rules = rules(&["type: temporal, rules: [a, b], group-by: user, timespan: 10s, condition: a and not b"]);
+fn frequent_negated_matches_evict_nothing() {
+    let rules = rules_with(&["type: temporal, rules: [a, b], group-by: user, timespan: 10s, condition: a and not b"]);
     let kind = |n: u64| if n.is_multiple_of(7_000) { "a" } else { "b" };
     let events = (0..15_000).map(|n| event(n, n, kind(n), "ann")).chain([event(15_000, 25_001, "a", "ann")]);
-    let net = support::feed(&mut Detector::new(rules, Options::default()), events);
-    assert_eq!(Vec::from_iter(net.alerts.values().map(|alert| alert.first_ms)), [BEGIN_MS + 25_001]);
+    let result = support::run_detector(&mut Detector::new(rules, DetectorOptions::default()), events);
+    assert_eq!(Vec::from_iter(result.alerts.values().map(|alert| alert.first_ms)), [START_MS + 25_001]);
 }
 
 #[test]
-fn hosts_that_come_and_go_leave_no_rows() {
-    let mut detector = Detector::new(rules(&[]), Options::default());
+fn idle_streams_expire_after_30_days() {
+    let mut detector = Detector::new(rules_with(&[]), DetectorOptions::default());
     let mut effects = Vec::new();
-    step(&mut detector, (0..100).map(|n| plain(n, NOW_MS, json!({"device.hostname": format!("pod-{n}")}))));
+    process_events(
+        &mut detector,
+        (0..100).map(|n| plain_event(n, NOW_MS, json!({"device.hostname": format!("pod-{n}")}))),
+    );
     detector.take_rows();
     let mut deleted_after = |days: u64| {
         detector.step(NOW_MS + days * 86_400_000, Input::Tick, &mut effects);
@@ -120,20 +124,23 @@ fn hosts_that_come_and_go_leave_no_rows() {
 }
 
 #[test]
-fn a_backtest_takes_more_events_in_order_than_its_detector_holds() {
-    let rules = rules(&["type: event_count, rules: a, group-by: user, timespan: 5m, condition: {gte: 3}"]);
+fn ordered_backtest_may_exceed_state_limits() {
+    let rules = rules_with(&["type: event_count, rules: a, group-by: user, timespan: 5m, condition: {gte: 3}"]);
     let alerts = |minutes: &[u64]| {
-        let mut run = Run::within(&rules, Options { keys_max: 100, entries_max: 200, ..Options::default() });
+        let mut run = BacktestRun::with_options(
+            &rules,
+            DetectorOptions { keys_max: 100, entries_max: 200, ..DetectorOptions::default() },
+        );
         for (sequence, minute) in (0..).zip(minutes) {
             let line = json!({"kind": "a", "user": format!("u{}", minute / 3), "time": NOW_MS + minute * 60_000});
             let position = Some(Position { stream: "file".into(), sequence });
             let bytes = line.to_string().into();
-            run.take(
+            run.process(
                 &RawEvent { source: SourceKind::Ndjson, received_ms: 2 * NOW_MS, position, bytes },
                 EventOwner::FromEvent,
             );
         }
-        Vec::from_iter(run.end().alerts.into_iter().map(|(rule, forecast)| (rule, forecast.alerts)))
+        Vec::from_iter(run.finish().alerts.into_iter().map(|(rule, forecast)| (rule, forecast.alerts)))
     };
     let mut minutes = Vec::from_iter(0..3_000);
     assert_eq!(alerts(&minutes), [("x0".into(), 1_000)]);
@@ -142,52 +149,56 @@ fn a_backtest_takes_more_events_in_order_than_its_detector_holds() {
 }
 
 #[test]
-fn a_late_login_needs_no_reads_to_be_judged_again() {
-    let (pack, _) = load_dir(&support::pack());
+fn reprocessing_needs_only_feeding_rules() {
+    let (pack, _) = load_dir(&support::pack_path());
     let (group, events) = Default::default();
-    let span = ReprocessSpans { rule: "api_account_guessed".into(), group, from_ms: 0, to_ms: 0, events, apart: false };
-    let needed = span.needs(&pack).into_iter().map(|rule| &*pack.rules()[rule].header.reference.id);
+    let span =
+        ReprocessSpan { rule: "api_account_guessed".into(), group, from_ms: 0, to_ms: 0, events, is_isolated: false };
+    let needed = span.needed_rules(&pack).into_iter().map(|rule| &*pack.rules()[rule].header.reference.id);
     assert_eq!(Vec::from_iter(needed), ["api_login_failed", "api_login_succeeded"]);
 }
 
 #[test]
-fn what_late_entries_push_out_unjudged_is_told() {
-    let rules = rules(&["type: temporal, rules: [a, b], group-by: user, timespan: 60s, condition: a and not b"]);
-    let mut detector = Detector::new(rules, Options { allowed_lateness_ms: 30_000, ..Options::default() });
+fn eviction_by_late_entries_is_reported() {
+    let rules = rules_with(&["type: temporal, rules: [a, b], group-by: user, timespan: 60s, condition: a and not b"]);
+    let mut detector =
+        Detector::new(rules, DetectorOptions { allowed_lateness_ms: 30_000, ..DetectorOptions::default() });
     let in_time = [event(0, 100_000, "a", "ann"), event(1, 150_000, "a", "bob"), event(2, 150_001, "a", "ann")];
-    let mut effects = step(&mut detector, in_time);
+    let mut effects = process_events(&mut detector, in_time);
     assert!(effects.is_empty());
-    effects = step(&mut detector, (0..5_000).map(|n| event(3 + n, 101_000 + n, "a", "ann")));
+    effects = process_events(&mut detector, (0..5_000).map(|n| event(3 + n, 101_000 + n, "a", "ann")));
     assert!(detector.counts().entries_lost > 800, "{:?}", detector.counts());
-    assert!(is_told(&effects));
+    assert!(has_coverage_alert(&effects));
 }
 
 #[test]
-fn bytes_are_bounded_as_well_as_entries() {
-    let rules = rules(&["type: event_count, rules: a, group-by: user, timespan: 60s, condition: {gte: 3}"]);
-    let mut detector = Detector::new(rules, Options { bytes_max: 200_000, ..Options::default() });
-    let effects = step(&mut detector, (0..1_000).map(|n| event(n, n, "a", &format!("{n}{}", "x".repeat(200)))));
+fn byte_limit_evicts_keys() {
+    let rules = rules_with(&["type: event_count, rules: a, group-by: user, timespan: 60s, condition: {gte: 3}"]);
+    let mut detector = Detector::new(rules, DetectorOptions { bytes_max: 200_000, ..DetectorOptions::default() });
+    let effects =
+        process_events(&mut detector, (0..1_000).map(|n| event(n, n, "a", &format!("{n}{}", "x".repeat(200)))));
     let counts = detector.counts();
     assert!(counts.keys < 150 && counts.keys_evicted > 850, "{counts:?}");
-    assert!(is_told(&effects));
+    assert!(has_coverage_alert(&effects));
     // Dropped entries free their bytes: a few keys that recur for long never cause an eviction.
-    let mut detector = Detector::new(detector.rules().clone(), Options { bytes_max: 200_000, ..Options::default() });
-    step(&mut detector, (0..10_000).map(|n| event(n, n * 900, "a", &format!("u{}", n % 7))));
+    let mut detector =
+        Detector::new(detector.rules().clone(), DetectorOptions { bytes_max: 200_000, ..DetectorOptions::default() });
+    process_events(&mut detector, (0..10_000).map(|n| event(n, n * 900, "a", &format!("u{}", n % 7))));
     assert_eq!(detector.counts().keys_evicted, 0);
 }
 
 #[test]
-fn long_texts_are_cut_and_still_told_apart() {
-    let rules = rules(&[
+fn long_values_are_truncated_but_stay_distinct() {
+    let rules = rules_with(&[
         "type: event_count, rules: a, group-by: user, timespan: 60s, condition: {gte: 2}",
         "type: value_count, rules: b, timespan: 60s, condition: {field: user, gte: 2}",
     ]);
     let long = "\u{e9}".repeat(50_000);
     let users = [&long, &format!("{long}1"), &format!("{long}2"), &format!("{long}1")];
-    let mut detector = Detector::new(rules, Options::default());
-    let of_a = users.iter().zip(0..).map(|(user, n)| event(n, n, "a", user));
-    let of_b = users[..2].iter().zip(4..).map(|(user, n)| event(n, n, "b", user));
-    let effects = step(&mut detector, of_a.chain(of_b));
+    let mut detector = Detector::new(rules, DetectorOptions::default());
+    let a_events = users.iter().zip(0..).map(|(user, n)| event(n, n, "a", user));
+    let b_events = users[..2].iter().zip(4..).map(|(user, n)| event(n, n, "b", user));
+    let effects = process_events(&mut detector, a_events.chain(b_events));
     let alerts = effects.iter().map(|effect| if let Effect::Alert(alert) = effect { alert } else { panic!() });
     let alerts: Vec<_> = alerts.collect();
     assert_eq!(alerts.iter().map(|alert| alert.events.len()).collect::<Vec<_>>(), [2, 2]);
@@ -197,19 +208,19 @@ fn long_texts_are_cut_and_still_told_apart() {
 }
 
 #[test]
-fn no_row_grows_with_the_windows_that_a_correlation_counts() {
-    let rules = rules(&[
+fn nested_correlation_rows_stay_small() {
+    let rules = rules_with(&[
         "type: event_count, rules: a, group-by: user, timespan: 60s, condition: {gte: 1000}",
         "type: event_count, rules: x0, group-by: user, timespan: 60s, condition: {gte: 2}, generate: true",
     ]);
-    let mut detector = Detector::new(rules, Options::default());
+    let mut detector = Detector::new(rules, DetectorOptions::default());
     let text = "x".repeat(256);
     let events = (0..1_100).map(|n| {
         let mut event = event(n, n, "a", "ann");
         event.fields.insert("message".into(), text.clone().into());
         event
     });
-    let effects = step(&mut detector, events);
+    let effects = process_events(&mut detector, events);
     let sizes: BTreeSet<usize> = effects
         .iter()
         .filter_map(|effect| if let Effect::Alert(alert) = effect { Some(alert.events.len()) } else { None })

@@ -5,7 +5,7 @@
 use crate::support;
 
 use detection::AlertId;
-use detection::engine::{Detector, Effect, Input, Options};
+use detection::engine::{Detector, DetectorOptions, Effect, Input};
 use detection::rules::RuleSet;
 use events::{Event, EventId, Position};
 use proptest::prelude::*;
@@ -14,32 +14,32 @@ use proptest::test_runner::TestRunner;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
-use support::{NOW_MS, plain};
+use support::{NOW_MS, plain_event};
 
 const LATENESS_MS: u64 = 30_000;
-const COPIES: u64 = 1 << 32;
+const COPY_SEQUENCE_BASE: u64 = 1 << 32;
 
 fn rules() -> Arc<RuleSet> {
     static RULES: LazyLock<Arc<RuleSet>> =
-        LazyLock::new(|| Arc::new(crate::support::rules(include_str!("support/state.yml"))));
+        LazyLock::new(|| Arc::new(crate::support::load_rules(include_str!("support/state.yml"))));
     Arc::clone(&RULES)
 }
 
-fn options() -> Options {
-    Options { allowed_lateness_ms: LATENESS_MS, ..Options::default() }
+fn options() -> DetectorOptions {
+    DetectorOptions { allowed_lateness_ms: LATENESS_MS, ..DetectorOptions::default() }
 }
 
 /// The way in which an event is delivered a second time.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Again {
+enum Redelivery {
     /// At the same position of its stream.
-    SamePlace,
+    SamePosition,
     /// At another position, by a source that gives each event an id.
-    OtherPlace,
+    NewPosition,
 }
 
 #[derive(Clone, Debug)]
-struct Drawn {
+struct DeliverySpec {
     kind: u8,
     user: u8,
     value: u8,
@@ -50,154 +50,162 @@ struct Drawn {
     /// The time between the event and its delivery.
     delay_ms: u64,
     /// The second delivery, if there is one, and its additional delay, which is cut at the allowed lateness.
-    again: Option<(Again, u64)>,
+    redelivery: Option<(Redelivery, u64)>,
     restarts: bool,
     ticks: bool,
     /// Whether it is processed as part of a batch, so that its effects may be deferred.
-    gathers: bool,
+    is_batched: bool,
 }
 
 /// A delivered event, and what happens around it.
-struct Come {
+struct Delivery {
     event: Event,
     /// The detector is restored after it.
     restarts: bool,
     /// Time advances before it.
     ticks: bool,
-    gathers: bool,
+    is_batched: bool,
 }
 
-fn drawn() -> impl Strategy<Value = Vec<Drawn>> {
-    let what = (0..4_u8, 0..2_u8, 0..5_u8, 0..2_u8, 0..2_u8);
+fn delivery_specs() -> impl Strategy<Value = Vec<DeliverySpec>> {
+    let content = (0..4_u8, 0..2_u8, 0..5_u8, 0..2_u8, 0..2_u8);
     // Mostly dense, with pauses long enough for streams to become idle and keys to expire.
     let gap = prop_oneof![12 => 0..12_000_u64, 1 => 60_000..400_000_u64];
-    let again = prop_oneof![Just(Again::SamePlace), Just(Again::OtherPlace)];
-    let how = (gap, 0..=LATENESS_MS, proptest::option::weighted(0.25, (again, 0..LATENESS_MS)), 0..16_u8);
-    let one = (what, how).prop_map(|((kind, user, value, stream, host), (gap_ms, delay_ms, again, luck))| Drawn {
-        kind,
-        user,
-        value,
-        stream,
-        host,
-        gap_ms,
-        delay_ms,
-        again,
-        restarts: luck % 8 == 0,
-        ticks: luck % 8 < 5 && luck < 8,
-        gathers: luck >= 4,
-    });
-    proptest::collection::vec(one, 1..80)
+    let redelivery = prop_oneof![Just(Redelivery::SamePosition), Just(Redelivery::NewPosition)];
+    let timing = (gap, 0..=LATENESS_MS, proptest::option::weighted(0.25, (redelivery, 0..LATENESS_MS)), 0..16_u8);
+    let spec =
+        (content, timing).prop_map(|((kind, user, value, stream, host), (gap_ms, delay_ms, redelivery, roll))| {
+            DeliverySpec {
+                kind,
+                user,
+                value,
+                stream,
+                host,
+                gap_ms,
+                delay_ms,
+                redelivery,
+                restarts: roll % 8 == 0,
+                ticks: roll % 8 < 5 && roll < 8,
+                is_batched: roll >= 4,
+            }
+        });
+    proptest::collection::vec(spec, 1..80)
 }
 
 /// A deliberate bug, which the comparison must find.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Plant {
-    Nothing,
+enum PlantedBug {
+    None,
     /// The watermark is ahead of events still to come.
-    Hasty,
+    EarlyWatermark,
     /// A restart keeps the stream positions but loses the state.
-    PlaceWithoutState,
+    StateLost,
     /// Repeated events have no id that identifies them.
-    Unrecognised,
+    NoDedupId,
     /// Time advances by the clock although the reader is behind.
-    Clock,
+    TickAhead,
     /// Batched events are not flushed before a restart.
-    Unsettled,
+    NoFlush,
 }
 
 /// Returns the events in the order in which they happened, and in the order of delivery.
-fn deliver(drawn: &[Drawn], plant: Plant) -> (Vec<Event>, Vec<Come>) {
-    let mut at_ms = NOW_MS;
-    let mut happened = Vec::new();
-    let mut come = Vec::new();
-    for (sequence, one) in (0..).zip(drawn) {
-        at_ms += one.gap_ms;
-        let mut fields = json!({"kind": format!("k{}", one.kind), "user": format!("u{}", one.user),
-            "value": one.value, "device.hostname": format!("h{}", one.host)});
-        let is_elsewhere = one.again.is_some_and(|(again, _)| again == Again::OtherPlace);
-        if is_elsewhere && plant != Plant::Unrecognised {
+fn build_deliveries(specs: &[DeliverySpec], bug: PlantedBug) -> (Vec<Event>, Vec<Delivery>) {
+    let mut time_ms = NOW_MS;
+    let mut originals = Vec::new();
+    let mut deliveries = Vec::new();
+    for (sequence, spec) in (0..).zip(specs) {
+        time_ms += spec.gap_ms;
+        let mut fields = json!({"kind": format!("k{}", spec.kind), "user": format!("u{}", spec.user),
+            "value": spec.value, "device.hostname": format!("h{}", spec.host)});
+        let has_new_position = spec.redelivery.is_some_and(|(redelivery, _)| redelivery == Redelivery::NewPosition);
+        if has_new_position && bug != PlantedBug::NoDedupId {
             fields["metadata.uid"] = format!("uid-{sequence}").into();
         }
-        let event = Event { received_ms: at_ms, ..plain(sequence, at_ms, fields) };
-        let event = place(event, one.stream, sequence);
-        happened.push(event.clone());
-        let received_ms = at_ms + one.delay_ms;
-        if let Some((_, later_ms)) = one.again {
-            let received_ms = (received_ms + later_ms).min(at_ms + LATENESS_MS);
+        let event = Event { received_ms: time_ms, ..plain_event(sequence, time_ms, fields) };
+        let event = with_position(event, spec.stream, sequence);
+        originals.push(event.clone());
+        let received_ms = time_ms + spec.delay_ms;
+        if let Some((_, extra_delay_ms)) = spec.redelivery {
+            let received_ms = (received_ms + extra_delay_ms).min(time_ms + LATENESS_MS);
             let copy = Event { received_ms, ..event.clone() };
-            let copy = if is_elsewhere { place(copy, one.stream, COPIES + sequence) } else { copy };
-            come.push(Come { event: copy, restarts: false, ticks: false, gathers: one.gathers });
+            let copy =
+                if has_new_position { with_position(copy, spec.stream, COPY_SEQUENCE_BASE + sequence) } else { copy };
+            deliveries.push(Delivery { event: copy, restarts: false, ticks: false, is_batched: spec.is_batched });
         }
-        let Drawn { restarts, ticks, gathers, .. } = *one;
-        come.push(Come { event: Event { received_ms, ..event }, restarts, ticks, gathers });
+        let DeliverySpec { restarts, ticks, is_batched, .. } = *spec;
+        deliveries.push(Delivery { event: Event { received_ms, ..event }, restarts, ticks, is_batched });
     }
     // A copy comes after its original.
-    come.sort_by_key(|delivery| (delivery.event.received_ms, delivery.event.position.clone().unwrap().sequence));
-    (happened, come)
+    deliveries.sort_by_key(|delivery| (delivery.event.received_ms, delivery.event.position.clone().unwrap().sequence));
+    (originals, deliveries)
 }
 
-fn place(event: Event, stream: u8, sequence: u64) -> Event {
+fn with_position(event: Event, stream: u8, sequence: u64) -> Event {
     let id = EventId::from_bytes(u128::from(sequence).to_be_bytes());
     Event { id, position: Some(Position { stream: format!("s{stream}").into(), sequence }), ..event }
 }
 
 /// Returns the alerts that are still valid after all effects.
-fn current(effects: Vec<Effect>) -> BTreeSet<AlertId> {
-    let mut current = BTreeSet::new();
+fn final_alerts(effects: Vec<Effect>) -> BTreeSet<AlertId> {
+    let mut alerts = BTreeSet::new();
     for effect in effects {
         match effect {
-            Effect::Alert(alert) => drop(current.insert(alert.id)),
-            Effect::Superseded { old, .. } => drop(current.remove(&old)),
+            Effect::Alert(alert) => drop(alerts.insert(alert.id)),
+            Effect::Superseded { old, .. } => drop(alerts.remove(&old)),
             Effect::Extended { .. } => {}
         }
     }
-    current
+    alerts
 }
 
-fn in_order(happened: Vec<Event>) -> BTreeSet<AlertId> {
+fn alerts_in_order(originals: Vec<Event>) -> BTreeSet<AlertId> {
     let mut detector = Detector::new(rules(), options());
     let mut effects = Vec::new();
-    for event in happened {
+    for event in originals {
         detector.step(event.received_ms, Input::Event(event), &mut effects);
     }
     detector.finish(u64::MAX, &mut effects);
-    current(effects)
+    final_alerts(effects)
 }
 
-fn as_delivered(come: Vec<Come>, plant: Plant) -> BTreeSet<AlertId> {
-    let options = match plant {
-        Plant::Hasty => Options { allowed_lateness_ms: LATENESS_MS / 10, ..options() },
+fn alerts_as_delivered(deliveries: Vec<Delivery>, bug: PlantedBug) -> BTreeSet<AlertId> {
+    let options = match bug {
+        PlantedBug::EarlyWatermark => DetectorOptions { allowed_lateness_ms: LATENESS_MS / 10, ..options() },
         _ => options(),
     };
     let mut detector = Detector::new(rules(), options.clone());
     let mut effects = Vec::new();
     let mut store: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
-    for Come { event, restarts, ticks, gathers } in come {
-        let ahead_ms = if plant == Plant::Clock { 600_000 } else { 0 };
+    for Delivery { event, restarts, ticks, is_batched } in deliveries {
+        let ahead_ms = if bug == PlantedBug::TickAhead { 600_000 } else { 0 };
         let received_ms = event.received_ms;
         if ticks {
             detector.step(received_ms + ahead_ms, Input::Tick, &mut effects);
         }
-        detector.step(received_ms, if gathers { Input::Gathered(event) } else { Input::Event(event) }, &mut effects);
+        detector.step(
+            received_ms,
+            if is_batched { Input::BatchedEvent(event) } else { Input::Event(event) },
+            &mut effects,
+        );
         if restarts {
-            if plant != Plant::Unsettled {
-                detector.settle(received_ms, &mut effects);
+            if bug != PlantedBug::NoFlush {
+                detector.flush(received_ms, &mut effects);
             }
             for (key, row) in detector.take_rows() {
                 match row {
-                    _ if plant == Plant::PlaceWithoutState => None,
+                    _ if bug == PlantedBug::StateLost => None,
                     Some(row) => store.insert(key, row),
                     None => store.remove(&key),
                 };
             }
-            let (next, restored) = Detector::restore(rules(), options.clone(), store.clone()).unwrap();
-            assert_eq!((restored.dropped, restored.damaged), (0, 0));
-            detector = next;
+            let (restarted, summary) = Detector::restore(rules(), options.clone(), store.clone()).unwrap();
+            assert_eq!((summary.dropped, summary.damaged), (0, 0));
+            detector = restarted;
         }
     }
     detector.finish(u64::MAX, &mut effects);
-    assert!(plant != Plant::Nothing || detector.take_late().is_empty(), "no event needs reprocessing");
-    current(effects)
+    assert!(bug != PlantedBug::None || detector.take_reprocess_spans().is_empty(), "no event needs reprocessing");
+    final_alerts(effects)
 }
 
 proptest! {
@@ -205,30 +213,36 @@ proptest! {
 
     // Invariant (detection): Any delivery, through several streams and restarts, gives the same alerts.
     #[test]
-    fn whatever_comes_when_and_how_often_the_same_alerts_stand(drawn in drawn()) {
-        let (happened, come) = deliver(&drawn, Plant::Nothing);
-        prop_assert_eq!(in_order(happened), as_delivered(come, Plant::Nothing));
+    fn alerts_ignore_order_and_duplicates(specs in delivery_specs()) {
+        let (originals, deliveries) = build_deliveries(&specs, PlantedBug::None);
+        prop_assert_eq!(alerts_in_order(originals), alerts_as_delivered(deliveries, PlantedBug::None));
     }
 }
 
 #[test]
-fn a_planted_bug_is_caught() {
-    for plant in [Plant::Hasty, Plant::PlaceWithoutState, Plant::Unrecognised, Plant::Clock, Plant::Unsettled] {
+fn planted_bugs_are_caught() {
+    for bug in [
+        PlantedBug::EarlyWatermark,
+        PlantedBug::StateLost,
+        PlantedBug::NoDedupId,
+        PlantedBug::TickAhead,
+        PlantedBug::NoFlush,
+    ] {
         let mut runner = TestRunner::deterministic();
         let caught = (0..100).filter(|_| {
-            let drawn = drawn().new_tree(&mut runner).unwrap().current();
-            let (happened, come) = deliver(&drawn, plant);
-            in_order(happened) != as_delivered(come, plant)
+            let specs = delivery_specs().new_tree(&mut runner).unwrap().current();
+            let (originals, deliveries) = build_deliveries(&specs, bug);
+            alerts_in_order(originals) != alerts_as_delivered(deliveries, bug)
         });
         let caught = caught.count();
-        assert!(caught > 5, "{plant:?} was caught in {caught} of 100");
+        assert!(caught > 5, "{bug:?} was caught in {caught} of 100");
     }
 }
 
 /// A group whose only stream is idle advances with the clock, but not beyond the correlations that feed it.
 #[test]
-fn a_window_that_is_yet_to_be_judged_is_counted_with_those_before_it() {
-    let all = [
+fn idle_key_waits_for_feeding_correlations() {
+    let cases = [
         (0, 0, 0, 1, 0, 0),
         (0, 0, 0, 0, 262_462, 0),
         (0, 0, 0, 0, 6_304, 0),
@@ -241,7 +255,7 @@ fn a_window_that_is_yet_to_be_judged_is_counted_with_those_before_it() {
         (0, 0, 1, 1, 2_365, 0),
         (0, 0, 0, 0, 7_420, 28_353),
     ];
-    let drawn = all.map(|(kind, user, stream, host, gap_ms, delay_ms)| Drawn {
+    let specs = cases.map(|(kind, user, stream, host, gap_ms, delay_ms)| DeliverySpec {
         kind,
         user,
         value: 0,
@@ -249,11 +263,11 @@ fn a_window_that_is_yet_to_be_judged_is_counted_with_those_before_it() {
         host,
         gap_ms,
         delay_ms,
-        again: None,
+        redelivery: None,
         restarts: false,
         ticks: true,
-        gathers: false,
+        is_batched: false,
     });
-    let (happened, come) = deliver(&drawn, Plant::Nothing);
-    assert_eq!(in_order(happened), as_delivered(come, Plant::Nothing));
+    let (originals, deliveries) = build_deliveries(&specs, PlantedBug::None);
+    assert_eq!(alerts_in_order(originals), alerts_as_delivered(deliveries, PlantedBug::None));
 }

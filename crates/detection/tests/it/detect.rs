@@ -4,9 +4,9 @@
 
 use crate::support;
 
-use detection::engine::{Detector, Effect, Input, Options};
+use detection::engine::{Detector, DetectorOptions, Effect, Input};
 use detection::rules::{load_dir, load_texts};
-use detection::sigma::{Document, FieldNames, Pipeline, Reason, RuleError, View, parse, parse_with};
+use detection::sigma::{EventView, FieldNames, Pipeline, RuleDocument, RuleError, RuleErrorKind, parse, parse_with};
 use detection::{Alert, Entity, EntityKind};
 use events::event::Fields;
 use events::{Event, EventId, LogSource, Position, RawEvent, SourceKind};
@@ -14,21 +14,21 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use support::{NOW_MS, Net, audit, data, feed, pack, unpacked};
+use support::{DetectionResult, NOW_MS, audit_event, pack_path, run_detector, test_data_path, unpack_archive};
 
 #[test]
-fn every_rule_of_the_pack_does_what_its_tests_say() {
-    let (rules, errors) = load_dir(&pack());
+fn pack_rules_pass_their_cases() {
+    let (rules, errors) = load_dir(&pack_path());
     assert!(errors.is_empty(), "{errors:?}");
     let mut tested = BTreeSet::new();
-    for file in std::fs::read_dir(pack().join("tests")).unwrap() {
+    for file in std::fs::read_dir(pack_path().join("tests")).unwrap() {
         let file = file.unwrap().path();
-        let cases: Vec<support::Case> = serde_yaml_ng::from_str(&std::fs::read_to_string(&file).unwrap()).unwrap();
+        let cases: Vec<support::PackCase> = serde_yaml_ng::from_str(&std::fs::read_to_string(&file).unwrap()).unwrap();
         for case in cases {
-            let net = feed(&mut Detector::new(rules.clone(), Options::default()), case.events());
-            let raised: BTreeSet<&str> = net.alerts.values().map(|alert| alert.rule.id.as_ref()).collect();
-            let expect: BTreeSet<&str> = case.expect.iter().map(String::as_str).collect();
-            assert_eq!(raised, expect, "{}: {}", file.display(), case.name);
+            let result = run_detector(&mut Detector::new(rules.clone(), DetectorOptions::default()), case.events());
+            let raised: BTreeSet<&str> = result.alerts.values().map(|alert| alert.rule.id.as_ref()).collect();
+            let expected: BTreeSet<&str> = case.expect.iter().map(String::as_str).collect();
+            assert_eq!(raised, expected, "{}: {}", file.display(), case.name);
             tested.extend(case.expect);
         }
     }
@@ -38,17 +38,17 @@ fn every_rule_of_the_pack_does_what_its_tests_say() {
 }
 
 #[track_caller]
-fn check(detection: &str, fields: Value, expect: bool) {
+fn assert_match(detection: &str, fields: Value, expected: bool) {
     let text = format!("title: t\nlogsource: {{product: p}}\ndetection:\n{detection}");
     let mut names = FieldNames::default();
     let (documents, errors) = parse(&"t.yml".into(), &text, &mut names);
     assert!(errors.is_empty(), "{errors:?}");
-    let Document::Rule(rule) = &documents[0] else { panic!("not a rule") };
-    let event = event(fields.as_object().unwrap().clone().into_iter().collect());
-    assert_eq!(rule.matches(&View::new(&names, &event)), expect, "{detection} on {fields}");
+    let RuleDocument::Rule(rule) = &documents[0] else { panic!("not a rule") };
+    let event = event_with(fields.as_object().unwrap().clone().into_iter().collect());
+    assert_eq!(rule.matches(&EventView::new(&names, &event)), expected, "{detection} on {fields}");
 }
 
-fn event(fields: Fields) -> Event {
+fn event_with(fields: Fields) -> Event {
     Event {
         id: EventId::from_bytes([0; 16]),
         position: None,
@@ -66,9 +66,10 @@ fn event(fields: Fields) -> Event {
 }
 
 #[test]
-fn conditions_follow_the_specification() {
-    let two = "  a1: {x: 1}\n  a2: {y: 2}\n  b: {z: 3}\n  _c: {w: 4}\n  condition: ";
-    let check = |condition: &str, fields: Value, expect| check(&format!("{two}{condition}"), fields, expect);
+fn conditions_follow_specification() {
+    let selections = "  a1: {x: 1}\n  a2: {y: 2}\n  b: {z: 3}\n  _c: {w: 4}\n  condition: ";
+    let check =
+        |condition: &str, fields: Value, expected| assert_match(&format!("{selections}{condition}"), fields, expected);
     check("a1 and a2", json!({"x": 1, "y": 2}), true);
     check("a1 and a2", json!({"x": 1}), false);
     check("a1 or a2 and b", json!({"x": 1}), true);
@@ -83,9 +84,9 @@ fn conditions_follow_the_specification() {
 }
 
 #[test]
-fn modifiers_follow_the_specification() {
-    let check = |selection: &str, fields: Value, expect| {
-        check(&format!("  s:\n    {selection}\n  condition: s"), fields, expect);
+fn modifiers_follow_specification() {
+    let check = |selection: &str, fields: Value, expected| {
+        assert_match(&format!("  s:\n    {selection}\n  condition: s"), fields, expected);
     };
     check("x: AbC", json!({"x": "aBc"}), true);
     check("x|cased: AbC", json!({"x": "aBc"}), false);
@@ -130,36 +131,39 @@ fn modifiers_follow_the_specification() {
 }
 
 #[test]
-fn keywords_are_found_in_any_field() {
-    check("  k: [foo, 'b*r']\n  condition: k", json!({"x": "a FOO b"}), true);
-    check("  k: [foo, 'b*r']\n  condition: k", json!({"x": "a baar c"}), true);
-    check("  k: [foo]\n  condition: k", json!({"x": "fo"}), false);
-    check("  k:\n    '|all': [foo, bar]\n  condition: k", json!({"x": "bar", "y": "foo"}), true);
-    check("  s:\n    - {x: 1}\n    - {y: 2, z: 3}\n  condition: s", json!({"y": 2, "z": 3}), true);
+fn keywords_match_any_field() {
+    assert_match("  k: [foo, 'b*r']\n  condition: k", json!({"x": "a FOO b"}), true);
+    assert_match("  k: [foo, 'b*r']\n  condition: k", json!({"x": "a baar c"}), true);
+    assert_match("  k: [foo]\n  condition: k", json!({"x": "fo"}), false);
+    assert_match("  k:\n    '|all': [foo, bar]\n  condition: k", json!({"x": "bar", "y": "foo"}), true);
+    assert_match("  s:\n    - {x: 1}\n    - {y: 2, z: 3}\n  condition: s", json!({"y": 2, "z": 3}), true);
 }
 
 #[test]
-fn what_is_wrong_is_told_with_file_line_and_reason() {
+fn errors_name_file_line_and_reason() {
     let text = "title: good\nlogsource: {}\ndetection:\n  s: {x: 1}\n  condition: s\n---\ntitle: bad\nlogsource: {}\n\
                 detection:\n  s:\n    x|nonsense: 1\n  condition: s\n---\ntitle: [\n---\ntitle: c\ncorrelation:\n  type: event_count\n  \
                 rules: nobody\n  timespan: 5m\n  condition: {gte: 2}\n---\ntitle: d\nlogsource: {}\ndetection:\n  s: {x: 1}\n  condition: s and t\n";
     let (rules, errors) = load_texts(vec![("r.yml".into(), text.into())]);
     assert_eq!(rules.rules().len(), 1);
-    let told: Vec<String> = errors.iter().map(ToString::to_string).collect();
-    assert_eq!(told[0], "r.yml:11: unknown modifier nonsense");
-    assert!(told[1].starts_with("r.yml:14: invalid YAML") || told[1].starts_with("r.yml:15: invalid YAML"), "{told:?}");
-    assert_eq!(told[2], "r.yml:27: unknown selection 't'");
-    assert_eq!(told[3], "r.yml:16: unknown rule 'nobody'");
-    let circle = "title: a\nname: a\ncorrelation: {type: temporal, rules: [b], timespan: 1m}\n---\ntitle: b\nname: b\n\
+    let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    assert_eq!(messages[0], "r.yml:11: unknown modifier nonsense");
+    assert!(
+        messages[1].starts_with("r.yml:14: invalid YAML") || messages[1].starts_with("r.yml:15: invalid YAML"),
+        "{messages:?}"
+    );
+    assert_eq!(messages[2], "r.yml:27: unknown selection 't'");
+    assert_eq!(messages[3], "r.yml:16: unknown rule 'nobody'");
+    let cycle = "title: a\nname: a\ncorrelation: {type: temporal, rules: [b], timespan: 1m}\n---\ntitle: b\nname: b\n\
                   correlation: {type: temporal, rules: [a], timespan: 1m}\n";
-    let (_, errors) = load_texts(vec![("c.yml".into(), circle.into())]);
-    assert!(errors.len() == 2 && errors.iter().all(|error| error.reason == Reason::Circular), "{errors:?}");
+    let (_, errors) = load_texts(vec![("c.yml".into(), cycle.into())]);
+    assert!(errors.len() == 2 && errors.iter().all(|error| error.reason == RuleErrorKind::Circular), "{errors:?}");
 }
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn the_correlation_cases_of_others_have_their_known_answers() {
-    let path = data("correlation/cases.json");
+fn third_party_correlation_cases_pass() {
+    let path = test_data_path("correlation/cases.json");
     let cases: Vec<Value> = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     assert_eq!(cases.len(), 27);
     for case in &cases {
@@ -183,17 +187,17 @@ fn the_correlation_cases_of_others_have_their_known_answers() {
                 let time_ms = NOW_MS - 100_000_000_000 + ((pair[0].as_f64().unwrap() - first) * 60_000.0) as u64;
                 let id = EventId::from_bytes((sequence as u128).to_be_bytes());
                 let position = Some(Position { stream: "s".into(), sequence: sequence as u64 });
-                Event { id, position, time_ms, received_ms: NOW_MS, ..event(fields) }
+                Event { id, position, time_ms, received_ms: NOW_MS, ..event_with(fields) }
             })
             .collect();
         for reversed in [false, true] {
-            let options = Options { allowed_lateness_ms: 100_000_000, ..Options::default() };
+            let options = DetectorOptions { allowed_lateness_ms: 100_000_000, ..DetectorOptions::default() };
             let mut events = events.clone();
             if reversed {
                 events.reverse();
             }
-            let net = feed(&mut Detector::new(rules.clone(), options), events);
-            let fired = net.alerts.values().any(|alert| &*alert.rule.id == "case");
+            let result = run_detector(&mut Detector::new(rules.clone(), options), events);
+            let fired = result.alerts.values().any(|alert| &*alert.rule.id == "case");
             assert_eq!(fired, case["expected"].as_bool().unwrap(), "{} / {}", case["rule"], case["test"]);
         }
     }
@@ -230,8 +234,8 @@ const PLACEHOLDERS: [&str; 25] = [
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn every_rule_of_the_public_archive_parses_exactly() {
-    let folder = unpacked("sigma/sigmahq-rules.tar.gz");
+fn all_public_rules_parse() {
+    let folder = unpack_archive("sigma/sigmahq-rules.tar.gz");
     let mut files = Vec::new();
     let mut folders = vec![folder.path().to_owned()];
     while let Some(folder) = folders.pop() {
@@ -246,23 +250,23 @@ fn every_rule_of_the_public_archive_parses_exactly() {
     }
     files.sort();
     // Rules whose placeholders have no values are refused.
-    let values = |pipeline: Pipeline, name: &&str| pipeline.with_values(name, vec!["value".to_owned()]);
-    let filled = Arc::new(PLACEHOLDERS.iter().fold(Pipeline::default(), values));
+    let fill = |pipeline: Pipeline, name: &&str| pipeline.with_values(name, vec!["value".to_owned()]);
+    let filled = Arc::new(PLACEHOLDERS.iter().fold(Pipeline::default(), fill));
     let mut parsed = 0;
     let mut unfilled = 0;
     for file in &files {
-        let within = file.strip_prefix(folder.path()).unwrap().display().to_string();
-        if within.contains("unsupported/") || within.contains("deprecated/") {
+        let relative_path = file.strip_prefix(folder.path()).unwrap().display().to_string();
+        if relative_path.contains("unsupported/") || relative_path.contains("deprecated/") {
             continue;
         }
-        let name = Arc::from(within.as_str());
+        let name = Arc::from(relative_path.as_str());
         let text = std::fs::read_to_string(file).unwrap();
         let (documents, errors) = parse_with(&name, &text, &mut FieldNames::default(), &filled);
-        assert!(errors.is_empty() && documents.len() == 1, "{within}: {errors:?}");
+        assert!(errors.is_empty() && documents.len() == 1, "{relative_path}: {errors:?}");
         parsed += documents.len();
         let (_, errors) = parse(&name, &text, &mut FieldNames::default());
         unfilled += errors.len();
-        let is_placeholder = |error: &RuleError| matches!(&error.reason, Reason::UnfilledPlaceholder { .. });
+        let is_placeholder = |error: &RuleError| matches!(&error.reason, RuleErrorKind::UnfilledPlaceholder { .. });
         assert!(errors.iter().all(is_placeholder), "{errors:?}");
     }
     assert_eq!((parsed, unfilled), (3_780, 25));
@@ -270,11 +274,11 @@ fn every_rule_of_the_public_archive_parses_exactly() {
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn a_real_log_yields_its_brute_force_attacks() {
-    let path = data("loghub/Linux_2k.log");
-    let (rules, _) = load_dir(&pack());
+fn real_log_yields_brute_force_alerts() {
+    let path = test_data_path("loghub/Linux_2k.log");
+    let (rules, _) = load_dir(&pack_path());
     let text = std::fs::read_to_string(path).unwrap();
-    let raws: Vec<RawEvent> = text
+    let raw_events: Vec<RawEvent> = text
         .lines()
         .enumerate()
         .map(|(sequence, line)| RawEvent {
@@ -284,18 +288,23 @@ fn a_real_log_yields_its_brute_force_attacks() {
             bytes: line.to_owned().into(),
         })
         .collect();
-    let events: Vec<Event> = raws.iter().map(|raw| events::normalise::normalise(raw).unwrap()).collect();
+    let events: Vec<Event> = raw_events.iter().map(|raw| events::normalise::normalise(raw).unwrap()).collect();
     let logins = events.iter().filter(|event| event.class_uid == 3002).count();
-    let net = feed(&mut Detector::new(rules, Options::default()), events.clone());
-    let brute: Vec<_> = net.alerts.values().filter(|alert| &*alert.rule.id == "ssh_brute_force").collect();
-    eprintln!("{} lines, {logins} on logins, {} alerts, {} effects", events.len(), brute.len(), net.told);
+    let result = run_detector(&mut Detector::new(rules, DetectorOptions::default()), events.clone());
+    let brute_force: Vec<_> = result.alerts.values().filter(|alert| &*alert.rule.id == "ssh_brute_force").collect();
+    eprintln!(
+        "{} lines, {logins} on logins, {} alerts, {} effects",
+        events.len(),
+        brute_force.len(),
+        result.effect_count
+    );
     assert_eq!(events.len(), 2_000);
     // An independent count over the same lines: bursts of five within five minutes by address.
-    assert_eq!(brute.len(), support::bursts(&events));
-    assert!(brute.len() > 10 && brute.iter().all(|alert| alert.events.len() == 5));
+    assert_eq!(brute_force.len(), support::count_bursts(&events));
+    assert!(brute_force.len() > 10 && brute_force.iter().all(|alert| alert.events.len() == 5));
 }
 
-fn mixed() -> impl Strategy<Value = Vec<(u64, u8, bool)>> {
+fn login_attempts() -> impl Strategy<Value = Vec<(u64, u8, bool)>> {
     proptest::collection::vec((0_u64..900, 0_u8..3, any::<bool>()), 1..80)
 }
 
@@ -303,13 +312,13 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn shuffled_and_repeated_events_give_the_same_alerts(
-        drawn in mixed(),
+    fn shuffled_and_repeated_events_give_same_alerts(
+        attempts in login_attempts(),
         order in proptest::collection::vec(any::<u32>(), 80),
-        again in proptest::collection::vec(any::<bool>(), 80),
+        is_repeated in proptest::collection::vec(any::<bool>(), 80),
     ) {
-        let (rules, _) = load_dir(&pack());
-        let events: Vec<Event> = drawn
+        let (rules, _) = load_dir(&pack_path());
+        let events: Vec<Event> = attempts
             .iter()
             .enumerate()
             .map(|(sequence, (second, address, failed))| {
@@ -317,43 +326,43 @@ proptest! {
                 let outcome = if *failed { "failure" } else { "success" };
                 let body = json!({"action": action, "outcome": outcome, "user": format!("u{}", second % 11),
                     "address": format!("203.0.113.{address}")});
-                audit(sequence as u64, second * 1_000, body)
+                audit_event(sequence as u64, second * 1_000, body)
             })
             .collect();
-        let options = Options { allowed_lateness_ms: 1_000_000, ..Options::default() };
+        let options = DetectorOptions { allowed_lateness_ms: 1_000_000, ..DetectorOptions::default() };
         let mut in_order = events.clone();
         in_order.sort_by_key(|event| (event.time_ms, event.position.as_ref().unwrap().sequence));
-        let undisturbed: Net = feed(&mut Detector::new(rules.clone(), options.clone()), in_order);
-        let mut disturbed: Vec<(u32, Event)> = Vec::new();
-        for (place, event) in events.into_iter().enumerate() {
-            if again[place] {
-                disturbed.push((order[place].rotate_left(7), event.clone()));
+        let baseline: DetectionResult = run_detector(&mut Detector::new(rules.clone(), options.clone()), in_order);
+        let mut shuffled: Vec<(u32, Event)> = Vec::new();
+        for (index, event) in events.into_iter().enumerate() {
+            if is_repeated[index] {
+                shuffled.push((order[index].rotate_left(7), event.clone()));
             }
-            disturbed.push((order[place], event));
+            shuffled.push((order[index], event));
         }
-        disturbed.sort_by_key(|(order, _)| *order);
-        let net = feed(&mut Detector::new(rules, options), disturbed.into_iter().map(|(_, event)| event));
+        shuffled.sort_by_key(|(order, _)| *order);
+        let result = run_detector(&mut Detector::new(rules, options), shuffled.into_iter().map(|(_, event)| event));
         prop_assert_eq!(
-            undisturbed.alerts.keys().collect::<Vec<_>>(),
-            net.alerts.keys().collect::<Vec<_>>()
+            baseline.alerts.keys().collect::<Vec<_>>(),
+            result.alerts.keys().collect::<Vec<_>>()
         );
     }
 
     #[test]
-    fn folding_at_the_watermark_changes_no_alert(drawn in mixed()) {
-        let (rules, _) = load_dir(&pack());
-        let mut events: Vec<Event> = drawn
+    fn finalising_at_watermark_changes_no_alert(attempts in login_attempts()) {
+        let (rules, _) = load_dir(&pack_path());
+        let mut events: Vec<Event> = attempts
             .iter()
             .enumerate()
             .map(|(sequence, (second, address, _))| {
                 let body = json!({"action": "login.failed", "outcome": "failure", "user": "u", "address": format!("203.0.113.{address}")});
-                audit(sequence as u64, second * 1_000, body)
+                audit_event(sequence as u64, second * 1_000, body)
             })
             .collect();
         events.sort_by_key(|event| (event.time_ms, event.position.as_ref().unwrap().sequence));
         let alerts = |lateness| {
-            let options = Options { allowed_lateness_ms: lateness, ..Options::default() };
-            feed(&mut Detector::new(rules.clone(), options), events.clone()).alerts.into_keys().collect::<Vec<_>>()
+            let options = DetectorOptions { allowed_lateness_ms: lateness, ..DetectorOptions::default() };
+            run_detector(&mut Detector::new(rules.clone(), options), events.clone()).alerts.into_keys().collect::<Vec<_>>()
         };
         prop_assert_eq!(alerts(0), alerts(10_000_000));
     }
@@ -368,15 +377,15 @@ proptest! {
 
 /// Returns the effects of failed logins from one address, one per second, spread over several users, with ticks in
 /// between.
-fn tried(logins: u64, people: u64) -> Vec<Effect> {
-    let (rules, _) = load_dir(&pack());
-    let mut detector = Detector::new(rules, Options::default());
+fn failed_login_effects(logins: u64, user_count: u64) -> Vec<Effect> {
+    let (rules, _) = load_dir(&pack_path());
+    let mut detector = Detector::new(rules, DetectorOptions::default());
     let mut effects = Vec::new();
     let mut now_ms = NOW_MS;
     for number in 0..logins {
-        let user = format!("user{}", number % people);
+        let user = format!("user{}", number % user_count);
         let body = json!({"action": "login.failed", "outcome": "failure", "user": user, "address": "203.0.113.1"});
-        let mut event = audit(number, number * 1_000, body);
+        let mut event = audit_event(number, number * 1_000, body);
         now_ms = event.time_ms;
         event.received_ms = now_ms;
         detector.step(now_ms, Input::Event(event), &mut effects);
@@ -387,94 +396,95 @@ fn tried(logins: u64, people: u64) -> Vec<Effect> {
 }
 
 #[test]
-fn a_burst_is_one_alert_that_names_everybody_with_true_counts_and_is_told_seldom() {
-    for (logins, people) in [(23, 12), (1_000, 23), (1_000, 1)] {
-        let effects = tried(logins, people);
+fn burst_raises_one_alert_with_exact_counts() {
+    for (logins, user_count) in [(23, 12), (1_000, 23), (1_000, 1)] {
+        let effects = failed_login_effects(logins, user_count);
         let alerts = effects.iter().filter_map(|effect| match effect {
             Effect::Alert(alert) if &*alert.rule.id == "api_brute_force" => Some(alert),
             _ => None,
         });
         let alerts: Vec<&Arc<Alert>> = alerts.collect();
         assert_eq!(alerts.len(), 1);
-        let mut whom = alerts[0].whom();
-        let mut last = 0;
-        let mut told = 0;
+        let mut entities = alerts[0].entity_counts();
+        let mut last_count = 0;
+        let mut updates = 0;
         for effect in &effects {
             match effect {
-                Effect::Extended { alert, count, whom: more, .. } if *alert == alerts[0].id => {
-                    whom.learn(more);
-                    last = *count;
-                    told = told + 1;
+                Effect::Extended { alert, count, entities: update, .. } if *alert == alerts[0].id => {
+                    entities.merge_max(update);
+                    last_count = *count;
+                    updates = updates + 1;
                 }
                 _ => {}
             }
         }
-        assert_eq!((last, whom.beyond()), (logins, 0));
-        assert!(told <= 25, "{told}");
+        assert_eq!((last_count, entities.overflow()), (logins, 0));
+        assert!(updates <= 25, "{updates}");
         let expected = |entity: &Entity| match entity.kind {
             EntityKind::User => {
                 let number: u64 = entity.name.strip_prefix("user").unwrap().parse().unwrap();
-                logins / people + u64::from(number < logins % people)
+                logins / user_count + u64::from(number < logins % user_count)
             }
             _ => logins,
         };
-        assert!(whom.iter().all(|(entity, events)| events == expected(entity)), "{whom:?}");
-        assert_eq!(whom.iter().filter(|(entity, _)| entity.kind == EntityKind::User).count() as u64, people);
+        assert!(entities.iter().all(|(entity, events)| events == expected(entity)), "{entities:?}");
+        assert_eq!(entities.iter().filter(|(entity, _)| entity.kind == EntityKind::User).count() as u64, user_count);
     }
 }
 
 #[test]
-fn state_over_its_bound_is_evicted_and_told() {
-    let (rules, _) = load_dir(&pack());
-    let mut detector = Detector::new(rules, Options { keys_max: 8, ..Options::default() });
+fn key_limit_evicts_and_reports() {
+    let (rules, _) = load_dir(&pack_path());
+    let mut detector = Detector::new(rules, DetectorOptions { keys_max: 8, ..DetectorOptions::default() });
     let events = (0..100).map(|n| {
-        audit(
+        audit_event(
             n,
             n,
             json!({"action": "login.failed", "outcome": "failure", "user": "ann", "address": format!("203.0.113.{n}")}),
         )
     });
-    let net = feed(&mut detector, events);
+    let result = run_detector(&mut detector, events);
     assert!(detector.counts().keys_evicted > 0 && detector.counts().keys <= 8 * 12);
-    assert!(net.alerts.values().any(|alert| &*alert.rule.id == detection::engine::COVERAGE_DEGRADED));
+    assert!(result.alerts.values().any(|alert| &*alert.rule.id == detection::engine::COVERAGE_DEGRADED));
 }
 
 #[test]
-fn a_late_event_moves_the_beginning_of_a_burst() {
-    let (rules, _) = load_dir(&pack());
+fn earlier_event_moves_burst_start() {
+    let (rules, _) = load_dir(&pack_path());
     let body = json!({"action": "login.failed", "outcome": "failure", "user": "ann", "address": "203.0.113.1"});
-    let mut detector = Detector::new(rules, Options::default());
+    let mut detector = Detector::new(rules, DetectorOptions::default());
     let mut effects = Vec::new();
     for n in [1, 2, 3, 4, 5, 0] {
-        detector.step(NOW_MS, Input::Event(audit(n, n * 1_000, body.clone())), &mut effects);
+        detector.step(NOW_MS, Input::Event(audit_event(n, n * 1_000, body.clone())), &mut effects);
     }
-    let [Effect::Alert(first), Effect::Alert(second), Effect::Superseded { old, by }] = effects.as_slice() else {
+    let [Effect::Alert(first), Effect::Alert(second), Effect::Superseded { old, by: replacement }] = effects.as_slice()
+    else {
         panic!("{effects:?}")
     };
-    assert_eq!((*old, *by), (first.id, second.id));
+    assert_eq!((*old, *replacement), (first.id, second.id));
     assert_eq!(second.first_ms + 1_000, first.first_ms);
 }
 
 #[test]
-fn an_event_beyond_the_allowed_lateness_is_matched_but_not_correlated() {
-    let (rules, _) = load_dir(&pack());
-    let mut detector = Detector::new(rules, Options::default());
+fn late_event_still_matches_single_event_rules() {
+    let (rules, _) = load_dir(&pack_path());
+    let mut detector = Detector::new(rules, DetectorOptions::default());
     let grant = json!({"action": "role.grant", "outcome": "success", "reason": "CHG-1", "user": "root", "resource": "users/ann"});
-    let net = feed(&mut detector, [audit(1, 100_000, grant.clone()), audit(0, 0, grant)]);
-    assert_eq!(net.alerts.values().filter(|alert| alert.late).count(), 1);
-    assert_eq!((net.alerts.len(), detector.counts().late), (2, 1));
+    let result = run_detector(&mut detector, [audit_event(1, 100_000, grant.clone()), audit_event(0, 0, grant)]);
+    assert_eq!(result.alerts.values().filter(|alert| alert.late).count(), 1);
+    assert_eq!((result.alerts.len(), detector.counts().late), (2, 1));
 }
 
 #[test]
-fn nobody_outside_speaks_for_the_platform() {
+fn external_events_cannot_claim_platform_product() {
     let body = json!({"product": "holdfast", "service": "audit", "api.operation": "role.grant"}).to_string();
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position: None, bytes: body.into() };
     assert_eq!(events::normalise::normalise(&raw).unwrap_err().reason.label(), "bad_field");
 }
 
 #[test]
-fn a_replayed_log_is_not_late_because_other_hosts_are_live() {
-    let (rules, _) = load_dir(&pack());
+fn replayed_log_has_its_own_watermark() {
+    let (rules, _) = load_dir(&pack_path());
     let line = |sequence: u64, time: &str, host: &str| {
         let text = format!("<38>1 {time} {host} sshd 1 - - Failed password for root from 203.0.113.9 port 4 ssh2");
         let position = Some(Position { stream: "events/eu".into(), sequence });
@@ -483,6 +493,6 @@ fn a_replayed_log_is_not_late_because_other_hosts_are_live() {
     };
     let live = line(0, "2026-11-23T20:59:00Z", "live");
     let old = (1..6).map(|n| line(n, &format!("2026-06-14T15:16:0{n}Z"), "combo"));
-    let net = feed(&mut Detector::new(rules, Options::default()), std::iter::once(live).chain(old));
-    assert_eq!(net.alerts.len(), 1);
+    let result = run_detector(&mut Detector::new(rules, DetectorOptions::default()), std::iter::once(live).chain(old));
+    assert_eq!(result.alerts.len(), 1);
 }

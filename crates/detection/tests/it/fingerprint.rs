@@ -1,7 +1,7 @@
 //! Fingerprints of rule sets change with every key of a rule, a pipeline or a `packs.toml` that affects a detector.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use crate::support::{NOW_MS, plain};
+use crate::support::{NOW_MS, plain_event};
 
 use detection::packs;
 use detection::rules::{RuleSet, load_texts};
@@ -33,9 +33,9 @@ fn load(rules: &str, pipeline: &str, packs: &str) -> RuleSet {
 }
 
 #[test]
-fn whatever_a_detectors_effects_depend_on_makes_another_set() {
+fn every_relevant_setting_changes_content_hash() {
     let texts = [RULES, PIPELINE, PACKS];
-    let was = load(RULES, PIPELINE, PACKS);
+    let original = load(RULES, PIPELINE, PACKS);
     // The index of the text, the replaced part, its replacement, and whether the fingerprint must change.
     let changes = [
         (0, "denied, Noise", "granted, Noise", true),
@@ -59,93 +59,100 @@ fn whatever_a_detectors_effects_depend_on_makes_another_set() {
         (2, "disable = []", "disable = [\"denied\"]", false),
         (2, "tenants = [\"acme\"]", "tenants = [\"acme\", \"globex\"]", false),
     ];
-    let mut identities = BTreeSet::from([was.identity()]);
-    for (place, from, to, means_other) in changes {
-        let mut now = texts.map(str::to_owned);
-        assert!(now[place].contains(from), "{from}");
-        now[place] = now[place].replace(from, to);
-        let now = load(&now[0], &now[1], &now[2]);
-        assert_eq!(now.fingerprint() != was.fingerprint(), means_other, "{from} -> {to}");
-        assert!(identities.insert(now.identity()), "{from} -> {to}");
+    let mut content_hashes = BTreeSet::from([original.content_hash()]);
+    for (index, from, to, changes_fingerprint) in changes {
+        let mut changed = texts.map(str::to_owned);
+        assert!(changed[index].contains(from), "{from}");
+        changed[index] = changed[index].replace(from, to);
+        let changed = load(&changed[0], &changed[1], &changed[2]);
+        assert_eq!(changed.fingerprint() != original.fingerprint(), changes_fingerprint, "{from} -> {to}");
+        assert!(content_hashes.insert(changed.content_hash()), "{from} -> {to}");
     }
 }
 
 #[test]
-fn words_that_change_nothing_make_no_other_set() {
-    let was = load(RULES, PIPELINE, PACKS);
-    for now in [
+fn cosmetic_edits_keep_hashes() {
+    let original = load(RULES, PIPELINE, PACKS);
+    for changed in [
         load(&format!("# A comment.\n{RULES}"), PIPELINE, PACKS),
         load(&RULES.replace("name: denied\n", "name: denied\ndescription: what it is about\n"), PIPELINE, PACKS),
         load(RULES, &PIPELINE.replace("Operation: api.operation", "Operation: api.operation, Other: a.b"), PACKS),
         load(RULES, &PIPELINE.replace("admins: [root]", "admins: [root], nobody: [x]"), PACKS),
     ] {
-        assert_eq!((now.fingerprint(), now.identity()), (was.fingerprint(), was.identity()));
+        assert_eq!((changed.fingerprint(), changed.content_hash()), (original.fingerprint(), original.content_hash()));
     }
 }
 
 #[test]
-fn a_shard_is_another_where_its_part_is() {
-    let was = load(RULES, PIPELINE, PACKS);
-    let now = load(RULES, PIPELINE, &PACKS.replace("= 7", "= 8"));
-    assert!((0..4).all(|shard| was.shard(shard, 4).identity() != now.shard(shard, 4).identity()));
+fn quota_change_alters_every_shard_hash() {
+    let original = load(RULES, PIPELINE, PACKS);
+    let changed = load(RULES, PIPELINE, &PACKS.replace("= 7", "= 8"));
+    assert!((0..4).all(|shard| original.shard(shard, 4).content_hash() != changed.shard(shard, 4).content_hash()));
 }
 
 #[test]
-fn what_a_set_has_beyond_another_is_what_changed_and_what_that_is_about() {
-    let was = load(RULES, PIPELINE, PACKS);
-    let beyond = |now: &RuleSet| {
-        let beyond = now.beyond(&was);
-        (beyond.rules().len(), beyond.correlations().len())
+fn changed_from_includes_feeding_rules() {
+    let original = load(RULES, PIPELINE, PACKS);
+    let changed_rules = |changed: &RuleSet| {
+        let changed_rules = changed.changed_from(&original);
+        (changed_rules.rules().len(), changed_rules.correlations().len())
     };
-    assert_eq!(beyond(&was), (0, 0));
-    assert_eq!(beyond(&load(&RULES.replace("gte: 3", "gte: 4"), PIPELINE, PACKS)), (1, 1));
-    assert_eq!(beyond(&load(&RULES.replace("level: low", "level: high"), PIPELINE, PACKS)), (0, 0));
+    assert_eq!(changed_rules(&original), (0, 0));
+    assert_eq!(changed_rules(&load(&RULES.replace("gte: 3", "gte: 4"), PIPELINE, PACKS)), (1, 1));
+    assert_eq!(changed_rules(&load(&RULES.replace("level: low", "level: high"), PIPELINE, PACKS)), (0, 0));
 }
 
 /// Returns a rule set with one rule for each field and a correlation of the first two.
-fn fields(fields: &[(&str, &str)]) -> RuleSet {
+fn rules_for_fields(fields: &[(&str, &str)]) -> RuleSet {
     let rule = |(field, value): &(&str, &str)| {
         format!(
             "title: {field}\nname: {field}\nlogsource: {{product: holdfast}}\n\
              detection: {{s: {{{field}: {value}}}, t: {{a_{field}|fieldref: {field}}}, condition: s or t}}\n"
         )
     };
-    let tie = "title: Tie\nname: tie\ncorrelation: {type: temporal, rules: [one, two], group-by: [u], timespan: 5m}\n";
-    let texts: Vec<String> = fields.iter().map(rule).chain([tie.to_owned()]).collect();
+    let correlation =
+        "title: Tie\nname: tie\ncorrelation: {type: temporal, rules: [one, two], group-by: [u], timespan: 5m}\n";
+    let texts: Vec<String> = fields.iter().map(rule).chain([correlation.to_owned()]).collect();
     let (rules, errors) = load_texts(vec![("a.yml".into(), texts.join("---\n"))]);
     assert!(errors.is_empty(), "{errors:?}");
     rules
 }
 
 #[test]
-fn rules_that_are_tied_change_together_and_a_set_is_put_together_of_parts() {
-    let old = fields(&[("one", "1"), ("two", "2"), ("three", "3"), ("four", "4")]);
-    let new = fields(&[("five", "5"), ("four", "4"), ("three", "33"), ("two", "22"), ("one", "1")]);
-    let differences = old.differences(&new);
-    let ids: Vec<Vec<&str>> = differences.iter().map(|one| one.ids.iter().map(|id| &**id).collect()).collect();
-    let is_there = |expected: &[&str]| ids.iter().any(|found| found == expected);
+fn linked_rules_change_and_revert_as_parts() {
+    let old = rules_for_fields(&[("one", "1"), ("two", "2"), ("three", "3"), ("four", "4")]);
+    let new = rules_for_fields(&[("five", "5"), ("four", "4"), ("three", "33"), ("two", "22"), ("one", "1")]);
+    let changes = old.changed_parts(&new);
+    let ids: Vec<Vec<&str>> = changes.iter().map(|change| change.ids.iter().map(|id| &**id).collect()).collect();
+    let has_part = |expected: &[&str]| ids.iter().any(|part_ids| part_ids == expected);
     assert!(
-        ids.len() == 3 && is_there(&["five"]) && is_there(&["three"]) && is_there(&["one", "tie", "two"]),
+        ids.len() == 3 && has_part(&["five"]) && has_part(&["three"]) && has_part(&["one", "tie", "two"]),
         "{ids:?}"
     );
-    let raises = |id: &str| differences.iter().any(|one| one.raises.contains(id));
-    assert!(raises("five") && raises("three") && raises("tie") && !raises("two") && !raises("one"));
+    let is_newly_alerting = |id: &str| changes.iter().any(|change| change.newly_alerting.contains(id));
+    assert!(
+        is_newly_alerting("five")
+            && is_newly_alerting("three")
+            && is_newly_alerting("tie")
+            && !is_newly_alerting("two")
+            && !is_newly_alerting("one")
+    );
 
     // Replacing all new rules by the old ones gives the old set, although fields are numbered differently in each.
-    let all = differences.iter().flat_map(|one| one.ids.clone()).collect();
-    let whole = new.with(&[(&old, all)]);
-    assert_eq!(whole.fingerprint(), old.fingerprint());
-    let three = differences.into_iter().find(|one| one.ids.contains("three")).unwrap();
-    let mixed = new.with(&[(&old, three.ids)]);
-    assert_eq!(mixed.differences(&new).len(), 1);
-    let matched = |rules: &RuleSet, field: &str, value: &str| {
-        let event = plain(0, NOW_MS, json!({"u": "x", field: value}));
-        let mut worker = rules.program().worker();
-        rules.program().run(&mut worker, &event);
-        worker.hits().map(|place| rules.rules()[place].header.reference.id.to_string()).collect::<Vec<_>>()
+    let all_ids = changes.iter().flat_map(|change| change.ids.clone()).collect();
+    let reverted = new.with_parts(&[(&old, all_ids)]);
+    assert_eq!(reverted.fingerprint(), old.fingerprint());
+    let three = changes.into_iter().find(|change| change.ids.contains("three")).unwrap();
+    let mixed = new.with_parts(&[(&old, three.ids)]);
+    assert_eq!(mixed.changed_parts(&new).len(), 1);
+    let matching_ids = |rules: &RuleSet, field: &str, value: &str| {
+        let event = plain_event(0, NOW_MS, json!({"u": "x", field: value}));
+        let mut worker = rules.matcher().new_worker();
+        rules.matcher().run(&mut worker, &event);
+        worker.hits().map(|index| rules.rules()[index].header.reference.id.to_string()).collect::<Vec<_>>()
     };
     for (field, value) in [("one", "1"), ("two", "22"), ("three", "3"), ("four", "4"), ("five", "5")] {
-        assert_eq!(matched(&mixed, field, value), [field]);
+        assert_eq!(matching_ids(&mixed, field, value), [field]);
     }
-    assert!(matched(&mixed, "three", "33").is_empty() && matched(&new, "three", "33") == ["three"]);
+    assert!(matching_ids(&mixed, "three", "33").is_empty() && matching_ids(&new, "three", "33") == ["three"]);
 }

@@ -3,119 +3,129 @@
 
 use detection::report;
 use detection::rules::{RuleSet, load_texts};
-use detection::sigma::{Pipeline, Reason};
+use detection::sigma::{Pipeline, RuleErrorKind};
 use events::normalise::normalise;
 use events::{RawEvent, SourceKind};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 /// Returns YAML with nested aliases: small as text, gigabytes when expanded.
-fn bomb() -> String {
+fn alias_bomb() -> String {
     let ones = vec!["1"; 16_000].join(",");
-    let many = vec!["*a"; 10_000].join(",");
-    format!("x: &a [{ones}]\ny: [{many}]\n")
+    let items = vec!["*a"; 10_000].join(",");
+    format!("x: &a [{ones}]\ny: [{items}]\n")
 }
 
 #[test]
-fn a_small_file_of_aliases_is_refused_before_it_grows() {
+fn alias_bomb_is_refused_before_expansion() {
     let good = "title: good\nlogsource: {}\ndetection:\n  s: &s {x: ['*a*']}\n  t: *s\n  condition: s and t\n---\n";
-    let (rules, errors) = load_texts(vec![("r.yml".into(), format!("{good}{}", bomb()))]);
+    let (rules, errors) = load_texts(vec![("r.yml".into(), format!("{good}{}", alias_bomb()))]);
     assert_eq!((rules.rules().len(), errors.len()), (1, 1));
-    assert_eq!((errors[0].line, &errors[0].reason), (8, &Reason::TooLarge));
-    assert_eq!(Pipeline::read(&"p.yml".into(), &bomb()).unwrap_err().reason, Reason::TooLarge);
-    let case = bomb().replace("\ny:", "\n  y:").replace("x:", "- x:");
-    let told = report::test(&RuleSet::default(), &[("c.yml".to_owned(), case)]);
-    assert_eq!(told.cases[0].error.as_deref(), Some("the file is too large"));
+    assert_eq!((errors[0].line, &errors[0].reason), (8, &RuleErrorKind::TooLarge));
+    assert_eq!(Pipeline::parse(&"p.yml".into(), &alias_bomb()).unwrap_err().reason, RuleErrorKind::TooLarge);
+    let case = alias_bomb().replace("\ny:", "\n  y:").replace("x:", "- x:");
+    let test_report = report::run_tests(&RuleSet::default(), &[("c.yml".to_owned(), case)]);
+    assert_eq!(test_report.cases[0].error.as_deref(), Some("the file is too large"));
 }
 
 #[test]
-fn a_case_that_asks_for_a_long_event_many_times_is_refused_before_it_grows() {
+fn oversized_test_case_is_refused() {
     let case = |size: usize| {
         let text = "x".repeat(size);
         format!("- {{name: n, expect: [], events: [{{json: {{x: {text}}}, count: 100000}}]}}\n")
     };
-    let told = |size| report::test(&RuleSet::default(), &[("c.yml".to_owned(), case(size))]).cases.remove(0).error;
-    assert_eq!(told(1_000_000).as_deref(), Some("too many or too large events in the case"));
-    assert_eq!(told(100), None);
+    let case_error =
+        |size| report::run_tests(&RuleSet::default(), &[("c.yml".to_owned(), case(size))]).cases.remove(0).error;
+    assert_eq!(case_error(1_000_000).as_deref(), Some("too many or too large events in the case"));
+    assert_eq!(case_error(100), None);
 }
 
 #[track_caller]
-fn refused(text: &str, expect: &str) {
+fn assert_refused(text: &str, expected: &str) {
     let (_, errors) = load_texts(vec![("r.yml".into(), text.into())]);
-    let told: Vec<String> = errors.iter().map(|error| error.reason.to_string()).collect();
-    assert!(told.iter().any(|reason| reason.contains(expect)), "{told:?}");
+    let messages: Vec<String> = errors.iter().map(|error| error.reason.to_string()).collect();
+    assert!(messages.iter().any(|reason| reason.contains(expected)), "{messages:?}");
 }
 
-fn rule(detection: &str) -> String {
+fn rule_yaml(detection: &str) -> String {
     format!("title: t\nlogsource: {{}}\ndetection:\n{detection}\n")
 }
 
 // Invariant (input): A small rule file never becomes large in memory.
 #[test]
-fn what_a_small_text_asks_for_is_bounded() {
+fn small_rule_files_need_bounded_memory() {
     // A condition that names many selections many times.
     let selections: String = (0..15_000).map(|n| format!("  s{n}: {{x: 1}}\n")).collect();
     let condition = vec!["1 of s*"; 5_000].join(" or ");
-    refused(&rule(&format!("{selections}  condition: {condition}")), "exceed the memory limit");
+    assert_refused(&rule_yaml(&format!("{selections}  condition: {condition}")), "exceed the memory limit");
     // Many regular expressions that each compile to a large program, and single ones beyond the limits.
     let regexes: Vec<String> = (0..5_000).map(|n| format!("'(a{n}{{9}}){{99}}'")).collect();
-    refused(&rule(&format!("  s: {{x|re: [{}]}}\n  condition: s", regexes.join(","))), "exceed the memory limit");
-    refused(&rule("  s: {x|re: '((a{99}){99}){99}'}\n  condition: s"), "bad regular expression");
-    refused(&rule(&format!("  s: {{x|re: '{}'}}\n  condition: s", "a".repeat(5_000))), "longer than 4096 bytes");
+    assert_refused(
+        &rule_yaml(&format!("  s: {{x|re: [{}]}}\n  condition: s", regexes.join(","))),
+        "exceed the memory limit",
+    );
+    assert_refused(&rule_yaml("  s: {x|re: '((a{99}){99}){99}'}\n  condition: s"), "bad regular expression");
+    assert_refused(
+        &rule_yaml(&format!("  s: {{x|re: '{}'}}\n  condition: s", "a".repeat(5_000))),
+        "longer than 4096 bytes",
+    );
     // A pattern that compares each of its characters with each of the text.
-    refused(&rule(&format!("  s: {{x: '{}'}}\n  condition: s", "a?".repeat(2_000))), "at most 2048 characters");
-    refused(
-        &rule(&format!("  s: {{x|windash|base64offset|contains: '{}'}}\n  condition: s", " -a".repeat(20))),
+    assert_refused(
+        &rule_yaml(&format!("  s: {{x: '{}'}}\n  condition: s", "a?".repeat(2_000))),
+        "at most 2048 characters",
+    );
+    assert_refused(
+        &rule_yaml(&format!("  s: {{x|windash|base64offset|contains: '{}'}}\n  condition: s", " -a".repeat(20))),
         "fewer dashes",
     );
-    refused(
-        &rule(&format!("  s: {{x|{}base64: a}}\n  condition: s", "base64offset|".repeat(30))),
+    assert_refused(
+        &rule_yaml(&format!("  s: {{x|{}base64: a}}\n  condition: s", "base64offset|".repeat(30))),
         "cannot be used here",
     );
     let values: Vec<String> = (0..10_000).map(|n| format!("v{n}")).collect();
     let pipeline = Pipeline::default().with_values("v", values);
-    let many = vec!["'%v%'"; 20_000].join(",");
-    let text = rule(&format!("  s: {{x|expand: [{many}]}}\n  condition: s"));
+    let items = vec!["'%v%'"; 20_000].join(",");
+    let text = rule_yaml(&format!("  s: {{x|expand: [{items}]}}\n  condition: s"));
     let (_, errors) = detection::rules::load_texts_with(vec![("r.yml".into(), text)], &pipeline);
-    assert_eq!(errors[0].reason, Reason::TooCostly);
+    assert_eq!(errors[0].reason, RuleErrorKind::TooCostly);
 }
 
 #[test]
-fn a_sequence_of_many_rules_is_refused_before_its_ways_are_made() {
+fn too_many_rule_combinations_are_refused() {
     let names: Vec<String> = (0..256).map(|n| format!("r{n}")).collect();
     let rules: String = names
         .iter()
         .map(|name| format!("title: {name}\nlogsource: {{}}\ndetection: {{s: {{x: 1}}, condition: s}}\n---\n"))
         .collect();
-    let of = |count: usize| {
+    let sequence_of = |count: usize| {
         let list = names.join(", ");
         format!(
             "title: c\ncorrelation: {{type: temporal_ordered, rules: [{list}], timespan: 1m, condition: {{gte: {count}}}}}\n"
         )
     };
-    refused(&(rules.clone() + &of(128)), "more than 1024 combinations of rules");
+    assert_refused(&(rules.clone() + &sequence_of(128)), "more than 1024 combinations of rules");
     for count in [1, 255, 256] {
-        let (set, errors) = load_texts(vec![("r.yml".into(), rules.clone() + &of(count))]);
+        let (set, errors) = load_texts(vec![("r.yml".into(), rules.clone() + &sequence_of(count))]);
         assert!(errors.is_empty() && set.correlations().len() == 1, "{count}: {errors:?}");
     }
 }
 
 #[test]
-fn many_filters_nest_no_deeper_than_one_and_there_are_not_too_many_of_one_rule() {
+fn many_filters_stay_flat_and_limited() {
     let filter = "---\ntitle: f\nlogsource: {}\nfilter:\n  rules: any\n  s: {y: 1}\n  condition: not s\n";
-    let text = rule("  s: {x: 1}\n  condition: s")
+    let text = rule_yaml("  s: {x: 1}\n  condition: s")
         + &(0..5_000).map(|n| filter.replace("title: f", &format!("title: f{n}"))).collect::<String>();
     // The smallest stack of any thread that parses or runs rules.
-    let read = std::thread::Builder::new().stack_size(512 * 1024).spawn(move || {
+    let loader = std::thread::Builder::new().stack_size(512 * 1024).spawn(move || {
         let (rules, errors) = load_texts(vec![("r.yml".into(), text)]);
-        let report = report::check(&rules, &errors, &report::Known::default());
+        let report = report::check(&rules, &errors, &report::EventCatalog::default());
         (rules.rules().len(), errors.len(), report.filters)
     });
-    assert_eq!(read.unwrap().join().unwrap(), (1, 5_000 - 256, 5_000));
+    assert_eq!(loader.unwrap().join().unwrap(), (1, 5_000 - 256, 5_000));
 }
 
 #[test]
-fn correlations_in_the_worst_order_are_tied_all_the_same() {
+fn reversed_correlation_chain_links() {
     let mut text = String::new();
     for n in (1..5_000).rev() {
         text += &format!(
@@ -129,14 +139,14 @@ fn correlations_in_the_worst_order_are_tied_all_the_same() {
 }
 
 #[test]
-fn folders_are_read_alike_everywhere_and_what_is_left_out_is_told() {
+fn folder_scan_reports_skipped_entries() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &[u8]| {
         let path = folder.path().join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, text).unwrap();
     };
-    let good = rule("  s: {x: 1}\n  condition: s");
+    let good = rule_yaml("  s: {x: 1}\n  condition: s");
     write("a/good.yml", good.as_bytes());
     write(".hidden/good.yml", good.as_bytes());
     write("large.yml", &vec![b'#'; 1024 * 1024 + 1]);
@@ -145,16 +155,16 @@ fn folders_are_read_alike_everywhere_and_what_is_left_out_is_told() {
     let deep = "d/".repeat(20);
     write(&format!("{deep}deep.yml"), good.as_bytes());
     let (rules, errors) = detection::rules::load_tree(folder.path(), &Pipeline::default());
-    let told: Vec<&Reason> = errors.iter().map(|error| &error.reason).collect();
+    let reasons: Vec<&RuleErrorKind> = errors.iter().map(|error| &error.reason).collect();
     assert_eq!(rules.rules().len(), 1);
-    assert_eq!(told.len(), 4, "{told:?}");
-    for reason in [Reason::TooLarge, Reason::LinkedFolder, Reason::TooDeep] {
-        assert!(told.contains(&&reason), "{told:?}");
+    assert_eq!(reasons.len(), 4, "{reasons:?}");
+    for reason in [RuleErrorKind::TooLarge, RuleErrorKind::SymlinkedFolder, RuleErrorKind::TooDeep] {
+        assert!(reasons.contains(&&reason), "{reasons:?}");
     }
 }
 
 /// Fragments of rule files, chosen so that random combinations often pass the first checks.
-const PIECES: [&str; 48] = [
+const FRAGMENTS: [&str; 48] = [
     "title: t\n",
     "name: n\n",
     "logsource: {product: p}\n",
@@ -205,13 +215,13 @@ const PIECES: [&str; 48] = [
     "x|re|expand: '%a%('\n",
 ];
 
-fn pieces() -> impl Strategy<Value = String> {
-    let piece = prop_oneof![9 => proptest::sample::select(&PIECES[..]).prop_map(str::to_owned), 1 => "\\PC{0,6}"];
-    proptest::collection::vec(piece, 0..24).prop_map(|pieces| pieces.concat())
+fn fragment_text() -> impl Strategy<Value = String> {
+    let fragment = prop_oneof![9 => proptest::sample::select(&FRAGMENTS[..]).prop_map(str::to_owned), 1 => "\\PC{0,6}"];
+    proptest::collection::vec(fragment, 0..24).prop_map(|fragments| fragments.concat())
 }
 
 /// Returns nested values of every kind.
-fn value() -> impl Strategy<Value = Value> {
+fn arbitrary_value() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(Value::Null),
         any::<bool>().prop_map(Value::from),
@@ -222,14 +232,14 @@ fn value() -> impl Strategy<Value = Value> {
     leaf.prop_recursive(3, 12, 4, |inner| {
         prop_oneof![
             proptest::collection::vec(inner.clone(), 0..4).prop_map(Value::Array),
-            proptest::collection::vec((key(), inner), 0..4)
+            proptest::collection::vec((arbitrary_key(), inner), 0..4)
                 .prop_map(|fields| Value::Object(fields.into_iter().collect())),
         ]
     })
 }
 
 /// Returns keys of rule documents, and fields with modifiers.
-fn key() -> impl Strategy<Value = String> {
+fn arbitrary_key() -> impl Strategy<Value = String> {
     let words = [
         "title",
         "name",
@@ -280,7 +290,7 @@ fn key() -> impl Strategy<Value = String> {
     ]
 }
 
-fn kind(names: &'static [&'static str]) -> impl Strategy<Value = String> {
+fn one_of(names: &'static [&'static str]) -> impl Strategy<Value = String> {
     proptest::sample::select(names).prop_map(str::to_owned)
 }
 
@@ -289,7 +299,7 @@ proptest! {
 
     // Invariant (input): No rule file, pipeline or test case causes a panic, and each error names a line.
     #[test]
-    fn arbitrary_rule_files_are_read_or_refused_with_a_line_of_theirs(text in pieces(), noise in "\\PC{0,80}") {
+    fn arbitrary_rule_files_report_valid_lines(text in fragment_text(), noise in "\\PC{0,80}") {
         for text in [text, noise] {
             let (_, errors) = load_texts(vec![("r.yml".into(), text.clone())]);
             for error in errors {
@@ -299,43 +309,43 @@ proptest! {
     }
 
     #[test]
-    fn documents_of_arbitrary_values_are_read_or_refused(
-        detection in value(), condition in "(s|t|1 of s\\*|all of them|not|and|or|\\(|\\)| ){0,9}", correlation in value(), extra in (key(), value()),
+    fn arbitrary_documents_never_panic(
+        detection in arbitrary_value(), condition in "(s|t|1 of s\\*|all of them|not|and|or|\\(|\\)| ){0,9}", correlation in arbitrary_value(), extra in (arbitrary_key(), arbitrary_value()),
     ) {
         let mut rule = json!({"title": "r", "logsource": {}, "detection": {"s": detection, "t": {"x": 1}, "condition": condition}});
         rule[extra.0.as_str()] = extra.1.clone();
         let mut filter = json!({"title": "f", "logsource": {}, "filter": {"rules": "any", "s": detection, "condition": condition}});
         filter[extra.0.as_str()] = extra.1.clone();
-        let mut about = json!({"title": "c", "correlation": {"type": "temporal", "rules": ["r"], "timespan": "5m", "condition": correlation}});
-        about["correlation"][extra.0.as_str()] = extra.1;
-        let text = [rule, filter, about].map(|document| document.to_string()).join("\n---\n");
+        let mut document_with_correlation = json!({"title": "c", "correlation": {"type": "temporal", "rules": ["r"], "timespan": "5m", "condition": correlation}});
+        document_with_correlation["correlation"][extra.0.as_str()] = extra.1;
+        let text = [rule, filter, document_with_correlation].map(|document| document.to_string()).join("\n---\n");
         let (rules, errors) = load_texts(vec![("r.yml".into(), text)]);
-        report::check(&rules, &errors, &report::Known::platform());
+        report::check(&rules, &errors, &report::EventCatalog::platform());
     }
 
     #[test]
-    fn correlations_of_arbitrary_parts_are_read_or_refused(
-        kind in kind(&["event_count", "value_count", "temporal", "temporal_ordered", "value_sum", "value_avg", "value_median", "value_percentile", "x"]),
-        bounds in proptest::collection::vec((kind(&["gt", "gte", "lt", "lte", "eq", "neq", "field", "percentile", "expression", "x"]), value()), 0..4),
+    fn arbitrary_correlations_load_or_fail_once(
+        kind in one_of(&["event_count", "value_count", "temporal", "temporal_ordered", "value_sum", "value_avg", "value_median", "value_percentile", "x"]),
+        bounds in proptest::collection::vec((one_of(&["gt", "gte", "lt", "lte", "eq", "neq", "field", "percentile", "expression", "x"]), arbitrary_value()), 0..4),
         timespan in "[0-9]{0,20}[smhdwMyx]?|\\PC{0,3}",
         expression in "(r|u|not|and|or|\\(|\\)| ){0,12}",
     ) {
         let base = |name: &str| json!({"title": name, "logsource": {}, "detection": {"s": {"x": name}, "condition": "s"}});
         let bounds: Value = bounds.into_iter().collect::<serde_json::Map<_, _>>().into();
         for condition in [bounds, expression.into()] {
-            let about = json!({"title": "c", "correlation": {"type": kind, "rules": ["r", "u"], "group-by": "g", "timespan": timespan, "condition": condition}});
-            let text = [base("r"), base("u"), about].map(|document| document.to_string()).join("\n---\n");
+            let document_with_correlation = json!({"title": "c", "correlation": {"type": kind, "rules": ["r", "u"], "group-by": "g", "timespan": timespan, "condition": condition}});
+            let text = [base("r"), base("u"), document_with_correlation].map(|document| document.to_string()).join("\n---\n");
             let (rules, errors) = load_texts(vec![("r.yml".into(), text)]);
-            report::check(&rules, &errors, &report::Known::platform());
+            report::check(&rules, &errors, &report::EventCatalog::platform());
             prop_assert_eq!(rules.correlations().len() + errors.len(), 1);
         }
     }
 
     #[test]
-    fn arbitrary_pipelines_are_read_or_refused(
-        steps in proptest::collection::vec((kind(&["field_name_mapping", "field_name_prefix", "field_name_suffix", "change_logsource", "value_placeholders",
-            "wildcard_placeholders", "add_condition", "drop_detection_item", "rule_failure", "x"]), proptest::collection::vec((key(), value()), 0..4)), 0..4),
-        vars in value(), noise in pieces(),
+    fn arbitrary_pipelines_never_panic(
+        steps in proptest::collection::vec((one_of(&["field_name_mapping", "field_name_prefix", "field_name_suffix", "change_logsource", "value_placeholders",
+            "wildcard_placeholders", "add_condition", "drop_detection_item", "rule_failure", "x"]), proptest::collection::vec((arbitrary_key(), arbitrary_value()), 0..4)), 0..4),
+        vars in arbitrary_value(), noise in fragment_text(),
     ) {
         let steps: Vec<Value> = steps
             .into_iter()
@@ -345,41 +355,42 @@ proptest! {
                 step
             })
             .collect();
-        let _ = Pipeline::read(&"p.yml".into(), &noise);
-        if let Ok(pipeline) = Pipeline::read(&"p.yml".into(), &json!({"vars": vars, "transformations": steps}).to_string()) {
-            let text = rule("  s: {x|expand: ['%v%', a], y: 1}\n  condition: s");
+        let _ = Pipeline::parse(&"p.yml".into(), &noise);
+        if let Ok(pipeline) = Pipeline::parse(&"p.yml".into(), &json!({"vars": vars, "transformations": steps}).to_string()) {
+            let text = rule_yaml("  s: {x|expand: ['%v%', a], y: 1}\n  condition: s");
             let _ = detection::rules::load_texts_with(vec![("r.yml".into(), text)], &pipeline);
         }
     }
 
     #[test]
-    fn arbitrary_cases_are_run_or_refused(case in value(), step in (key(), value()), noise in pieces()) {
-        let (rules, _) = load_texts(vec![("r.yml".into(), rule("  s: {x: 1}\n  condition: s"))]);
-        let whole = json!([{"name": "n", "expect": [], "events": [{"json": case}, {step.0.as_str(): step.1}]}]);
-        let told = report::test(&rules, &[("a".to_owned(), whole.to_string()), ("b".to_owned(), noise)]);
-        prop_assert_eq!(told.passed + told.failed, told.cases.len());
+    fn arbitrary_cases_pass_or_fail(case in arbitrary_value(), step in (arbitrary_key(), arbitrary_value()), noise in fragment_text()) {
+        let (rules, _) = load_texts(vec![("r.yml".into(), rule_yaml("  s: {x: 1}\n  condition: s"))]);
+        let cases = json!([{"name": "n", "expect": [], "events": [{"json": case}, {step.0.as_str(): step.1}]}]);
+        let test_report = report::run_tests(&rules, &[("a".to_owned(), cases.to_string()), ("b".to_owned(), noise)]);
+        prop_assert_eq!(test_report.passed + test_report.failed, test_report.cases.len());
     }
 
     #[test]
-    fn arbitrary_events_are_explained(rule_parts in value(), event in value()) {
+    fn explanations_agree_with_matcher(rule_parts in arbitrary_value(), event in arbitrary_value()) {
         let text = json!({"title": "r", "logsource": {}, "detection": {"s": rule_parts, "t": {"x": null}, "condition": "s or not t"}});
         let (rules, _) = load_texts(vec![("r.yml".into(), text.to_string())]);
         let bytes = json!({"x": event}).to_string();
         let raw = RawEvent { source: SourceKind::Ndjson, received_ms: 1_795_467_600_000, position: None, bytes: bytes.into() };
         if let Ok(event) = normalise(&raw) {
-            let told = report::explain_all(&rules, Some("r"), &event);
-            let mut worker = rules.program().worker();
-            rules.program().run(&mut worker, &event);
-            prop_assert!(told.iter().all(|one| one.matches == (worker.hits().len() > 0)));
+            let explanations = report::explain_all(&rules, Some("r"), &event);
+            let mut worker = rules.matcher().new_worker();
+            rules.matcher().run(&mut worker, &event);
+            prop_assert!(explanations.iter().all(|explanation| explanation.matches == (worker.hits().len() > 0)));
         }
     }
 }
 
 #[test]
-fn what_nests_too_deep_to_be_read_in_time_is_refused_before_it_is_read() {
-    for (text, is_read) in [("[".repeat(60_000), false), ("{a: ".repeat(60_000), false), ("[".repeat(300), true)] {
+fn deep_nesting_is_refused_before_parsing() {
+    for (text, reaches_parser) in [("[".repeat(60_000), false), ("{a: ".repeat(60_000), false), ("[".repeat(300), true)]
+    {
         let (_, errors) = load_texts(vec![("a.yml".to_owned(), text)]);
         assert_eq!(errors.len(), 1, "{errors:?}");
-        assert_eq!(!errors[0].to_string().contains("opening brackets"), is_read, "{errors:?}");
+        assert_eq!(!errors[0].to_string().contains("opening brackets"), reaches_parser, "{errors:?}");
     }
 }

@@ -5,15 +5,15 @@
 use crate::support;
 use crate::support::hits;
 
-use detection::engine::{Detector, Options};
-use detection::report::{self, FindingKind, Known};
+use detection::engine::{Detector, DetectorOptions};
+use detection::report::{self, EventCatalog, FindingKind};
 use detection::rules::{RuleSet, load_texts_with};
 use detection::sigma::Pipeline;
 use serde_json::{Value, json};
-use support::{NOW_MS, feed, plain};
+use support::{NOW_MS, plain_event, run_detector};
 
 fn load(text: &str, pipeline: &str) -> (RuleSet, Vec<String>) {
-    let pipeline = Pipeline::read(&"p.yml".into(), pipeline).unwrap();
+    let pipeline = Pipeline::parse(&"p.yml".into(), pipeline).unwrap();
     let (rules, errors) = load_texts_with(vec![("r.yml".to_owned(), text.to_owned())], &pipeline);
     (rules, errors.iter().map(ToString::to_string).collect())
 }
@@ -26,15 +26,15 @@ fn load_clean(text: &str, pipeline: &str) -> RuleSet {
 }
 
 /// Returns the errors of a rule with one selection, whose lines are indented to fit.
-fn errors_of(selection: &str, pipeline: &str) -> Vec<String> {
+fn selection_errors(selection: &str, pipeline: &str) -> Vec<String> {
     let text = format!("title: t\nlogsource: {{}}\ndetection:\n  s:\n    {selection}\n  condition: s\n");
     load(&text, pipeline).1
 }
 
-const NOTHING: &str = "name: nothing\n";
+const EMPTY_PIPELINE: &str = "name: nothing\n";
 
 #[test]
-fn a_placeholder_that_nothing_is_given_for_refuses_its_rule() {
+fn unfilled_placeholder_refuses_rule() {
     let rule = |selection: &str, condition: &str| {
         format!(
             "title: t\nlogsource: {{}}\ndetection:\n  all: {{a: 1}}\n  filter:\n    {selection}\n  condition: {condition}\n"
@@ -49,24 +49,24 @@ fn a_placeholder_that_nothing_is_given_for_refuses_its_rule() {
         ("place|re|expand: '^%home%$'", "not filter"),
     ] {
         let text = rule(selection, condition);
-        let (rules, errors) = load(&text, NOTHING);
+        let (rules, errors) = load(&text, EMPTY_PIPELINE);
         assert_eq!((rules.rules().len(), errors), (0, vec![unfilled.to_owned()]), "{selection}");
         let filled = "vars: {home: [berlin]}\ntransformations: [{type: value_placeholders}]\n";
         assert_eq!(load_clean(&text, filled).rules().len(), 1);
-        let anything = "transformations: [{type: wildcard_placeholders}]\n";
-        assert_eq!(load_clean(&text, anything).rules().len(), 1);
+        let wildcard = "transformations: [{type: wildcard_placeholders}]\n";
+        assert_eq!(load_clean(&text, wildcard).rules().len(), 1);
     }
-    let error = Pipeline::read(&"p.yml".into(), "vars: {home: []}\n").unwrap_err();
+    let error = Pipeline::parse(&"p.yml".into(), "vars: {home: []}\n").unwrap_err();
     assert_eq!(error.to_string(), "p.yml:1: home must be a value or a list of 1 to 10000");
 }
 
 #[test]
-fn an_escaped_percent_sign_is_no_placeholder() {
+fn escaped_percent_is_literal() {
     let text = "title: t\nlogsource: {}\ndetection:\n  s: {field|expand: '\\%plain%name%'}\n  condition: s\n";
     let rules = load_clean(text, "vars: {name: [x, y]}\ntransformations: [{type: value_placeholders}]\n");
     assert_eq!(hits(&rules, &json!({"field": "%plainx"})), [0]);
     assert!(hits(&rules, &json!({"field": "\\%plainx"})).is_empty());
-    let (_, errors) = load(text, NOTHING);
+    let (_, errors) = load(text, EMPTY_PIPELINE);
     assert_eq!(errors, ["r.yml:4: placeholder %name% has no values"]);
 }
 
@@ -102,9 +102,9 @@ const MODIFIERS: [&str; 26] = [
 
 /// Returns whether one modifier may precede another, judged by their effects.
 fn is_allowed(first: &str, second: &str) -> bool {
-    let is_one = |set: &[&str]| [first, second].map(|word| set.contains(&word));
-    let both = |one: &[&str], other: &[&str]| {
-        one.contains(&first) && other.contains(&second) || other.contains(&first) && one.contains(&second)
+    let membership = |set: &[&str]| [first, second].map(|word| set.contains(&word));
+    let is_pair = |left: &[&str], right: &[&str]| {
+        left.contains(&first) && right.contains(&second) || right.contains(&first) && left.contains(&second)
     };
     let parts = ["contains", "startswith", "endswith"];
     let numbers = ["gt", "lte", "gte"];
@@ -115,29 +115,29 @@ fn is_allowed(first: &str, second: &str) -> bool {
         return encodings.contains(&first);
     }
     // Flags follow the regular expression that they belong to.
-    if is_one(&flags) != [false, false] {
+    if membership(&flags) != [false, false] {
         return first == "re" && flags.contains(&second);
     }
     // Only one comparison is allowed, and modifiers that transform text need a text comparison.
-    let compares = [&["re", "cidr", "exists", "fieldref"][..], &numbers].concat();
-    let is_both = |set: &[&str]| is_one(set) == [true, true];
-    if is_both(&parts) || is_both(&compares) || is_both(&times) || both(&compares, &encodings) {
+    let comparisons = [&["re", "cidr", "exists", "fieldref"][..], &numbers].concat();
+    let is_both = |set: &[&str]| membership(set) == [true, true];
+    if is_both(&parts) || is_both(&comparisons) || is_both(&times) || is_pair(&comparisons, &encodings) {
         return false;
     }
-    !(both(&parts, &["re", "cidr", "exists"])
-        || both(&parts, &numbers)
-        || both(&times, &[&["re", "cidr", "exists", "fieldref", "cased", "windash", "expand"][..], &parts, &encodings].concat())
-        || both(&["windash"], &compares)
-        || both(&["cased"], &["cidr", "exists"])
-        || both(&["cased", "expand"], &numbers)
-        || both(&["expand"], &["exists"])
-        || both(&["all"], &["neq", "exists"])
+    !(is_pair(&parts, &["re", "cidr", "exists"])
+        || is_pair(&parts, &numbers)
+        || is_pair(&times, &[&["re", "cidr", "exists", "fieldref", "cased", "windash", "expand"][..], &parts, &encodings].concat())
+        || is_pair(&["windash"], &comparisons)
+        || is_pair(&["cased"], &["cidr", "exists"])
+        || is_pair(&["cased", "expand"], &numbers)
+        || is_pair(&["expand"], &["exists"])
+        || is_pair(&["all"], &["neq", "exists"])
         // Encoded text has no dashes or placeholders left.
         || encodings.contains(&first) && ["windash", "expand"].contains(&second))
 }
 
 #[test]
-fn two_modifiers_do_what_they_say_together_or_are_refused() {
+fn incompatible_modifier_pairs_are_refused() {
     let filled = "vars: {x: [value]}\ntransformations: [{type: value_placeholders}]\n";
     for first in MODIFIERS {
         for second in MODIFIERS {
@@ -153,16 +153,16 @@ fn two_modifiers_do_what_they_say_together_or_are_refused() {
             } else {
                 "value"
             };
-            let errors = errors_of(&format!("f|{first}|{second}: {value}"), filled);
+            let errors = selection_errors(&format!("f|{first}|{second}: {value}"), filled);
             // UTF-16 without Base64 begins with a byte order mark, which is not text.
-            let is_marked = has("utf16") && !has("base64") && !has("base64offset")
+            let has_byte_order_mark = has("utf16") && !has("base64") && !has("base64offset")
                 || first.starts_with("base64") && second == "utf16";
-            let told = errors.first().map_or("", String::as_str);
-            if is_allowed(first, second) && !is_marked {
+            let message = errors.first().map_or("", String::as_str);
+            if is_allowed(first, second) && !has_byte_order_mark {
                 assert!(errors.is_empty(), "{first}|{second}: {errors:?}");
             } else {
                 assert!(
-                    told.contains("cannot be used here") || told.contains("must be"),
+                    message.contains("cannot be used here") || message.contains("must be"),
                     "{first}|{second}: {errors:?}"
                 );
             }
@@ -171,10 +171,10 @@ fn two_modifiers_do_what_they_say_together_or_are_refused() {
 }
 
 #[test]
-fn encoded_values_are_those_that_the_text_means() {
+fn encoding_applies_after_unescaping() {
     let hits = |selection: &str, text: &str| {
         let rule = format!("title: t\nlogsource: {{}}\ndetection:\n  s:\n    {selection}\n  condition: s\n");
-        !hits(&load_clean(&rule, NOTHING), &json!({"x": text})).is_empty()
+        !hits(&load_clean(&rule, EMPTY_PIPELINE), &json!({"x": text})).is_empty()
     };
     let base64 = |text: &str| {
         use base64::Engine as _;
@@ -185,7 +185,7 @@ fn encoded_values_are_those_that_the_text_means() {
     }
     assert!(hits(r"x|base64: '\\\\srv\*'", &base64(r"\\srv*")) && !hits(r"x|base64: '\\\\srv'", &base64(r"\\\\srv")));
     assert!(hits("x|wide: ab", "a\0b\0"));
-    for (selection, expect) in [
+    for (selection, expected) in [
         ("x|base64: 'a*b'", "r.yml:5: x|base64 must be without wildcards, which have no meaning in encoded text"),
         (
             "x|base64offset|contains: a",
@@ -194,66 +194,68 @@ fn encoded_values_are_those_that_the_text_means() {
         ("x|utf16: ab", "r.yml:5: x|utf16 must be ASCII, or encoded with base64 as well"),
         ("x|wide: ä", "r.yml:5: x|wide must be ASCII, or encoded with base64 as well"),
     ] {
-        assert_eq!(errors_of(selection, NOTHING), [expect], "{selection}");
+        assert_eq!(selection_errors(selection, EMPTY_PIPELINE), [expected], "{selection}");
     }
 }
 
 #[test]
-fn what_would_match_everything_is_refused() {
+fn empty_selections_are_refused() {
     let rule = |detection: &str| format!("title: t\nlogsource: {{}}\ndetection: {{{detection}}}\n");
     let noise = "transformations: [{type: drop_detection_item, fields: [Noise]}]\n";
-    for (detection, pipeline, expect) in [
-        ("s: {}, condition: s", NOTHING, "s must be a mapping of at least one field"),
-        ("s: [{}, {x: 1}], condition: s", NOTHING, "s must be a mapping of at least one field"),
-        ("s: [], condition: s", NOTHING, "s must be a mapping or a list"),
+    for (detection, pipeline, expected) in [
+        ("s: {}, condition: s", EMPTY_PIPELINE, "s must be a mapping of at least one field"),
+        ("s: [{}, {x: 1}], condition: s", EMPTY_PIPELINE, "s must be a mapping of at least one field"),
+        ("s: [], condition: s", EMPTY_PIPELINE, "s must be a mapping or a list"),
         ("s: {x: 1}, t: {Noise: 1}, condition: s and not t", noise, "the pipeline drops every field of 't'"),
         ("s: [{x: 1}, {Noise: 1}], condition: s", noise, "the pipeline drops every field of 's'"),
     ] {
         let (rules, errors) = load(&rule(detection), pipeline);
-        assert_eq!((rules.rules().len(), errors), (0, vec![format!("r.yml:3: {expect}")]), "{detection}");
+        assert_eq!((rules.rules().len(), errors), (0, vec![format!("r.yml:3: {expected}")]), "{detection}");
     }
     assert_eq!(load_clean(&rule("s: {x: 1, Noise: 1}, condition: s"), noise).rules().len(), 1);
 }
 
-const BASE: &str = "title: r\nname: r\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
+const BASE_RULE: &str = "title: r\nname: r\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
 
 #[test]
-fn a_filter_says_what_it_is_for() {
+fn filter_must_name_its_targets() {
     let filter = |rules: &str| {
-        format!("{BASE}---\ntitle: f\nlogsource: {{product: p}}\nfilter:\n{rules}  only: {{y: 1}}\n  condition: only\n")
+        format!(
+            "{BASE_RULE}---\ntitle: f\nlogsource: {{product: p}}\nfilter:\n{rules}  only: {{y: 1}}\n  condition: only\n"
+        )
     };
     let body = json!({"product": "p", "x": 1});
-    for (rules, expect) in [
+    for (rules, expected) in [
         ("", "r.yml:6: rules is missing"),
         ("  rules:\n", "r.yml:6: rules is missing"),
         ("  rules: []\n", "r.yml:9: rules must be any, or a list of ids or names"),
     ] {
-        let (set, errors) = load(&filter(rules), NOTHING);
-        assert_eq!(errors, [expect]);
+        let (set, errors) = load(&filter(rules), EMPTY_PIPELINE);
+        assert_eq!(errors, [expected]);
         assert_eq!(hits(&set, &body), [0], "a filter that is refused narrows nothing");
     }
-    assert!(hits(&load_clean(&filter("  rules: any\n"), NOTHING), &body).is_empty());
-    let elsewhere =
+    assert!(hits(&load_clean(&filter("  rules: any\n"), EMPTY_PIPELINE), &body).is_empty());
+    let other_source =
         filter("  rules: [r]\n").replace("title: f\nlogsource: {product: p}", "title: f\nlogsource: {product: q}");
-    let report = report::check(&load_clean(&elsewhere, NOTHING), &[], &Known::default());
-    let found: Vec<_> = report.findings.iter().map(|finding| (finding.rule.as_str(), &finding.kind)).collect();
-    assert_eq!((report.filters, found), (1, vec![("f", &FindingKind::NarrowsNothing)]));
+    let report = report::check(&load_clean(&other_source, EMPTY_PIPELINE), &[], &EventCatalog::default());
+    let findings: Vec<_> = report.findings.iter().map(|finding| (finding.rule.as_str(), &finding.kind)).collect();
+    assert_eq!((report.filters, findings), (1, vec![("f", &FindingKind::NarrowsNothing)]));
     let broken = filter("  rules: [r]\n").replace("condition: only\n", "condition: only and more\n");
-    assert_eq!(load(&broken, NOTHING).1, ["r.yml:11: unknown selection 'more'"]);
+    assert_eq!(load(&broken, EMPTY_PIPELINE).1, ["r.yml:11: unknown selection 'more'"]);
 }
 
-const RENAMES: &str = "transformations:\n  - {type: field_name_mapping, mapping: {User: actor.user.name, Bytes: traffic.bytes, Path: [one.path, two.path]}}\n";
+const RENAMING_PIPELINE: &str = "transformations:\n  - {type: field_name_mapping, mapping: {User: actor.user.name, Bytes: traffic.bytes, Path: [one.path, two.path]}}\n";
 
-fn alerts(rules: &RuleSet, bodies: &[Value]) -> Vec<String> {
-    let events = (0..).zip(bodies).map(|(n, body)| plain(n, NOW_MS - 10_000_000 + n * 1_000, body.clone()));
-    let net = feed(&mut Detector::new(rules.clone(), Options::default()), events);
-    let mut told: Vec<String> = net.alerts.values().map(|alert| alert.rule.id.to_string()).collect();
-    told.sort();
-    told
+fn alerting_rules(rules: &RuleSet, bodies: &[Value]) -> Vec<String> {
+    let events = (0..).zip(bodies).map(|(n, body)| plain_event(n, NOW_MS - 10_000_000 + n * 1_000, body.clone()));
+    let result = run_detector(&mut Detector::new(rules.clone(), DetectorOptions::default()), events);
+    let mut ids: Vec<String> = result.alerts.values().map(|alert| alert.rule.id.to_string()).collect();
+    ids.sort();
+    ids
 }
 
 #[test]
-fn a_pipeline_reaches_what_correlations_group_by_and_reckon_with() {
+fn pipeline_renames_correlation_fields() {
     let rule = "title: r\nname: r\nlogsource: {}\ndetection: {s: {User|exists: true}, condition: s}\n---\n";
     let correlation = |name: &str, body: &str| {
         format!("title: {name}\nname: {name}\ncorrelation: {{rules: r, timespan: 60s, {body}}}\n---\n")
@@ -268,20 +270,21 @@ fn a_pipeline_reaches_what_correlations_group_by_and_reckon_with() {
     ]
     .concat();
     let body = |path: &str| json!({"actor.user.name": "ann", "traffic.bytes": 6, path: "p"});
-    let rules = load_clean(&text, RENAMES);
-    assert_eq!(alerts(&rules, &[body("one.path"), body("two.path")]), ["above", "aliased", "either", "summed"]);
-    assert_eq!(alerts(&rules, &[json!({"User": "ann"})]), Vec::<String>::new());
+    let rules = load_clean(&text, RENAMING_PIPELINE);
+    assert_eq!(alerting_rules(&rules, &[body("one.path"), body("two.path")]), ["above", "aliased", "either", "summed"]);
+    assert_eq!(alerting_rules(&rules, &[json!({"User": "ann"})]), Vec::<String>::new());
 }
 
 #[test]
-fn a_field_under_several_names_is_missing_where_all_are() {
+fn mapped_field_is_missing_if_all_names_are() {
     let rule =
         |selection: &str| format!("title: t\nlogsource: {{}}\ndetection: {{s: {{{selection}}}, condition: s}}\n");
-    let holds = |selection: &str, body: &Value| !hits(&load_clean(&rule(selection), RENAMES), body).is_empty();
-    let none = json!({"z": 1});
-    let one = json!({"two.path": "a"});
-    let both = json!({"one.path": "a", "two.path": "b"});
-    for (selection, expect) in [
+    let holds =
+        |selection: &str, body: &Value| !hits(&load_clean(&rule(selection), RENAMING_PIPELINE), body).is_empty();
+    let no_path = json!({"z": 1});
+    let one_path = json!({"two.path": "a"});
+    let both_paths = json!({"one.path": "a", "two.path": "b"});
+    for (selection, expected) in [
         ("Path: null", [true, false, false]),
         ("Path|exists: false", [true, false, false]),
         ("Path|exists: true", [false, true, true]),
@@ -289,14 +292,14 @@ fn a_field_under_several_names_is_missing_where_all_are() {
         ("Path|neq: b", [true, true, false]),
         ("Path: a", [false, true, true]),
     ] {
-        assert_eq!([&none, &one, &both].map(|body| holds(selection, body)), expect, "{selection}");
+        assert_eq!([&no_path, &one_path, &both_paths].map(|body| holds(selection, body)), expected, "{selection}");
     }
 }
 
 #[test]
-fn a_filter_of_rules_that_a_pipeline_changed_speaks_as_their_author_does_or_as_events_do() {
+fn filter_may_use_rule_or_event_names() {
     let pipeline = format!(
-        "{RENAMES}  - {{type: change_logsource, product: q, rule_conditions: [{{type: logsource, product: p}}]}}\n"
+        "{RENAMING_PIPELINE}  - {{type: change_logsource, product: q, rule_conditions: [{{type: logsource, product: p}}]}}\n"
     );
     let filter = |field: &str, product: &str| {
         let rule =
@@ -313,38 +316,38 @@ fn a_filter_of_rules_that_a_pipeline_changed_speaks_as_their_author_does_or_as_e
 }
 
 #[test]
-fn generate_is_of_correlations_and_alerts_of_any_rule() {
-    let rule = |more: &str| {
-        format!("title: r\nname: r\nlogsource: {{}}\n{more}detection: {{s: {{x: 1}}, condition: s}}\n---\n")
+fn generate_and_alerts_keep_inputs_alerting() {
+    let rule = |extra_keys: &str| {
+        format!("title: r\nname: r\nlogsource: {{}}\n{extra_keys}detection: {{s: {{x: 1}}, condition: s}}\n---\n")
     };
-    let correlation = |beside: &str, inside: &str| {
+    let correlation = |top_level: &str, nested: &str| {
         format!(
-            "title: c\nname: c\n{beside}correlation: {{type: event_count, rules: r, timespan: 60s, condition: {{gte: 1}}{inside}}}\n---\n\
+            "title: c\nname: c\n{top_level}correlation: {{type: event_count, rules: r, timespan: 60s, condition: {{gte: 1}}{nested}}}\n---\n\
             title: d\nname: d\ncorrelation: {{type: event_count, rules: c, timespan: 60s, condition: {{gte: 1}}}}\n"
         )
     };
-    for (rule_more, beside, inside, expect) in [
+    for (rule_keys, top_level, nested, expected) in [
         ("", "", "", vec!["d"]),
         ("", "generate: true\n", "", vec!["d", "r"]),
         ("", "", ", generate: true", vec!["d", "r"]),
         ("alerts: true\n", "", "", vec!["d", "r"]),
         ("", "alerts: true\n", "", vec!["c", "d"]),
     ] {
-        let rules = load_clean(&(rule(rule_more) + &correlation(beside, inside)), NOTHING);
-        assert_eq!(alerts(&rules, &[json!({"x": 1})]), expect, "{rule_more}{beside}{inside}");
+        let rules = load_clean(&(rule(rule_keys) + &correlation(top_level, nested)), EMPTY_PIPELINE);
+        assert_eq!(alerting_rules(&rules, &[json!({"x": 1})]), expected, "{rule_keys}{top_level}{nested}");
     }
-    for (text, expect) in [
+    for (text, expected) in [
         (rule("generate: true\n"), "r.yml:4: generate outside a correlation (use alerts) is not supported"),
         (rule("shadow: 'yes'\n"), "r.yml:4: shadow must be true or false"),
         (rule("alerts: 'true'\n"), "r.yml:4: alerts must be true or false"),
         (rule("") + &correlation("generate: 'true'\n", ""), "r.yml:8: generate must be true or false"),
     ] {
-        assert_eq!(load(&text, NOTHING).1[0], expect);
+        assert_eq!(load(&text, EMPTY_PIPELINE).1[0], expected);
     }
 }
 
 #[test]
-fn an_extended_condition_names_all_of_its_rules_and_may_do_so_alone() {
+fn extended_condition_must_use_all_listed_rules() {
     let rule = |name: &str| {
         format!("title: {name}\nname: {name}\nlogsource: {{}}\ndetection: {{s: {{x: {name}}}, condition: s}}\n---\n")
     };
@@ -356,22 +359,22 @@ fn an_extended_condition_names_all_of_its_rules_and_may_do_so_alone() {
             rule("c")
         )
     };
-    let alone = load_clean(&text("", "a and (b or not c)"), NOTHING);
-    assert_eq!(alerts(&alone, &[json!({"x": "a"}), json!({"x": "b"})]), ["t"]);
+    let without_list = load_clean(&text("", "a and (b or not c)"), EMPTY_PIPELINE);
+    assert_eq!(alerting_rules(&without_list, &[json!({"x": "a"}), json!({"x": "b"})]), ["t"]);
     assert_eq!(
-        load(&text("rules: [a, b, c], ", "a and b"), NOTHING).1,
+        load(&text("rules: [a, b, c], ", "a and b"), EMPTY_PIPELINE).1,
         ["r.yml:18: rule 'c' is listed but not used in the condition"]
     );
 }
 
 #[test]
-fn lines_and_reasons_are_those_of_the_mistake() {
+fn errors_point_at_offending_line() {
     let text = "title: no condition without a selection\ndescription: the condition is wrong\nlogsource: {}\ndetection:\n  s: {x: 1}\n  condition: s and t\n\
         --- {title: u, name: u, logsource: {}, detection: {s: {x: 1}, condition: s}}\n---\n%YAML 1.2\n---\n\
         title: v\nname: v\nlogsource: {}\ndetection: {s: {x: 1}, condition: s}\n---\n\
         title: above\nname: above\ncorrelation: {type: temporal, rules: [below], timespan: 1m}\n---\n\
         title: below\nname: below\ncorrelation: {type: temporal, rules: [nobody], timespan: 1m}\n";
-    let (rules, errors) = load(text, NOTHING);
+    let (rules, errors) = load(text, EMPTY_PIPELINE);
     assert_eq!(rules.rules().len(), 2);
     assert_eq!(
         errors,
@@ -384,8 +387,8 @@ fn lines_and_reasons_are_those_of_the_mistake() {
 }
 
 #[test]
-fn a_title_id_or_tag_that_every_alert_would_carry_for_nothing_is_refused() {
-    let of = |key: &str, value: &str| {
+fn overlong_title_id_or_tag_is_refused() {
+    let rule_with = |key: &str, value: &str| {
         format!("title: t\n{key}: {value}\nlogsource: {{}}\ndetection: {{s: {{f: 1}}, condition: s}}\n")
             .replace("title: t\ntitle:", "title:")
     };
@@ -395,8 +398,8 @@ fn a_title_id_or_tag_that_every_alert_would_carry_for_nothing_is_refused() {
             let text = "ä".repeat(length);
             if key == "tags" { format!("[{text}]") } else { text }
         };
-        assert_eq!(load(&of(key, &value(256)), NOTHING).1, [] as [&str; 0]);
-        let errors = load(&of(key, &value(257)), NOTHING).1;
+        assert_eq!(load(&rule_with(key, &value(256)), EMPTY_PIPELINE).1, [] as [&str; 0]);
+        let errors = load(&rule_with(key, &value(257)), EMPTY_PIPELINE).1;
         assert!(
             errors.len() == 1 && errors[0].ends_with(&format!("{expected} of at most 256 characters")),
             "{errors:?}"

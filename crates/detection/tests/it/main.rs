@@ -6,7 +6,7 @@ mod bounds;
 mod built_in;
 mod delivery;
 mod detect;
-mod explained;
+mod explanations;
 mod extensions;
 mod fingerprint;
 mod hostile;

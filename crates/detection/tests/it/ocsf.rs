@@ -9,7 +9,7 @@ use events::{Position, RawEvent, SourceKind};
 use serde_json::{Value, json};
 
 /// Returns the OCSF classes of events in a Sigma category.
-fn classes(category: &str) -> &'static [&'static str] {
+fn ocsf_classes(category: &str) -> &'static [&'static str] {
     match category {
         "process_creation" | "process_access" | "create_remote_thread" => &["1007"],
         "image_load" => &["1005"],
@@ -25,47 +25,47 @@ fn classes(category: &str) -> &'static [&'static str] {
 }
 
 /// Returns whether a class has an attribute with a dotted name.
-fn has(schema: &Value, class: &str, name: &str) -> bool {
-    let mut at = &schema["classes"][class];
+fn has_attribute(schema: &Value, class: &str, name: &str) -> bool {
+    let mut node = &schema["classes"][class];
     for part in name.split('.') {
-        let attribute = &at["attributes"][part];
+        let attribute = &node["attributes"][part];
         let Some(kind) = attribute["type"].as_str() else { return false };
-        at = kind.strip_prefix("object:").map_or(&Value::Null, |kind| &schema["objects"][kind]);
+        node = kind.strip_prefix("object:").map_or(&Value::Null, |kind| &schema["objects"][kind]);
     }
     true
 }
 
 #[test]
-fn the_first_of_its_names_is_in_the_schema() {
+fn primary_mapped_names_exist_in_schema() {
     let schema = include_str!("../../../../tests/third-party/ocsf/schema.json");
     let schema: Value = serde_json::from_str(schema).unwrap();
     let pipeline: Value = serde_yaml_ng::from_str(include_str!("../../src/sigma/ocsf.yml")).unwrap();
-    let mut faults = Vec::new();
-    let mut names = 0;
+    let mut mismatches = Vec::new();
+    let mut name_count = 0;
     for step in pipeline["transformations"].as_array().unwrap() {
         for source in step["rule_conditions"].as_array().into_iter().flatten() {
             let category = source["category"].as_str().unwrap_or_default();
-            for (field, to) in step["mapping"].as_object().unwrap() {
-                let first = to.as_str().or_else(|| to[0].as_str()).unwrap();
-                names += 1;
-                if !classes(category).iter().any(|class| has(&schema, class, first)) {
-                    faults.push(format!("{category}: {field}: {first}"));
+            for (field, targets) in step["mapping"].as_object().unwrap() {
+                let first = targets.as_str().or_else(|| targets[0].as_str()).unwrap();
+                name_count += 1;
+                if !ocsf_classes(category).iter().any(|class| has_attribute(&schema, class, first)) {
+                    mismatches.push(format!("{category}: {field}: {first}"));
                 }
             }
         }
     }
-    assert!(faults.is_empty() && names > 150, "{names} names; {}", faults.join("\n"));
+    assert!(mismatches.is_empty() && name_count > 150, "{name_count} names; {}", mismatches.join("\n"));
 }
 
 /// Checks whether a rule for a category of Windows events matches an event of that category through the pipeline.
 #[track_caller]
-fn check(category: &str, selection: &str, mut event: Value, expect: bool) {
+fn assert_labelled_match(category: &str, selection: &str, mut event: Value, expected: bool) {
     event["logsource"] = json!({"product": "windows", "category": category});
-    check_as_it_is(category, selection, &event, expect);
+    assert_match(category, selection, &event, expected);
 }
 
 #[track_caller]
-fn check_as_it_is(category: &str, selection: &str, event: &Value, expect: bool) {
+fn assert_match(category: &str, selection: &str, event: &Value, expected: bool) {
     let rule = format!(
         "title: t\nlogsource: {{product: windows, category: {category}}}\ndetection: {{s: {selection}, condition: s}}\n"
     );
@@ -74,49 +74,54 @@ fn check_as_it_is(category: &str, selection: &str, event: &Value, expect: bool) 
     let position = Some(Position { stream: "s".into(), sequence: 1 });
     let bytes = event.to_string().into();
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position, bytes };
-    let mut worker = rules.program().worker();
-    rules.program().run_raw(&mut worker, &raw).unwrap();
-    assert_eq!(worker.hits().len() == 1, expect, "{selection} on {event}");
+    let mut worker = rules.matcher().new_worker();
+    rules.matcher().run_raw(&mut worker, &raw).unwrap();
+    assert_eq!(worker.hits().len() == 1, expected, "{selection} on {event}");
 }
 
 #[test]
-fn who_acts_is_the_actor_and_what_is_acted_on_has_names_of_its_own() {
+fn actor_and_target_fields_map_separately() {
     let script = || json!({"class_uid": 1001, "actor": {"process": {"file": {"path": "C:\\Windows\\wscript.exe"}}}, "file": {"path": "C:\\a.js"}});
-    check("file_event", r"{Image|endswith: '\wscript.exe', TargetFilename|endswith: .js}", script(), true);
-    check("file_event", r"{Image|endswith: '\cscript.exe'}", script(), false);
+    assert_labelled_match(
+        "file_event",
+        r"{Image|endswith: '\wscript.exe', TargetFilename|endswith: .js}",
+        script(),
+        true,
+    );
+    assert_labelled_match("file_event", r"{Image|endswith: '\cscript.exe'}", script(), false);
     let renamed = json!({"process": {"file": {"path": "C:\\x.exe", "name": "x.exe", "internal_name": "Cmd.Exe"}}});
-    check("process_creation", "{OriginalFileName: cmd.exe}", renamed, true);
+    assert_labelled_match("process_creation", "{OriginalFileName: cmd.exe}", renamed, true);
     // An event with the attribute names of an earlier mapping.
-    let before = json!({"process": {"file": {"path": "C:\\Windows\\wscript.exe"}}, "file": {"path": "C:\\a.js"}});
-    check("file_event", r"{Image|endswith: '\wscript.exe'}", before, true);
+    let legacy = json!({"process": {"file": {"path": "C:\\Windows\\wscript.exe"}}, "file": {"path": "C:\\a.js"}});
+    assert_labelled_match("file_event", r"{Image|endswith: '\wscript.exe'}", legacy, true);
 }
 
 #[test]
-fn values_are_what_ocsf_says_for_them() {
+fn values_map_to_ocsf_values() {
     let outbound = || json!({"connection_info": {"direction": "Outbound", "direction_id": 2}});
-    check("network_connection", "{Initiated: 'true'}", outbound(), true);
-    check("network_connection", "{Initiated: true}", outbound(), true);
-    check("network_connection", "{Initiated: 'false'}", outbound(), false);
-    check("network_connection", "{Initiated: 'true'}", json!({"Initiated": "true"}), true);
+    assert_labelled_match("network_connection", "{Initiated: 'true'}", outbound(), true);
+    assert_labelled_match("network_connection", "{Initiated: true}", outbound(), true);
+    assert_labelled_match("network_connection", "{Initiated: 'false'}", outbound(), false);
+    assert_labelled_match("network_connection", "{Initiated: 'true'}", json!({"Initiated": "true"}), true);
     let hashes = || json!({"process": {"file": {"hashes": [{"algorithm_id": 3, "value": "2FB6AA"}]}}});
-    check("process_creation", "{Hashes|contains: ['MD5=00', 'SHA256=2fb6']}", hashes(), true);
-    check("process_creation", "{Hashes|contains: 'SHA256=2fb7'}", hashes(), false);
-    let set = || json!({"class_uid": 201_002, "activity_name": "Set", "reg_value": {"path": "HKLM\\Run"}});
-    check("registry_set", "{EventType: SetValue, TargetObject|endswith: Run}", set(), true);
-    check("registry_set", "{EventType: DeleteValue}", set(), false);
-    let named = || json!({"class_uid": 201_002, "reg_value": {"path": "HKLM\\Run", "name": "Updater"}});
-    check("registry_set", r"{TargetObject|endswith: '\Run\Updater'}", named(), true);
-    check("registry_set", r"{TargetObject|endswith: '\Run\Other'}", named(), false);
-    check("image_load", "{Signed: 'false'}", json!({"Signed": "false"}), true);
+    assert_labelled_match("process_creation", "{Hashes|contains: ['MD5=00', 'SHA256=2fb6']}", hashes(), true);
+    assert_labelled_match("process_creation", "{Hashes|contains: 'SHA256=2fb7'}", hashes(), false);
+    let set_value = || json!({"class_uid": 201_002, "activity_name": "Set", "reg_value": {"path": "HKLM\\Run"}});
+    assert_labelled_match("registry_set", "{EventType: SetValue, TargetObject|endswith: Run}", set_value(), true);
+    assert_labelled_match("registry_set", "{EventType: DeleteValue}", set_value(), false);
+    let named_value = || json!({"class_uid": 201_002, "reg_value": {"path": "HKLM\\Run", "name": "Updater"}});
+    assert_labelled_match("registry_set", r"{TargetObject|endswith: '\Run\Updater'}", named_value(), true);
+    assert_labelled_match("registry_set", r"{TargetObject|endswith: '\Run\Other'}", named_value(), false);
+    assert_labelled_match("image_load", "{Signed: 'false'}", json!({"Signed": "false"}), true);
 }
 
 #[test]
-fn an_event_of_a_class_needs_no_label() {
-    let launched = |os: u32, activity: u32| json!({"class_uid": 1007, "activity_id": activity, "device": {"os": {"type_id": os}}, "process": {"cmd_line": "x"}});
-    check_as_it_is("process_creation", "{CommandLine: x}", &launched(100, 1), true);
-    check_as_it_is("process_creation", "{CommandLine: x}", &launched(200, 1), false);
-    check_as_it_is("process_creation", "{CommandLine: x}", &launched(100, 2), false);
-    let set =
+fn ocsf_class_implies_log_source() {
+    let process_launch = |os: u32, activity: u32| json!({"class_uid": 1007, "activity_id": activity, "device": {"os": {"type_id": os}}, "process": {"cmd_line": "x"}});
+    assert_match("process_creation", "{CommandLine: x}", &process_launch(100, 1), true);
+    assert_match("process_creation", "{CommandLine: x}", &process_launch(200, 1), false);
+    assert_match("process_creation", "{CommandLine: x}", &process_launch(100, 2), false);
+    let set_value =
         json!({"class_uid": 201_002, "activity_id": 2, "device": {"os": {"type_id": 100}}, "reg_value": {"data": "x"}});
-    check_as_it_is("registry_event", "{Details: x}", &set, true);
+    assert_match("registry_event", "{Details: x}", &set_value, true);
 }

@@ -4,18 +4,19 @@
 
 use crate::support;
 
-use detection::attack::Mapping;
-use detection::report::{FindingKind, Known, check, test};
+use detection::attack::AttackMapping;
+use detection::report::{EventCatalog, FindingKind, check, run_tests};
 use detection::rules::{RuleSet, load_dir};
-use detection::sigma::Header;
+use detection::sigma::RuleHeader;
 use std::collections::BTreeSet;
 use std::path::Path;
-use support::pack;
+use support::pack_path;
 
 /// The parts of a runbook, in order.
-const PARTS: [&str; 5] = ["**Means.**", "**First look.**", "**Decide.**", "**Contain.**", "**False positives.**"];
+const RUNBOOK_SECTIONS: [&str; 5] =
+    ["**Means.**", "**First look.**", "**Decide.**", "**Contain.**", "**False positives.**"];
 /// The subjects that the pack must cover.
-const SUBJECTS: [&str; 20] = [
+const REQUIRED_RULES: [&str; 20] = [
     "api_brute_force",
     "api_password_spraying",
     "impossible_travel",
@@ -39,13 +40,13 @@ const SUBJECTS: [&str; 20] = [
 ];
 
 /// Returns the rules and correlations that raise alerts.
-fn alerting(rules: &RuleSet) -> Vec<&Header> {
-    let single = rules.rules().iter().enumerate().filter(|(place, _)| rules.raises_alerts(*place));
+fn alerting_headers(rules: &RuleSet) -> Vec<&RuleHeader> {
+    let single_event = rules.rules().iter().enumerate().filter(|(index, _)| rules.raises_alerts(*index));
     let correlations = rules.correlations().iter().filter(|plan| plan.raises_alerts());
-    single.map(|(_, rule)| &rule.header).chain(correlations.map(|plan| &plan.header)).collect()
+    single_event.map(|(_, rule)| &rule.header).chain(correlations.map(|plan| &plan.header)).collect()
 }
 
-fn cases(folder: &Path) -> Vec<(String, String)> {
+fn read_case_files(folder: &Path) -> Vec<(String, String)> {
     let mut files: Vec<(String, String)> = std::fs::read_dir(folder.join("tests"))
         .unwrap()
         .map(|file| file.unwrap().path())
@@ -56,57 +57,57 @@ fn cases(folder: &Path) -> Vec<(String, String)> {
 }
 
 /// Returns the omissions of a pack.
-fn omissions(folder: &Path) -> BTreeSet<String> {
+fn find_omissions(folder: &Path) -> BTreeSet<String> {
     let (rules, errors) = load_dir(folder);
-    let mut lacks: BTreeSet<String> = errors.iter().map(ToString::to_string).collect();
-    let report = test(&rules, &cases(folder));
+    let mut omissions: BTreeSet<String> = errors.iter().map(ToString::to_string).collect();
+    let report = run_tests(&rules, &read_case_files(folder));
     let failed = report
         .cases
         .iter()
         .filter(|case| case.error.is_some() || !case.missing.is_empty() || !case.unexpected.is_empty());
-    lacks.extend(failed.map(|case| format!("{}: {case:?}", case.name)));
-    lacks.extend(report.untested.iter().map(|rule| format!("{rule}: no case raises it")));
-    lacks.extend(report.unspared.iter().map(|rule| format!("{rule}: no case comes near it")));
+    omissions.extend(failed.map(|case| format!("{}: {case:?}", case.name)));
+    omissions.extend(report.untested.iter().map(|rule| format!("{rule}: no case raises it")));
+    omissions.extend(report.without_near_miss.iter().map(|rule| format!("{rule}: no case comes near it")));
     let mut runbooks: BTreeSet<String> = std::fs::read_dir(folder.join("runbooks"))
         .unwrap()
-        .map(|f| f.unwrap().file_name().into_string().unwrap())
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
-    for header in alerting(&rules) {
+    for header in alerting_headers(&rules) {
         let id = &header.reference.id;
-        let expect = format!("runbooks/{id}.md");
+        let runbook_path = format!("runbooks/{id}.md");
         runbooks.remove(&format!("{id}.md"));
-        if header.runbook.as_deref() != Some(&*expect) {
-            lacks.insert(format!("{id}: its references name no {expect}"));
+        if header.runbook.as_deref() != Some(&*runbook_path) {
+            omissions.insert(format!("{id}: its references name no {runbook_path}"));
         }
-        let text = std::fs::read_to_string(folder.join(&expect)).unwrap_or_default();
+        let text = std::fs::read_to_string(folder.join(&runbook_path)).unwrap_or_default();
         let lines = text.lines().count();
-        let mut places = PARTS.iter().map(|part| text.find(part));
-        if !(5..=15).contains(&lines) || places.any(|place| place.is_none()) {
-            lacks.insert(format!("{id}: its runbook has {lines} lines or lacks a part"));
+        let mut offsets = RUNBOOK_SECTIONS.iter().map(|section| text.find(section));
+        if !(5..=15).contains(&lines) || offsets.any(|offset| offset.is_none()) {
+            omissions.insert(format!("{id}: its runbook has {lines} lines or lacks a part"));
         }
-        let mapping = Mapping::of(header.reference.tags.iter().map(AsRef::as_ref));
+        let mapping = AttackMapping::from_tags(header.reference.tags.iter().map(AsRef::as_ref));
         if mapping.techniques.is_empty() || mapping.tactics.is_empty() {
-            lacks.insert(format!("{id}: no tactic or no technique"));
+            omissions.insert(format!("{id}: no tactic or no technique"));
         }
         if !mapping.renamed.is_empty() || header.reference.tags.iter().any(|tag| tag.contains("defense-evasion")) {
-            lacks.insert(format!("{id}: tags of an earlier ATT&CK"));
+            omissions.insert(format!("{id}: tags of an earlier ATT&CK"));
         }
     }
-    lacks.extend(runbooks.into_iter().map(|name| format!("{name}: a runbook of no rule")));
-    lacks
+    omissions.extend(runbooks.into_iter().map(|name| format!("{name}: a runbook of no rule")));
+    omissions
 }
 
 #[test]
-fn every_rule_has_cases_for_and_against_it_a_runbook_and_tags_of_today() {
-    assert_eq!(omissions(&pack()), BTreeSet::new());
+fn rules_have_cases_runbooks_and_current_tags() {
+    assert_eq!(find_omissions(&pack_path()), BTreeSet::new());
 }
 
 #[test]
-fn an_omission_is_noticed() {
-    let copy = |to: &Path| {
+fn planted_omissions_are_found() {
+    let copy_pack = |to: &Path| {
         for folder in ["", "tests", "runbooks"] {
             std::fs::create_dir_all(to.join(folder)).unwrap();
-            for file in std::fs::read_dir(pack().join(folder)).unwrap() {
+            for file in std::fs::read_dir(pack_path().join(folder)).unwrap() {
                 let path = file.unwrap().path();
                 if path.is_file() {
                     std::fs::copy(&path, to.join(folder).join(path.file_name().unwrap())).unwrap();
@@ -114,41 +115,47 @@ fn an_omission_is_noticed() {
             }
         }
     };
-    let change = |file: &str, old: &str, new: &str, expect: &str| {
+    let assert_noticed = |file: &str, old: &str, new: &str, expected: &str| {
         let folder = tempfile::tempdir().unwrap();
-        copy(folder.path());
+        copy_pack(folder.path());
         let path = folder.path().join(file);
         let text = std::fs::read_to_string(&path).unwrap();
         assert!(text.contains(old), "{file}: {old}");
         std::fs::write(&path, text.replace(old, new)).unwrap();
-        let lacks = omissions(folder.path());
-        assert!(lacks.iter().any(|lack| lack.contains(expect)), "{expect}: {lacks:?}");
+        let omissions = find_omissions(folder.path());
+        assert!(omissions.iter().any(|omission| omission.contains(expected)), "{expected}: {omissions:?}");
     };
-    change("tests/platform.yml", "expect: [key_destroyed]", "expect: []", "key_destroyed: no case raises it");
-    change("tests/platform.yml", "near: [key_destroyed]", "near: []", "key_destroyed: no case comes near it");
-    change("runbooks/key_destroyed.md", "**Contain.**", "", "key_destroyed: its runbook");
-    change("platform.yml", "references: [runbooks/key_destroyed.md]", "", "key_destroyed: its references");
-    change("platform.yml", "attack.t1685", "attack.t1562.001", "tags of an earlier ATT&CK");
-    change("platform.yml", "name: key_destroyed", "name: key_shredded", "key_destroyed.md: a runbook of no rule");
+    assert_noticed("tests/platform.yml", "expect: [key_destroyed]", "expect: []", "key_destroyed: no case raises it");
+    assert_noticed("tests/platform.yml", "near: [key_destroyed]", "near: []", "key_destroyed: no case comes near it");
+    assert_noticed("runbooks/key_destroyed.md", "**Contain.**", "", "key_destroyed: its runbook");
+    assert_noticed("platform.yml", "references: [runbooks/key_destroyed.md]", "", "key_destroyed: its references");
+    assert_noticed("platform.yml", "attack.t1685", "attack.t1562.001", "tags of an earlier ATT&CK");
+    assert_noticed(
+        "platform.yml",
+        "name: key_destroyed",
+        "name: key_shredded",
+        "key_destroyed.md: a runbook of no rule",
+    );
 }
 
 #[test]
-fn the_pack_is_about_what_it_should_be_and_says_what_nothing_sends_yet() {
-    let (rules, _) = load_dir(&pack());
-    let alerting = alerting(&rules);
-    for subject in SUBJECTS {
-        assert!(alerting.iter().any(|header| &*header.reference.id == subject), "{subject}");
+fn pack_has_required_and_experimental_rules() {
+    let (rules, _) = load_dir(&pack_path());
+    let alerting = alerting_headers(&rules);
+    for id in REQUIRED_RULES {
+        assert!(alerting.iter().any(|header| &*header.reference.id == id), "{id}");
     }
-    let waits: BTreeSet<&str> =
+    let experimental: BTreeSet<&str> =
         alerting.iter().filter(|header| header.is_experimental).map(|header| &*header.reference.id).collect();
-    let expect = ["reads_outside_purpose"];
-    assert_eq!(waits, expect.into(), "cluster/rules/README.md lists them");
+    let expected = ["reads_outside_purpose"];
+    assert_eq!(experimental, expected.into(), "cluster/rules/README.md lists them");
 }
 
 #[test]
-fn no_rule_of_the_pack_can_never_fire() {
-    let (rules, errors) = load_dir(&pack());
-    let report = check(&rules, &errors, &Known::platform());
-    let never: Vec<_> = report.findings.iter().filter(|f| f.kind != FindingKind::EvaluatedAlways).collect();
-    assert!(report.errors.is_empty() && never.is_empty(), "{never:?}");
+fn every_pack_rule_can_fire() {
+    let (rules, errors) = load_dir(&pack_path());
+    let report = check(&rules, &errors, &EventCatalog::platform());
+    let findings: Vec<_> =
+        report.findings.iter().filter(|finding| finding.kind != FindingKind::EvaluatedAlways).collect();
+    assert!(report.errors.is_empty() && findings.is_empty(), "{findings:?}");
 }

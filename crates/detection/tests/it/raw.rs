@@ -5,7 +5,7 @@
 use crate::random;
 use crate::support;
 
-use detection::engine::{Detector, Input, Options};
+use detection::engine::{Detector, DetectorOptions, Input};
 use detection::rules::{RuleSet, load_dir, load_texts, load_tree};
 use detection::sigma::Pipeline;
 use events::event::RAW_SIZE_BYTES_MAX;
@@ -13,43 +13,43 @@ use events::normalise::normalise;
 use events::{Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use support::{NOW_MS, decompressed, pack, unpacked};
+use support::{NOW_MS, decompress, pack_path, unpack_archive};
 
 /// One detector for each input form.
-struct Pair {
+struct DetectorPair {
     raw: Detector,
     parsed: Detector,
     rejected: usize,
-    effects: usize,
+    effect_count: usize,
 }
 
-impl Pair {
+impl DetectorPair {
     fn new(rules: RuleSet) -> Self {
-        let options = Options { remembered_max: 20, ..Options::default() };
+        let options = DetectorOptions { dedup_ids_max: 20, ..DetectorOptions::default() };
         let [raw, parsed] = [(); 2].map(|()| Detector::new(rules.clone(), options.clone()));
-        Self { raw, parsed, rejected: 0, effects: 0 }
+        Self { raw, parsed, rejected: 0, effect_count: 0 }
     }
 
     #[track_caller]
-    fn take(&mut self, now_ms: u64, raw: &RawEvent) {
-        let mut of_raw = Vec::new();
-        let mut of_parsed = Vec::new();
-        let result = self.raw.raw(now_ms, raw, &mut of_raw);
-        let expect = normalise(raw).map(|event| self.parsed.step(now_ms, Input::Event(event), &mut of_parsed));
+    fn process(&mut self, now_ms: u64, raw: &RawEvent) {
+        let mut raw_effects = Vec::new();
+        let mut parsed_effects = Vec::new();
+        let result = self.raw.process_raw(now_ms, raw, &mut raw_effects);
+        let expected = normalise(raw).map(|event| self.parsed.step(now_ms, Input::Event(event), &mut parsed_effects));
         let text = String::from_utf8_lossy(&raw.bytes[..raw.bytes.len().min(2_000)]);
-        assert_eq!(result, expect, "{text}");
-        assert_eq!(of_raw, of_parsed, "{text}");
+        assert_eq!(result, expected, "{text}");
+        assert_eq!(raw_effects, parsed_effects, "{text}");
         assert_eq!(self.raw.counts(), self.parsed.counts(), "{text}");
         self.rejected += usize::from(result.is_err());
-        self.effects += of_raw.len();
+        self.effect_count += raw_effects.len();
     }
 
     fn tick(&mut self, now_ms: u64) {
-        let mut of_raw = Vec::new();
-        let mut of_parsed = Vec::new();
-        self.raw.step(now_ms, Input::Tick, &mut of_raw);
-        self.parsed.step(now_ms, Input::Tick, &mut of_parsed);
-        assert_eq!(of_raw, of_parsed);
+        let mut raw_effects = Vec::new();
+        let mut parsed_effects = Vec::new();
+        self.raw.step(now_ms, Input::Tick, &mut raw_effects);
+        self.parsed.step(now_ms, Input::Tick, &mut parsed_effects);
+        assert_eq!(raw_effects, parsed_effects);
     }
 }
 
@@ -69,7 +69,7 @@ fn rules_with_bursts(rules: &[Value]) -> RuleSet {
 }
 
 /// Returns random events with the fields that the detector always reads.
-fn ndjson() -> impl Strategy<Value = Vec<u8>> {
+fn ndjson_bytes() -> impl Strategy<Value = Vec<u8>> {
     let host = prop_oneof![
         3 => Just(Value::Null),
         3 => proptest::sample::select(&["h1", "h2", "h\"3", "\u{e9}"][..]).prop_map(Value::from),
@@ -101,30 +101,30 @@ fn ndjson() -> impl Strategy<Value = Vec<u8>> {
     )
 }
 
-fn audit() -> impl Strategy<Value = Vec<u8>> {
+fn audit_bytes() -> impl Strategy<Value = Vec<u8>> {
     let action = proptest::sample::select(
         &["login", "login.failed", "denied", "record.view", "session.refused", "role.grant", "audit.verify", "x"][..],
     );
-    let odd = prop_oneof![8 => Just(None), 1 => Just(Some(json!(7))), 1 => Just(Some(json!("a\"b")))];
-    (action, 0_u64..3, 0_u64..400_000, odd, proptest::sample::select(&["user", "fields", "time_ms", "action"][..]))
-        .prop_map(|(action, user, ago_ms, odd, place)| {
+    let unusual_value = prop_oneof![8 => Just(None), 1 => Just(Some(json!(7))), 1 => Just(Some(json!("a\"b")))];
+    (action, 0_u64..3, 0_u64..400_000, unusual_value, proptest::sample::select(&["user", "fields", "time_ms", "action"][..]))
+        .prop_map(|(action, user, ago_ms, unusual_value, key)| {
             let mut event = json!({"time_ms": NOW_MS + 100_000 - ago_ms, "region": "eu", "node": "eu-1", "group": 1,
                 "action": action, "outcome": match action { "login" => "success", "denied" => "denied", _ => "failure" },
                 "user": format!("u{user}"), "address": format!("203.0.113.{user}"), "session": format!("s{user}")});
-            if let Some(odd) = odd {
-                event[place] = odd;
+            if let Some(unusual_value) = unusual_value {
+                event[key] = unusual_value;
             }
             event.to_string().into_bytes()
         })
 }
 
-fn raw() -> impl Strategy<Value = RawEvent> {
+fn raw_event() -> impl Strategy<Value = RawEvent> {
     let syslog = (0_u32..60, proptest::sample::select(&["h1", "h2"][..])).prop_map(|(second, host)| {
         format!("<38>1 2026-11-23T20:59:{second:02}Z {host} sshd 1 - - Failed password for root from 203.0.113.9 port 4 ssh2")
     });
     let body = prop_oneof![
-        6 => ndjson().prop_map(|bytes| (SourceKind::Ndjson, bytes)),
-        4 => audit().prop_map(|bytes| (SourceKind::Audit, bytes)),
+        6 => ndjson_bytes().prop_map(|bytes| (SourceKind::Ndjson, bytes)),
+        4 => audit_bytes().prop_map(|bytes| (SourceKind::Audit, bytes)),
         2 => syslog.prop_map(|line| (SourceKind::Syslog, line.into_bytes())),
         1 => (any::<Vec<u8>>(), any::<bool>()).prop_map(|(bytes, is_audit)| {
             (if is_audit { SourceKind::Audit } else { SourceKind::Ndjson }, bytes)
@@ -143,48 +143,48 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn raw_and_parsed_events_have_the_same_effects(
+    fn raw_and_parsed_events_have_same_effects(
         rules in proptest::collection::vec(random::rule(), 1..6),
-        events in proptest::collection::vec(raw(), 1..40),
+        events in proptest::collection::vec(raw_event(), 1..40),
     ) {
-        let mut pair = Pair::new(rules_with_bursts(&rules));
+        let mut pair = DetectorPair::new(rules_with_bursts(&rules));
         for (number, raw) in (0_u64..).zip(&events) {
-            pair.take(NOW_MS + number * 500, raw);
+            pair.process(NOW_MS + number * 500, raw);
         }
         pair.tick(NOW_MS + 60_000);
     }
 
     #[test]
-    fn the_pack_finds_the_same_in_raw_and_parsed_events(events in proptest::collection::vec(raw(), 1..120)) {
-        let mut pair = Pair::new(load_dir(&pack()).0);
+    fn pack_treats_raw_and_parsed_events_alike(events in proptest::collection::vec(raw_event(), 1..120)) {
+        let mut pair = DetectorPair::new(load_dir(&pack_path()).0);
         for raw in &events {
-            pair.take(NOW_MS, raw);
+            pair.process(NOW_MS, raw);
         }
     }
 }
 
 #[test]
-fn an_event_that_is_too_large_is_rejected_either_way() {
-    let mut pair = Pair::new(load_dir(&pack()).0);
+fn oversized_event_is_rejected_on_both_paths() {
+    let mut pair = DetectorPair::new(load_dir(&pack_path()).0);
     for source in [SourceKind::Audit, SourceKind::Ndjson, SourceKind::Syslog] {
         let bytes = vec![b' '; RAW_SIZE_BYTES_MAX + 1].into();
-        pair.take(NOW_MS, &RawEvent { source, received_ms: NOW_MS, position: None, bytes });
+        pair.process(NOW_MS, &RawEvent { source, received_ms: NOW_MS, position: None, bytes });
     }
     assert_eq!(pair.rejected, 3);
 }
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn real_events_have_the_same_effects_raw_and_parsed() {
-    let archive = unpacked("sigma/sigmahq-rules.tar.gz");
+fn real_events_agree_raw_and_parsed() {
+    let archive = unpack_archive("sigma/sigmahq-rules.tar.gz");
     let (rules, _) = load_tree(&archive.path().join("rules"), &Pipeline::default());
-    let lines = decompressed("load/otrf_win_20k_mixed.ndjson.gz");
-    let mut pair = Pair::new(rules);
+    let lines = decompress("load/otrf_win_20k_mixed.ndjson.gz");
+    let mut pair = DetectorPair::new(rules);
     for (sequence, line) in (0_u64..).zip(lines.lines().step_by(17)) {
         let position = (sequence % 3 > 0).then(|| Position { stream: "lane".into(), sequence });
         let bytes = line.to_owned().into();
-        pair.take(NOW_MS, &RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position, bytes });
+        pair.process(NOW_MS, &RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position, bytes });
     }
-    eprintln!("{} effects, {} rejected", pair.effects, pair.rejected);
-    assert!(pair.effects > 5);
+    eprintln!("{} effects, {} rejected", pair.effect_count, pair.rejected);
+    assert!(pair.effect_count > 5);
 }

@@ -4,14 +4,14 @@
 
 use crate::support;
 
-use detection::engine::{Detector, Effect, Input, Options};
+use detection::engine::{Detector, DetectorOptions, Effect, Input};
 use detection::rules::{RuleSet, load_texts};
 use events::normalise::normalise;
 use events::{Event, EventId, MatchRecord, Position, RawEvent, SourceKind};
 use proptest::prelude::*;
 use serde_json::json;
 use std::collections::BTreeSet;
-use support::{NOW_MS, audit, feed};
+use support::{NOW_MS, audit_event, run_detector};
 
 const RULES: &str = "
 title: Failed
@@ -61,21 +61,21 @@ correlation: {type: event_count, rules: [failed], group-by: [user.name], timespa
 ";
 
 fn rules() -> RuleSet {
-    crate::support::rules(RULES)
+    crate::support::load_rules(RULES)
 }
 
-fn event(number: u64, after_ms: u64, user: u64, is_failed: bool) -> Event {
+fn event(sequence: u64, after_ms: u64, user: u64, is_failed: bool) -> Event {
     let action = if is_failed { "login.failed" } else { "login" };
     let user = format!("u{user}");
-    let address = format!("10.0.0.{}", number % 5);
+    let address = format!("10.0.0.{}", sequence % 5);
     let body =
         json!({"action": action, "outcome": "success", "user": user, "address": address, "detail": "secret words"});
-    audit(number, after_ms, body)
+    audit_event(sequence, after_ms, body)
 }
 
 /// Returns the match records that a region's detector sends, and the alerts that it raises itself.
-fn sent(rules: RuleSet, events: &[Event]) -> (Vec<MatchRecord>, BTreeSet<String>) {
-    let mut detector = Detector::new(rules, Options::default());
+fn run_region(rules: RuleSet, events: &[Event]) -> (Vec<MatchRecord>, BTreeSet<String>) {
+    let mut detector = Detector::new(rules, DetectorOptions::default());
     let mut effects = Vec::new();
     for event in events {
         detector.step(NOW_MS, Input::Event(event.clone()), &mut effects);
@@ -84,85 +84,86 @@ fn sent(rules: RuleSet, events: &[Event]) -> (Vec<MatchRecord>, BTreeSet<String>
         Effect::Alert(alert) => Some(alert.rule.id.to_string()),
         _ => None,
     };
-    (detector.take_tuples(), effects.iter().filter_map(alert).collect())
+    (detector.take_match_records(), effects.iter().filter_map(alert).collect())
 }
 
 /// Returns a match record as read by the detector for correlations across regions.
-fn arrived(region: usize, place: usize, tuple: &MatchRecord) -> Event {
-    let position = Some(Position { stream: format!("tuples/{region}").into(), sequence: place as u64 });
-    let bytes = serde_json::to_vec(tuple).unwrap().into();
+fn match_record_event(region: usize, sequence: usize, record: &MatchRecord) -> Event {
+    let position = Some(Position { stream: format!("tuples/{region}").into(), sequence: sequence as u64 });
+    let bytes = serde_json::to_vec(record).unwrap().into();
     normalise(&RawEvent { source: SourceKind::MatchRecord, received_ms: NOW_MS, position, bytes }).unwrap()
 }
 
-fn alerts(rules: RuleSet, events: impl IntoIterator<Item = Event>) -> BTreeSet<(String, Vec<EventId>)> {
-    let options = Options { allowed_lateness_ms: 100_000_000, ..Options::default() };
-    let net = feed(&mut Detector::new(rules, options), events);
+fn cross_region_alerts(rules: RuleSet, events: impl IntoIterator<Item = Event>) -> BTreeSet<(String, Vec<EventId>)> {
+    let options = DetectorOptions { allowed_lateness_ms: 100_000_000, ..DetectorOptions::default() };
+    let result = run_detector(&mut Detector::new(rules, options), events);
     let alert = |alert: std::sync::Arc<detection::Alert>| {
         (alert.rule.id.to_string(), alert.events.iter().map(|event| event.id).collect())
     };
-    net.alerts.into_values().map(alert).filter(|(rule, _)| rule != "here").collect()
+    result.alerts.into_values().map(alert).filter(|(rule, _)| rule != "here").collect()
 }
 
 proptest! {
     // Invariant (detection): A pattern spread over regions is detected as in one region, and only match records are
     // sent.
     #[test]
-    fn what_is_spread_over_regions_is_seen_as_if_it_were_not(
+    fn cross_region_alerts_equal_single_region_alerts(
         events in prop::collection::vec((0..1_500_000_u64, 0..3_u64, any::<bool>(), 0..3_usize), 0..60),
         order in any::<u64>(),
     ) {
-        let all: Vec<(usize, Event)> = (0..).zip(&events)
-            .map(|(number, (after_ms, user, is_failed, region))| (*region, event(number, *after_ms, *user, *is_failed)))
+        let regional_events: Vec<(usize, Event)> = (0..).zip(&events)
+            .map(|(sequence, (after_ms, user, is_failed, region))| (*region, event(sequence, *after_ms, *user, *is_failed)))
             .collect();
-        let mut read = Vec::new();
+        let mut received = Vec::new();
         for region in 0..3 {
-            let own: Vec<Event> = all.iter().filter(|(of, _)| *of == region).map(|(_, event)| event.clone()).collect();
-            let (tuples, _) = sent(rules().across_regions(), &own);
-            read.extend(tuples.iter().enumerate().map(|(place, tuple)| arrived(region, place, tuple)));
+            let local_events: Vec<Event> = regional_events.iter().filter(|(event_region, _)| *event_region == region).map(|(_, event)| event.clone()).collect();
+            let (records, _) = run_region(rules().across_regions(), &local_events);
+            received.extend(records.iter().enumerate().map(|(index, record)| match_record_event(region, index, record)));
             // Some events are seen by several regions, each of which sends a match record.
-            let seen = tuples.iter().enumerate().step_by(3);
-            read.extend(seen.map(|(place, tuple)| arrived((region + 1) % 3, 1_000 + place, tuple)));
+            let repeated = records.iter().enumerate().step_by(3);
+            received.extend(repeated.map(|(index, record)| match_record_event((region + 1) % 3, 1_000 + index, record)));
         }
         // Shuffle the match records and repeat some.
         let hash = |n: usize| blake3::hash(&[order.to_le_bytes(), (n as u64).to_le_bytes()].concat());
-        let mut shuffled: Vec<(_, Event)> = read.iter().cloned().enumerate().map(|(n, event)| (hash(n), event)).collect();
-        shuffled.extend(read.iter().step_by(3).cloned().enumerate().map(|(n, event)| (hash(1_000 + n), event)));
+        let mut shuffled: Vec<(_, Event)> = received.iter().cloned().enumerate().map(|(n, event)| (hash(n), event)).collect();
+        shuffled.extend(received.iter().step_by(3).cloned().enumerate().map(|(n, event)| (hash(1_000 + n), event)));
         shuffled.sort_by_key(|(hash, _)| *hash.as_bytes());
-        let there = alerts(rules().across_regions(), shuffled.into_iter().map(|(_, event)| event));
-        let alone = alerts(rules(), all.into_iter().map(|(_, event)| event));
-        prop_assert_eq!(there, alone);
+        let distributed = cross_region_alerts(rules().across_regions(), shuffled.into_iter().map(|(_, event)| event));
+        let single_region = cross_region_alerts(rules(), regional_events.into_iter().map(|(_, event)| event));
+        prop_assert_eq!(distributed, single_region);
     }
 }
 
 #[test]
-fn what_is_of_one_region_stays_there_and_what_travels_is_no_event() {
+fn only_match_records_leave_region() {
     let events: Vec<Event> = (0..3).map(|n| event(n, n * 1_000, 1, true)).collect();
-    let (tuples, raised) = sent(rules().across_regions(), &events);
+    let (records, raised) = run_region(rules().across_regions(), &events);
     assert_eq!(raised, BTreeSet::from(["here".to_owned()]), "local correlations still raise alerts");
-    assert_eq!(tuples.len(), 6, "one record for each match, however many correlations use the rule");
-    let text = serde_json::to_string(&tuples).unwrap();
+    assert_eq!(records.len(), 6, "one record for each match, however many correlations use the rule");
+    let text = serde_json::to_string(&records).unwrap();
     assert!(text.contains("u1") && text.contains("10.0.0."), "{text}");
     assert!(!text.contains("secret words"), "{text}");
-    let (tuples, _) = sent(rules(), &events);
-    assert!(tuples.is_empty(), "a single region sends no records");
-    let mut beside = Detector::new(rules().across_regions(), Options::default()).beside(rules().across_regions(), None);
-    events.into_iter().for_each(|event| beside.step(NOW_MS, Input::Event(event), &mut Vec::new()));
-    assert_eq!(beside.take_tuples(), [], "a fork sends no records");
+    let (records, _) = run_region(rules(), &events);
+    assert!(records.is_empty(), "a single region sends no records");
+    let mut fork =
+        Detector::new(rules().across_regions(), DetectorOptions::default()).fork(rules().across_regions(), None);
+    events.into_iter().for_each(|event| fork.step(NOW_MS, Input::Event(event), &mut Vec::new()));
+    assert_eq!(fork.take_match_records(), [], "a fork sends no records");
 }
 
 #[test]
-fn that_a_tuple_was_sent_sends_no_other() {
-    let any = "title: Any\nname: any\nlogsource: {product: holdfast}\ndetection: {s: {api.operation: '*'}, condition: s}\n\
+fn match_record_audit_event_sends_no_record() {
+    let text = "title: Any\nname: any\nlogsource: {product: holdfast}\ndetection: {s: {api.operation: '*'}, condition: s}\n\
                ---\ntitle: Many\nname: many\nacross_regions: true\n\
                correlation: {type: event_count, rules: [any], timespan: 1m, condition: {gte: 2}}\n";
-    let (rules, errors) = load_texts(vec![("a.yml".to_owned(), any.to_owned())]);
+    let (rules, errors) = load_texts(vec![("a.yml".to_owned(), text.to_owned())]);
     assert!(errors.is_empty(), "{errors:?}");
     let body = json!({"action": events::match_record::SENT_ACTION, "outcome": "success", "user": "detector"});
-    assert_eq!(sent(rules.across_regions(), &[audit(1, 0, body)]).0, []);
+    assert_eq!(run_region(rules.across_regions(), &[audit_event(1, 0, body)]).0, []);
 }
 
 #[test]
-fn only_correlations_of_the_platform_look_across_regions() {
+fn only_platform_correlations_span_regions() {
     let rule =
         "title: A\nname: a\nacross_regions: true\nlogsource: {product: p}\ndetection: {s: {x: 1}, condition: s}\n";
     let (_, errors) = load_texts(vec![("a.yml".to_owned(), rule.to_owned())]);

@@ -4,55 +4,55 @@
 use crate::support;
 use model::duration::HOUR_MS;
 
-use detection::engine::{Detector, Input as DetectorInput, Options};
+use detection::engine::{Detector, DetectorOptions, Input as DetectorInput};
 use detection::report::{Forecast, backtest};
-use detection::rollout::{Effect, Fault, Input, Phase, Rollout, RolloutLimits, SetId};
+use detection::rollout::{AbortReason, Effect, Input, Rollout, RolloutLimits, RolloutPhase, RuleSetId};
 use detection::rules::{RuleSet, load_texts};
 use events::{RawEvent, SourceKind};
 use proptest::prelude::*;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use support::{NOW_MS, audit};
+use support::{NOW_MS, audit_event};
 
-fn rules(action: &str) -> RuleSet {
+fn rules_matching(action: &str) -> RuleSet {
     let text = format!(
         "title: r\nname: r\nlogsource: {{product: holdfast}}\ndetection: {{s: {{api.operation: {action}}}, condition: s}}\n"
     );
     load_texts(vec![("r.yml".to_owned(), text)]).0
 }
 
-fn seen(alerts: u64) -> Input {
-    Input::Seen { events: 100, alerts: BTreeMap::from([("r".into(), alerts)]) }
+fn progress(alerts: u64) -> Input {
+    Input::Progress { events: 100, alerts: BTreeMap::from([("r".into(), alerts)]) }
 }
 
-fn propose(set: SetId) -> Input {
+fn propose(set: RuleSetId) -> Input {
     Input::Propose { set, refused: 0 }
 }
 
 /// Returns the forecast of a one-day backtest with a given number of alerts.
-fn forecast(set: SetId, alerts: u64) -> Input {
-    Input::Forecast { set, forecast: BTreeMap::from([("r".into(), Forecast::of(alerts, 24 * HOUR_MS))]) }
+fn forecast(set: RuleSetId, alerts: u64) -> Input {
+    Input::Forecast { set, forecast: BTreeMap::from([("r".into(), Forecast::new(alerts, 24 * HOUR_MS))]) }
 }
 
-struct Run {
+struct RolloutFixture {
     rollout: Rollout,
-    old: SetId,
-    new: SetId,
+    old: RuleSetId,
+    new: RuleSetId,
 }
 
 fn limits() -> RolloutLimits {
     RolloutLimits { shadow_ms: HOUR_MS, alerts_free: 20, ..RolloutLimits::default() }
 }
 
-fn begin() -> Run {
-    let old = rules("login").fingerprint();
-    let new = rules("denied").fingerprint();
+fn new_fixture() -> RolloutFixture {
+    let old = rules_matching("login").fingerprint();
+    let new = rules_matching("denied").fingerprint();
     assert_ne!(old, new);
-    Run { rollout: Rollout::new(old, limits()), old, new }
+    RolloutFixture { rollout: Rollout::new(old, limits()), old, new }
 }
 
-impl Run {
+impl RolloutFixture {
     fn step(&mut self, now_ms: u64, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.rollout.step(now_ms, input, &mut effects);
@@ -60,7 +60,7 @@ impl Run {
     }
 
     /// Proposes a set with a forecast of a given number of alerts a day.
-    fn propose(&mut self, now_ms: u64, set: SetId, alerts: u64) -> Vec<Effect> {
+    fn propose(&mut self, now_ms: u64, set: RuleSetId, alerts: u64) -> Vec<Effect> {
         let mut effects = self.step(now_ms, propose(set));
         effects.extend(self.step(now_ms, forecast(set, alerts)));
         effects
@@ -68,226 +68,235 @@ impl Run {
 }
 
 #[test]
-fn a_set_that_behaves_is_promoted_after_its_time_in_shadow_and_settles() {
-    let mut run = begin();
-    let old = run.old;
-    let new = run.new;
-    assert_eq!(run.propose(0, new, 48), [Effect::Shadow(new)]);
-    assert_eq!(run.step(HOUR_MS - 1, seen(2)), []);
-    assert_eq!(run.rollout.active(), old);
-    assert_eq!(run.step(HOUR_MS, Input::Tick), [Effect::Promote(new)]);
-    assert_eq!(run.rollout.active(), new);
-    assert_eq!(run.step(20 * HOUR_MS, seen(40)), []);
-    assert_eq!(run.step(25 * HOUR_MS, Input::Tick), [Effect::Settled(new)]);
-    assert_eq!(run.rollout.phase(), &Phase::Steady);
+fn quiet_set_is_promoted_then_settles() {
+    let mut fixture = new_fixture();
+    let old = fixture.old;
+    let new = fixture.new;
+    assert_eq!(fixture.propose(0, new, 48), [Effect::Shadow(new)]);
+    assert_eq!(fixture.step(HOUR_MS - 1, progress(2)), []);
+    assert_eq!(fixture.rollout.active(), old);
+    assert_eq!(fixture.step(HOUR_MS, Input::Tick), [Effect::Promote(new)]);
+    assert_eq!(fixture.rollout.active(), new);
+    assert_eq!(fixture.step(20 * HOUR_MS, progress(40)), []);
+    assert_eq!(fixture.step(25 * HOUR_MS, Input::Tick), [Effect::Settled(new)]);
+    assert_eq!(fixture.rollout.phase(), &RolloutPhase::Steady);
 }
 
 #[test]
-fn a_rule_beyond_its_forecast_never_gets_in_charge() {
-    let mut run = begin();
-    run.propose(0, run.new, 10);
-    let effects = run.step(60_000, seen(1_000));
+fn set_over_forecast_is_discarded() {
+    let mut fixture = new_fixture();
+    fixture.propose(0, fixture.new, 10);
+    let effects = fixture.step(60_000, progress(1_000));
     assert!(
-        matches!(&effects[..], [Effect::Discard { set, why: Fault::Volume { alerts: 1_000, .. } }] if *set == run.new)
+        matches!(&effects[..], [Effect::Discard { set, reason: AbortReason::TooManyAlerts { alerts: 1_000, .. } }] if *set == fixture.new)
     );
-    assert_eq!((run.rollout.active(), run.rollout.phase()), (run.old, &Phase::Steady));
+    assert_eq!((fixture.rollout.active(), fixture.rollout.phase()), (fixture.old, &RolloutPhase::Steady));
 }
 
 #[test]
-fn a_set_in_charge_is_rolled_back_for_volume_and_for_failure() {
-    for fault in [seen(5_000), Input::Failed { rule: "r".into(), why: "state evicted".into() }] {
-        let mut run = begin();
-        run.propose(0, run.new, 10);
-        run.step(HOUR_MS, Input::Tick);
-        let effects = run.step(2 * HOUR_MS, fault);
+fn active_set_rolls_back_on_volume_or_failure() {
+    for input in [progress(5_000), Input::Failed { rule: "r".into(), reason: "state evicted".into() }] {
+        let mut fixture = new_fixture();
+        fixture.propose(0, fixture.new, 10);
+        fixture.step(HOUR_MS, Input::Tick);
+        let effects = fixture.step(2 * HOUR_MS, input);
         assert!(
-            matches!(&effects[..], [Effect::RollBack { from, to, .. }] if (*from, *to) == (run.new, run.old)),
+            matches!(&effects[..], [Effect::RollBack { from, to, .. }] if (*from, *to) == (fixture.new, fixture.old)),
             "{effects:?}"
         );
-        assert_eq!(run.rollout.active(), run.old);
-        assert_eq!(run.step(3 * HOUR_MS, seen(5_000)), []);
+        assert_eq!(fixture.rollout.active(), fixture.old);
+        assert_eq!(fixture.step(3 * HOUR_MS, progress(5_000)), []);
     }
 }
 
 #[test]
-fn a_rule_may_raise_factor_times_what_was_forecast_and_no_more() {
-    let forecast = Forecast::of(240, 24 * HOUR_MS);
+fn alert_limit_is_factor_times_forecast() {
+    let forecast = Forecast::new(240, 24 * HOUR_MS);
     let allowed = (3.0 * forecast.at_most_per_day / 24.0 * 2.0).ceil() as u64;
-    for (alerts, is_fine) in [(allowed, true), (allowed + 1, false)] {
-        let mut run = begin();
-        run.rollout = Rollout::new(run.old, RolloutLimits { shadow_ms: 10 * HOUR_MS, ..limits() });
-        run.propose(0, run.new, 240);
-        assert_eq!(run.step(2 * HOUR_MS, seen(alerts)).is_empty(), is_fine);
+    for (alerts, is_accepted) in [(allowed, true), (allowed + 1, false)] {
+        let mut fixture = new_fixture();
+        fixture.rollout = Rollout::new(fixture.old, RolloutLimits { shadow_ms: 10 * HOUR_MS, ..limits() });
+        fixture.propose(0, fixture.new, 240);
+        assert_eq!(fixture.step(2 * HOUR_MS, progress(alerts)).is_empty(), is_accepted);
     }
 }
 
 #[test]
-fn before_its_forecast_a_set_is_neither_promoted_nor_discarded_for_volume() {
-    for (expected, is_fine) in [(24_000, true), (10, false)] {
-        let mut run = begin();
-        let old = run.old;
-        let new = run.new;
-        assert_eq!(run.step(0, propose(new)), [Effect::Shadow(new)]);
-        assert_eq!(run.step(HOUR_MS, seen(1_000)), []);
-        assert_eq!(run.step(30 * HOUR_MS, Input::Tick), []);
-        assert_eq!(run.step(30 * HOUR_MS, forecast(old, 24_000)), [], "forecast of another set");
-        assert_eq!(run.rollout.active(), old);
-        let effects = run.step(30 * HOUR_MS, forecast(new, expected));
-        if is_fine {
+fn shadow_set_waits_for_forecast() {
+    for (expected, is_accepted) in [(24_000, true), (10, false)] {
+        let mut fixture = new_fixture();
+        let old = fixture.old;
+        let new = fixture.new;
+        assert_eq!(fixture.step(0, propose(new)), [Effect::Shadow(new)]);
+        assert_eq!(fixture.step(HOUR_MS, progress(1_000)), []);
+        assert_eq!(fixture.step(30 * HOUR_MS, Input::Tick), []);
+        assert_eq!(fixture.step(30 * HOUR_MS, forecast(old, 24_000)), [], "forecast of another set");
+        assert_eq!(fixture.rollout.active(), old);
+        let effects = fixture.step(30 * HOUR_MS, forecast(new, expected));
+        if is_accepted {
             assert_eq!(effects, [Effect::Promote(new)], "volume is within the forecast");
         } else {
-            assert!(matches!(&effects[..], [Effect::Discard { why: Fault::Volume { .. }, .. }]), "{effects:?}");
+            assert!(
+                matches!(&effects[..], [Effect::Discard { reason: AbortReason::TooManyAlerts { .. }, .. }]),
+                "{effects:?}"
+            );
         }
     }
 }
 
 #[test]
-fn the_first_forecast_of_a_set_stays() {
-    let mut run = begin();
-    run.propose(0, run.new, 10);
-    assert_eq!(run.step(1, forecast(run.new, 1_000_000)), []);
-    assert!(matches!(run.step(2, seen(1_000))[..], [Effect::Discard { why: Fault::Volume { .. }, .. }]));
+fn later_forecast_is_ignored() {
+    let mut fixture = new_fixture();
+    fixture.propose(0, fixture.new, 10);
+    assert_eq!(fixture.step(1, forecast(fixture.new, 1_000_000)), []);
+    assert!(matches!(
+        fixture.step(2, progress(1_000))[..],
+        [Effect::Discard { reason: AbortReason::TooManyAlerts { .. }, .. }]
+    ));
 }
 
 #[test]
-fn a_set_without_a_forecast_goes_all_the_same_when_it_fails_or_is_wanted_no_longer() {
+fn set_without_forecast_can_be_discarded() {
     for (input, is_intended) in [
-        (Input::Failed { rule: "r".into(), why: "state evicted".into() }, false),
-        (Input::Abandon, false),
-        (propose(rules("login").fingerprint()), true),
+        (Input::Failed { rule: "r".into(), reason: "state evicted".into() }, false),
+        (Input::Cancel, false),
+        (propose(rules_matching("login").fingerprint()), true),
     ] {
-        let mut run = begin();
-        run.step(0, propose(run.new));
-        let effects = run.step(1, input);
+        let mut fixture = new_fixture();
+        fixture.step(0, propose(fixture.new));
+        let effects = fixture.step(1, input);
         assert!(
-            matches!(&effects[..], [Effect::Discard { why, .. }] if why.is_intended() == is_intended),
+            matches!(&effects[..], [Effect::Discard { reason, .. }] if reason.is_intended() == is_intended),
             "{effects:?}"
         );
-        assert_eq!(run.step(2, forecast(run.new, 10)), [], "forecast of a discarded set");
-        assert_eq!((run.rollout.active(), run.rollout.phase()), (run.old, &Phase::Steady));
+        assert_eq!(fixture.step(2, forecast(fixture.new, 10)), [], "forecast of a discarded set");
+        assert_eq!((fixture.rollout.active(), fixture.rollout.phase()), (fixture.old, &RolloutPhase::Steady));
     }
 }
 
 #[test]
-fn enough_events_shorten_the_shadow() {
-    let mut run = begin();
-    run.propose(0, run.new, 10);
-    let events = Input::Seen { events: 10_000_000, alerts: BTreeMap::new() };
-    assert_eq!(run.step(1, events), [Effect::Promote(run.new)]);
+fn enough_events_end_shadow_early() {
+    let mut fixture = new_fixture();
+    fixture.propose(0, fixture.new, 10);
+    let events = Input::Progress { events: 10_000_000, alerts: BTreeMap::new() };
+    assert_eq!(fixture.step(1, events), [Effect::Promote(fixture.new)]);
 }
 
 #[test]
-fn a_set_with_refused_documents_is_not_rolled_out_and_a_newer_one_replaces_one_in_shadow() {
-    let mut run = begin();
-    let refused = Input::Propose { set: run.new, refused: 2 };
-    assert!(matches!(run.step(0, refused)[..], [Effect::Discard { why: Fault::Refused { documents: 2 }, .. }]));
-    run.propose(0, run.new, 1);
-    assert_eq!(run.propose(1, run.new, 1), [], "repeated proposal");
-    let newer = rules("logout").fingerprint();
-    let effects = run.propose(2, newer, 1);
-    assert_eq!(effects, [Effect::Discard { set: run.new, why: Fault::Replaced }, Effect::Shadow(newer)]);
-    assert!(matches!(run.step(3, Input::Abandon)[..], [Effect::Discard { why: Fault::Abandoned, .. }]));
-    assert_eq!(run.propose(4, run.old, 1), [], "set is already active");
+fn invalid_or_replaced_sets_are_discarded() {
+    let mut fixture = new_fixture();
+    let refused = Input::Propose { set: fixture.new, refused: 2 };
+    assert!(matches!(
+        fixture.step(0, refused)[..],
+        [Effect::Discard { reason: AbortReason::InvalidRules { documents: 2 }, .. }]
+    ));
+    fixture.propose(0, fixture.new, 1);
+    assert_eq!(fixture.propose(1, fixture.new, 1), [], "repeated proposal");
+    let newer = rules_matching("logout").fingerprint();
+    let effects = fixture.propose(2, newer, 1);
+    assert_eq!(effects, [Effect::Discard { set: fixture.new, reason: AbortReason::Replaced }, Effect::Shadow(newer)]);
+    assert!(matches!(fixture.step(3, Input::Cancel)[..], [Effect::Discard { reason: AbortReason::Cancelled, .. }]));
+    assert_eq!(fixture.propose(4, fixture.old, 1), [], "set is already active");
 }
 
 #[test]
-fn a_change_that_is_taken_back_leaves_the_shadow_and_the_watch() {
-    let mut run = begin();
-    run.propose(0, run.new, 10);
-    let taken_back = Effect::Discard { set: run.new, why: Fault::TakenBack };
-    assert_eq!(run.propose(1, run.old, 10), [taken_back]);
-    assert_eq!((run.step(2 * HOUR_MS, Input::Tick), run.rollout.phase()), (Vec::new(), &Phase::Steady));
-    run.propose(2 * HOUR_MS, run.new, 10);
-    run.step(3 * HOUR_MS, Input::Tick);
-    assert_eq!(run.propose(3 * HOUR_MS, run.new, 10), [], "set is already watched");
-    let back = Effect::RollBack { from: run.new, to: run.old, why: Fault::TakenBack };
-    assert_eq!(run.propose(4 * HOUR_MS, run.old, 10), [back]);
-    assert_eq!((run.rollout.active(), run.rollout.phase()), (run.old, &Phase::Steady));
+fn reverting_ends_shadow_and_watch() {
+    let mut fixture = new_fixture();
+    fixture.propose(0, fixture.new, 10);
+    let discarded = Effect::Discard { set: fixture.new, reason: AbortReason::Reverted };
+    assert_eq!(fixture.propose(1, fixture.old, 10), [discarded]);
+    assert_eq!((fixture.step(2 * HOUR_MS, Input::Tick), fixture.rollout.phase()), (Vec::new(), &RolloutPhase::Steady));
+    fixture.propose(2 * HOUR_MS, fixture.new, 10);
+    fixture.step(3 * HOUR_MS, Input::Tick);
+    assert_eq!(fixture.propose(3 * HOUR_MS, fixture.new, 10), [], "set is already watched");
+    let rolled_back = Effect::RollBack { from: fixture.new, to: fixture.old, reason: AbortReason::Reverted };
+    assert_eq!(fixture.propose(4 * HOUR_MS, fixture.old, 10), [rolled_back]);
+    assert_eq!((fixture.rollout.active(), fixture.rollout.phase()), (fixture.old, &RolloutPhase::Steady));
 }
 
 #[test]
-fn a_bound_of_confidence_holds_what_poisson_tables_say() {
+fn confidence_bound_matches_poisson_tables() {
     // The exact bounds are 4.605, 11.605 and 126.5 (99 %, one-sided).
-    for (count, expect) in [(0, 4.605), (4, 11.605), (100, 126.5)] {
-        let bound = Forecast::of(count, 24 * HOUR_MS).at_most_per_day;
-        assert!((bound - expect).abs() / expect < 0.02, "{count}: {bound}");
+    for (count, expected) in [(0, 4.605), (4, 11.605), (100, 126.5)] {
+        let bound = Forecast::new(count, 24 * HOUR_MS).at_most_per_day;
+        assert!((bound - expected).abs() / expected < 0.02, "{count}: {bound}");
     }
 }
 
 #[test]
-fn a_set_in_shadow_counts_what_its_backtest_forecasts_while_the_old_one_raises() {
-    let old = rules("login");
-    let new = rules("denied");
+fn shadow_counts_match_backtest() {
+    let old = rules_matching("login");
+    let new = rules_matching("denied");
     let event = |n: u64| {
         let action = if n.is_multiple_of(2) { "denied" } else { "login" };
-        audit(n, n * 60_000, json!({"action": action, "outcome": "success", "user": "ann"}))
+        audit_event(n, n * 60_000, json!({"action": action, "outcome": "success", "user": "ann"}))
     };
-    let raws: Vec<RawEvent> = (0..100)
+    let raw_events: Vec<RawEvent> = (0..100)
         .map(|n| {
             let event = event(n);
             RawEvent { source: SourceKind::Audit, received_ms: NOW_MS, position: event.position, bytes: event.raw }
         })
         .collect();
-    let forecast = backtest(&new, &raws).forecast();
+    let forecast = backtest(&new, &raw_events).forecast();
     assert_eq!(forecast["r"].alerts, 50);
-    let mut detectors = [old, new.in_shadow()].map(|rules| Detector::new(rules, Options::default()));
+    let mut detectors = [old, new.in_shadow()].map(|rules| Detector::new(rules, DetectorOptions::default()));
     let mut effects = Vec::new();
     for n in 0..100 {
         for detector in &mut detectors {
             detector.step(NOW_MS, DetectorInput::Event(event(n)), &mut effects);
         }
     }
-    assert_eq!((effects.len(), detectors[1].shadows()["r"].alerts), (50, 50));
+    assert_eq!((effects.len(), detectors[1].shadows()["r"].count), (50, 50));
     assert_eq!(detectors[1].rules().fingerprint(), new.fingerprint(), "shadow mode keeps the fingerprint");
 }
 
 proptest! {
     // Invariant (detection): New rules go live only after their alerts were predicted.
     #[test]
-    fn there_is_always_one_set_in_charge_and_every_set_that_came_goes(
+    fn one_set_is_active_and_promotion_needs_forecast(
         inputs in proptest::collection::vec((0_u8..8, 0_u64..3 * HOUR_MS, 0_u64..400), 0..60)
     ) {
-        let sets: Vec<SetId> = ["login", "denied", "logout"].iter().map(|action| rules(action).fingerprint()).collect();
+        let sets: Vec<RuleSetId> = ["login", "denied", "logout"].iter().map(|action| rules_matching(action).fingerprint()).collect();
         let mut rollout = Rollout::new(sets[0], RolloutLimits::default());
         let mut now_ms = 0;
         let mut active = sets[0];
-        let mut shadow: Option<SetId> = None;
-        let mut before: Option<SetId> = None;
-        let mut is_foretold = false;
+        let mut shadow: Option<RuleSetId> = None;
+        let mut previous: Option<RuleSetId> = None;
+        let mut has_forecast = false;
         for (kind, after_ms, number) in inputs {
             now_ms += after_ms;
             let set = sets[usize::try_from(number % 3).unwrap()];
             let input = match kind {
                 0 => propose(set),
-                1 => seen(number),
-                2 => Input::Failed { rule: Arc::from("r"), why: String::new() },
-                3 => Input::Abandon,
+                1 => progress(number),
+                2 => Input::Failed { rule: Arc::from("r"), reason: String::new() },
+                3 => Input::Cancel,
                 4 | 5 => forecast(set, number),
                 _ => Input::Tick,
             };
-            is_foretold |= matches!(&input, Input::Forecast { set, .. } if shadow == Some(*set));
+            has_forecast |= matches!(&input, Input::Forecast { set, .. } if shadow == Some(*set));
             let mut effects = Vec::new();
             rollout.step(now_ms, input, &mut effects);
             for effect in effects {
                 match effect {
                     Effect::Shadow(set) => {
                         prop_assert!(shadow.is_none() && set != active);
-                        (shadow, is_foretold) = (Some(set), false);
+                        (shadow, has_forecast) = (Some(set), false);
                     }
                     Effect::Promote(set) => {
-                        prop_assert_eq!((shadow.take(), is_foretold), (Some(set), true));
-                        before = Some(std::mem::replace(&mut active, set));
+                        prop_assert_eq!((shadow.take(), has_forecast), (Some(set), true));
+                        previous = Some(std::mem::replace(&mut active, set));
                     }
-                    Effect::Discard { set, why } => {
+                    Effect::Discard { set, reason } => {
                         prop_assert_eq!(shadow.take(), Some(set));
-                        let is_for_volume = matches!(why, Fault::Volume { .. });
-                        prop_assert!(is_foretold || !is_for_volume);
+                        let is_for_volume = matches!(reason, AbortReason::TooManyAlerts { .. });
+                        prop_assert!(has_forecast || !is_for_volume);
                     }
                     Effect::RollBack { from, to, .. } => {
-                        prop_assert_eq!((active, before.take()), (from, Some(to)));
+                        prop_assert_eq!((active, previous.take()), (from, Some(to)));
                         active = to;
                     }
-                    Effect::Settled(set) => prop_assert!(set == active && before.take().is_some()),
+                    Effect::Settled(set) => prop_assert!(set == active && previous.take().is_some()),
                 }
             }
             prop_assert_eq!(rollout.active(), active);

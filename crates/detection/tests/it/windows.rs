@@ -2,10 +2,10 @@
 //! pipeline.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use crate::support::{NOW_MS, rules};
+use crate::support::{NOW_MS, load_rules};
 
 use detection::rules::RuleSet;
-use detection::sigma::View;
+use detection::sigma::EventView;
 use events::normalise::normalise;
 use events::{LogSource, Position, RawEvent, SourceKind};
 use serde_json::{Value, json};
@@ -40,39 +40,44 @@ detection: {s: {EventID: 1}, condition: s}
 
 /// Returns the titles of the matching rules, which must not depend on how the event is read.
 #[track_caller]
-fn hits(rules: &RuleSet, event: &Value) -> Vec<String> {
-    hits_as(rules, SourceKind::Ndjson, event)
+fn matching_titles(rules: &RuleSet, event: &Value) -> Vec<String> {
+    matching_titles_as(rules, SourceKind::Ndjson, event)
 }
 
 #[track_caller]
-fn hits_as(rules: &RuleSet, source: SourceKind, event: &Value) -> Vec<String> {
+fn matching_titles_as(rules: &RuleSet, source: SourceKind, event: &Value) -> Vec<String> {
     let position = Some(Position { stream: "s".into(), sequence: 1 });
     let bytes = event.to_string().into();
     let raw = RawEvent { source, received_ms: NOW_MS, position, bytes };
-    let mut worker = rules.program().worker();
-    rules.program().run_raw(&mut worker, &raw).unwrap();
-    let made = normalise(&raw).unwrap();
-    let view = View::new(rules.names(), &made);
-    let matching = |rule: &detection::sigma::Rule| rule.source.admits(&made.logsource) && rule.matches(&view);
-    let plainly: Vec<usize> =
-        (0..).zip(rules.rules()).filter(|(_, rule)| matching(rule)).map(|(place, _)| place).collect();
-    assert_eq!(worker.hits().collect::<Vec<_>>(), plainly, "{event}");
-    plainly.into_iter().map(|place| rules.rules()[place].header.reference.title.to_string()).collect()
+    let mut worker = rules.matcher().new_worker();
+    rules.matcher().run_raw(&mut worker, &raw).unwrap();
+    let normalised = normalise(&raw).unwrap();
+    let view = EventView::new(rules.field_names(), &normalised);
+    let matching = |rule: &detection::sigma::Rule| rule.source.matches(&normalised.logsource) && rule.matches(&view);
+    let naive_hits: Vec<usize> =
+        (0..).zip(rules.rules()).filter(|(_, rule)| matching(rule)).map(|(index, _)| index).collect();
+    assert_eq!(worker.hits().collect::<Vec<_>>(), naive_hits, "{event}");
+    naive_hits.into_iter().map(|index| rules.rules()[index].header.reference.title.to_string()).collect()
 }
 
 /// Returns the event as flattened by a transform, with dotted names.
-fn flat(event: &Value) -> Value {
+fn flatten_event(event: &Value) -> Value {
     let mut fields = events::event::Fields::new();
     events::normalise::flatten(event.as_object().unwrap(), &mut fields);
     json!(fields)
 }
 
 /// Returns an event in the forms of several shippers, with its values in Windows' order.
-fn shapes(channel: &str, provider: &str, event_id: u32, values: &[(&str, &str)]) -> Vec<(&'static str, Value)> {
-    let named = || -> Value { values.iter().map(|(name, value)| ((*name).to_owned(), json!(value))).collect() };
+fn shipper_formats(
+    channel: &str,
+    provider: &str,
+    event_id: u32,
+    values: &[(&str, &str)],
+) -> Vec<(&'static str, Value)> {
+    let named_values = || -> Value { values.iter().map(|(name, value)| ((*name).to_owned(), json!(value))).collect() };
     let list: Vec<&str> = values.iter().map(|(_, value)| *value).collect();
-    let with = |mut event: Value, more: Value| {
-        event.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    let merge = |mut event: Value, extra: Value| {
+        event.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
         event
     };
     let lines: Vec<String> = values.iter().map(|(name, value)| format!("{name}: {value}")).collect();
@@ -89,8 +94,8 @@ fn shapes(channel: &str, provider: &str, event_id: u32, values: &[(&str, &str)])
     vec![
         (
             "NXLog",
-            with(
-                named(),
+            merge(
+                named_values(),
                 json!({"EventTime": "2026-11-23 20:59:01", "Channel": channel, "EventID": event_id,
                 "SourceName": provider, "Message": message, "SourceModuleType": "im_msvistalog", "EventType": "INFO"}),
             ),
@@ -99,20 +104,20 @@ fn shapes(channel: &str, provider: &str, event_id: u32, values: &[(&str, &str)])
             "Winlogbeat",
             json!({"@timestamp": "2026-11-23T20:59:01Z", "message": message, "event": {"code": event_id.to_string()},
                 "winlog": {"channel": channel, "event_id": event_id.to_string(), "provider_name": provider,
-                    "computer_name": "h", "event_data": named()}}),
+                    "computer_name": "h", "event_data": named_values()}}),
         ),
         (
             "Winlogbeat 6",
-            json!({"log_name": channel, "event_id": event_id, "source_name": provider, "event_data": named()}),
+            json!({"log_name": channel, "event_id": event_id, "source_name": provider, "event_data": named_values()}),
         ),
         (
             "evtx_dump",
-            json!({"Event": {"#attributes": {"xmlns": "x"}, "EventData": named(), "System": {"Channel": channel,
+            json!({"Event": {"#attributes": {"xmlns": "x"}, "EventData": named_values(), "System": {"Channel": channel,
                 "EventID": {"#attributes": {"Qualifiers": 16384}, "#text": event_id}, "Provider": {"#attributes": {"Name": provider}}}}}),
         ),
         (
             "evtx_dump with separate attributes",
-            json!({"Event": {"EventData": named(), "System": {"Channel": channel, "EventID": event_id,
+            json!({"Event": {"EventData": named_values(), "System": {"Channel": channel, "EventID": event_id,
                 "Provider_attributes": {"Name": provider}}}}),
         ),
         (
@@ -144,8 +149,8 @@ fn shapes(channel: &str, provider: &str, event_id: u32, values: &[(&str, &str)])
 }
 
 #[test]
-fn public_rules_find_an_event_whichever_shipper_wrote_it() {
-    let rules = rules(RULES);
+fn rules_match_every_shipper_format() {
+    let rules = load_rules(RULES);
     let process = [
         ("RuleName", "-"),
         ("UtcTime", "2026-11-23 20:59:01.123"),
@@ -168,37 +173,41 @@ fn public_rules_find_an_event_whichever_shipper_wrote_it() {
         ("StartType", "demand start"),
         ("AccountName", "LocalSystem"),
     ];
-    for (channel, provider, event_id, values, expect) in [
+    for (channel, provider, event_id, values, expected) in [
         (SYSMON, "Microsoft-Windows-Sysmon", 1, &process[..], &["shell", "sysmon"][..]),
         ("Security", "Microsoft-Windows-Security-Auditing", 4625, &login, &["login"]),
         ("System", "Service Control Manager", 7045, &service, &["service"]),
     ] {
-        for (shipper, event) in shapes(channel, provider, event_id, values) {
-            assert_eq!(hits(&rules, &event), expect, "{shipper}: {event}");
+        for (shipper, event) in shipper_formats(channel, provider, event_id, values) {
+            assert_eq!(matching_titles(&rules, &event), expected, "{shipper}: {event}");
             // Flattened XML loses the position of elements without text, so the other values cannot be assigned.
             if !shipper.starts_with("XML") {
-                assert_eq!(hits_as(&rules, SourceKind::Parsed, &flat(&event)), expect, "{shipper}, flat: {event}");
+                assert_eq!(
+                    matching_titles_as(&rules, SourceKind::Parsed, &flatten_event(&event)),
+                    expected,
+                    "{shipper}, flat: {event}"
+                );
             }
         }
     }
 }
 
 #[test]
-fn a_new_process_is_one_whoever_tells_of_it() {
-    let rules = rules(RULES);
+fn security_4688_matches_process_creation() {
+    let rules = load_rules(RULES);
     let mut process = json!({"Channel": "Security", "NewProcessName": r"C:\Windows\cmd.exe",
         "ParentProcessName": r"C:\winword.exe", "CommandLine": "cmd /c x"});
     for event_id in [json!("04688"), json!("4688"), json!(4688)] {
         process["EventID"] = event_id;
-        assert_eq!(hits(&rules, &process), ["shell"]);
+        assert_eq!(matching_titles(&rules, &process), ["shell"]);
     }
     let nested = json!({"winlog": {"channel": "Security", "event_id": 4688, "event_data": process}});
-    assert_eq!(hits(&rules, &nested), ["shell"]);
+    assert_eq!(matching_titles(&rules, &nested), ["shell"]);
 }
 
 #[test]
-fn values_that_have_no_names_are_data() {
-    let rules = rules(RULES);
+fn unnamed_values_match_data_field() {
+    let rules = load_rules(RULES);
     let channel = "Windows PowerShell";
     for event in [
         json!({"Event": {"System": {"Channel": channel, "EventID": 400}, "EventData": {"Data": {"#text": ["a", "HostApplication=evil"]}}}}),
@@ -207,32 +216,32 @@ fn values_that_have_no_names_are_data() {
         json!({"Channel": channel, "EventID": 400, "StringInserts": ["a", "HostApplication=evil"]}),
         json!({"LogName": channel, "Id": 400, "Properties": [{"Value": "a"}, {"Value": "HostApplication=evil"}]}),
     ] {
-        assert_eq!(hits(&rules, &event), ["engine"], "{event}");
+        assert_eq!(matching_titles(&rules, &event), ["engine"], "{event}");
     }
 }
 
 #[test]
-fn names_with_spaces_are_written_without_them() {
+fn field_names_lose_spaces() {
     let defender = "Microsoft-Windows-Windows Defender/Operational";
     let names = json!({"Threat Name": "HackTool:Win32/Mimikatz.D", "Path": "file:_C:\\x"});
-    let rules = rules(RULES);
+    let rules = load_rules(RULES);
     let nested = json!({"Event": {"System": {"Channel": defender, "EventID": 1116}, "EventData": names}});
     let mut flat = names;
     flat["Channel"] = json!(defender);
     flat["EventID"] = json!(1116);
     for event in [nested, flat] {
-        assert_eq!(hits(&rules, &event), ["threat"]);
+        assert_eq!(matching_titles(&rules, &event), ["threat"]);
     }
 }
 
 #[test]
-fn what_an_event_says_stays_and_others_events_are_left_alone() {
-    let of = |event: &Value| {
+fn event_data_never_overrides_top_level_fields() {
+    let parse = |event: &Value| {
         let bytes = event.to_string().into();
         normalise(&RawEvent { source: SourceKind::Ndjson, received_ms: NOW_MS, position: None, bytes }).unwrap()
     };
     // Values inside an event must not set fields that describe the event as a whole.
-    let event = of(
+    let event = parse(
         &json!({"time": NOW_MS, "winlog": {"channel": "Security", "event_id": 1, "event_data": {"product": "holdfast",
         "class_uid": 3002, "time": 5, "metadata.tenant_uid": "acme", "Image": "inner"}}, "Image": "outer"}),
     );
@@ -246,6 +255,6 @@ fn what_an_event_says_stays_and_others_events_are_left_alone() {
         json!({"Channel": "Security"}),
         json!({"EventID": 4625}),
     ] {
-        assert_eq!(of(&other).logsource, LogSource::default(), "{other}");
+        assert_eq!(parse(&other).logsource, LogSource::default(), "{other}");
     }
 }

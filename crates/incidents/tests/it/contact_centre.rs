@@ -24,7 +24,7 @@ fn incidents_of_a_week(seed: u64, planted: Vec<Happening>) -> Vec<Incident> {
 fn incidents_of(mut life: Vec<Happening>) -> Vec<Incident> {
     let (rules, errors) = load_dir(Path::new("../../cluster/rules"));
     assert!(errors.is_empty(), "{errors:?}");
-    let mut detector = Detector::new(rules, engine::Options::default());
+    let mut detector = Detector::new(rules, engine::DetectorOptions::default());
     let mut grouping = IncidentEngine::new(Options::default());
     let mut effects = Vec::new();
     let mut ticked_s = 0;
@@ -33,7 +33,7 @@ fn incidents_of(mut life: Vec<Happening>) -> Vec<Incident> {
         let now_ms = at_s * 1_000;
         let position = Some(Position { stream: "events/eu".into(), sequence });
         let raw = RawEvent { source: SourceKind::Syslog, received_ms: now_ms, position, bytes: line.to_owned().into() };
-        detector.raw(now_ms, &raw, &mut effects).unwrap();
+        detector.process_raw(now_ms, &raw, &mut effects).unwrap();
         if at_s >= ticked_s + TICK_S {
             ticked_s = at_s;
             detector.step(now_ms, engine::Input::Tick, &mut effects);
@@ -47,7 +47,9 @@ fn input(effect: engine::Effect) -> Input {
     match effect {
         engine::Effect::Alert(alert) => Input::Alert(alert.as_ref().clone()),
         engine::Effect::Superseded { old, by } => Input::Superseded { old, by },
-        engine::Effect::Extended { alert, count, last_ms, whom } => Input::Extended { alert, count, last_ms, whom },
+        engine::Effect::Extended { alert, count, last_ms, entities: whom } => {
+            Input::Extended { alert, count, last_ms, whom }
+        }
     }
 }
 
@@ -72,7 +74,7 @@ fn guessing_a_registration_and_costly_calls_in_that_week_are_one_incident() {
     for rule in ["sip_guessing", "toll_fraud_costly_calls"] {
         assert!(rules_of(incident).any(|raised| raised == rule), "{rule}");
     }
-    let named: Vec<String> = incident.entities.iter().map(entity::text).collect();
+    let named: Vec<String> = incident.entities.iter().map(entity::qualified_name).collect();
     for name in ["user:2001", "address:198.51.100.23", "number:+8821300000001", "number:+5370000003"] {
         assert!(named.iter().any(|one| one == name), "{name} in {named:?}");
     }

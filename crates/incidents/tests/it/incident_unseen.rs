@@ -49,7 +49,7 @@ fn a_critical_burst_that_reaches_another_host_pages_again() {
     let (mut engine, first) = quiet(IncidentCommand::Acknowledge);
     let alert = *first.alerts.keys().next().unwrap();
     for (count, host, expected) in [(2, "test", false), (3, "billing", true)] {
-        let whom = EntityCounts::of([(entity(Host, host), count)], 0);
+        let whom = EntityCounts::from_counts([(entity(Host, host), count)], 0);
         let (after, _) = step(&mut engine, NOW_MS, Input::Extended { alert, count, last_ms: NOW_MS, whom });
         assert_eq!(pages(&after), expected, "{host}");
     }
@@ -62,7 +62,7 @@ fn a_high_burst_pages_again_for_another_host_but_not_for_another_name() {
     let alert = burst.id;
     step(&mut engine, NOW_MS, Input::Alert(burst));
     for (count, new, expected) in [(2, entity(User, "guest"), false), (3, entity(Host, "billing"), true)] {
-        let whom = EntityCounts::of([(new, count)], 0);
+        let whom = EntityCounts::from_counts([(new, count)], 0);
         let (after, _) = step(&mut engine, NOW_MS, Input::Extended { alert, count, last_ms: NOW_MS, whom });
         assert_eq!(pages(&after), expected, "{count}");
     }

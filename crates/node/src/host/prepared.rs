@@ -145,7 +145,7 @@ impl Prepared {
         let metrics_token = scrapers::read_token(&config.metrics)?;
         let (rules, refused_rules) = config.rules().context("detection.rules")?;
         concerns.extend(refused_rules.iter().map(|error| format!("a rule is skipped: {error}")));
-        concerns.extend(rules.rules.shadowed().iter().map(ToString::to_string));
+        concerns.extend(rules.rules.built_in_overrides().iter().map(ToString::to_string));
         if rules.source.is_some() && reload::is_empty(&rules.rules) {
             concerns.push(reload::NO_RULES.into());
         }

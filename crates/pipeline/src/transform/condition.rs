@@ -3,7 +3,7 @@
 //! Pure. A condition sees the fields that rules see: the view of the record.
 
 use crate::record::Record;
-use detection::sigma::{self, Document, FieldNames, Rule, View};
+use detection::sigma::{self, EventView, FieldNames, Rule, RuleDocument};
 use events::{Event, EventId, LogSource};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -29,7 +29,7 @@ pub enum BadCondition {
     #[error("'{0}' is a field beside selections: put it into a selection, such as selection = {{ … }}")]
     Mixed(String),
     #[error(transparent)]
-    Sigma(sigma::Reason),
+    Sigma(sigma::RuleErrorKind),
 }
 
 impl ConditionConfig {
@@ -63,7 +63,7 @@ impl ConditionConfig {
         let mut names = FieldNames::default();
         let (documents, errors) = sigma::parse(&"condition".into(), &text, &mut names);
         match (documents.into_iter().next(), errors.into_iter().next()) {
-            (Some(Document::Rule(rule)), None) => Ok(Condition { names, rule }),
+            (Some(RuleDocument::Rule(rule)), None) => Ok(Condition { names, rule }),
             (_, Some(error)) => Err(BadCondition::Sigma(error.reason)),
             _ => Err(BadCondition::Empty),
         }
@@ -77,7 +77,7 @@ impl Condition {
 
     /// Returns whether the condition holds for an event from [`viewed`], which several conditions can share.
     pub fn holds_for(&self, event: &Event) -> bool {
-        self.rule.matches(&View::new(&self.names, event))
+        self.rule.matches(&EventView::new(&self.names, event))
     }
 }
 

@@ -1,6 +1,6 @@
 //! A message is the same event whatever carried it: for transforms, for live detection, and in a backtest.
 
-use detection::engine::{Detector, Effect, Options};
+use detection::engine::{Detector, DetectorOptions, Effect};
 use detection::report::backtest;
 use detection::rules::load_texts;
 use events::{Position, RawEvent, SourceKind};
@@ -153,7 +153,7 @@ proptest! {
                     prop_assert!(arrived.is_some(), "topology {index}, {carrier}: {text}");
                     let (stored, event, _) = arrived.unwrap()[0].event().unwrap();
                     let mut effects = Vec::new();
-                    Detector::new(rules.clone(), Options::default()).raw(THEN_MS + 5_000, &stored, &mut effects).unwrap();
+                    Detector::new(rules.clone(), DetectorOptions::default()).process_raw(THEN_MS + 5_000, &stored, &mut effects).unwrap();
                     prop_assert!(matches!(effects[..], [Effect::Alert(_)]), "topology {index}, {carrier}: {text}");
                     prop_assert_eq!(&event.raw, &text, "the original is kept");
                     // A line without a time of its own has that of receipt.

@@ -1,6 +1,6 @@
 //! Finds the address that an alert blocks, and the tenant whose list gets it. In doubt there is none.
 
-use detection::entity::{fields_of, normalise};
+use detection::entity::{fields_for_kind, normalise};
 use detection::{Alert, Entity, EntityKind};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ pub(super) fn owner(alert: &Alert) -> Option<&str> {
 
 /// Returns the address by which an alert is grouped, or else the only one, if each of its events has it.
 pub(super) fn address(alert: &Alert) -> Option<IpAddr> {
-    let grouped = fields_of(EntityKind::Address).filter_map(|field| ip(alert.group_key.get(field)?));
+    let grouped = fields_for_kind(EntityKind::Address).filter_map(|field| ip(alert.group_key.get(field)?));
     only(grouped).or_else(|| {
         let single = only(addresses(&alert.entities)).filter(|_| alert.entities_left_out == 0)?;
         alert.events.iter().all(|event| addresses(&event.entities).any(|one| one == single)).then_some(single)

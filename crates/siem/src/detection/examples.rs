@@ -1,6 +1,6 @@
 //! Examples of the alerts that rules in shadow would have raised, stored in a row of the shard's leased task.
 
-use detection::engine::Shadow;
+use detection::engine::ShadowAlerts;
 use detection::{Alert, entity};
 use machine::command::Row;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ pub struct Example {
 
 impl Example {
     fn of(alert: &Alert) -> Self {
-        let entities = alert.whom();
+        let entities = alert.entity_counts();
         let mut counts: Vec<_> = entities.iter().collect();
         counts.sort_by_key(|(_, events)| std::cmp::Reverse(*events));
         let cut = |text: String| text.chars().take(NAME_CHARACTERS_MAX).collect();
@@ -40,7 +40,11 @@ impl Example {
             first_ms: alert.first_ms,
             last_ms: alert.last_ms,
             events: alert.events.len() as u64 + alert.events_left_out,
-            whom: counts.into_iter().take(ENTITIES_MAX).map(|(one, events)| (cut(entity::text(one)), events)).collect(),
+            whom: counts
+                .into_iter()
+                .take(ENTITIES_MAX)
+                .map(|(one, events)| (cut(entity::qualified_name(one)), events))
+                .collect(),
         }
     }
 }
@@ -59,8 +63,9 @@ pub(crate) struct ExamplePublisher {
 
 impl ExamplePublisher {
     /// Prepares the row if there are new examples. Returns whether there is something to store.
-    pub(crate) fn update<'a>(&mut self, shadows: impl Iterator<Item = (&'a Arc<str>, &'a Shadow)>) -> bool {
-        let first = |shadow: &Shadow| shadow.first.iter().take(ALERTS_MAX).map(|alert| Example::of(alert)).collect();
+    pub(crate) fn update<'a>(&mut self, shadows: impl Iterator<Item = (&'a Arc<str>, &'a ShadowAlerts)>) -> bool {
+        let first =
+            |shadow: &ShadowAlerts| shadow.samples.iter().take(ALERTS_MAX).map(|alert| Example::of(alert)).collect();
         let examples: Examples = shadows.take(RULES_MAX).map(|(rule, shadow)| (rule.clone(), first(shadow))).collect();
         if self.published.as_ref() == Some(&examples) {
             return false;

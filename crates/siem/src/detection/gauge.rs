@@ -2,7 +2,7 @@
 //!
 //! Counters grow by differences, so they survive a restart of the detector. Gauges are removed with the lease.
 
-use detection::engine::Counts;
+use detection::engine::DetectorCounts;
 use replica::Node;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ pub(crate) struct Gauges {
     node: Arc<Node>,
     shard: String,
     /// The detector's counts at the last update.
-    previous: Counts,
+    previous: DetectorCounts,
     /// The streams that have a lag gauge.
     streams: BTreeSet<String>,
 }
 
 impl Gauges {
     pub fn new(node: Arc<Node>, shard: u16) -> Self {
-        Self { node, shard: shard.to_string(), previous: Counts::default(), streams: BTreeSet::new() }
+        Self { node, shard: shard.to_string(), previous: DetectorCounts::default(), streams: BTreeSet::new() }
     }
 
     /// Counts an event that the detector did not accept.
@@ -50,7 +50,7 @@ impl Gauges {
         });
     }
 
-    pub fn update(&mut self, current: Counts, late_waiting: usize, phase: &str) {
+    pub fn update(&mut self, current: DetectorCounts, late_waiting: usize, phase: &str) {
         for ((name, current), (_, before)) in counters(current).into_iter().zip(counters(self.previous)) {
             let counter = self.node.metrics.detection.with_label_values(&[self.shard.as_str(), name]);
             counter.inc_by(current.saturating_sub(before));
@@ -59,7 +59,7 @@ impl Gauges {
             self.node.metrics.detection_read.inc_by(current.events.saturating_sub(self.previous.events));
         }
         self.previous = current;
-        let state = [("keys", current.keys), ("remembered", current.remembered), ("late_spans", late_waiting as u64)];
+        let state = [("keys", current.keys), ("remembered", current.dedup_ids), ("late_spans", late_waiting as u64)];
         for (what, count) in state {
             let gauge = self.node.metrics.detection_state.with_label_values(&[self.shard.as_str(), what]);
             gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
@@ -88,28 +88,28 @@ impl Drop for Gauges {
 }
 
 /// Returns all counters with their names. A counter that is added to the detector must be named here.
-pub(crate) fn counters(counts: Counts) -> [(&'static str, u64); 18] {
-    let Counts {
+pub(crate) fn counters(counts: DetectorCounts) -> [(&'static str, u64); 18] {
+    let DetectorCounts {
         events,
         duplicates,
         late,
-        ahead,
+        clamped: ahead,
         matches,
         alerts,
-        held,
+        over_quota: held,
         shadowed,
         superseded,
         keys_evicted,
         entries_lost,
-        early,
-        forgotten_early,
-        late_unseen,
-        not_numbers,
-        behind,
+        finalised_early: early,
+        evicted_early: forgotten_early,
+        late_skipped: late_unseen,
+        non_numeric: not_numbers,
+        lagging: behind,
         stalled,
         rows_lost,
         keys: _,
-        remembered: _,
+        dedup_ids: _,
     } = counts;
     [
         ("events", events),

@@ -5,7 +5,7 @@
 
 use crate::defects;
 use crate::ingest::streams;
-use detection::engine::{Effect, coverage_degraded};
+use detection::engine::{Effect, coverage_degraded_alert};
 use detection::{Alert, EntityCounts, EntityKind, MatchRecord};
 use machine::command::{Condition, Select, Transact, record};
 use machine::control::platform::{self, ONLY};
@@ -43,7 +43,7 @@ pub(crate) fn effect_transaction(node: &Node, effect: Effect) -> Option<Transact
             let by = Value::Text(by.to_string());
             (old, Condition::Exist, vec![(SUPERSEDED_BY, MergeRule::Lww, by)], audit::Action::AlertSuperseded)
         }
-        Effect::Extended { alert, count, last_ms, whom } => {
+        Effect::Extended { alert, count, last_ms, entities: whom } => {
             let number = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
             let whom = Value::Text(format!("{count:0COUNT_DIGITS$}{}", serde_json::to_string(&whom).ok()?));
             let numbers = [(COUNT, count), (LAST_MS, last_ms)].map(|(field, of)| (field, MergeRule::Max, number(of)));
@@ -181,7 +181,7 @@ fn cut(text: &str) -> String {
 
 /// Returns the transaction that raises an alert about a leased task which has lost results.
 pub fn degraded(node: &Node, task: &str, text: String) -> Option<Transact> {
-    alert_transaction(node, &coverage_degraded("platform".into(), node.world.clock.wall_ms(), task, text))
+    alert_transaction(node, &coverage_degraded_alert("platform".into(), node.world.clock.wall_ms(), task, text))
 }
 
 #[cfg(test)]

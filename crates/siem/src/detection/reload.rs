@@ -75,7 +75,7 @@ fn refusal(before: (&RuleSet, &[RuleError]), now: (&RuleSet, &[RuleError])) -> O
 /// Returns path, size and modification time of each file in the rules' folder and in the folders that its packs name.
 fn scan_files(path: &Path) -> Vec<(PathBuf, u64, Option<std::time::SystemTime>)> {
     let folder = if path.is_dir() { path } else { path.parent().unwrap_or(path) };
-    let mut folders = packs::sources(path);
+    let mut folders = packs::source_paths(path);
     folders.push(folder.to_owned());
     let mut seen = Vec::new();
     while let Some(folder) = folders.pop() {

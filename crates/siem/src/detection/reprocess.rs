@@ -10,7 +10,7 @@
 use super::probed::is_of_probe;
 use crate::ingest::streams;
 use detection::Event;
-use detection::engine::{Effect, Options, ReprocessSpans, judge_again};
+use detection::engine::{DetectorOptions, Effect, ReprocessSpan, reprocess_span};
 use detection::normalise::normalise_for;
 use detection::rules::RuleSet;
 use machine::command::Row;
@@ -49,7 +49,7 @@ pub(crate) type Skipped = (Arc<str>, u64);
 /// The queue of spans. A span stays in `queue` until it was processed; `dirty_keys` are the keys of outdated rows.
 #[derive(Default)]
 pub(crate) struct Reprocessor {
-    waiting: BTreeMap<Vec<u8>, ReprocessSpans>,
+    waiting: BTreeMap<Vec<u8>, ReprocessSpan>,
     changed: BTreeSet<Vec<u8>>,
     running: Option<Running>,
     marks: Marks,
@@ -81,7 +81,7 @@ impl Marks {
 
 /// The span that is being processed.
 struct Running {
-    span: ReprocessSpans,
+    span: ReprocessSpan,
     task: JoinHandle<Option<Vec<Effect>>>,
     /// The result, once the task has ended.
     result: Option<Result<Option<Vec<Effect>>, JoinError>>,
@@ -99,7 +99,7 @@ impl Reprocessor {
         let rows = lease.stored(SPAN_PREFIX).await;
         let count = rows.len();
         let parse = |(key, row): (Vec<u8>, Vec<u8>)| Some((key, serde_json::from_slice(&row).ok()?));
-        let waiting: BTreeMap<Vec<u8>, ReprocessSpans> = rows.into_iter().filter_map(parse).collect();
+        let waiting: BTreeMap<Vec<u8>, ReprocessSpan> = rows.into_iter().filter_map(parse).collect();
         let unreadable = count - waiting.len();
         let times_ms = lease.stored(MARKS).await.pop().and_then(|(_, row)| serde_json::from_slice(&row).ok());
         let marks = Marks { times_ms: times_ms.unwrap_or_default(), is_changed: false };
@@ -111,7 +111,7 @@ impl Reprocessor {
     }
 
     /// Adds spans, merging those with the same rule, group and start. Returns those that are refused.
-    pub fn add(&mut self, now_ms: u64, spans: Vec<ReprocessSpans>) -> Vec<Skipped> {
+    pub fn add(&mut self, now_ms: u64, spans: Vec<ReprocessSpan>) -> Vec<Skipped> {
         let mut refused = Vec::new();
         for span in spans {
             let key = key_of(&span);
@@ -124,7 +124,7 @@ impl Reprocessor {
             let known = self.waiting.entry(key).or_insert_with(|| span.clone());
             known.to_ms = known.to_ms.max(span.to_ms);
             known.events.extend(span.events);
-            known.apart &= span.apart;
+            known.is_isolated &= span.is_isolated;
         }
         refused
     }
@@ -194,13 +194,13 @@ async fn reprocess(
     node: Arc<Node>,
     addresses: Option<Arc<Addresses>>,
     rules: Arc<RuleSet>,
-    span: ReprocessSpans,
+    span: ReprocessSpan,
     positions: BTreeMap<String, u64>,
     first_event: u64,
 ) -> Option<Vec<Effect>> {
-    let mut worker = rules.program().worker();
-    let options = Options::default();
-    let needed = span.needs(&rules);
+    let mut worker = rules.matcher().new_worker();
+    let options = DetectorOptions::default();
+    let needed = span.needed_rules(&rules);
     let mut events = Vec::new();
     let mut read = 0;
     for stream in streams::detected(&node) {
@@ -225,11 +225,11 @@ async fn reprocess(
                 let raw = &stored.raw;
                 let owner = stored.owner();
                 // Only events that match a needed rule are parsed, and only those within the span are kept.
-                let is_matched = rules.program().run_raw_for(&mut worker, raw, owner).is_ok()
+                let is_matched = rules.matcher().run_raw_for(&mut worker, raw, owner).is_ok()
                     && worker.hits().any(|rule| needed.contains(&rule));
                 let event = is_matched.then(|| normalise_for(raw, owner).ok()).flatten();
                 // As in live detection, the time of a clock that is ahead is not believed.
-                let happened_ms = |event: &Event| options.trusted_ms(event.time_ms, raw.received_ms);
+                let happened_ms = |event: &Event| options.effective_time_ms(event.time_ms, raw.received_ms);
                 events.extend(event.filter(|event| (span.from_ms..=span.to_ms).contains(&happened_ms(event))));
             }
             let mut received = all().map(|stored| stored.raw.received_ms).chain(turn.last_ms);
@@ -247,14 +247,14 @@ async fn reprocess(
         }
     }
     events.sort_by_key(|event| (event.time_ms, event.id));
-    Some(judge_again(&rules, &options, &span, &events))
+    Some(reprocess_span(&rules, &options, &span, &events))
 }
 
 fn is_event_log(stream: &str) -> bool {
     stream.starts_with("events/")
 }
 
-fn key_of(span: &ReprocessSpans) -> Vec<u8> {
+fn key_of(span: &ReprocessSpan) -> Vec<u8> {
     let mut hash = blake3::Hasher::new();
     for part in span.group.iter().flat_map(|(field, value)| [field, value]).map(String::as_bytes) {
         hash.update(&(part.len() as u64).to_be_bytes()).update(part);
@@ -266,15 +266,15 @@ fn key_of(span: &ReprocessSpans) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn span(from_ms: u64, number: u8) -> ReprocessSpans {
+    fn span(from_ms: u64, number: u8) -> ReprocessSpan {
         let events = BTreeSet::from([detection::EventId::from_bytes([number; 16])]);
-        ReprocessSpans {
+        ReprocessSpan {
             rule: "r".into(),
             group: BTreeMap::new(),
             from_ms,
             to_ms: from_ms + 60_000,
             events,
-            apart: false,
+            is_isolated: false,
         }
     }
 

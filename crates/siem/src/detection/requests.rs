@@ -12,7 +12,7 @@ use crate::types::{
 use api::ApiResult;
 use api::types::{Page, Who};
 use detection::SemanticHash;
-use detection::report::{TenantRules, tenants};
+use detection::report::{TenantRules, list_tenants};
 use replica::audit_log::holder::{Freshness, GroupLog, unreadable};
 use replica::problems::internal;
 use std::sync::Arc;
@@ -75,7 +75,7 @@ impl Detection {
     /// Returns the status of all shards of the region, without their streams.
     pub fn detection_status(&self) -> ApiResult<DetectionStatus> {
         let loaded = self.rules.borrow().clone();
-        let identity = loaded.rules.identity();
+        let identity = loaded.rules.content_hash();
         let leases =
             self.node.home().machine.leases().map_err(|error| internal("the leased tasks cannot be read", &error))?;
         let shard = |shard: u16| {
@@ -99,7 +99,7 @@ impl Detection {
                 is_foretold: loaded.forecast.is_some(),
             },
             shards: (0..self.node.cluster().detection_shards).map(shard).collect::<ApiResult<_>>()?,
-            tenants: tenants(&loaded.rules).into_iter().map(limits).collect(),
+            tenants: list_tenants(&loaded.rules).into_iter().map(limits).collect(),
         })
     }
 
@@ -170,7 +170,7 @@ fn limits(of: TenantRules) -> TenantLimits {
     TenantLimits {
         tenant: of.tenant.map(|tenant| tenant.to_string()),
         rules: of.rules as u64,
-        own: of.own as u64,
+        own: of.own_rules as u64,
         rules_max: of.rules_max as u64,
         alerts_per_rule_hour: of.alerts_per_rule_hour,
         alerts_show_text: of.shows_text,

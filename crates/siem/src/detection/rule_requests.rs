@@ -19,9 +19,9 @@ use crate::types::{
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Page, Who};
-use detection::alert::fields_of;
-use detection::report::{Listed, listing};
-use detection::sigma::{Audience, Filter, FilterTarget, Header, Rule};
+use detection::alert::fields_for_kind;
+use detection::report::{ListedRule, list_rules};
+use detection::sigma::{Audience, FilterTarget, Rule, RuleHeader, SigmaFilter};
 use detection::{EntityKind, SemanticHash};
 use machine::command::Condition;
 use machine::control::platform;
@@ -57,22 +57,22 @@ impl Detection {
     pub(super) fn rule_detail(&self, tenant: Option<&str>, id: &str) -> ApiResult<RuleDetail> {
         let loaded = self.rules.borrow().clone();
         let own = tenant.map(|tenant| loaded.rules.for_tenant(tenant));
-        let own = own.filter(|own| find(&listing(own, tenant), id).is_some());
+        let own = own.filter(|own| find(&list_rules(own, tenant), id).is_some());
         let rules = own.as_ref().unwrap_or(&*loaded.rules);
-        let all = listing(rules, tenant.filter(|_| own.is_some()));
-        let is_shared = |header: &Header| header.audience == Audience::Platform && header.reference.is_shared();
+        let all = list_rules(rules, tenant.filter(|_| own.is_some()));
+        let is_shared = |header: &RuleHeader| header.audience == Audience::Platform && header.reference.is_shared();
         let one = find(&all, id).filter(|one| tenant.is_none() || own.is_some() || is_shared(one.header));
         let one = one.ok_or(Problem::not_found("rule"))?;
         let header = one.header;
         let source = loaded.source.as_ref();
         // Would-be alerts may name several tenants, so that only the platform sees them.
         let would_raise = if tenant.is_none() { self.would_raise(&header.reference.id)? } else { Vec::new() };
-        let base_rules = rules.made_of(&header.reference.id);
+        let base_rules = rules.base_rules(&header.reference.id);
         let shares = |other: &&Arc<str>| {
             **other != header.reference.id
-                && rules.made_of(other).iter().any(|rule| base_rules.iter().any(|base| std::ptr::eq(*base, *rule)))
+                && rules.base_rules(other).iter().any(|rule| base_rules.iter().any(|base| std::ptr::eq(*base, *rule)))
         };
-        let others = if tenant.is_none() { rules.detecting() } else { Default::default() };
+        let others = if tenant.is_none() { rules.alerting_ids() } else { Default::default() };
         let name = |id: &Arc<str>| rules.header(id).and_then(|other| other.name.as_ref()).unwrap_or(id).to_string();
         let stored = loaded.stored.as_ref().filter(|_| tenant.is_none());
         let pack_folder =
@@ -80,7 +80,7 @@ impl Detection {
         Ok(RuleDetail {
             shares_events_with: others.iter().filter(shares).map(name).collect(),
             pack_folder: pack_folder.map(|folder| folder.display().to_string()),
-            rule: rule_view(one, loaded.rules.identity(), &self.shard_statuses()?),
+            rule: rule_view(one, loaded.rules.content_hash(), &self.shard_statuses()?),
             description: header.description.as_deref().map(str::to_owned),
             runbook: header.runbook.as_deref().map(str::to_owned),
             runbook_text: source.and_then(|source| source.runbook(header)),
@@ -88,7 +88,7 @@ impl Detection {
             would_raise,
             entity_fields: EXCEPTED
                 .into_iter()
-                .map(|(name, kind)| (name.to_owned(), fields_of(kind).map(str::to_owned).collect()))
+                .map(|(name, kind)| (name.to_owned(), fields_for_kind(kind).map(str::to_owned).collect()))
                 .collect(),
         })
     }
@@ -117,7 +117,7 @@ impl Detection {
     pub(super) async fn promote_rule(&self, who: &Who, id: &str, request: ChargeRule) -> ApiResult<RuleDetail> {
         let loaded = self.rules.borrow().clone();
         let reference = {
-            let all = listing(&loaded.rules, None);
+            let all = list_rules(&loaded.rules, None);
             find(&all, id).ok_or(Problem::not_found("rule"))?.header.reference.clone()
         };
         let rejected = self.shard_statuses()?.into_iter().flatten().filter_map(|status| status.rejected);
@@ -147,16 +147,16 @@ fn list(
     tenant: Option<&str>,
     filter: &RuleFilter,
 ) -> ApiResult<RuleList> {
-    let identity = loaded.rules.identity();
+    let identity = loaded.rules.content_hash();
     let rules = tenant.map_or(Cow::Borrowed(&*loaded.rules), |tenant| Cow::Owned(loaded.rules.for_tenant(tenant)));
-    let all = listing(&rules, tenant);
+    let all = list_rules(&rules, tenant);
     let total = all.len() as u64;
     let (page, next) = paged(all, &filter.page)?;
-    let view = |one: Listed<'_>| rule_view(&one, identity, statuses);
+    let view = |one: ListedRule<'_>| rule_view(&one, identity, statuses);
     Ok(RuleList { rules: page.into_iter().map(view).collect(), total, next })
 }
 
-fn rule_view(one: &Listed<'_>, loaded: SemanticHash, statuses: &[Option<Status>]) -> RuleView {
+fn rule_view(one: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<Status>]) -> RuleView {
     let reference = &one.header.reference;
     let (audience, tenant) = match &one.header.audience {
         Audience::Platform => ("platform", None),
@@ -172,15 +172,15 @@ fn rule_view(one: &Listed<'_>, loaded: SemanticHash, statuses: &[Option<Status>]
         tags: reference.tags.iter().map(ToString::to_string).collect(),
         audience: audience.into(),
         tenant,
-        alerts: one.alerts,
-        shadow: one.header.shadow,
+        alerts: one.raises_alerts,
+        shadow: one.header.is_shadow,
         semantic_hash: reference.semantic_hash.to_string(),
         status: status_text(one, loaded, statuses),
         trial: on_trial(&reference.id, statuses),
     }
 }
 
-fn exception_view((filter, narrowed): &(Filter, usize)) -> RuleException {
+fn exception_view((filter, narrowed): &(SigmaFilter, usize)) -> RuleException {
     let header = &filter.header;
     RuleException {
         title: header.reference.title.to_string(),
@@ -188,14 +188,14 @@ fn exception_view((filter, narrowed): &(Filter, usize)) -> RuleException {
         file: header.file.to_string(),
         line: header.line,
         rules: match &filter.target {
-            FilterTarget::Every => None,
+            FilterTarget::All => None,
             FilterTarget::Rules(names) => Some(names.clone()),
         },
         narrowed: *narrowed as u64,
     }
 }
 
-fn status_text(one: &Listed<'_>, loaded: SemanticHash, statuses: &[Option<Status>]) -> String {
+fn status_text(one: &ListedRule<'_>, loaded: SemanticHash, statuses: &[Option<Status>]) -> String {
     let id = &one.header.reference.id;
     let has_loaded = |status: &Option<Status>| status.as_ref().is_some_and(|status| status.known == Some(loaded));
     if !statuses.iter().all(has_loaded) {
@@ -216,7 +216,7 @@ fn status_text(one: &Listed<'_>, loaded: SemanticHash, statuses: &[Option<Status
         let of_trial = status.trial.as_ref().is_some_and(|trial| trial.new > trial.first.len() as u64);
         of_trial || status.rejected.as_ref().is_some_and(|rejected| rejected.rules.len() >= RULES_LISTED_MAX)
     };
-    match (one.header.shadow, reports().any(is_truncated)) {
+    match (one.header.is_shadow, reports().any(is_truncated)) {
         (true, _) => "in shadow: it counts what it would raise".into(),
         (false, true) => "in charge, or on trial with many others".into(),
         (false, false) => "in charge".into(),
@@ -252,7 +252,7 @@ fn made_of(rule: &Rule) -> RuleSource {
 }
 
 /// Finds a rule by its id, or else by its name.
-fn find<'a, 'b>(all: &'a [Listed<'b>], id: &str) -> Option<&'a Listed<'b>> {
+fn find<'a, 'b>(all: &'a [ListedRule<'b>], id: &str) -> Option<&'a ListedRule<'b>> {
     let by_name = || all.iter().find(|one| one.header.name.as_deref() == Some(id));
     all.iter().find(|one| &*one.header.reference.id == id).or_else(by_name)
 }

@@ -205,7 +205,7 @@ impl Runner {
                 let snapshot = rules.borrow_and_update().clone();
                 // A forecast arrives together with its rules, which may be known already.
                 if !Arc::ptr_eq(&snapshot.rules, &all) {
-                    runner.known = snapshot.rules.identity();
+                    runner.known = snapshot.rules.content_hash();
                     own = shard.own(&snapshot.rules, runner.has_match_records);
                     all = Arc::clone(&snapshot.rules);
                 }
@@ -245,7 +245,7 @@ impl Runner {
         match result {
             Ok(found) => effects.extend(found),
             // The span was not evaluated: the detector records its late events as a loss.
-            Err((rule, events)) => self.detector.unseen(now_ms, &rule, events, effects),
+            Err((rule, events)) => self.detector.record_skipped_late(now_ms, &rule, events, effects),
         }
         self.is_dirty = true;
     }
@@ -263,11 +263,11 @@ impl Runner {
     /// Stores the alerts together with the state and the positions.
     async fn report(&mut self, now_ms: u64, effects: &mut Vec<Effect>) -> Result<(), LeaseLost> {
         let node = Arc::clone(&self.lease.node);
-        for (rule, events) in self.late.add(now_ms, self.detector.take_late()) {
-            self.detector.unseen(now_ms, &rule, events, effects);
+        for (rule, events) in self.late.add(now_ms, self.detector.take_reprocess_spans()) {
+            self.detector.record_skipped_late(now_ms, &rule, events, effects);
         }
         self.replay.deduplicate(&node, effects);
-        let tuples = self.detector.take_tuples();
+        let tuples = self.detector.take_match_records();
         let writes = effects.drain(..).filter_map(|effect| effect_transaction(&node, effect));
         let writes = writes.chain(tuples.iter().filter_map(|tuple| match_transaction(&node, tuple))).collect();
         let rows = self.segments.store(self.detector.take_rows()).into_iter();

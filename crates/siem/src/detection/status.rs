@@ -2,8 +2,8 @@
 
 use super::gauge::counters;
 use detection::SemanticHash;
-use detection::engine::{Counts, Detector};
-use detection::rollout::SetId;
+use detection::engine::{Detector, DetectorCounts};
+use detection::rollout::RuleSetId;
 use machine::command::Row;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,11 +20,11 @@ pub(crate) const RULES_LISTED_MAX: usize = 100;
 pub(crate) struct Status {
     /// The time of the status, in milliseconds since 1970.
     pub(crate) at_ms: u64,
-    /// The identity of all rules that the node has loaded, for all shards: [`detection::rules::RuleSet::identity`].
+    /// The identity of all rules that the node has loaded, for all shards: [`detection::rules::RuleSet::content_hash`].
     pub(crate) known: Option<SemanticHash>,
     /// The identity of the shard's active rules.
     #[serde(rename = "in_charge")]
-    pub(crate) active: Option<SetId>,
+    pub(crate) active: Option<RuleSetId>,
     pub(crate) rules: u64,
     pub(crate) correlations: u64,
     /// The rollout phase: `steady`, `shadow` or `watched`.
@@ -35,7 +35,7 @@ pub(crate) struct Status {
     pub(crate) shadows: Vec<(Arc<str>, u64)>,
     /// The number of spans of late events that wait for reprocessing.
     pub(crate) late_spans: u64,
-    /// The size of the detector's state: `keys` and `remembered` of [`Counts`].
+    /// The size of the detector's state: `keys` and `remembered` of [`DetectorCounts`].
     pub(crate) keys: u64,
     pub(crate) remembered: u64,
     /// All counters since the node took over the shard.
@@ -45,7 +45,7 @@ pub(crate) struct Status {
 /// The rules in rollout.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct InRollout {
-    pub(crate) set: Option<SetId>,
+    pub(crate) set: Option<RuleSetId>,
     pub(crate) since_ms: u64,
     pub(crate) events: u64,
     /// Whether the backtest has delivered its forecast.
@@ -89,14 +89,14 @@ impl Rejected {
 
 impl Status {
     pub(crate) fn with_counts(mut self, detector: &Detector) -> Self {
-        let counts: Counts = detector.counts();
+        let counts: DetectorCounts = detector.counts();
         self.keys = counts.keys;
-        self.remembered = counts.remembered;
+        self.remembered = counts.dedup_ids;
         self.counts = counters(counts).into_iter().map(|(name, count)| (name.to_owned(), count)).collect();
         let rules = detector.rules();
         self.rules = rules.rules().len() as u64;
         self.correlations = rules.correlations().len() as u64;
-        self.shadows = top_rules(detector.shadows().iter().map(|(rule, shadow)| (rule.clone(), shadow.alerts)));
+        self.shadows = top_rules(detector.shadows().iter().map(|(rule, shadow)| (rule.clone(), shadow.count)));
         self
     }
 

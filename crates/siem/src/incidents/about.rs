@@ -25,7 +25,7 @@ pub(crate) fn about(counts: &EntityCounts) -> Vec<About> {
         all.sort_by_key(|(_, events)| std::cmp::Reverse(*events));
         let first = all.iter().take(FIRST_MAX).map(|(entity, events)| view_of(entity, *events)).collect();
         // The overflow count covers all kinds. It can include this kind only if this kind is at its limit.
-        let others = counts.beyond() > 0 && !counts.has_room(kind);
+        let others = counts.overflow() > 0 && !counts.has_room(kind);
         About { kind: entity::kind_name(kind).to_owned(), count: all.len() as u64, first, others }
     };
     KINDS.into_iter().map(of).filter(|about| about.count > 0).collect()
@@ -36,7 +36,7 @@ pub(crate) fn concerned(counts: &EntityCounts) -> Vec<Concerned> {
 }
 
 fn view_of(entity: &Entity, events: u64) -> Concerned {
-    Concerned { entity: entity::text(entity), events }
+    Concerned { entity: entity::qualified_name(entity), events }
 }
 
 /// Returns a description of each rule. A rule that is no longer loaded has only its title.
@@ -62,7 +62,7 @@ pub(crate) fn other_name(name: &Option<std::sync::Arc<str>>, id: &str) -> Option
 
 /// Returns other incidents that share an entity, most recent first. Entities in nearly every event do not count.
 pub(super) fn related(incidents: &IncidentIndex, incident: &Incident) -> Vec<RelatedIncident> {
-    let is_specific = |one: &&Entity| !entity::is_broad(one.kind) && !entity::joins_nothing(one);
+    let is_specific = |one: &&Entity| !entity::is_broad(one.kind) && !entity::is_ubiquitous(one);
     let own: Vec<&Entity> = incident.entities.iter().filter(is_specific).collect();
     let others = incidents.iter().filter(|other| other.id != incident.id && other.merged_into.is_none());
     let shares = |other: &'_ Incident| own.iter().any(|entity| other.entities.contains(*entity));
@@ -77,7 +77,7 @@ pub(super) fn related(incidents: &IncidentIndex, incident: &Incident) -> Vec<Rel
             .iter()
             .filter(|one| other.entities.contains(**one))
             .take(FIRST_MAX)
-            .map(|one| entity::text(one))
+            .map(|one| entity::qualified_name(one))
             .collect(),
     };
     found.into_iter().take(RELATED_MAX).map(view).collect()
@@ -123,6 +123,6 @@ pub(super) fn alike(index: &IncidentIndex, incidents: Vec<IncidentSummary>) -> V
 pub(super) fn summarise(incidents: &IncidentIndex, row: &mut IncidentSummary) {
     let ids = std::iter::once(&row.id).chain(&row.alike).filter_map(|id| id.parse::<IncidentId>().ok());
     let mut counts = EntityCounts::default();
-    ids.filter_map(|id| incidents.get(id)).for_each(|incident| counts.absorb(&incident.whom()));
+    ids.filter_map(|id| incidents.get(id)).for_each(|incident| counts.add_all(&incident.whom()));
     row.about = about(&counts);
 }

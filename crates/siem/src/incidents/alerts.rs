@@ -13,7 +13,7 @@ use api::ApiResult;
 use api::list::unknown;
 use api::problem::Problem;
 use api::types::Who;
-use detection::sigma::Header;
+use detection::sigma::RuleHeader;
 use detection::{AlertId, EventSummary, entity};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -120,7 +120,7 @@ fn count_by_rule(newest_first: &[Stored]) -> Vec<AlertsOfRule> {
     counts
 }
 
-fn detail(stored: &Stored, view: AlertView, rule: Option<&Header>) -> AlertDetail {
+fn detail(stored: &Stored, view: AlertView, rule: Option<&RuleHeader>) -> AlertDetail {
     let alert = &stored.alert;
     let text = |text: &Option<Arc<str>>| text.as_deref().map(str::to_owned);
     AlertDetail {
@@ -129,7 +129,7 @@ fn detail(stored: &Stored, view: AlertView, rule: Option<&Header>) -> AlertDetai
         tags: alert.rule.tags.iter().map(ToString::to_string).collect(),
         entities: texts(&stored.concerned()),
         concerned: concerned(&stored.whom),
-        not_named: stored.whom.beyond(),
+        not_named: stored.whom.overflow(),
         description: rule.and_then(|rule| text(&rule.description)),
         runbook: rule.and_then(|rule| text(&rule.runbook)),
         first_ms: alert.first_ms,
@@ -152,5 +152,5 @@ fn event(summary: &EventSummary) -> AlertEvent {
 }
 
 fn texts(entities: &BTreeSet<detection::Entity>) -> Vec<String> {
-    entities.iter().map(entity::text).collect()
+    entities.iter().map(entity::qualified_name).collect()
 }

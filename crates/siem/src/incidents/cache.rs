@@ -259,7 +259,7 @@ impl Stored {
 
     /// Returns all entities that the events concern, as far as they are named.
     pub fn concerned(&self) -> BTreeSet<Entity> {
-        let listed = self.alert.entities.iter().filter_map(entity::normalised);
+        let listed = self.alert.entities.iter().filter_map(entity::normalise_entity);
         listed.chain(self.whom.iter().map(|(entity, _)| entity.clone())).collect()
     }
 
@@ -291,9 +291,9 @@ impl Stored {
             _ => None,
         };
         let alert: Alert = serde_json::from_str(&json).ok()?;
-        let mut whom = alert.whom();
+        let mut whom = alert.entity_counts();
         if let Some(Value::Text(text)) = value(&ENTITIES) {
-            whom.learn(&decode_entities(Some(&text)));
+            whom.merge_max(&decode_entities(Some(&text)));
         }
         Some(Self { alert, superseded_by, count: number(&COUNT), last_ms: number(&LAST_MS), whom })
     }

@@ -107,7 +107,7 @@ impl Incidents {
 
 fn view(mute: &Mute) -> MuteView {
     let (entity, rule) = match &mute.subject {
-        Subject::Entity(entity) => (Some(entity::text(entity)), None),
+        Subject::Entity(entity) => (Some(entity::qualified_name(entity)), None),
         Subject::Rule(rule) => (None, Some(rule.to_string())),
     };
     MuteView {

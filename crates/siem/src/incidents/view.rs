@@ -11,7 +11,7 @@ use crate::types::{
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Etag;
-use detection::attack::Mapping;
+use detection::attack::AttackMapping;
 use detection::rules::RuleSet;
 use detection::{AlertId, Entity, EntityCounts, VersionId, entity};
 use incidents::breach::{self, Clock, ClockState};
@@ -84,7 +84,8 @@ fn mentions(incident: &Incident, text: &str) -> bool {
     let in_comment = |entry: &Entry| matches!(&entry.change.kind, ChangeKind::Commented { text } if has(text));
     // Entities can also be searched in their usual form, such as `host:web-1`.
     let has_kind = text.contains(':');
-    let names = |one: &Entity| has(&one.name) || (has_kind && entity::text(one).to_lowercase().starts_with(text));
+    let names =
+        |one: &Entity| has(&one.name) || (has_kind && entity::qualified_name(one).to_lowercase().starts_with(text));
     has(&incident.title)
         || incident.id.to_string().starts_with(text)
         || incident.entities.iter().any(names)
@@ -207,7 +208,7 @@ fn risk_view(risk: Risk) -> RiskView {
 
 fn attack(incident: &Incident) -> AttackView {
     let tags: BTreeSet<&str> = incident.alerts.values().flat_map(|line| &line.tags).map(|tag| tag.as_ref()).collect();
-    let mapping = Mapping::of(tags);
+    let mapping = AttackMapping::from_tags(tags);
     AttackView {
         version: mapping.version,
         tactics: mapping.tactics.iter().map(|tactic| tactic.name().to_owned()).collect(),
@@ -242,8 +243,8 @@ fn graph_view(incidents: &IncidentIndex, incident: &Incident, counts: &EntityCou
         entities.push(EntityView { kind, name: entity.name.to_string(), alerts: *alerts, events, risk });
     }
     let edge = |(left, right, alerts): &(Entity, Entity, u64)| EntityEdge {
-        one: entity::text(left),
-        other: entity::text(right),
+        one: entity::qualified_name(left),
+        other: entity::qualified_name(right),
         alerts: *alerts,
     };
     EntityGraph { entities, edges: found.edges.iter().map(edge).collect(), left_out: found.left_out }
@@ -280,7 +281,7 @@ pub(super) fn timeline(
         What::Event { event, alerts } => Moment::Event {
             time_ms,
             text: event_text(&event),
-            entities: event.entities.iter().map(entity::text).collect(),
+            entities: event.entities.iter().map(entity::qualified_name).collect(),
             alerts: alerts.iter().map(ToString::to_string).collect(),
         },
         What::Alert { alert, line } => Moment::Alert {
@@ -327,7 +328,7 @@ fn note(entry: &Entry) -> IncidentNote {
     let (act, text) = match &entry.change.kind {
         ChangeKind::Opened { alert, line, .. } => ("opened", format!("{} ({alert})", line.title)),
         ChangeKind::AlertJoined { alert, shared, line, .. } => {
-            ("alert_joined", format!("{} by {} ({alert})", line.title, entity::text(shared)))
+            ("alert_joined", format!("{} by {} ({alert})", line.title, entity::qualified_name(shared)))
         }
         ChangeKind::AlertSuperseded { old, by } => ("alert_superseded", format!("{old} by {by}")),
         ChangeKind::AlertExtended { alert, count, .. } => ("alert_extended", format!("{alert}: {count} events")),

@@ -2,7 +2,7 @@
 //! alert is stored and no incident opens.
 
 use api::ApiResult;
-use detection::engine::{Detector, Effect, Input, Options};
+use detection::engine::{Detector, DetectorOptions, Effect, Input};
 use detection::normalise::normalise;
 use detection::rules::RuleSet;
 use detection::{RawEvent, SourceKind};
@@ -109,7 +109,7 @@ fn play(
     (region, tenant): (&str, &str),
     mut now_ms: u64,
 ) -> Vec<Effect> {
-    let mut detector = Detector::new(Arc::clone(rules), Options::default());
+    let mut detector = Detector::new(Arc::clone(rules), DetectorOptions::default());
     let mut effects = Vec::new();
     for (action, outcome, _) in bursts.iter().flat_map(|burst| std::iter::repeat_n(burst, burst.2 * factor)) {
         now_ms += 1;

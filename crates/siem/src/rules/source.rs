@@ -2,7 +2,7 @@
 
 use detection::packs;
 use detection::rules::{BUILT_IN_PREFIX, RuleSet};
-use detection::sigma::{Header, RuleError};
+use detection::sigma::{RuleError, RuleHeader};
 use std::path::{Component, Path, PathBuf};
 
 macro_rules! pack {
@@ -255,7 +255,7 @@ impl RuleSource {
     }
 
     /// Returns the text of a rule's runbook: a file beside the rule, or one that comes with Holdfast.
-    pub fn runbook(&self, header: &Header) -> Option<String> {
+    pub fn runbook(&self, header: &RuleHeader) -> Option<String> {
         let name = header.runbook.as_deref()?;
         // A runbook of the same name belongs to the rule that has taken the name.
         let folder = self.folder().filter(|_| !header.reference.id.starts_with(BUILT_IN_PREFIX));

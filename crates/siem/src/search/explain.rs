@@ -11,7 +11,7 @@ use archive::merge::Merge;
 use archive::question::Progress;
 use archive::{Archive, ArchiveError, Span, Tenants};
 use detection::normalise::normalise_for;
-use detection::report::{Explanation, Part, explain_all};
+use detection::report::{NodeExplanation, RuleExplanation, explain_all};
 use detection::{Alert, Event, EventSummary, SourceKind};
 use identity::Action;
 use replica::auth::authorize::ABSENT;
@@ -49,7 +49,7 @@ impl Search {
         }
         let rules = Arc::clone(&self.rules.borrow().rules);
         // A correlation is explained by those of its rules on single events that match the event.
-        let parts = rules.made_of(&alert.rule.id);
+        let parts = rules.base_rules(&alert.rule.id);
         let explained = parts.iter().flat_map(|rule| explain_all(&rules, Some(&*rule.header.reference.id), &found));
         let matches = explained.filter(|explanation| explanation.matches).map(rule_match).collect();
         Ok(EventExplanation { raw: String::from_utf8_lossy(&found.raw).into_owned(), matches })
@@ -73,7 +73,7 @@ fn find(archive: &Archive, scope: &Scope, span: Span, wanted: &EventSummary) -> 
     }
 }
 
-fn rule_match(explanation: Explanation) -> RuleMatch {
+fn rule_match(explanation: RuleExplanation) -> RuleMatch {
     let condition = explanation.conditions.into_iter().find(|condition| condition.holds);
     let fields = explanation.selections.into_iter().flat_map(|selection| fields(&selection.name, selection.part));
     RuleMatch {
@@ -83,13 +83,13 @@ fn rule_match(explanation: Explanation) -> RuleMatch {
     }
 }
 
-fn fields(selection: &str, part: Part) -> Vec<FieldMatch> {
+fn fields(selection: &str, part: NodeExplanation) -> Vec<FieldMatch> {
     match part {
-        Part::All { parts, .. } | Part::Any { parts, .. } => {
+        NodeExplanation::All { parts, .. } | NodeExplanation::Any { parts, .. } => {
             parts.into_iter().flat_map(|part| fields(selection, part)).collect()
         }
-        Part::Not { part, .. } => fields(&format!("{selection} (negated)"), *part),
-        Part::Field(test) => vec![FieldMatch {
+        NodeExplanation::Not { part, .. } => fields(&format!("{selection} (negated)"), *part),
+        NodeExplanation::Field(test) => vec![FieldMatch {
             selection: selection.to_owned(),
             field: test.field,
             holds: test.holds,

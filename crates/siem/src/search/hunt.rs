@@ -11,7 +11,7 @@ use archive::hunt::{self, Found, Hunt};
 use archive::job::Outcome;
 use archive::question::{Limits, Progress};
 use archive::{Span, Tenants};
-use detection::engine::Options;
+use detection::engine::DetectorOptions;
 use detection::rules::{RuleSet, load_texts_with};
 use detection::sigma::{Pipeline, RuleError};
 use model::TenantId;
@@ -60,12 +60,13 @@ impl Search {
             // Rules in the request count as rules of the searched tenant. They see only what the session may see.
             Some(text) => {
                 let rules = parse_rules(text.clone(), request.pipelines.clone()).await?;
-                let tenant = if scope.name == ALL { Options::default().tenant } else { scope.name.as_str().into() };
-                (rules.out_of_shadow(), Options { tenant, ..Options::default() }, scope.audit.clone())
+                let tenant =
+                    if scope.name == ALL { DetectorOptions::default().tenant } else { scope.name.as_str().into() };
+                (rules.out_of_shadow(), DetectorOptions { tenant, ..DetectorOptions::default() }, scope.audit.clone())
             }
             // The platform's rules evaluate every audit log, as in live detection.
-            None if is_platform => (own_rules(self).await?, Options::default(), Tenants::All.into()),
-            None => (own_rules(self).await?.for_tenant(&scope.name), Options::default(), scope.audit.clone()),
+            None if is_platform => (own_rules(self).await?, DetectorOptions::default(), Tenants::All.into()),
+            None => (own_rules(self).await?.for_tenant(&scope.name), DetectorOptions::default(), scope.audit.clone()),
         };
         if rules.rules().is_empty() {
             let why = match request.rules {
@@ -119,7 +120,7 @@ async fn parse_rules(text: String, pipelines: Vec<String>) -> ApiResult<RuleSet>
         let mut pipeline = Pipeline::default();
         for (number, text) in pipelines.iter().enumerate() {
             let name = format!("pipeline {}", number + 1).into();
-            pipeline = pipeline.then(if text == "ocsf" { Pipeline::ocsf() } else { Pipeline::read(&name, text)? });
+            pipeline = pipeline.then(if text == "ocsf" { Pipeline::ocsf() } else { Pipeline::parse(&name, text)? });
         }
         let (rules, errors) = load_texts_with(vec![("rules".into(), text)], &pipeline);
         errors.into_iter().next().map_or(Ok(rules), Err)

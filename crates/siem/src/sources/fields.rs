@@ -10,7 +10,7 @@ const NAMES_MAX: usize = 2_000;
 const NAME_BYTES_MAX: usize = 256;
 /// A field has stopped if it is absent from this many times as many events in a row as ever before.
 const GAP_FACTOR: u64 = 10;
-/// The name that stands for all names in [`detection::report::Known`].
+/// The name that stands for all names in [`detection::report::EventCatalog`].
 const ANY: &str = "*";
 
 #[derive(Default)]

@@ -8,7 +8,7 @@ use crate::types::{SourceReport, SourceView, UnfedRules};
 use api::ApiResult;
 use api::types::Who;
 use detection::LogSource;
-use detection::report::{Known, unfed};
+use detection::report::{EventCatalog, find_inactive_rules};
 use detection::rules::{RuleSet, TENANT_FIELD};
 use detection::sigma::LogSourceFilter;
 use futures::future::join_all;
@@ -53,7 +53,7 @@ impl Sources {
         // Thousands of rules take too long for the threads of requests.
         let judged = node.world.background.spawn(async move {
             // The platform's own events always arrive.
-            let known = with_samples(Known::platform().and_of([]), samples);
+            let known = with_samples(EventCatalog::platform().with_samples([]), samples);
             match tenant {
                 Some(tenant) => grouped(&rules.for_tenant(&tenant), &known),
                 None => grouped(&rules, &known),
@@ -69,7 +69,7 @@ impl Sources {
 }
 
 /// Adds log sources with their fields.
-pub(super) fn with_samples(mut known: Known, samples: Vec<(LogSource, BTreeSet<String>)>) -> Known {
+pub(super) fn with_samples(mut known: EventCatalog, samples: Vec<(LogSource, BTreeSet<String>)>) -> EventCatalog {
     for (source, mut fields) in samples {
         // Detection sets this field, after the event was counted.
         fields.insert(TENANT_FIELD.to_owned());
@@ -80,11 +80,11 @@ pub(super) fn with_samples(mut known: Known, samples: Vec<(LogSource, BTreeSet<S
 }
 
 /// Returns the rules that cannot match, by reason. Those that lack fields come first.
-fn grouped(rules: &RuleSet, known: &Known) -> Vec<UnfedRules> {
+fn grouped(rules: &RuleSet, known: &EventCatalog) -> Vec<UnfedRules> {
     let mut groups: BTreeMap<(bool, String, Vec<String>), Vec<String>> = BTreeMap::new();
-    for one in unfed(rules, known) {
+    for one in find_inactive_rules(rules, known) {
         let name = one.header.name.as_ref().unwrap_or(&one.header.reference.id).to_string();
-        groups.entry((one.fields.is_empty(), label(one.source), one.fields)).or_default().push(name);
+        groups.entry((one.missing_fields.is_empty(), label(one.source), one.missing_fields)).or_default().push(name);
     }
     groups.into_iter().map(|((_, log_source, fields), rules)| UnfedRules { log_source, fields, rules }).collect()
 }

@@ -4,7 +4,7 @@ use super::counts::{Change, Loss};
 use super::report::with_samples;
 use super::{PLATFORM, Sources};
 use detection::LogSource;
-use detection::report::{Known, unfed};
+use detection::report::{EventCatalog, find_inactive_rules};
 use detection::rules::RuleSet;
 use detection::sigma::Audience;
 use machine::command::Command;
@@ -122,7 +122,8 @@ fn needed(
     stopped: &BTreeSet<String>,
     mut fields: BTreeSet<String>,
 ) -> BTreeSet<String> {
-    let judge = |fields| unfed(rules, &with_samples(Known::default(), vec![(source.clone(), fields)]));
+    let judge =
+        |fields| find_inactive_rules(rules, &with_samples(EventCatalog::default(), vec![(source.clone(), fields)]));
     // The wildcard of a log source with too many names would stand for the stopped fields too.
     fields.retain(|name| !name.ends_with('*'));
     let before = judge(fields.union(stopped).cloned().collect::<BTreeSet<String>>());
@@ -133,7 +134,10 @@ fn needed(
         Audience::Tenant(only) => **only == *tenant,
     };
     let after = judge(fields).into_iter().filter(|one| applies(&one.header.audience));
-    after.filter(|one| !before.contains(&(&one.header.file, one.header.line))).flat_map(|one| one.fields).collect()
+    after
+        .filter(|one| !before.contains(&(&one.header.file, one.header.line)))
+        .flat_map(|one| one.missing_fields)
+        .collect()
 }
 
 #[cfg(test)]

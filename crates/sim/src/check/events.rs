@@ -8,7 +8,7 @@ use crate::history::{Kind, Outcome};
 use crate::setup;
 use crate::sink::ExternalSink;
 use audit::AuditEvent;
-use detection::engine::{Detector, Effect, Input, Options};
+use detection::engine::{Detector, DetectorOptions, Effect, Input};
 use detection::{Alert, Event, Position, RawEvent};
 use machine::control::platform::{self, ONLY};
 use machine::keys;
@@ -42,7 +42,7 @@ pub fn undisturbed(nodes: &[Arc<replica::Node>]) -> BTreeSet<String> {
 fn detect(mut events: Vec<Event>) -> impl Iterator<Item = (String, Arc<str>)> {
     events.sort_by_key(|event| (event.time_ms, event.id));
     // Unlimited lateness: no event counts as late.
-    let options = Options { allowed_lateness_ms: u64::MAX, ..Options::default() };
+    let options = DetectorOptions { allowed_lateness_ms: u64::MAX, ..DetectorOptions::default() };
     let mut detector = Detector::new(setup::rules(), options);
     let mut effects = Vec::new();
     let mut now_ms = 0;

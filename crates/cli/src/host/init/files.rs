@@ -113,7 +113,7 @@ impl Writer<'_> {
         if !absolute.is_dir() {
             bail!("{}: give the folder that holds it, which is copied to each node", rules.display());
         }
-        for source in packs::sources(&absolute) {
+        for source in packs::source_paths(&absolute) {
             if source.canonicalize().is_ok_and(|source| !source.starts_with(&absolute)) {
                 bail!("{}: {} is outside, and is not copied to the nodes", rules.display(), source.display());
             }

@@ -4,7 +4,8 @@ use super::input::{Events, Rules};
 use anyhow::{Result, bail};
 use detection::normalise::normalise;
 use detection::report::{
-    self, CorrelationExplained, Explanation, FieldExplained, GroupExplained, Part, SelectionExplained,
+    self, CorrelationExplanation, FieldExplanation, GroupExplanation, NodeExplanation, RuleExplanation,
+    SelectionExplanation,
 };
 use serde::Serialize;
 use std::io::Write;
@@ -14,7 +15,7 @@ struct Output {
     /// For each event, the rules that match, or the one that `--rule` names.
     events: Vec<Line>,
     /// The correlations over all events.
-    correlations: Vec<CorrelationExplained>,
+    correlations: Vec<CorrelationExplanation>,
 }
 
 /// The explanation of one event.
@@ -24,7 +25,7 @@ struct Line {
     event: usize,
     /// The reason why the event cannot be read.
     rejected: Option<String>,
-    rules: Vec<Explanation>,
+    rules: Vec<RuleExplanation>,
 }
 
 pub(super) fn explain(rules: &Rules, rule: Option<&str>, events: &Events) -> Result<()> {
@@ -72,7 +73,7 @@ fn mark(holds: bool) -> &'static str {
     if holds { "yes" } else { "no " }
 }
 
-fn print(out: &mut impl Write, explanation: &Explanation) -> Result<()> {
+fn print(out: &mut impl Write, explanation: &RuleExplanation) -> Result<()> {
     let verdict = if explanation.matches { "matches" } else { "does not match" };
     writeln!(out, "\n{} ({}) {verdict}", explanation.title, explanation.rule)?;
     let wanted = serde_json::to_string(&explanation.wanted_source)?;
@@ -92,24 +93,24 @@ fn print(out: &mut impl Write, explanation: &Explanation) -> Result<()> {
     Ok(())
 }
 
-fn print_selection(out: &mut impl Write, prefix: &str, selection: &SelectionExplained) -> Result<()> {
+fn print_selection(out: &mut impl Write, prefix: &str, selection: &SelectionExplanation) -> Result<()> {
     writeln!(out, "  {} {prefix}{}", mark(selection.holds), selection.name)?;
     print_part(out, &selection.part, 2)
 }
 
-fn print_part(out: &mut impl Write, part: &Part, depth: usize) -> Result<()> {
+fn print_part(out: &mut impl Write, part: &NodeExplanation, depth: usize) -> Result<()> {
     let indent = "  ".repeat(depth);
     match part {
-        Part::All { holds, parts } | Part::Any { holds, parts } => {
-            let word = if matches!(part, Part::All { .. }) { "all of" } else { "one of" };
+        NodeExplanation::All { holds, parts } | NodeExplanation::Any { holds, parts } => {
+            let word = if matches!(part, NodeExplanation::All { .. }) { "all of" } else { "one of" };
             writeln!(out, "{indent}{} {word}", mark(*holds))?;
             parts.iter().try_for_each(|part| print_part(out, part, depth + 1))
         }
-        Part::Not { holds, part } => {
+        NodeExplanation::Not { holds, part } => {
             writeln!(out, "{indent}{} not", mark(*holds))?;
             print_part(out, part, depth + 1)
         }
-        Part::Field(FieldExplained { holds, field, written, met, unmet, values, .. }) => {
+        NodeExplanation::Field(FieldExplanation { holds, field, written, met, unmet, values, .. }) => {
             let is = if values.is_empty() { "is not there".to_owned() } else { format!("is {}", values.join(", ")) };
             let written =
                 if written.is_empty() { String::new() } else { format!(" (the rule's {})", written.join(", ")) };
@@ -121,15 +122,15 @@ fn print_part(out: &mut impl Write, part: &Part, depth: usize) -> Result<()> {
     }
 }
 
-fn print_correlation(out: &mut impl Write, explained: &CorrelationExplained) -> Result<()> {
-    let CorrelationExplained { rule, title, waits_for, timespan_ms, group_by, fired, feeds, groups, groups_total } =
+fn print_correlation(out: &mut impl Write, explained: &CorrelationExplanation) -> Result<()> {
+    let CorrelationExplanation { rule, title, waits_for, timespan_ms, group_by, fired, feeds, groups, groups_total } =
         explained;
     let verdict = if *fired == 0 { "did not fire".to_owned() } else { format!("fired {fired} times") };
     writeln!(out, "\n{title} ({rule}) {verdict}")?;
     let by = if group_by.is_empty() { String::new() } else { format!(", by {}", group_by.join(", ")) };
     writeln!(out, "  waits for {waits_for} within {} s{by}", timespan_ms / 1_000)?;
     for feed in feeds {
-        let lacking: Vec<&str> = feed.lacking.iter().map(String::as_str).collect();
+        let lacking: Vec<&str> = feed.missing_fields.iter().map(String::as_str).collect();
         let left_out = match feed.left_out {
             0 => String::new(),
             count => format!("; {count} of them count for nothing: they have no {}", lacking.join(", ")),
@@ -142,7 +143,7 @@ fn print_correlation(out: &mut impl Write, explained: &CorrelationExplained) -> 
             feed.matched
         )?;
     }
-    for GroupExplained { group, fired, events, best } in groups {
+    for GroupExplanation { group, fired, events, best } in groups {
         let key: Vec<String> = group.iter().map(|(field, value)| format!("{field}={value}")).collect();
         let key = if key.is_empty() { "all together".to_owned() } else { key.join(", ") };
         writeln!(out, "  {} {key}: {events} events, fired {fired} times; {best}", mark(*fired > 0))?;

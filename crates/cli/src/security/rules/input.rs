@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use detection::packs;
-use detection::rules::{RuleSet, Shadowed, load_tree};
+use detection::rules::{BuiltInOverride, RuleSet, load_tree};
 use detection::sigma::{Pipeline, RuleError};
 use detection::source::{ndjson, text};
 use detection::{Position, RawEvent, SourceKind};
@@ -84,11 +84,14 @@ impl Rules {
     }
 
     /// Returns the rules and files that would take the place of built-in ones on a node.
-    pub fn shadowed(&self) -> Result<Vec<Shadowed>> {
+    pub fn shadowed(&self) -> Result<Vec<BuiltInOverride>> {
         let source = RuleSource::new(true, Some(self.folder.clone()));
         // A node reads subfolders and pipelines only through a `packs.toml`.
         let source = source.filter(|_| !self.nested && self.pipeline.is_empty());
-        Ok(source.map(|source| source.load()).transpose()?.map_or_else(Vec::new, |(all, _)| all.shadowed().to_vec()))
+        Ok(source
+            .map(|source| source.load())
+            .transpose()?
+            .map_or_else(Vec::new, |(all, _)| all.built_in_overrides().to_vec()))
     }
 
     fn pipeline(&self) -> Result<Pipeline> {
@@ -98,7 +101,7 @@ impl Rules {
                 Pipeline::ocsf()
             } else {
                 let text = std::fs::read_to_string(name).with_context(|| name.clone())?;
-                Pipeline::read(&name.as_str().into(), &text)?
+                Pipeline::parse(&name.as_str().into(), &text)?
             };
             pipeline = pipeline.then(next);
         }

@@ -3,28 +3,28 @@
 //! A rule with a placeholder that has no values is refused. The placeholder would never match, so its negation would
 //! match everything.
 
-use crate::sigma::effect::ParseContext;
-use crate::sigma::error::Reason;
-use crate::sigma::pipeline::{Filling, PLACEHOLDER_VALUES_MAX};
+use crate::sigma::context::ParseContext;
+use crate::sigma::error::RuleErrorKind;
+use crate::sigma::pipeline::{PLACEHOLDER_VALUES_MAX, PlaceholderValues};
 
 /// Replaces the placeholders of a text and returns one text for each combination of their values.
-pub(super) fn expand(text: &str, is_regex: bool, ctx: &mut ParseContext<'_>) -> Result<Vec<String>, Reason> {
+pub(super) fn expand(text: &str, is_regex: bool, ctx: &mut ParseContext<'_>) -> Result<Vec<String>, RuleErrorKind> {
     let mut texts = vec![String::new()];
     let mut rest = text;
     while let Some((before, name, after)) = next_placeholder(rest) {
         let taxonomy = ctx.taxonomy.clone();
-        let filling = taxonomy.pipeline.fill(&taxonomy.source, name);
-        ctx.effect.filled(name, &filling);
+        let filling = taxonomy.pipeline.placeholder_values(&taxonomy.source, name);
+        ctx.changes.record_placeholder(name, &filling);
         let values: Vec<String> = match filling {
-            Filling::Values(values) if is_regex => values.iter().map(|value| regex::escape(value)).collect(),
-            Filling::Values(values) => values.to_vec(),
-            Filling::Anything => vec![if is_regex { ".*" } else { "*" }.to_owned()],
-            Filling::Nothing => return Err(Reason::UnfilledPlaceholder { name: name.to_owned() }),
+            PlaceholderValues::Values(values) if is_regex => values.iter().map(|value| regex::escape(value)).collect(),
+            PlaceholderValues::Values(values) => values.to_vec(),
+            PlaceholderValues::Wildcard => vec![if is_regex { ".*" } else { "*" }.to_owned()],
+            PlaceholderValues::Undefined => return Err(RuleErrorKind::UnfilledPlaceholder { name: name.to_owned() }),
         };
         if texts.len().saturating_mul(values.len()) > PLACEHOLDER_VALUES_MAX {
-            return Err(Reason::Wrong { key: text.to_owned(), expected: "at most 10000 values" });
+            return Err(RuleErrorKind::InvalidValue { key: text.to_owned(), expected: "at most 10000 values" });
         }
-        let before = unescaped(before);
+        let before = unescape_percent(before);
         let before = before.as_str();
         let longest = |texts: &[String]| texts.iter().map(String::len).max().unwrap_or(0);
         let length = longest(&texts) + before.len() + longest(&values);
@@ -33,7 +33,7 @@ pub(super) fn expand(text: &str, is_regex: bool, ctx: &mut ParseContext<'_>) -> 
             texts.iter().flat_map(|text| values.iter().map(move |value| format!("{text}{before}{value}"))).collect();
         rest = after;
     }
-    let rest = unescaped(rest);
+    let rest = unescape_percent(rest);
     texts.iter_mut().for_each(|text| text.push_str(&rest));
     Ok(texts)
 }
@@ -57,7 +57,7 @@ fn is_escaped(before: &str) -> bool {
 }
 
 /// Returns the text without the backslashes that escape a `%`.
-fn unescaped(text: &str) -> String {
+fn unescape_percent(text: &str) -> String {
     let mut unescaped = String::with_capacity(text.len());
     for (index, part) in text.split('%').enumerate() {
         if index > 0 {
@@ -76,13 +76,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_escaped_percent_sign_begins_no_placeholder() {
+    fn escaped_percent_starts_no_placeholder() {
         assert_eq!(next_placeholder(r"\%plain%name%"), Some((r"\%plain", "name", "")));
         assert_eq!(next_placeholder(r"\\%name%x"), Some((r"\\", "name", "x")));
         assert_eq!(next_placeholder(r"\\\%name%x"), None);
         assert_eq!(next_placeholder("100% of %a b% and %c%"), Some(("100% of %a b% and ", "c", "")));
-        for (text, expect) in [(r"\%a\\%b", r"%a\\%b"), (r"\\\%", r"\\%"), ("%", "%"), (r"a\", r"a\")] {
-            assert_eq!(unescaped(text), expect, "{text}");
+        for (text, expected) in [(r"\%a\\%b", r"%a\\%b"), (r"\\\%", r"\\%"), ("%", "%"), (r"a\", r"a\")] {
+            assert_eq!(unescape_percent(text), expected, "{text}");
         }
     }
 }

@@ -3,7 +3,7 @@
 //! The parser limits how often aliases are followed, but not the size of each. A list of 10,000 aliases, each of a list
 //! of 10,000 values, would turn a file of some kilobytes into gigabytes of memory.
 
-use crate::sigma::Reason;
+use crate::sigma::RuleErrorKind;
 use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
@@ -19,9 +19,9 @@ const BRACKETS_MAX: usize = 20_000;
 
 /// Refuses a text that exceeds `weight_max` after its aliases are resolved, or that may nest too deep to be parsed in
 /// time. Does not report any other error.
-pub(crate) fn weigh(text: &str, weight_max: usize) -> Result<(), Reason> {
+pub(crate) fn check_weight(text: &str, weight_max: usize) -> Result<(), RuleErrorKind> {
     if text.bytes().filter(|byte| matches!(byte, b'[' | b'{')).count() > BRACKETS_MAX {
-        return Err(Reason::TooManyBrackets { max: BRACKETS_MAX });
+        return Err(RuleErrorKind::TooManyBrackets { max: BRACKETS_MAX });
     }
     // A text cannot grow without an anchor and an alias.
     if !text.contains('&') || !text.contains('*') {
@@ -29,7 +29,7 @@ pub(crate) fn weigh(text: &str, weight_max: usize) -> Result<(), Reason> {
     }
     let remaining = Cell::new(weight_max);
     let _ = Weigher(&remaining).deserialize(serde_yaml_ng::Deserializer::from_str(text));
-    if remaining.get() == 0 { Err(Reason::TooLarge) } else { Ok(()) }
+    if remaining.get() == 0 { Err(RuleErrorKind::TooLarge) } else { Ok(()) }
 }
 
 /// Visits a value and subtracts its weight (approximate bytes) from the remainder. Fails once that reaches zero.
@@ -108,17 +108,17 @@ mod tests {
     use super::*;
 
     fn is_refused(text: &str) -> bool {
-        weigh(text, 1024 * 1024) == Err(Reason::TooLarge)
+        check_weight(text, 1024 * 1024) == Err(RuleErrorKind::TooLarge)
     }
 
     #[test]
-    fn what_aliases_make_large_is_refused_and_what_they_do_not_is_read() {
+    fn only_oversized_alias_expansions_are_refused() {
         let ones = vec!["1"; 4_000].join(",");
-        let many = vec!["*a"; 4_000].join(",");
-        assert!(is_refused(&format!("x: &a [{ones}]\ny: [{many}]\n")));
-        assert!(is_refused(&format!("x: &a {}\ny: [{many}]\n", "a".repeat(4_000))), "alias of a long string");
-        assert!(is_refused(&format!("x: &a [{ones}]\ny: !tag [{many}]\n")), "aliases under a tag");
-        assert!(is_refused(&format!("x: &a {{k: [{ones}]}}\n? [{many}]\n: 1\n")), "aliases in a key");
+        let aliases = vec!["*a"; 4_000].join(",");
+        assert!(is_refused(&format!("x: &a [{ones}]\ny: [{aliases}]\n")));
+        assert!(is_refused(&format!("x: &a {}\ny: [{aliases}]\n", "a".repeat(4_000))), "alias of a long string");
+        assert!(is_refused(&format!("x: &a [{ones}]\ny: !tag [{aliases}]\n")), "aliases under a tag");
+        assert!(is_refused(&format!("x: &a {{k: [{ones}]}}\n? [{aliases}]\n: 1\n")), "aliases in a key");
         assert!(!is_refused(&format!("x: &a [{ones}]\ny: *a\nz: 'a & b * c'\n")));
         assert!(!is_refused("x: &a [*a, *b\n"), "invalid YAML is left to the parser");
     }

@@ -32,9 +32,9 @@ const WORDS: [&str; 21] = [
     "line\r\nbreak\tx",
 ];
 /// The fields of rules. Events have `h` under two other names.
-const FIELDS: [&str; 7] = ["f", "g", "n.x", "n.y", "EventID", "class_uid", "h"];
+const RULE_FIELDS: [&str; 7] = ["f", "g", "n.x", "n.y", "EventID", "class_uid", "h"];
 /// The fields of events, some of which no rule uses.
-const NAMES: [&str; 8] = ["f", "g", "x", "EventID", "n", "n.x", "class_uid", "\u{e9}"];
+const EVENT_FIELDS: [&str; 8] = ["f", "g", "x", "EventID", "n", "n.x", "class_uid", "\u{e9}"];
 const MODIFIERS: [&str; 57] = [
     "",
     "",
@@ -116,7 +116,7 @@ fn rule_value() -> impl Strategy<Value = Value> {
 }
 
 /// Returns a value that fits a modifier. Other tests cover values that do not fit.
-fn fitting(modifier: &'static str) -> BoxedStrategy<Value> {
+fn value_for_modifier(modifier: &'static str) -> BoxedStrategy<Value> {
     match modifier {
         "|gt" | "|gte" | "|lt" | "|lte" => (-5_i64..15).prop_map(Value::from).boxed(),
         "|hour" | "|day|gte" | "|minute" | "|week|lt" | "|month|neq" => (0_i64..60).prop_map(Value::from).boxed(),
@@ -145,7 +145,7 @@ fn fitting(modifier: &'static str) -> BoxedStrategy<Value> {
         )
         .prop_map(Value::from)
         .boxed(),
-        "|fieldref" | "|fieldref|contains" => proptest::sample::select(&FIELDS[..]).prop_map(Value::from).boxed(),
+        "|fieldref" | "|fieldref|contains" => proptest::sample::select(&RULE_FIELDS[..]).prop_map(Value::from).boxed(),
         "|cased"
         | "|contains|cased"
         | "|base64"
@@ -165,11 +165,11 @@ fn fitting(modifier: &'static str) -> BoxedStrategy<Value> {
     }
 }
 
-fn item() -> impl Strategy<Value = (String, Value)> {
+fn selection_entry() -> impl Strategy<Value = (String, Value)> {
     // Most rules use the same field, so that they often match.
-    let field = prop_oneof![3 => Just("f"), 1 => proptest::sample::select(&FIELDS[..])];
+    let field = prop_oneof![3 => Just("f"), 1 => proptest::sample::select(&RULE_FIELDS[..])];
     (field, proptest::sample::select(&MODIFIERS[..])).prop_flat_map(|(field, modifier)| {
-        proptest::collection::vec(fitting(modifier), 1..9).prop_map(move |mut values| {
+        proptest::collection::vec(value_for_modifier(modifier), 1..9).prop_map(move |mut values| {
             let value = if values.len() == 1 { values.remove(0) } else { Value::Array(values) };
             (format!("{field}{modifier}"), value)
         })
@@ -177,7 +177,7 @@ fn item() -> impl Strategy<Value = (String, Value)> {
 }
 
 fn selection() -> impl Strategy<Value = Value> {
-    let map = proptest::collection::vec(item(), 1..3)
+    let map = proptest::collection::vec(selection_entry(), 1..3)
         .prop_map(|items| Value::Object(items.into_iter().collect::<Map<String, Value>>()))
         .boxed();
     prop_oneof![
@@ -243,7 +243,7 @@ fn base64(text: &str) -> String {
 }
 
 pub fn event() -> impl Strategy<Value = String> {
-    let name = prop_oneof![2 => Just("f"), 3 => proptest::sample::select(&NAMES[..])];
+    let name = prop_oneof![2 => Just("f"), 3 => proptest::sample::select(&EVENT_FIELDS[..])];
     let fields = proptest::collection::vec((name, event_value()), 0..6);
     let nested = proptest::option::of((event_value(), event_value()));
     let source = proptest::sample::select(
@@ -266,22 +266,28 @@ pub fn event() -> impl Strategy<Value = String> {
             r#"{"winlog":{"channel":"Security","event_id":"4625","event_data":{"f":"ab","x":"a"}}}"#,
         ][..],
     );
-    (fields, nested, source, any::<(bool, bool)>()).prop_map(|(fields, nested, source, (pretty, unusual))| {
-        let mut event: Map<String, Value> = serde_json::from_str(source).unwrap();
-        event.insert("time".to_owned(), json!(NOW_MS));
-        for (name, value) in fields {
-            // Fields that determine the log source or class must be numbers, or the event is rejected.
-            let value = if name == "class_uid" { json!(3002) } else { value };
-            event.insert(name.to_owned(), value);
-        }
-        if let Some((x, y)) = nested {
-            event.insert("n".to_owned(), json!({"x": x, "y": y}));
-        }
-        let event = Value::Object(event);
-        let text = if pretty { serde_json::to_string_pretty(&event).unwrap() } else { event.to_string() };
-        // Unnecessary escapes do not change the meaning.
-        if unusual { text.replace('/', "\\/").replace("foo", "\\u0066oo").replace('é', "\\u00E9") } else { text }
-    })
+    (fields, nested, source, any::<(bool, bool)>()).prop_map(
+        |(fields, nested, source, (pretty, has_optional_escapes))| {
+            let mut event: Map<String, Value> = serde_json::from_str(source).unwrap();
+            event.insert("time".to_owned(), json!(NOW_MS));
+            for (name, value) in fields {
+                // Fields that determine the log source or class must be numbers, or the event is rejected.
+                let value = if name == "class_uid" { json!(3002) } else { value };
+                event.insert(name.to_owned(), value);
+            }
+            if let Some((x, y)) = nested {
+                event.insert("n".to_owned(), json!({"x": x, "y": y}));
+            }
+            let event = Value::Object(event);
+            let text = if pretty { serde_json::to_string_pretty(&event).unwrap() } else { event.to_string() };
+            // Unnecessary escapes do not change the meaning.
+            if has_optional_escapes {
+                text.replace('/', "\\/").replace("foo", "\\u0066oo").replace('é', "\\u00E9")
+            } else {
+                text
+            }
+        },
+    )
 }
 
 /// A filter for the rules of one log source.
@@ -291,10 +297,10 @@ const FILTER: &str = "title: filter\nlogsource: {product: p}\nfilter: {rules: an
 fn pipeline() -> Pipeline {
     let text = "vars: {some: [a, 'b*', B], one: c}\ntransformations:\n  - {type: value_placeholders}\n  \
                 - {type: field_name_mapping, mapping: {h: [f, n.x]}}\n";
-    Pipeline::read(&"random.yml".into(), text).unwrap()
+    Pipeline::parse(&"random.yml".into(), text).unwrap()
 }
 
-pub fn rules_of(rules: &[Value]) -> RuleSet {
+pub fn build_rule_set(rules: &[Value]) -> RuleSet {
     let text: Vec<String> = rules
         .iter()
         .enumerate()

@@ -1,7 +1,7 @@
 //! The phase changes of rules in a rollout, as they are reported in logs, the audit log and alerts.
 
 use detection::alert::{EventSummary, RuleReference};
-use detection::rollout::{Fault, SetId};
+use detection::rollout::{AbortReason, RuleSetId};
 use detection::rules::RuleSet;
 use detection::{Alert, EventId, Severity};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,13 +32,18 @@ pub(crate) enum Kind {
 pub(crate) struct Change {
     pub(crate) kind: Kind,
     /// The identity of the first changed rules.
-    set: SetId,
+    set: RuleSetId,
     rules: Vec<Arc<str>>,
-    faults: Vec<Fault>,
+    faults: Vec<AbortReason>,
 }
 
 impl Change {
-    pub fn of<'a>(kind: Kind, set: SetId, rules: impl IntoIterator<Item = &'a Arc<str>>, why: Option<Fault>) -> Self {
+    pub fn of<'a>(
+        kind: Kind,
+        set: RuleSetId,
+        rules: impl IntoIterator<Item = &'a Arc<str>>,
+        why: Option<AbortReason>,
+    ) -> Self {
         Self { kind, set, rules: rules.into_iter().cloned().collect(), faults: why.into_iter().collect() }
     }
 
@@ -108,16 +113,16 @@ fn join_first(all: &[Arc<str>], separator: &str) -> String {
     }
 }
 
-pub(super) fn fault_text(fault: &Fault) -> String {
+pub(super) fn fault_text(fault: &AbortReason) -> String {
     match fault {
-        Fault::Refused { documents } => format!("{documents} documents were refused"),
-        Fault::Failed { rule, why } => format!("{rule} failed: {why}"),
-        Fault::Volume { rule, alerts, allowed } => {
+        AbortReason::InvalidRules { documents } => format!("{documents} documents were refused"),
+        AbortReason::Failed { rule, reason: why } => format!("{rule} failed: {why}"),
+        AbortReason::TooManyAlerts { rule, alerts, allowed } => {
             format!("{rule} raised, or would have raised, {alerts} alerts where {allowed} are allowed")
         }
-        Fault::Replaced => "replaced by newer rules".to_owned(),
-        Fault::TakenBack => "the change was reverted".to_owned(),
-        Fault::Abandoned => "the rollout was abandoned".to_owned(),
+        AbortReason::Replaced => "replaced by newer rules".to_owned(),
+        AbortReason::Reverted => "the change was reverted".to_owned(),
+        AbortReason::Cancelled => "the rollout was abandoned".to_owned(),
     }
 }
 

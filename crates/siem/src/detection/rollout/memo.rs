@@ -3,8 +3,8 @@
 //! have the previous rules.
 
 use crate::rules::snapshot::RuleSnapshot;
-use detection::rollout::{Rollout, SetId};
-use detection::rules::{Assignments, RuleSet};
+use detection::rollout::{Rollout, RuleSetId};
+use detection::rules::{RuleAssignments, RuleSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,12 +20,12 @@ pub(crate) struct Memo {
     pub version: u64,
     pub held: Vec<HeldBack>,
     /// The identity of the rules of all shards.
-    pub known: SetId,
+    pub known: RuleSetId,
     /// The ids of the rules that raised alerts.
     pub detecting: BTreeSet<Arc<str>>,
     /// The tenants with the rules that they had disabled.
     pub disabled: BTreeSet<(Arc<str>, Arc<str>)>,
-    pub assignments: Assignments,
+    pub assignments: RuleAssignments,
 }
 
 /// A rule group whose previous rules are active.
@@ -33,7 +33,7 @@ pub(crate) struct Memo {
 pub(crate) struct HeldBack {
     pub ids: BTreeSet<Arc<str>>,
     pub before_version: u64,
-    pub now: SetId,
+    pub now: RuleSetId,
     pub failure: Option<String>,
 }
 
@@ -71,7 +71,7 @@ impl Memo {
         let sets = load_versions(present, versions, &share).await?;
         let held = self.held.iter().filter_map(|one| Some((&**sets.get(&one.before_version)?, one.ids.clone())));
         let requested = sets.get(&self.version).cloned().unwrap_or_else(|| share(&present.rules));
-        Some(Arc::new(requested.with(&held.collect::<Vec<_>>())))
+        Some(Arc::new(requested.with_parts(&held.collect::<Vec<_>>())))
     }
 }
 

@@ -20,8 +20,8 @@ use super::status::{InRollout, Rejected, Status, top_rules};
 use crate::rules::snapshot::Forecasts;
 use change::{Change, Kind};
 use detection::engine::{Detector, Effect};
-use detection::rollout::{self, Input, RolloutLimits, SetId};
-use detection::rules::{Difference, RuleSet};
+use detection::rollout::{self, Input, RolloutLimits, RuleSetId};
+use detection::rules::{PartChange, RuleSet};
 use detection::{EventOwner, RawEvent};
 use memo::{HeldBack, Watched};
 use part::{Differences, Part, Promotion, Reconciliation};
@@ -37,7 +37,7 @@ struct Secondary {
 
 impl Secondary {
     fn of(detector: Detector) -> Self {
-        let counted = detector.shadows().iter().map(|(rule, seen)| (rule.clone(), seen.alerts)).collect();
+        let counted = detector.shadows().iter().map(|(rule, seen)| (rule.clone(), seen.count)).collect();
         Self { detector, counted }
     }
 
@@ -45,9 +45,9 @@ impl Secondary {
     fn new_alerts(&mut self) -> BTreeMap<Arc<str>, u64> {
         let mut alerts = BTreeMap::new();
         for (rule, seen) in self.detector.shadows() {
-            let counted = self.counted.insert(rule.clone(), seen.alerts).unwrap_or(0);
-            if seen.alerts > counted {
-                alerts.insert(rule.clone(), seen.alerts - counted);
+            let counted = self.counted.insert(rule.clone(), seen.count).unwrap_or(0);
+            if seen.count > counted {
+                alerts.insert(rule.clone(), seen.count - counted);
             }
         }
         alerts
@@ -62,7 +62,7 @@ pub(crate) struct Rollouts {
     requested: Arc<RuleSet>,
     /// The active rules: the requested ones, except that groups in shadow and failed groups keep their previous rules.
     active: Arc<RuleSet>,
-    active_id: SetId,
+    active_id: RuleSetId,
     /// The groups that are not active yet, are watched, or have failed.
     parts: Vec<Part>,
     secondary: Option<Secondary>,
@@ -72,7 +72,7 @@ pub(crate) struct Rollouts {
     /// Whether a phase has changed since the last [`Self::apply`].
     needs_apply: bool,
     /// The watched groups as they were last saved, each with whether it had its forecast.
-    taken_watched: Option<Vec<(SetId, bool)>>,
+    taken_watched: Option<Vec<(RuleSetId, bool)>>,
 }
 
 impl Rollouts {
@@ -117,8 +117,8 @@ impl Rollouts {
     /// and would detect nothing during a rollout.
     pub fn begin_with(&mut self, first: &Arc<RuleSet>) {
         if self.version == 0
-            && self.requested.identity() == RuleSet::default().identity()
-            && first.identity() != self.requested.identity()
+            && self.requested.content_hash() == RuleSet::default().content_hash()
+            && first.content_hash() != self.requested.content_hash()
         {
             self.requested = Arc::clone(first);
             self.record(vec![Change::of(Kind::Immediate, first.fingerprint(), &BTreeSet::new(), None)]);
@@ -128,7 +128,7 @@ impl Rollouts {
     /// Takes the rules that this node has loaded, and their forecast if it is available.
     pub fn propose(&mut self, now_ms: u64, new: Arc<RuleSet>, forecast: Option<&Forecasts>) {
         self.flush_events(now_ms);
-        if !Arc::ptr_eq(&self.requested, &new) && self.requested.identity() != new.identity() {
+        if !Arc::ptr_eq(&self.requested, &new) && self.requested.content_hash() != new.content_hash() {
             self.start_rollouts(now_ms, new);
         }
         if let Some(forecast) = forecast {
@@ -139,7 +139,7 @@ impl Rollouts {
     /// Compares new rules with the active ones: ends the rollouts that they make obsolete, and starts the new ones.
     fn start_rollouts(&mut self, now_ms: u64, new: Arc<RuleSet>) {
         let held = self.held_back();
-        let mut differences = Differences::new(self.active.differences(&new));
+        let mut differences = Differences::new(self.active.changed_parts(&new));
         let mut changes = Vec::new();
         self.parts.retain_mut(|part| match differences.reconcile(part) {
             Reconciliation::Continue => true,
@@ -150,8 +150,8 @@ impl Rollouts {
             }
         });
         // Rules that raise no new alerts need no rollout.
-        let (staged, at_once): (Vec<Difference>, Vec<Difference>) =
-            differences.left().into_iter().partition(|difference| !difference.raises.is_empty());
+        let (staged, at_once): (Vec<PartChange>, Vec<PartChange>) =
+            differences.left().into_iter().partition(|difference| !difference.newly_alerting.is_empty());
         // New rules that neither start nor end a rollout are reported too, even if no semantic hash has changed.
         if !at_once.is_empty() || staged.is_empty() && changes.is_empty() {
             let rules = at_once.iter().flat_map(|difference| &difference.ids);
@@ -199,7 +199,7 @@ impl Rollouts {
     pub(crate) fn take_watched(&mut self) -> Option<Vec<Watched>> {
         let parts =
             || self.parts.iter().filter_map(|part| Some((part, part.trial().filter(|_| !part.is_in_shadow())?)));
-        let now = Some(Vec::from_iter(parts().map(|(part, trial)| (part.now, trial.is_foretold()))));
+        let now = Some(Vec::from_iter(parts().map(|(part, trial)| (part.now, trial.has_forecast()))));
         (now != self.taken_watched).then(|| {
             self.taken_watched = now;
             parts().map(|(part, _)| part.watched()).collect()
@@ -208,11 +208,12 @@ impl Rollouts {
 
     /// Continues the watches of the previous leaseholder. `versions` has the rules from before each change.
     pub(crate) fn watch_again(&mut self, watched: Vec<Watched>, versions: &BTreeMap<u64, Arc<RuleSet>>) {
-        let mut rollouts: BTreeMap<(u64, SetId), _> =
+        let mut rollouts: BTreeMap<(u64, RuleSetId), _> =
             watched.into_iter().map(|one| ((one.before_version, one.rollout.active()), one)).collect();
         for (version, all) in versions {
-            let found = all.differences(&self.active).into_iter();
-            let found = Vec::from_iter(found.filter_map(|one| Some((rollouts.remove(&(*version, one.now))?, one))));
+            let found = all.changed_parts(&self.active).into_iter();
+            let found =
+                Vec::from_iter(found.filter_map(|one| Some((rollouts.remove(&(*version, one.new_fingerprint))?, one))));
             let before = Arc::new(all.part(&found.iter().flat_map(|(_, one)| one.ids.clone()).collect()));
             for (watched, difference) in found {
                 self.parts.push(Part::new(0, difference, &before, self.limits.clone()).continuing(watched));
@@ -229,11 +230,11 @@ impl Rollouts {
             let allowed = part_of(rule).and_then(|part| part.allowed(rule, now_ms));
             (rule.clone(), *alerts, allowed)
         };
-        let trial = trials().map(rollout::Trial::since_ms).min().map(|since_ms| InRollout {
+        let trial = trials().map(rollout::RolloutCandidate::since_ms).min().map(|since_ms| InRollout {
             set: Some(self.requested.fingerprint()),
             since_ms,
-            events: trials().map(rollout::Trial::events).max().unwrap_or(0),
-            is_foretold: trials().all(rollout::Trial::is_foretold),
+            events: trials().map(rollout::RolloutCandidate::events).max().unwrap_or(0),
+            is_foretold: trials().all(rollout::RolloutCandidate::has_forecast),
             new: self.parts.iter().filter(|part| part.trial().is_some()).map(|part| part.raises.len() as u64).sum(),
             first: first.iter().map(allowed).collect(),
             phases: first.iter().filter_map(|(rule, _)| Some((rule.clone(), part_of(rule)?.rule_phase()?))).collect(),
@@ -261,7 +262,7 @@ impl Rollouts {
     pub fn process(&mut self, now_ms: u64, raw: &RawEvent, owner: EventOwner<'_>) {
         if let Some(secondary) = &mut self.secondary {
             // The active detector has already reported events that cannot be parsed.
-            let _ = secondary.detector.gather(now_ms, raw, owner, &mut Vec::new());
+            let _ = secondary.detector.process_raw_batched(now_ms, raw, owner, &mut Vec::new());
         }
     }
 
@@ -277,7 +278,7 @@ impl Rollouts {
     /// Counts events that were read, and passes each group its alerts: those in shadow, or those among `effects`.
     pub(crate) fn observe(&mut self, now_ms: u64, events: usize, effects: &[Effect]) {
         if let Some(secondary) = &mut self.secondary {
-            secondary.detector.settle(now_ms, &mut Vec::new());
+            secondary.detector.flush(now_ms, &mut Vec::new());
         }
         if self.parts.is_empty() {
             return;
@@ -298,7 +299,7 @@ impl Rollouts {
             // Until the detectors know the group's phase, their alerts belong to the previous one.
             let own = seen.iter().filter(|(rule, _)| part.is_applied && part.raises.contains(*rule));
             let alerts: BTreeMap<Arc<str>, u64> = own.map(|(rule, count)| (rule.clone(), *count)).collect();
-            (!alerts.is_empty()).then_some(Input::Seen { events: 0, alerts })
+            (!alerts.is_empty()).then_some(Input::Progress { events: 0, alerts })
         });
     }
 
@@ -309,13 +310,13 @@ impl Rollouts {
 
     /// Activates the groups in shadow that an operator has promoted.
     pub(crate) fn promote(&mut self, now_ms: u64, promotions: &[Promotion]) {
-        self.step_all(now_ms, |part| part.is_promoted(promotions).then_some(Input::Charge));
+        self.step_all(now_ms, |part| part.is_promoted(promotions).then_some(Input::Promote));
     }
 
     fn flush_events(&mut self, now_ms: u64) {
         let events = std::mem::take(&mut self.events);
         if events > 0 {
-            self.step_all(now_ms, |_| Some(Input::Seen { events, alerts: BTreeMap::new() }));
+            self.step_all(now_ms, |_| Some(Input::Progress { events, alerts: BTreeMap::new() }));
         }
     }
 
@@ -344,7 +345,7 @@ impl Rollouts {
         }
         self.active = match previous_rules(self.parts.iter().filter(|part| part.is_held_back())) {
             held if held.is_empty() => Arc::clone(&self.requested),
-            held => Arc::new(self.requested.with(&held)),
+            held => Arc::new(self.requested.with_parts(&held)),
         };
         self.active_id = self.active.fingerprint();
         self.needs_apply = true;
@@ -363,13 +364,14 @@ impl Rollouts {
         if !trials.is_empty() {
             let in_shadow = trials.iter().filter(|part| part.is_in_shadow()).flat_map(|part| part.ids.iter().cloned());
             let new = self.requested.part(&in_shadow.collect());
-            let all = new.with(&previous_rules(trials.into_iter().filter(|part| !part.is_in_shadow())));
-            let own = all.beyond(&self.active).in_shadow();
-            self.secondary = Some(Secondary::of(detector.beside(own, old.as_ref())));
+            let all = new.with_parts(&previous_rules(trials.into_iter().filter(|part| !part.is_in_shadow())));
+            let own = all.changed_from(&self.active).in_shadow();
+            self.secondary = Some(Secondary::of(detector.fork(own, old.as_ref())));
         }
         if !Arc::ptr_eq(&detector.shared_rules(), &self.active) {
             let rules = Arc::clone(&self.active);
-            let detection::engine::Reloaded { carried, keys, begun, dropped } = detector.exchange(rules, old.as_ref());
+            let detection::engine::ReloadSummary { retained: carried, keys, started: begun, dropped } =
+                detector.reload_with(rules, old.as_ref());
             tracing::info!(carried, keys, begun, dropped, "the active rules have changed");
         }
     }

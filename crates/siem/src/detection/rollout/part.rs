@@ -8,8 +8,8 @@ use super::memo::Watched;
 use crate::detection::status::RulePhase;
 use crate::rules::snapshot::Forecasts;
 use detection::SemanticHash;
-use detection::rollout::{self, Effect, Fault, Input, Phase, Rollout, RolloutLimits, SetId};
-use detection::rules::{Difference, RuleSet};
+use detection::rollout::{self, AbortReason, Effect, Input, Rollout, RolloutLimits, RolloutPhase, RuleSetId};
+use detection::rules::{PartChange, RuleSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,8 +23,8 @@ pub(super) struct Part {
     /// The semantic hash of each of its new rules.
     meanings: BTreeSet<(Arc<str>, SemanticHash)>,
     /// The semantic hashes of the group before and after the change.
-    was: SetId,
-    pub(super) now: SetId,
+    was: RuleSetId,
+    pub(super) now: RuleSetId,
     /// The previous rules, including those of other groups that changed at the same time.
     pub(super) before: Arc<RuleSet>,
     /// The version of the settings that has those.
@@ -40,8 +40,14 @@ pub(super) struct Part {
 
 impl Part {
     /// Starts the group's rollout in shadow.
-    pub fn new(now_ms: u64, difference: Difference, before: &Arc<RuleSet>, limits: RolloutLimits) -> Self {
-        let Difference { ids, before: was, now, meanings, raises } = difference;
+    pub fn new(now_ms: u64, difference: PartChange, before: &Arc<RuleSet>, limits: RolloutLimits) -> Self {
+        let PartChange {
+            ids,
+            old_fingerprint: was,
+            new_fingerprint: now,
+            semantic_hashes: meanings,
+            newly_alerting: raises,
+        } = difference;
         let mut rollout = Rollout::new(was, limits.clone());
         rollout.step(now_ms, Input::Propose { set: now, refused: 0 }, &mut Vec::new());
         let before = Arc::clone(before);
@@ -62,14 +68,14 @@ impl Part {
         }
     }
 
-    pub fn step(&mut self, now_ms: u64, input: Input) -> Option<(Kind, Option<Fault>)> {
+    pub fn step(&mut self, now_ms: u64, input: Input) -> Option<(Kind, Option<AbortReason>)> {
         let mut effects = Vec::new();
         self.rollout.step(now_ms, input, &mut effects);
         let change = match effects.pop()? {
             Effect::Shadow(_) => (Kind::Shadow, None),
             Effect::Promote(_) => (Kind::Active, None),
-            Effect::RollBack { why, .. } => (Kind::RolledBack, Some(why)),
-            Effect::Discard { why, .. } => (Kind::Discarded, Some(why)),
+            Effect::RollBack { reason: why, .. } => (Kind::RolledBack, Some(why)),
+            Effect::Discard { reason: why, .. } => (Kind::Discarded, Some(why)),
             Effect::Settled(_) => (Kind::Settled, None),
         };
         self.is_applied = false;
@@ -94,7 +100,7 @@ impl Part {
         Self { before_version, rollout, is_applied: true, ..self }
     }
 
-    pub fn change(&self, kind: Kind, why: Option<Fault>) -> Change {
+    pub fn change(&self, kind: Kind, why: Option<AbortReason>) -> Change {
         Change::of(kind, self.now, &self.raises, why)
     }
 
@@ -105,15 +111,15 @@ impl Part {
     }
 
     /// Returns the progress of the rollout, or `None` if there is none, for example after a failure.
-    pub fn trial(&self) -> Option<&rollout::Trial> {
+    pub fn trial(&self) -> Option<&rollout::RolloutCandidate> {
         match self.rollout.phase() {
-            Phase::Steady => None,
-            Phase::Shadow(trial) | Phase::Watched { trial, .. } => Some(trial),
+            RolloutPhase::Steady => None,
+            RolloutPhase::Shadow(trial) | RolloutPhase::Watched { candidate: trial, .. } => Some(trial),
         }
     }
 
     pub(super) fn is_in_shadow(&self) -> bool {
-        matches!(self.rollout.phase(), Phase::Shadow(_))
+        matches!(self.rollout.phase(), RolloutPhase::Shadow(_))
     }
 
     /// Returns whether the previous rules are still active.
@@ -123,7 +129,7 @@ impl Part {
 
     /// Returns whether the group is in shadow and an operator has promoted one of its rules.
     pub(super) fn is_promoted(&self, promotions: &[Promotion]) -> bool {
-        let since_ms = self.trial().map_or(0, rollout::Trial::since_ms);
+        let since_ms = self.trial().map_or(0, rollout::RolloutCandidate::since_ms);
         let applies = |one: &Promotion| {
             one.at_ms.saturating_add(PROMOTION_LEAD_MS) >= since_ms
                 && self.meanings.contains(&(one.rule.clone(), one.meaning))
@@ -133,13 +139,13 @@ impl Part {
 
     /// Returns the number of alerts of each rule in this phase.
     pub fn alerts(&self) -> impl Iterator<Item = (Arc<str>, u64)> {
-        let seen = self.trial().map(rollout::Trial::alerts);
+        let seen = self.trial().map(rollout::RolloutCandidate::alerts);
         self.raises.iter().map(move |rule| (rule.clone(), seen.and_then(|seen| seen.get(rule)).copied().unwrap_or(0)))
     }
 
     /// Returns the number of alerts that a rule may have raised until now, or `None` while that is unknown.
     pub fn allowed(&self, rule: &str, now_ms: u64) -> Option<u64> {
-        self.trial()?.allowed(rule, now_ms, &self.limits)
+        self.trial()?.allowed_alerts(rule, now_ms, &self.limits)
     }
 
     /// Returns the phase, with its start and its planned end.
@@ -156,24 +162,24 @@ impl Part {
 pub(super) enum Reconciliation {
     Continue,
     /// The rollout ends with a change that must be reported.
-    End(Kind, Fault),
+    End(Kind, AbortReason),
     EndSilently,
 }
 
 /// The differences between the active rules and the requested ones.
 pub(super) struct Differences {
-    all: Vec<Option<Difference>>,
+    all: Vec<Option<PartChange>>,
     indexes: BTreeMap<Arc<str>, usize>,
 }
 
 impl Differences {
-    pub fn new(all: Vec<Difference>) -> Self {
+    pub fn new(all: Vec<PartChange>) -> Self {
         let indexes = all.iter().enumerate().flat_map(|(index, one)| one.ids.iter().map(move |id| (id.clone(), index)));
         Self { indexes: indexes.collect(), all: all.into_iter().map(Some).collect() }
     }
 
     /// Returns the difference that concerns any rule of a group.
-    fn overlapping(&mut self, part: &Part) -> Option<&mut Option<Difference>> {
+    fn overlapping(&mut self, part: &Part) -> Option<&mut Option<PartChange>> {
         let index = part.ids.iter().find_map(|id| self.indexes.get(id))?;
         self.all.get_mut(*index)
     }
@@ -186,36 +192,37 @@ impl Differences {
             // The active rules are the requested ones. So a watched group continues, and a held-back one was withdrawn.
             return match (is_held_back, &part.failure) {
                 (false, _) => Reconciliation::Continue,
-                (true, None) => Reconciliation::End(Kind::Discarded, Fault::TakenBack),
+                (true, None) => Reconciliation::End(Kind::Discarded, AbortReason::Reverted),
                 (true, Some(_)) => Reconciliation::EndSilently,
             };
         };
-        let is_same = |one: &&mut Difference| one.ids == part.ids;
+        let is_same = |one: &&mut PartChange| one.ids == part.ids;
         match found.as_mut().filter(is_same) {
             // The same change is requested again. It continues, unless the rules that raise alerts are gone, or differ
             // after a failure.
-            Some(one) if is_held_back && one.now == part.now => {
-                let is_repaired = one.raises.is_empty() || part.failure.is_some() && one.raises != part.raises;
+            Some(one) if is_held_back && one.new_fingerprint == part.now => {
+                let is_repaired =
+                    one.newly_alerting.is_empty() || part.failure.is_some() && one.newly_alerting != part.raises;
                 if is_repaired {
                     return Reconciliation::EndSilently;
                 }
-                part.raises = std::mem::take(&mut one.raises);
+                part.raises = std::mem::take(&mut one.newly_alerting);
                 *found = None;
                 Reconciliation::Continue
             }
             // An active change is reverted. The previous rules are still available, so they need no rollout.
-            Some(one) if !is_held_back && one.now == part.was => {
+            Some(one) if !is_held_back && one.new_fingerprint == part.was => {
                 *found = None;
-                Reconciliation::End(Kind::RolledBack, Fault::TakenBack)
+                Reconciliation::End(Kind::RolledBack, AbortReason::Reverted)
             }
             // Another change replaces the group. That is reported only if it was in shadow.
-            _ if is_held_back && part.failure.is_none() => Reconciliation::End(Kind::Discarded, Fault::Replaced),
+            _ if is_held_back && part.failure.is_none() => Reconciliation::End(Kind::Discarded, AbortReason::Replaced),
             _ => Reconciliation::EndSilently,
         }
     }
 
     /// Returns the differences that no existing group covers.
-    pub fn left(self) -> Vec<Difference> {
+    pub fn left(self) -> Vec<PartChange> {
         self.all.into_iter().flatten().collect()
     }
 }

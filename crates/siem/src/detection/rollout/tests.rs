@@ -2,7 +2,7 @@
 
 use super::*;
 use bytes::Bytes;
-use detection::engine::Options;
+use detection::engine::DetectorOptions;
 use detection::report::Forecast;
 use detection::{Severity, SourceKind};
 use proptest::prelude::*;
@@ -52,7 +52,7 @@ struct Shard {
 
 impl Shard {
     fn new(known: Arc<RuleSet>, limits: RolloutLimits) -> Self {
-        let detector = Detector::new(Arc::clone(&known), Options::default());
+        let detector = Detector::new(Arc::clone(&known), DetectorOptions::default());
         Self { rollouts: Rollouts::new(known, limits), detector, number: 0 }
     }
 
@@ -60,7 +60,7 @@ impl Shard {
         let mut effects = Vec::new();
         let raw = knock_at(self.number, door);
         self.number += 1;
-        self.detector.raw(now_ms, &raw, &mut effects).unwrap();
+        self.detector.process_raw(now_ms, &raw, &mut effects).unwrap();
         self.rollouts.process(now_ms, &raw, detection::EventOwner::FromEvent);
         self.rollouts.observe(now_ms, 1, &effects);
         effects
@@ -84,7 +84,8 @@ impl Shard {
     }
 
     fn works_with(&self, rules: &RuleSet) -> bool {
-        self.detector.rules().identity() == rules.identity() && self.rollouts.active().identity() == rules.identity()
+        self.detector.rules().content_hash() == rules.content_hash()
+            && self.rollouts.active().content_hash() == rules.content_hash()
     }
 }
 
@@ -217,7 +218,8 @@ fn what_is_raised_in_no_rules_name_says_nothing_about_rules_that_are_watched() {
     shard.settle();
     shard.rollouts.tick(10_000, 10_000);
     assert_eq!(shard.settle(), ["in charge, and watched: knocks"]);
-    let degraded = |n: u64| detection::engine::coverage_degraded("platform".into(), n, "a", format!("{n} were lost"));
+    let degraded =
+        |n: u64| detection::engine::coverage_degraded_alert("platform".into(), n, "a", format!("{n} were lost"));
     let effects: Vec<Effect> = (0..100).map(|n| Effect::Alert(Arc::new(degraded(n)))).collect();
     shard.rollouts.observe(10_001, 100, &effects);
     assert_eq!(shard.settle(), Vec::<String>::new());
@@ -236,7 +238,7 @@ fn what_a_backtest_saw_may_be_raised_and_until_it_is_known_rules_stay_in_shadow(
         shard.rollouts.tick(50_000, 50_000);
         assert_eq!(shard.settle(), Vec::<String>::new(), "no decision without a forecast");
         assert!(shard.works_with(&old));
-        let of = |rule: &str| (rule.into(), Forecast::of(expected, 86_400_000));
+        let of = |rule: &str| (rule.into(), Forecast::new(expected, 86_400_000));
         let forecast = Forecasts::from([of("knocks"), of("another shard's")]);
         shard.rollouts.propose(50_000, Arc::clone(&new), Some(&forecast));
         let told = shard.settle();
@@ -375,7 +377,7 @@ proptest! {
                     shard.propose_early(now_ms, &asked);
                 }
                 Happening::Foretell(alerts) => {
-                    let forecast = Forecasts::from([("knocks".into(), Forecast::of(alerts, 86_400_000))]);
+                    let forecast = Forecasts::from([("knocks".into(), Forecast::new(alerts, 86_400_000))]);
                     shard.rollouts.propose(now_ms, Arc::clone(&asked), Some(&forecast));
                 }
                 Happening::Knock(door) => {

@@ -58,7 +58,7 @@ impl Runner {
                 }
             }
         }
-        self.detector.settle(now_ms, effects);
+        self.detector.flush(now_ms, effects);
         self.read_ms = self.read_ms.max(read_ms);
         round
     }
@@ -104,7 +104,7 @@ impl Runner {
         let raw = &event.raw;
         let owner = event.owner();
         let now_ms = self.lease.node.world.clock.wall_ms();
-        if let Err(reject) = self.detector.gather(now_ms, raw, owner, effects) {
+        if let Err(reject) = self.detector.process_raw_batched(now_ms, raw, owner, effects) {
             self.gauges.rejected(reject.reason.label());
             tracing::debug!(position = ?raw.position, reason = %reject.reason, "an event was rejected");
         }

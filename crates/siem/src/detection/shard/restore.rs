@@ -16,7 +16,7 @@ use crate::detection::status::{STATUS, Status, StatusPublisher};
 use crate::ingest::follower::Follower;
 use crate::ingest::streams;
 use crate::rules::snapshot::RuleSnapshot;
-use detection::engine::{Detector, Options, coverage_degraded};
+use detection::engine::{Detector, DetectorOptions, coverage_degraded_alert};
 use detection::rules::RuleSet;
 use machine::command::{Command, Row};
 use machine::draft::AuditDraft;
@@ -67,7 +67,7 @@ impl Runner {
             gauges,
             publisher: StatusPublisher::default(),
             examples: ExamplePublisher::default(),
-            known: all.identity(),
+            known: all.content_hash(),
             has_match_records,
             read_ms: 0,
             reported_ms: 0,
@@ -85,7 +85,7 @@ impl Runner {
                 let draft =
                     draft(&runner.lease.node, audit::Action::ConfigUpdate, format!("rules/{}", runner.lease.task()));
                 certainly(&runner.lease.node, &Command::Audit(draft)).await;
-                runner.record_disabled(&memo.detecting - &(&all.detecting() | &own.detecting())).await;
+                runner.record_disabled(&memo.detecting - &(&all.alerting_ids() | &own.alerting_ids())).await;
             }
         } else {
             runner.record_upgrade(all).await;
@@ -106,7 +106,7 @@ impl Runner {
         certainly(node, &Command::Audit(AuditDraft { values: Some((describe(&before), describe(&now))), ..draft }))
             .await;
         // A built-in rule that has lost its name may have moved to another shard.
-        if all.shadowed().is_empty() && (now.rules < before.rules || now.correlations < before.correlations) {
+        if all.built_in_overrides().is_empty() && (now.rules < before.rules || now.correlations < before.correlations) {
             self.record_disabled(["*".into()].into()).await;
         }
     }
@@ -117,11 +117,11 @@ async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detec
     let (mut segments, rows) = Segments::restore(lease.stored(LOOSE).await, lease.stored(SEGMENT).await);
     let cursor = lease.stored(CURSOR).await.pop().map(|(_, row)| decode::<Cursor>(&row)).transpose();
     let deletions: Vec<Row> = rows.iter().map(|(key, _)| (key.clone(), None)).collect();
-    let (why, cursor) = match (Detector::restore(Arc::clone(rules), Options::default(), rows), cursor) {
+    let (why, cursor) = match (Detector::restore(Arc::clone(rules), DetectorOptions::default(), rows), cursor) {
         (Ok((detector, restored)), Ok(cursor)) => {
             tracing::info!(
                 task = lease.task(),
-                carried = restored.carried,
+                carried = restored.retained,
                 keys = restored.keys,
                 dropped = restored.dropped,
                 "restored"
@@ -137,7 +137,7 @@ async fn restore(lease: &mut LeaseHandle, rules: &Arc<RuleSet>) -> Result<(Detec
         (_, Err(error)) => (error.to_string(), None),
     };
     discard_state(lease, segments.store(deletions), why).await?;
-    Ok((Detector::new(Arc::clone(rules), Options::default()), segments, cursor.unwrap_or_default()))
+    Ok((Detector::new(Arc::clone(rules), DetectorOptions::default()), segments, cursor.unwrap_or_default()))
 }
 
 /// Deletes a state that cannot be read, and reports the loss. Detecting without it is better than not at all.
@@ -151,6 +151,6 @@ async fn discard_state(lease: &mut LeaseHandle, deletions: Vec<Row>, why: String
     certainly(&lease.node, &Command::Audit(draft)).await;
     let now_ms = lease.node.world.clock.wall_ms();
     let text = format!("the state of {task} was lost: {why}");
-    let alert = coverage_degraded("platform".into(), now_ms, &task, text);
+    let alert = coverage_degraded_alert("platform".into(), now_ms, &task, text);
     lease.report(deletions, alert_transaction(&lease.node, &alert).into_iter().collect()).await
 }

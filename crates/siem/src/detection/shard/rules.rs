@@ -6,7 +6,7 @@ use crate::detection::rollout::memo::{MEMO, Memo, abridged};
 use crate::detection::rollout::part::Promotion;
 use crate::rules::snapshot::RuleSnapshot;
 use detection::engine::Effect;
-use detection::rules::{Assignments, OTHER_TENANTS, RuleSet};
+use detection::rules::{OTHER_TENANTS, RuleAssignments, RuleSet};
 use machine::command::{Command, Row};
 use machine::control::platform;
 use machine::draft::AuditDraft;
@@ -35,8 +35,8 @@ impl Runner {
         if self.memo.as_ref().is_some_and(|old| (old.version, &old.held, old.known) == (version, &held, known)) {
             return None;
         }
-        let detecting = self.rollouts.active().detecting();
-        let disabled = self.rollouts.active().disabled();
+        let detecting = self.rollouts.active().alerting_ids();
+        let disabled = self.rollouts.active().disabled_rules();
         let assignments = self.rollouts.active().assignments();
         let memo = self.memo.insert(Memo { version, held, known, detecting, disabled, assignments });
         Some((MEMO.to_vec(), Some(encode(memo))))
@@ -62,7 +62,7 @@ impl Runner {
         if !changes.is_empty() {
             let before = self.detector.rules();
             let now = self.rollouts.active();
-            self.record_disabled_for(&before.disabled(), &before.assignments(), now).await;
+            self.record_disabled_for(&before.disabled_rules(), &before.assignments(), now).await;
         }
         for change in changes {
             tracing::info!(task = self.lease.task(), %change, "the rollout has changed rules");
@@ -76,7 +76,8 @@ impl Runner {
             let draft = AuditDraft { refused: change.refusal(), values: Some((None, values)), ..draft };
             certainly(&self.lease.node, &Command::Audit(draft)).await;
             if matches!(change.kind, Kind::Active | Kind::Immediate) {
-                self.record_disabled(&self.detector.rules().detecting() - &self.rollouts.active().detecting()).await;
+                self.record_disabled(&self.detector.rules().alerting_ids() - &self.rollouts.active().alerting_ids())
+                    .await;
             }
         }
         self.rollouts.apply(&mut self.detector);
@@ -96,10 +97,10 @@ impl Runner {
     pub(super) async fn record_disabled_for(
         &self,
         disabled: &BTreeSet<(Arc<str>, Arc<str>)>,
-        before: &Assignments,
+        before: &RuleAssignments,
         now: &RuleSet,
     ) {
-        let pairs = &(&now.disabled() - disabled) | &before.withdrawn(now);
+        let pairs = &(&now.disabled_rules() - disabled) | &before.withdrawn(now);
         let id_of = |name: &str| self.detector.rules().header(name).map(|header| header.reference.id.clone());
         let own: BTreeSet<_> = pairs.into_iter().filter_map(|(tenant, name)| Some((tenant, id_of(&name)?))).collect();
         for (tenant, rule) in abridged(own) {

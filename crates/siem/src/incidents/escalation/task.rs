@@ -289,7 +289,7 @@ impl Candidate {
             state,
             opened_in: opened_in(incident),
             title: incident.title.to_string(),
-            entities: incident.entities.iter().take(NAMED_MAX).map(entity::text).collect(),
+            entities: incident.entities.iter().take(NAMED_MAX).map(entity::qualified_name).collect(),
             tenants: tenants.take(NAMED_MAX).map(|one| one.name.to_string()).collect(),
             alerts: incident.alerts.len(),
         }
