@@ -48,7 +48,7 @@ fuzz_target!(|input: (u8, &[u8])| {
         assert_eq!(incidents::Change::decode(written.as_bytes()), Ok(change));
     }
     if let Ok(change) = from_slice::<TicketChange>(bytes) {
-        let _ = change.act.check();
+        let _ = change.kind.validate();
         let _ = incidents::escalation::Ticket::fold([change]);
     }
 });

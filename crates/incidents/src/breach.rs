@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A kind of reporting obligation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum ClockKind {
+pub enum DeadlineKind {
     /// The report of a personal data breach to the supervisory authority.
     GdprAuthority,
     /// The early warning of a significant incident to the CSIRT.
@@ -20,7 +20,7 @@ pub enum ClockKind {
     ProcessorNotice,
 }
 
-impl ClockKind {
+impl DeadlineKind {
     /// Returns the time limit: the legal maximum, or the default if a contract may set another one.
     pub const fn limit_ms(self) -> u64 {
         match self {
@@ -30,7 +30,7 @@ impl ClockKind {
     }
     /// Returns whether a time limit is allowed. A contract cannot extend a legal limit; a processor's notice may take
     /// up to 72 hours.
-    pub const fn admits(self, limit_ms: u64) -> bool {
+    pub const fn allows_limit(self, limit_ms: u64) -> bool {
         limit_ms > 0
             && limit_ms <= 72 * HOUR_MS
             && (limit_ms <= self.limit_ms() || matches!(self, Self::ProcessorNotice))
@@ -39,8 +39,8 @@ impl ClockKind {
 
 /// A reporting obligation of an incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Clock {
-    pub kind: ClockKind,
+pub struct ReportingDeadline {
+    pub kind: DeadlineKind,
     /// The tenant, controller or authority concerned.
     pub subject: String,
     /// The time at which the breach became known.
@@ -55,36 +55,36 @@ pub struct Clock {
 
 /// The state of a reporting obligation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClockState {
+pub enum DeadlineState {
     /// The deadline has not passed.
     Running {
         /// The milliseconds left.
-        left_ms: u64,
+        remaining_ms: u64,
     },
     /// The deadline has passed without a report.
     Overdue {
         /// The milliseconds since the deadline.
-        over_ms: u64,
+        overdue_ms: u64,
     },
     /// The report was made in time.
     Met,
     /// The report was late; the law asks for the reasons of the delay.
     MetLate {
         /// The delay in milliseconds.
-        over_ms: u64,
+        overdue_ms: u64,
     },
     /// The obligation does not exist.
     Stopped,
 }
 
-impl Clock {
-    pub fn state(&self, now_ms: u64) -> ClockState {
+impl ReportingDeadline {
+    pub fn state(&self, now_ms: u64) -> DeadlineState {
         match &self.met {
-            Some((at_ms, _)) if *at_ms <= self.due_ms => ClockState::Met,
-            Some((at_ms, _)) => ClockState::MetLate { over_ms: at_ms - self.due_ms },
-            None if self.stopped => ClockState::Stopped,
-            None if now_ms <= self.due_ms => ClockState::Running { left_ms: self.due_ms - now_ms },
-            None => ClockState::Overdue { over_ms: now_ms - self.due_ms },
+            Some((at_ms, _)) if *at_ms <= self.due_ms => DeadlineState::Met,
+            Some((at_ms, _)) => DeadlineState::MetLate { overdue_ms: at_ms - self.due_ms },
+            None if self.stopped => DeadlineState::Stopped,
+            None if now_ms <= self.due_ms => DeadlineState::Running { remaining_ms: self.due_ms - now_ms },
+            None => DeadlineState::Overdue { overdue_ms: now_ms - self.due_ms },
         }
     }
     /// Returns whether the report is still to be made.
@@ -98,29 +98,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_runs_from_knowledge_and_is_met_late_when_it_is() {
-        let due_ms = 10 + ClockKind::Nis2EarlyWarning.limit_ms();
-        let mut clock = Clock {
-            kind: ClockKind::Nis2EarlyWarning,
+    fn deadline_state_follows_due_and_report_times() {
+        let due_ms = 10 + DeadlineKind::Nis2EarlyWarning.limit_ms();
+        let mut deadline = ReportingDeadline {
+            kind: DeadlineKind::Nis2EarlyWarning,
             subject: "csirt".into(),
             aware_ms: 10,
             due_ms,
             met: None,
             stopped: false,
         };
-        assert_eq!(clock.state(due_ms), ClockState::Running { left_ms: 0 });
-        assert_eq!(clock.state(due_ms + 1), ClockState::Overdue { over_ms: 1 });
-        clock.met = Some((due_ms + 5, "A-1".into()));
-        assert_eq!(clock.state(due_ms + 9), ClockState::MetLate { over_ms: 5 });
-        clock.met = Some((due_ms, "A-1".into()));
-        assert_eq!(clock.state(due_ms + 9), ClockState::Met);
+        assert_eq!(deadline.state(due_ms), DeadlineState::Running { remaining_ms: 0 });
+        assert_eq!(deadline.state(due_ms + 1), DeadlineState::Overdue { overdue_ms: 1 });
+        deadline.met = Some((due_ms + 5, "A-1".into()));
+        assert_eq!(deadline.state(due_ms + 9), DeadlineState::MetLate { overdue_ms: 5 });
+        deadline.met = Some((due_ms, "A-1".into()));
+        assert_eq!(deadline.state(due_ms + 9), DeadlineState::Met);
     }
 
     #[test]
-    fn no_contract_extends_what_the_law_gives() {
-        assert!(!ClockKind::Nis2EarlyWarning.admits(25 * HOUR_MS));
-        assert!(!ClockKind::GdprAuthority.admits(73 * HOUR_MS));
-        assert!(ClockKind::ProcessorNotice.admits(48 * HOUR_MS));
-        assert!(!ClockKind::ProcessorNotice.admits(0));
+    fn contract_cannot_extend_legal_limit() {
+        assert!(!DeadlineKind::Nis2EarlyWarning.allows_limit(25 * HOUR_MS));
+        assert!(!DeadlineKind::GdprAuthority.allows_limit(73 * HOUR_MS));
+        assert!(DeadlineKind::ProcessorNotice.allows_limit(48 * HOUR_MS));
+        assert!(!DeadlineKind::ProcessorNotice.allows_limit(0));
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! The stored form is versioned JSON. Decoding never panics and refuses oversized input.
 
-use crate::alert_line::AlertLine;
-use crate::breach::ClockKind;
-use crate::status::{Priority, Status};
+use crate::alert_summary::AlertSummary;
+use crate::breach::DeadlineKind;
+use crate::status::{LifecycleStatus, Priority};
 use crate::{CHANGE_SIZE_BYTES_MAX, REASON_SIZE_BYTES_MAX, TEXT_SIZE_BYTES_MAX};
 use detection::alert::{Entity, Severity};
 use detection::entity_counts::EntityCounts;
@@ -30,7 +30,8 @@ pub enum ChangeKind {
         /// The tenant whose rules raised the alert.
         tenant: String,
         /// The summary of the alert.
-        line: Box<AlertLine>,
+        #[serde(rename = "line")]
+        summary: Box<AlertSummary>,
     },
     /// An alert joined the incident because they share entities.
     AlertJoined {
@@ -40,7 +41,8 @@ pub enum ChangeKind {
         /// The summed weight of all shared entities, in thousandths of a bit.
         score_millibits: u32,
         /// The summary of the alert.
-        line: Box<AlertLine>,
+        #[serde(rename = "line")]
+        summary: Box<AlertSummary>,
         /// Whether people had stopped the paging, and the alert has an attacker or target that they have not seen.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_unseen: bool,
@@ -61,7 +63,8 @@ pub enum ChangeKind {
         last_ms: u64,
         /// The event counts by entity, as far as they are new or higher than those recorded.
         #[serde(default, skip_serializing_if = "EntityCounts::is_empty")]
-        whom: EntityCounts,
+        #[serde(rename = "whom")]
+        entities: EntityCounts,
         /// As for [`Self::AlertJoined`].
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_unseen: bool,
@@ -75,7 +78,7 @@ pub enum ChangeKind {
     /// A person added a comment.
     Commented { text: String },
     /// The status changed.
-    StatusSet { to: Status },
+    StatusSet { to: LifecycleStatus },
     /// A person set the severity, or returned it to the alerts' severity.
     SeveritySet {
         /// The severity; `None` takes it from the alerts.
@@ -111,15 +114,19 @@ pub enum ChangeKind {
         change: ChangeId,
     },
     /// Pages are muted for a while; risk still counts.
-    Suppressed {
+    #[serde(rename = "suppressed")]
+    Muted {
         /// The end of the mute.
         until_ms: u64,
     },
     /// The mute ended early.
-    Unsuppressed,
+    #[serde(rename = "unsuppressed")]
+    Unmuted,
     /// A reporting obligation began.
-    ClockStarted {
-        clock: ClockKind,
+    #[serde(rename = "clock_started")]
+    DeadlineStarted {
+        #[serde(rename = "clock")]
+        deadline: DeadlineKind,
         /// The tenant, controller or authority concerned.
         subject: String,
         /// The time at which the breach became known.
@@ -128,8 +135,10 @@ pub enum ChangeKind {
         limit_ms: u64,
     },
     /// A reporting obligation was met.
-    ClockMet {
-        clock: ClockKind,
+    #[serde(rename = "clock_met")]
+    DeadlineMet {
+        #[serde(rename = "clock")]
+        deadline: DeadlineKind,
         /// The tenant, controller or authority concerned.
         subject: String,
         /// The time of the report.
@@ -138,8 +147,10 @@ pub enum ChangeKind {
         reference: String,
     },
     /// A reporting obligation turned out not to exist; the change's reason says why.
-    ClockStopped {
-        clock: ClockKind,
+    #[serde(rename = "clock_stopped")]
+    DeadlineStopped {
+        #[serde(rename = "clock")]
+        deadline: DeadlineKind,
         /// The tenant, controller or authority concerned.
         subject: String,
     },
@@ -168,14 +179,14 @@ impl ChangeKind {
                 | Self::SeveritySet { .. }
                 | Self::PrioritySet { .. }
                 | Self::Closed { .. }
-                | Self::Suppressed { .. }
+                | Self::Muted { .. }
         )
     }
 }
 
 /// The position of a change in the total order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Order {
+pub struct ChangeOrder {
     /// The time, by a hybrid logical clock that respects causality.
     pub hlc: Hlc,
     /// The region that made the change.
@@ -195,26 +206,28 @@ pub struct Change {
     /// The author: a login, or `detector`.
     pub by: String,
     /// The reason, if the author gave one.
-    pub why: Option<String>,
+    #[serde(rename = "why")]
+    pub reason: Option<String>,
     #[serde(rename = "deed")]
     pub kind: ChangeKind,
     /// The previous value, if the change replaced one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub was: Option<String>,
-    /// The time that replaces `hlc` in the order if `hlc` was too far ahead: see [`Change::committed`].
+    #[serde(rename = "was")]
+    pub previous: Option<String>,
+    /// The time that replaces `hlc` in the order if `hlc` was too far ahead: see [`Change::with_commit_time`].
     #[serde(skip)]
-    pub counts: Option<Hlc>,
+    pub corrected_hlc: Option<Hlc>,
 }
 
 #[derive(Serialize)]
-struct Versioned<'a> {
+struct VersionedChange<'a> {
     version: u32,
     #[serde(flatten)]
     change: &'a Change,
 }
 
 #[derive(Deserialize)]
-struct Version {
+struct VersionHeader {
     version: u32,
 }
 
@@ -225,7 +238,7 @@ pub enum ChangeError {
     TooLarge,
     /// Written in a version that this program does not support.
     #[error("written by version {found}; this program reads up to {VERSION}")]
-    Version { found: u32 },
+    UnsupportedVersion { found: u32 },
     /// Not a change.
     #[error("not a change of an incident")]
     Malformed,
@@ -244,22 +257,22 @@ impl Change {
     }
     /// Records the commit time. If the change's clock was more than [`AHEAD_MS_MAX`] ahead of it, the commit time is
     /// used instead, so that nobody can date an alarm into the future or make all later changes sort before this one.
-    pub fn committed(mut self, at: Hlc) -> Self {
-        let is_ahead = self.hlc.wall_ms() > at.wall_ms().saturating_add(AHEAD_MS_MAX);
-        self.counts = is_ahead.then_some(at);
+    pub fn with_commit_time(mut self, committed_at: Hlc) -> Self {
+        let is_ahead = self.hlc.wall_ms() > committed_at.wall_ms().saturating_add(AHEAD_MS_MAX);
+        self.corrected_hlc = is_ahead.then_some(committed_at);
         self
     }
     /// Returns the time by which the change is ordered.
-    pub fn counts_at(&self) -> Hlc {
-        self.counts.unwrap_or(self.hlc)
+    pub fn effective_hlc(&self) -> Hlc {
+        self.corrected_hlc.unwrap_or(self.hlc)
     }
     /// Returns the change's position in the total order.
-    pub fn order(&self) -> Order {
-        Order { hlc: self.counts_at(), region: self.region, id: self.id() }
+    pub fn order(&self) -> ChangeOrder {
+        ChangeOrder { hlc: self.effective_hlc(), region: self.region, id: self.id() }
     }
     /// Returns the effective time, in milliseconds since 1970.
     pub fn at_ms(&self) -> u64 {
-        self.counts_at().wall_ms()
+        self.effective_hlc().wall_ms()
     }
     /// Returns the storage key. Keys of one incident are adjacent and sorted by time.
     pub fn key(&self) -> String {
@@ -267,8 +280,8 @@ impl Change {
     }
     /// Returns the stored form.
     pub fn encode(&self) -> Result<String, ChangeError> {
-        let json =
-            serde_json::to_string(&Versioned { version: VERSION, change: self }).map_err(|_| ChangeError::Malformed)?;
+        let json = serde_json::to_string(&VersionedChange { version: VERSION, change: self })
+            .map_err(|_| ChangeError::Malformed)?;
         if json.len() > CHANGE_SIZE_BYTES_MAX {
             return Err(ChangeError::TooLarge);
         }
@@ -279,17 +292,17 @@ impl Change {
         if bytes.len() > CHANGE_SIZE_BYTES_MAX {
             return Err(ChangeError::TooLarge);
         }
-        let Version { version } = serde_json::from_slice(bytes).map_err(|_| ChangeError::Malformed)?;
+        let VersionHeader { version } = serde_json::from_slice(bytes).map_err(|_| ChangeError::Malformed)?;
         if version != VERSION {
-            return Err(ChangeError::Version { found: version });
+            return Err(ChangeError::UnsupportedVersion { found: version });
         }
         let change: Self = serde_json::from_slice(bytes).map_err(|_| ChangeError::Malformed)?;
-        let short = change.texts().all(|(text, size_max)| text.len() <= size_max);
-        if short { Ok(change) } else { Err(ChangeError::TextTooLong) }
+        let is_within_limits = change.texts_with_limits().all(|(text, size_max)| text.len() <= size_max);
+        if is_within_limits { Ok(change) } else { Err(ChangeError::TextTooLong) }
     }
 
     /// Returns whether a person made the change. Only those changes count towards the limit on people's changes.
-    pub fn is_by_a_person(&self) -> bool {
+    pub fn is_manual(&self) -> bool {
         let is_automatic = matches!(
             self.kind,
             ChangeKind::Opened { .. }
@@ -303,24 +316,24 @@ impl Change {
     }
 
     /// Returns the texts that people wrote, each with its size limit in bytes.
-    pub(super) fn texts(&self) -> impl Iterator<Item = (&str, usize)> {
-        let long = match &self.kind {
+    pub(super) fn texts_with_limits(&self) -> impl Iterator<Item = (&str, usize)> {
+        let long_text = match &self.kind {
             ChangeKind::Commented { text } | ChangeKind::PostMortemWritten { text } => Some(text),
             ChangeKind::Closed { post_mortem } => Some(post_mortem),
             _ => None,
         };
-        let (one, other) = match &self.kind {
+        let (first, second) = match &self.kind {
             ChangeKind::Assigned { to } => (Some(to), None),
             ChangeKind::Notified { target, .. } => (Some(target), None),
             ChangeKind::NotNotified { target, reason } => (Some(target), Some(reason)),
-            ChangeKind::ClockStarted { subject, .. } | ChangeKind::ClockStopped { subject, .. } => {
+            ChangeKind::DeadlineStarted { subject, .. } | ChangeKind::DeadlineStopped { subject, .. } => {
                 (Some(subject), None)
             }
-            ChangeKind::ClockMet { subject, reference, .. } => (Some(subject), Some(reference)),
+            ChangeKind::DeadlineMet { subject, reference, .. } => (Some(subject), Some(reference)),
             _ => (None, None),
         };
-        let short = [Some(&self.by), self.why.as_ref(), one, other].into_iter().flatten();
-        let long = long.into_iter().map(|text| (text.as_str(), TEXT_SIZE_BYTES_MAX));
-        short.map(|text| (text.as_str(), REASON_SIZE_BYTES_MAX)).chain(long)
+        let short_texts = [Some(&self.by), self.reason.as_ref(), first, second].into_iter().flatten();
+        let long_text = long_text.into_iter().map(|text| (text.as_str(), TEXT_SIZE_BYTES_MAX));
+        short_texts.map(|text| (text.as_str(), REASON_SIZE_BYTES_MAX)).chain(long_text)
     }
 }

@@ -1,11 +1,11 @@
 //! Inputs and outputs of the incident engine.
 
-use crate::refusal::Refusal;
+use crate::refusal::IncidentRefusal;
 
-use crate::breach::ClockKind;
+use crate::breach::DeadlineKind;
 use crate::change::Change;
-use crate::state::{Entry, Incident};
-use crate::status::{Priority, Status};
+use crate::state::{HistoryEntry, Incident};
+use crate::status::{LifecycleStatus, Priority};
 use detection::alert::{Alert, Severity};
 use detection::entity_counts::EntityCounts;
 use detection::id::{AlertId, ChangeId, IncidentId, NotificationId, VersionId};
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 /// An input of the incident engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Input {
+pub enum IncidentInput {
     /// The detector raised an alert; a recorded alert changes nothing.
     Alert(Alert),
     /// The detector replaced an alert.
@@ -32,7 +32,7 @@ pub enum Input {
         /// The time of the last event.
         last_ms: u64,
         /// The event counts by entity.
-        whom: EntityCounts,
+        entities: EntityCounts,
     },
     /// A command on an incident.
     Command {
@@ -40,9 +40,9 @@ pub enum Input {
         /// The author; the caller has checked the permission.
         by: String,
         /// The reason, if the author gave one.
-        why: Option<String>,
+        reason: Option<String>,
         /// The versions of the incident that the author accepts; if it has another one, the command is refused.
-        seen: Option<BTreeSet<VersionId>>,
+        expected_versions: Option<BTreeSet<VersionId>>,
         command: IncidentCommand,
     },
     /// Changes made elsewhere, such as in another region; recorded ones change nothing.
@@ -65,7 +65,7 @@ pub enum IncidentCommand {
     },
     /// Sets the status. [`IncidentCommand::Close`] closes; reopening needs a reason.
     SetStatus {
-        to: Status,
+        to: LifecycleStatus,
     },
     SetSeverity {
         /// The severity; `None` takes it from the alerts.
@@ -100,15 +100,19 @@ pub enum IncidentCommand {
         change: ChangeId,
     },
     /// Mutes pages for a while; needs a reason.
-    Suppress {
+    #[serde(rename = "suppress")]
+    Mute {
         /// The end of the mute.
         until_ms: u64,
     },
     /// Ends the mute.
-    Unsuppress,
+    #[serde(rename = "unsuppress")]
+    Unmute,
     /// Starts a reporting obligation.
-    StartClock {
-        clock: ClockKind,
+    #[serde(rename = "start_clock")]
+    StartDeadline {
+        #[serde(rename = "clock")]
+        deadline: DeadlineKind,
         /// The tenant, controller or authority concerned.
         subject: String,
         /// The time at which the breach became known.
@@ -117,8 +121,10 @@ pub enum IncidentCommand {
         limit_ms: Option<u64>,
     },
     /// Records that a report was made.
-    MeetClock {
-        clock: ClockKind,
+    #[serde(rename = "meet_clock")]
+    MeetDeadline {
+        #[serde(rename = "clock")]
+        deadline: DeadlineKind,
         /// The tenant, controller or authority concerned.
         subject: String,
         /// The time of the report.
@@ -127,8 +133,10 @@ pub enum IncidentCommand {
         reference: String,
     },
     /// Records that no report is needed; needs a reason.
-    StopClock {
-        clock: ClockKind,
+    #[serde(rename = "stop_clock")]
+    StopDeadline {
+        #[serde(rename = "clock")]
+        deadline: DeadlineKind,
         /// The tenant, controller or authority concerned.
         subject: String,
     },
@@ -148,14 +156,14 @@ pub enum IncidentCommand {
 
 /// An output of the incident engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum IncidentEffect {
     /// The caller must store the change and notify the sinks.
     Changed {
         /// The incident after the change, with its history.
         incident: Box<Incident>,
-        /// The new change; [`Entry::change`] is the part to store.
-        change: Entry,
+        /// The new change; [`HistoryEntry::change`] is the part to store.
+        change: HistoryEntry,
     },
     /// A command was refused, or an alert is too large for any incident.
-    Refused { incident: IncidentId, reason: Refusal },
+    Refused { incident: IncidentId, reason: IncidentRefusal },
 }

@@ -6,15 +6,15 @@
 //! An incident's *survivor* is the incident itself, or the one that it was merged into. A *void* change is recorded but
 //! has no effect.
 
-use crate::alert_line::AlertLine;
+use crate::alert_summary::AlertSummary;
 use crate::change::{Change, ChangeKind, DETECTOR};
-use crate::command::{Effect, IncidentCommand, Input};
+use crate::command::{IncidentCommand, IncidentEffect, IncidentInput};
 use crate::index::IncidentIndex;
-use crate::link::{Presence, joining, score};
-use crate::refusal::Refusal;
-use crate::sharing::{is_shared, is_unseen};
+use crate::link::{EntityFrequencies, join_score, joinable_entities};
+use crate::refusal::IncidentRefusal;
+use crate::sharing::{is_shared_entity, is_unseen_alert};
 use crate::state::Incident;
-use crate::status::Status;
+use crate::status::LifecycleStatus;
 use crate::{ALERTS_MAX, ALERTS_MERGED_MAX, ENTITIES_MAX, HISTORY_MAX, LOG_MAX, SPAN_MAX_MS};
 use detection::alert::{Alert, Entity, EntityKind, Severity};
 use detection::entity_counts::EntityCounts;
@@ -23,7 +23,7 @@ use model::{Hlc, RegionId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Options {
+pub struct EngineOptions {
     /// The region that makes the changes.
     pub region: RegionId,
     /// The longest time between the events of an alert and those of an incident that it joins, in milliseconds. At this
@@ -41,10 +41,10 @@ pub struct Options {
     pub closed_max: usize,
 }
 
-/// The default of [`Options::join_window_ms`].
+/// The default of [`EngineOptions::join_window_ms`].
 pub const JOIN_WINDOW_MS: u64 = 60 * 60 * 1_000;
 
-impl Default for Options {
+impl Default for EngineOptions {
     fn default() -> Self {
         Self {
             region: RegionId::default(),
@@ -60,59 +60,59 @@ impl Default for Options {
 /// The incident engine with its incidents in memory and their index by entity.
 #[derive(Debug)]
 pub struct IncidentEngine {
-    options: Options,
+    options: EngineOptions,
     incidents: IncidentIndex,
     /// The hours in which alerts had each entity. The fewer they are, the more the entity weighs.
-    presence: Presence,
+    frequencies: EntityFrequencies,
     clock: Hlc,
     by_entity: BTreeMap<Entity, BTreeSet<IncidentId>>,
     /// The inverse of `by_entity`, for removing outdated entries.
-    indexed: BTreeMap<IncidentId, BTreeSet<Entity>>,
+    entities_by_incident: BTreeMap<IncidentId, BTreeSet<Entity>>,
     has_evicted: bool,
 }
 
 /// An incident that an alert may join, with the total weight of their shared entities and the heaviest of them.
-struct Link {
+struct JoinCandidate {
     score: u32,
     incident: IncidentId,
     shared: Entity,
 }
 
 impl IncidentEngine {
-    pub fn new(options: Options) -> Self {
+    pub fn new(options: EngineOptions) -> Self {
         Self {
             options,
             incidents: IncidentIndex::new(),
-            presence: Presence::default(),
+            frequencies: EntityFrequencies::default(),
             clock: Hlc::ZERO,
             by_entity: BTreeMap::new(),
-            indexed: BTreeMap::new(),
+            entities_by_incident: BTreeMap::new(),
             has_evicted: false,
         }
     }
 
     /// Sets the stop list and the join window for future alerts; earlier decisions stay.
-    pub fn join_by(&mut self, stop_list: BTreeSet<Entity>, join_window_ms: u64) {
+    pub fn set_join_options(&mut self, stop_list: BTreeSet<Entity>, join_window_ms: u64) {
         self.options.stop_list = stop_list;
         self.options.join_window_ms = join_window_ms;
     }
 
     /// Adds stored changes, after a restart or failover or from another region. Returns the incidents that changed.
     pub fn restore(&mut self, changes: impl IntoIterator<Item = Change>) -> BTreeSet<IncidentId> {
-        let mut last = self.clock;
+        let mut latest_hlc = self.clock;
         let changed = self.incidents.extend(changes.into_iter().inspect(|change| {
-            last = last.max(change.counts_at());
+            latest_hlc = latest_hlc.max(change.effective_hlc());
             match &change.kind {
-                ChangeKind::Opened { line, .. } | ChangeKind::AlertJoined { line, .. } => {
-                    line.entities.iter().for_each(|entity| self.presence.note(entity, line.last_ms));
+                ChangeKind::Opened { summary, .. } | ChangeKind::AlertJoined { summary, .. } => {
+                    summary.entities.iter().for_each(|entity| self.frequencies.record(entity, summary.last_ms));
                 }
-                ChangeKind::AlertExtended { whom, last_ms, .. } => {
-                    whom.iter().for_each(|(entity, _)| self.presence.note(entity, *last_ms));
+                ChangeKind::AlertExtended { entities, last_ms, .. } => {
+                    entities.iter().for_each(|(entity, _)| self.frequencies.record(entity, *last_ms));
                 }
                 _ => {}
             }
         }));
-        self.clock = last;
+        self.clock = latest_hlc;
         self.reindex(&changed);
         changed
     }
@@ -137,40 +137,48 @@ impl IncidentEngine {
     }
 
     /// Processes one input and appends its effects. Deterministic in `now_ms` and the order of inputs.
-    pub fn step(&mut self, now_ms: u64, input: Input, effects: &mut Vec<Effect>) {
+    pub fn step(&mut self, now_ms: u64, input: IncidentInput, effects: &mut Vec<IncidentEffect>) {
         match input {
-            Input::Alert(alert) => self.group_alert(now_ms, &alert, effects),
-            Input::Superseded { old, by } => {
+            IncidentInput::Alert(alert) => self.group_alert(now_ms, &alert, effects),
+            IncidentInput::Superseded { old, by } => {
                 self.update_alert(now_ms, old, ChangeKind::AlertSuperseded { old, by }, effects);
             }
             // More events of an alert's burst. Of the counts by entity, only new or higher ones are recorded.
-            Input::Extended { alert, count, last_ms, whom } => {
-                let incident = self.incidents.home(alert).and_then(|id| self.incidents.get(id));
-                let line = incident.and_then(|incident| incident.alerts.get(&alert));
-                let whom = line.map_or_else(EntityCounts::default, |line| whom.newer_than(&line.whom()));
-                whom.iter().for_each(|(entity, _)| self.presence.note(entity, last_ms));
+            IncidentInput::Extended { alert, count, last_ms, entities } => {
+                let incident = self.incidents.incident_of_alert(alert).and_then(|id| self.incidents.get(id));
+                let summary = incident.and_then(|incident| incident.alerts.get(&alert));
+                let entities =
+                    summary.map_or_else(EntityCounts::default, |summary| entities.newer_than(&summary.entity_counts()));
+                entities.iter().for_each(|(entity, _)| self.frequencies.record(entity, last_ms));
                 // Password guessing brings new logins and addresses all the time, so only a new host pages again. A
                 // critical burst grows only if the attacker gets in again, so there every new entity does.
-                let is_unseen = incident.zip(line).is_some_and(|(incident, line)| {
-                    let is_news = |one: &&Entity| line.severity == Severity::Critical || one.kind == EntityKind::Host;
-                    is_unseen(incident, line.severity, whom.iter().map(|(entity, _)| entity).filter(is_news), now_ms)
+                let is_unseen = incident.zip(summary).is_some_and(|(incident, summary)| {
+                    let is_significant =
+                        |entity: &&Entity| summary.severity == Severity::Critical || entity.kind == EntityKind::Host;
+                    is_unseen_alert(
+                        incident,
+                        summary.severity,
+                        entities.iter().map(|(entity, _)| entity).filter(is_significant),
+                        now_ms,
+                    )
                 });
-                let kind = ChangeKind::AlertExtended { alert, count, last_ms, whom, is_unseen };
+                let kind = ChangeKind::AlertExtended { alert, count, last_ms, entities, is_unseen };
                 self.update_alert(now_ms, alert, kind, effects);
             }
-            Input::Command { incident, by, why, seen, command } => {
+            IncidentInput::Command { incident, by, reason, expected_versions, command } => {
                 // The expected versions work like `If-Match`. A missing incident is refused as `Unknown` instead.
-                let is_current =
-                    seen.is_none_or(|seen| self.incidents.version(incident).is_some_and(|now| seen.contains(&now)));
-                let done = match is_current || self.incidents.get(incident).is_none() {
-                    true => self.command(now_ms, incident, by, why, command, effects).map(|_| ()),
-                    false => Err(Refusal::Changed),
+                let is_current = expected_versions.is_none_or(|expected_versions| {
+                    self.incidents.version(incident).is_some_and(|version| expected_versions.contains(&version))
+                });
+                let result = match is_current || self.incidents.get(incident).is_none() {
+                    true => self.execute_command(now_ms, incident, by, reason, command, effects).map(|_| ()),
+                    false => Err(IncidentRefusal::Changed),
                 };
-                if let Err(reason) = done {
-                    effects.push(Effect::Refused { incident, reason });
+                if let Err(refusal) = result {
+                    effects.push(IncidentEffect::Refused { incident, reason: refusal });
                 }
             }
-            Input::Changes(changes) => {
+            IncidentInput::Changes(changes) => {
                 self.restore(changes);
             }
         }
@@ -184,49 +192,52 @@ impl IncidentEngine {
 
     /// Joins an alert to the best matching open incident, or opens a new one. If the alert also matches another
     /// incident strongly enough, merges that one in.
-    fn group_alert(&mut self, now_ms: u64, alert: &Alert, effects: &mut Vec<Effect>) {
-        if self.incidents.home(alert.id).is_some() {
+    fn group_alert(&mut self, now_ms: u64, alert: &Alert, effects: &mut Vec<IncidentEffect>) {
+        if self.incidents.incident_of_alert(alert.id).is_some() {
             return;
         }
-        let line = Box::new(AlertLine::of(alert));
-        line.entities.iter().for_each(|entity| self.presence.note(entity, line.last_ms));
-        let mut links = self.links(alert, &line).into_iter();
-        let best = links.next();
+        let summary = Box::new(AlertSummary::from_alert(alert));
+        summary.entities.iter().for_each(|entity| self.frequencies.record(entity, summary.last_ms));
+        let mut candidates = self.join_candidates(alert, &summary).into_iter();
+        let best = candidates.next();
         let (id, kind) = match &best {
-            Some(Link { score, incident, shared }) => {
+            Some(JoinCandidate { score, incident, shared }) => {
                 let shared = shared.clone();
                 let score_millibits = *score;
-                let is_unseen =
-                    self.get(*incident).is_some_and(|one| is_unseen(one, line.severity, &line.entities, now_ms));
-                (*incident, ChangeKind::AlertJoined { alert: alert.id, shared, score_millibits, line, is_unseen })
+                let is_unseen = self
+                    .get(*incident)
+                    .is_some_and(|incident| is_unseen_alert(incident, summary.severity, &summary.entities, now_ms));
+                (*incident, ChangeKind::AlertJoined { alert: alert.id, shared, score_millibits, summary, is_unseen })
             }
             None => {
                 let id = incident_id_for(alert.id);
-                (id, ChangeKind::Opened { alert: alert.id, tenant: alert.tenant.to_string(), line })
+                (id, ChangeKind::Opened { alert: alert.id, tenant: alert.tenant.to_string(), summary })
             }
         };
-        match self.auto_change(now_ms, id, kind, effects) {
+        match self.record_detector_change(now_ms, id, kind, effects) {
             Ok(_) => {}
             // The alert is in no incident; without this effect nobody would notice.
-            Err(reason @ Refusal::TextTooLong) => return effects.push(Effect::Refused { incident: id, reason }),
+            Err(reason @ IncidentRefusal::TextTooLong) => {
+                return effects.push(IncidentEffect::Refused { incident: id, reason });
+            }
             Err(_) => return,
         }
-        let other = links.find(|link| self.may_merge(id, link, now_ms));
-        if let Some(Link { incident: from, .. }) = other {
-            let _ = self.auto_change(now_ms, id, ChangeKind::Merged { from }, effects);
+        let merge_candidate = candidates.find(|candidate| self.may_merge(id, candidate, now_ms));
+        if let Some(JoinCandidate { incident: from, .. }) = merge_candidate {
+            let _ = self.record_detector_change(now_ms, id, ChangeKind::Merged { from }, effects);
         }
     }
 
     /// Returns the open incidents that an alert may join, the highest weight first.
-    fn links(&self, alert: &Alert, line: &AlertLine) -> Vec<Link> {
+    fn join_candidates(&self, alert: &Alert, summary: &AlertSummary) -> Vec<JoinCandidate> {
         let mut shared: BTreeMap<IncidentId, Vec<&Entity>> = BTreeMap::new();
-        for entity in joining(&line.entities, &self.options.stop_list) {
+        for entity in joinable_entities(&summary.entities, &self.options.stop_list) {
             for id in self.by_entity.get(entity).into_iter().flatten() {
                 shared.entry(*id).or_default().push(entity);
             }
         }
         let window_ms = self.options.join_window_ms;
-        let mut links: Vec<(u32, u64, Link)> = Vec::new();
+        let mut candidates: Vec<(u32, u64, JoinCandidate)> = Vec::new();
         for (id, mut entities) in shared {
             let Some(incident) = self.incidents.get(id) else { continue };
             // The time between the events of the alert and those of the incident; 0 if they overlap.
@@ -234,116 +245,125 @@ impl IncidentEngine {
             let gap_ms = gap_ms.max(incident.first_ms.saturating_sub(alert.last_ms));
             let from_ms = incident.first_ms.min(alert.first_ms);
             let to_ms = incident.last_ms.max(alert.last_ms);
-            let fits = incident.tenant == alert.tenant
+            let is_eligible = incident.tenant == alert.tenant
                 && gap_ms <= window_ms
                 && to_ms - from_ms <= SPAN_MAX_MS
                 && incident.alerts.len() < ALERTS_MAX
-                && incident.entities.union(&line.entities).count() <= ENTITIES_MAX
+                && incident.entities.union(&summary.entities).count() <= ENTITIES_MAX
                 && incident.history.len() < HISTORY_MAX;
-            entities.retain(|entity| fits && is_shared(entity, line, incident));
-            let (score, heaviest) = score(&self.presence, entities, gap_ms, window_ms);
-            if let (true, Some(shared)) = (fits && score >= self.options.join_score_min, heaviest) {
-                links.push((score, incident.last_ms, Link { score, incident: id, shared: shared.clone() }));
+            entities.retain(|entity| is_eligible && is_shared_entity(entity, summary, incident));
+            let (score, heaviest) = join_score(&self.frequencies, entities, gap_ms, window_ms);
+            if let (true, Some(shared)) = (is_eligible && score >= self.options.join_score_min, heaviest) {
+                candidates.push((
+                    score,
+                    incident.last_ms,
+                    JoinCandidate { score, incident: id, shared: shared.clone() },
+                ));
             }
         }
-        links.sort_by_key(|(score, last_ms, link)| std::cmp::Reverse((*score, *last_ms, link.incident)));
-        links.into_iter().map(|(_, _, link)| link).collect()
+        candidates.sort_by_key(|(score, last_ms, candidate)| std::cmp::Reverse((*score, *last_ms, candidate.incident)));
+        candidates.into_iter().map(|(_, _, candidate)| candidate).collect()
     }
 
     /// Returns whether the candidate may be merged into `id`: only if nobody has worked on it, no person separated the
     /// two, the merge silences no alert that people have not seen, and the result stays within the limits.
-    fn may_merge(&self, id: IncidentId, link: &Link, now_ms: u64) -> bool {
-        let (Some(one), Some(other)) = (self.incidents.get(id), self.incidents.get(link.incident)) else {
+    fn may_merge(&self, id: IncidentId, candidate: &JoinCandidate, now_ms: u64) -> bool {
+        let (Some(target), Some(source)) = (self.incidents.get(id), self.incidents.get(candidate.incident)) else {
             return false;
         };
-        link.score >= self.options.merge_score_min
-            && other.status == Status::New
-            && other.assignee.is_none()
-            && other.severity_set.is_none()
-            && other.priority_set.is_none()
-            && !other.alerts.values().any(|line| is_unseen(one, line.severity, &line.entities, now_ms))
-            && one.alerts.len() + other.alerts.len() <= ALERTS_MAX.min(ALERTS_MERGED_MAX)
-            && one.entities.union(&other.entities).count() <= ENTITIES_MAX
-            && !one.was_parted_from(other.id)
-            && !other.was_parted_from(one.id)
+        candidate.score >= self.options.merge_score_min
+            && source.status == LifecycleStatus::New
+            && source.assignee.is_none()
+            && source.severity_set.is_none()
+            && source.priority_set.is_none()
+            && !source
+                .alerts
+                .values()
+                .any(|summary| is_unseen_alert(target, summary.severity, &summary.entities, now_ms))
+            && target.alerts.len() + source.alerts.len() <= ALERTS_MAX.min(ALERTS_MERGED_MAX)
+            && target.entities.union(&source.entities).count() <= ENTITIES_MAX
+            && !target.was_separated_from(source.id)
+            && !source.was_separated_from(target.id)
     }
 
-    fn update_alert(&mut self, now_ms: u64, alert: AlertId, kind: ChangeKind, effects: &mut Vec<Effect>) {
+    fn update_alert(&mut self, now_ms: u64, alert: AlertId, kind: ChangeKind, effects: &mut Vec<IncidentEffect>) {
         // Keep room in the log for people's changes, however long a burst continues.
-        if let Some(id) = self.incidents.home(alert).filter(|id| self.incidents.log_len(*id) < LOG_MAX / 2) {
-            let _ = self.auto_change(now_ms, id, kind, effects);
+        if let Some(id) = self.incidents.incident_of_alert(alert).filter(|id| self.incidents.log_len(*id) < LOG_MAX / 2)
+        {
+            let _ = self.record_detector_change(now_ms, id, kind, effects);
         }
     }
 
     /// Makes a change whose author is the detector.
-    fn auto_change(
+    fn record_detector_change(
         &mut self,
         now_ms: u64,
         id: IncidentId,
         kind: ChangeKind,
-        effects: &mut Vec<Effect>,
-    ) -> Result<ChangeId, Refusal> {
-        self.change(now_ms, id, DETECTOR.to_owned(), None, kind, effects)
+        effects: &mut Vec<IncidentEffect>,
+    ) -> Result<ChangeId, IncidentRefusal> {
+        self.record_change(now_ms, id, DETECTOR.to_owned(), None, kind, effects)
     }
 
-    fn command(
+    fn execute_command(
         &mut self,
         now_ms: u64,
         id: IncidentId,
         by: String,
-        why: Option<String>,
+        reason: Option<String>,
         command: IncidentCommand,
-        effects: &mut Vec<Effect>,
-    ) -> Result<ChangeId, Refusal> {
-        let addressed = self.incidents.get(id).ok_or(Refusal::Unknown)?;
-        let status = self.incidents.survivor(id).ok_or(Refusal::Unknown)?.status;
+        effects: &mut Vec<IncidentEffect>,
+    ) -> Result<ChangeId, IncidentRefusal> {
+        let addressed = self.incidents.get(id).ok_or(IncidentRefusal::Unknown)?;
+        let status = self.incidents.survivor(id).ok_or(IncidentRefusal::Unknown)?.status;
         // Acknowledging and closing stay possible when the history is full. Otherwise an alarm could not be stopped.
         let is_exempt = matches!(command, IncidentCommand::Acknowledge | IncidentCommand::Close { .. });
         let is_delivery = matches!(command, IncidentCommand::Notified { .. } | IncidentCommand::NotNotified { .. });
-        if !is_exempt && !is_delivery && addressed.changes_by_people() >= HISTORY_MAX {
-            return Err(Refusal::HistoryFull);
+        if !is_exempt && !is_delivery && addressed.manual_change_count() >= HISTORY_MAX {
+            return Err(IncidentRefusal::HistoryFull);
         }
         // Records of notifications have their own limit, which leaves half of the log to other changes.
         if is_delivery && self.incidents.log_len(id) >= LOG_MAX / 2 {
-            return Err(Refusal::HistoryFull);
+            return Err(IncidentRefusal::HistoryFull);
         }
         if let IncidentCommand::Merge { from } = &command {
-            self.incidents.get(*from).ok_or(Refusal::Unknown)?;
+            self.incidents.get(*from).ok_or(IncidentRefusal::Unknown)?;
         }
-        command.check(now_ms, status, why.as_deref())?;
-        let kind = command.kind(id, self.clock.advance(Hlc::new(now_ms, 0)));
-        self.change(now_ms, id, by, why, kind, effects)
+        command.validate(now_ms, status, reason.as_deref())?;
+        let kind = command.into_change_kind(id, self.clock.advance(Hlc::new(now_ms, 0)));
+        self.record_change(now_ms, id, by, reason, kind, effects)
     }
 
     /// Timestamps and applies a change, and emits it. A change that would be void is refused and not kept.
-    fn change(
+    fn record_change(
         &mut self,
         now_ms: u64,
         id: IncidentId,
         by: String,
-        why: Option<String>,
+        reason: Option<String>,
         kind: ChangeKind,
-        effects: &mut Vec<Effect>,
-    ) -> Result<ChangeId, Refusal> {
+        effects: &mut Vec<IncidentEffect>,
+    ) -> Result<ChangeId, IncidentRefusal> {
         let hlc = self.clock.advance(Hlc::new(now_ms, 0));
-        let was = self.incidents.survivor(id).and_then(|incident| replaced(incident, &kind));
-        let mut change = Change { incident: id, hlc, region: self.options.region, by, why, kind, was, counts: None };
-        if change.texts().any(|(text, size_bytes_max)| text.len() > size_bytes_max) {
-            return Err(Refusal::TextTooLong);
+        let previous = self.incidents.survivor(id).and_then(|incident| previous_value(incident, &kind));
+        let mut change =
+            Change { incident: id, hlc, region: self.options.region, by, reason, kind, previous, corrected_hlc: None };
+        if change.texts_with_limits().any(|(text, size_bytes_max)| text.len() > size_bytes_max) {
+            return Err(IncidentRefusal::TextTooLong);
         }
         if change.encode().is_err() {
             // The alert itself keeps its events, so its summary can omit them.
-            if let ChangeKind::Opened { line, .. } | ChangeKind::AlertJoined { line, .. } = &mut change.kind {
-                line.events.clear();
+            if let ChangeKind::Opened { summary, .. } | ChangeKind::AlertJoined { summary, .. } = &mut change.kind {
+                summary.events.clear();
             }
-            change.encode().map_err(|_| Refusal::TextTooLong)?;
+            change.encode().map_err(|_| IncidentRefusal::TextTooLong)?;
         }
-        let (entry, changed) = self.incidents.attempt(change)?;
+        let (entry, changed) = self.incidents.try_apply(change)?;
         self.clock = hlc;
         self.reindex(&changed);
         let change = entry.id;
         if let Some(incident) = self.incidents.get(id) {
-            effects.push(Effect::Changed { incident: Box::new(incident.clone()), change: entry });
+            effects.push(IncidentEffect::Changed { incident: Box::new(incident.clone()), change: entry });
         }
         Ok(change)
     }
@@ -351,7 +371,7 @@ impl IncidentEngine {
     /// Updates the index by entity. Only open incidents are in it.
     fn reindex(&mut self, changed: &BTreeSet<IncidentId>) {
         for id in changed {
-            for entity in self.indexed.remove(id).unwrap_or_default() {
+            for entity in self.entities_by_incident.remove(id).unwrap_or_default() {
                 if let Some(ids) = self.by_entity.get_mut(&entity) {
                     ids.remove(id);
                     if ids.is_empty() {
@@ -363,18 +383,18 @@ impl IncidentEngine {
             for entity in &incident.entities {
                 self.by_entity.entry(entity.clone()).or_default().insert(*id);
             }
-            self.indexed.insert(*id, incident.entities.clone());
+            self.entities_by_incident.insert(*id, incident.entities.clone());
         }
     }
 }
 
 /// Returns the value that a change replaces, so that the change can be understood alone.
-fn replaced(incident: &Incident, kind: &ChangeKind) -> Option<String> {
-    let word = |value: serde_json::Value| value.as_str().map(str::to_owned);
+fn previous_value(incident: &Incident, kind: &ChangeKind) -> Option<String> {
+    let as_text = |value: serde_json::Value| value.as_str().map(str::to_owned);
     match kind {
-        ChangeKind::StatusSet { .. } | ChangeKind::Closed { .. } => word(serde_json::json!(incident.status)),
-        ChangeKind::SeveritySet { .. } => word(serde_json::json!(incident.severity)),
-        ChangeKind::PrioritySet { .. } => word(serde_json::json!(incident.priority_set)),
+        ChangeKind::StatusSet { .. } | ChangeKind::Closed { .. } => as_text(serde_json::json!(incident.status)),
+        ChangeKind::SeveritySet { .. } => as_text(serde_json::json!(incident.severity)),
+        ChangeKind::PrioritySet { .. } => as_text(serde_json::json!(incident.priority_set)),
         ChangeKind::Assigned { .. } | ChangeKind::Unassigned => incident.assignee.clone(),
         _ => None,
     }

@@ -5,70 +5,80 @@
 //!
 //! Invariant: the result depends only on the set of changes, so regions with the same changes have the same incidents.
 
-use crate::change::{Change, ChangeKind, Order};
-use crate::refusal::Refusal;
-use crate::state::{Cause, Entry, Incident};
+use crate::change::{Change, ChangeKind, ChangeOrder};
+use crate::refusal::IncidentRefusal;
+use crate::state::{AlarmCause, HistoryEntry, Incident};
 use detection::id::{AlertId, ChangeId, IncidentId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
-pub(super) struct Folded {
+pub(super) struct FoldState {
     pub(super) incidents: BTreeMap<IncidentId, Incident>,
     /// The incident of each alert.
-    pub(super) home: BTreeMap<AlertId, IncidentId>,
+    pub(super) incident_by_alert: BTreeMap<AlertId, IncidentId>,
     /// Maps the incident that a void split would have created to the one that kept the alerts. Another region may have
     /// changed the former before it learned that the split is void.
     pub(super) void_splits: BTreeMap<IncidentId, IncidentId>,
 }
 
 /// Folds changes, which must be sorted and free of duplicates.
-pub(super) fn fold(sorted: &[(Order, Arc<Change>)]) -> Folded {
-    let undone = undone(sorted);
-    let mut folded = Folded::default();
+pub(super) fn fold(sorted: &[(ChangeOrder, Arc<Change>)]) -> FoldState {
+    let undone = undone_changes(sorted);
+    let mut state = FoldState::default();
     let mut undo_targets: BTreeSet<ChangeId> = BTreeSet::new();
     for (order, change) in sorted {
         let outcome = match &change.kind {
             // An undone change is skipped. So a valid undo has nothing left to do, and a repeated one is void.
-            _ if undone.contains(&order.id) => Err(Refusal::Undone),
-            ChangeKind::Undone { change: target } if !undone.contains(target) => Err(Refusal::NotUndoable),
-            ChangeKind::Undone { change: target } if !undo_targets.insert(*target) => Err(Refusal::NoEffect),
+            _ if undone.contains(&order.id) => Err(IncidentRefusal::Undone),
+            ChangeKind::Undone { change: target } if !undone.contains(target) => Err(IncidentRefusal::NotUndoable),
+            ChangeKind::Undone { change: target } if !undo_targets.insert(*target) => Err(IncidentRefusal::NoEffect),
             ChangeKind::Undone { .. } => Ok(()),
-            _ => folded.apply(order, change),
+            _ => state.apply(order, change),
         };
         if let (ChangeKind::Split { into, .. }, Err(_)) = (&change.kind, &outcome) {
-            folded.record_void_split(change.incident, *into);
+            state.record_void_split(change.incident, *into);
         }
-        folded.append_history(order, change, outcome.err());
+        state.append_history(order, change, outcome.err());
     }
-    for incident in folded.incidents.values_mut() {
-        incident.refresh();
+    for incident in state.incidents.values_mut() {
+        incident.recompute_derived();
     }
-    folded
+    state
 }
 
 /// Returns the undone changes. Goes from the last to the first, because an undo may itself be undone.
-fn undone(sorted: &[(Order, Arc<Change>)]) -> BTreeSet<ChangeId> {
+fn undone_changes(sorted: &[(ChangeOrder, Arc<Change>)]) -> BTreeSet<ChangeId> {
     let mut undone = BTreeSet::new();
     let undos = sorted.iter().filter(|(_, change)| matches!(change.kind, ChangeKind::Undone { .. }));
     if undos.count() == 0 {
         return undone;
     }
-    let indexes: BTreeMap<ChangeId, usize> = sorted.iter().enumerate().map(|(at, (order, _))| (order.id, at)).collect();
-    for (at, (order, change)) in sorted.iter().enumerate().rev() {
+    let indexes: BTreeMap<ChangeId, usize> =
+        sorted.iter().enumerate().map(|(index, (order, _))| (order.id, index)).collect();
+    for (index, (order, change)) in sorted.iter().enumerate().rev() {
         let ChangeKind::Undone { change: target } = &change.kind else { continue };
-        let Some((target_at, (_, before))) = indexes.get(target).map(|at| (*at, &sorted[*at])) else { continue };
-        let is_undoable =
-            matches!(before.kind, ChangeKind::Merged { .. } | ChangeKind::Split { .. } | ChangeKind::Undone { .. });
+        let Some((target_index, (_, target_change))) = indexes.get(target).map(|index| (*index, &sorted[*index]))
+        else {
+            continue;
+        };
+        let is_undoable = matches!(
+            target_change.kind,
+            ChangeKind::Merged { .. } | ChangeKind::Split { .. } | ChangeKind::Undone { .. }
+        );
         // An undo counts if it follows its target in the same incident, and is not undone itself.
-        if target_at < at && is_undoable && before.incident == change.incident && !undone.contains(&order.id) {
+        if target_index < index
+            && is_undoable
+            && target_change.incident == change.incident
+            && !undone.contains(&order.id)
+        {
             undone.insert(*target);
         }
     }
     undone
 }
 
-impl Folded {
+impl FoldState {
     /// Resolves `id` to the incident that now has its alerts, following merges and void splits.
     pub(super) fn survivor(&self, mut id: IncidentId) -> Option<IncidentId> {
         // The links have no cycle: when one is made, its target is an existing incident that is not merged.
@@ -85,16 +95,16 @@ impl Folded {
 
     /// Records that a split was void, so that the alerts, comments and deadlines of the split-off incident go to the
     /// original.
-    fn record_void_split(&mut self, whole: IncidentId, part: IncidentId) {
-        if let Some(whole) = self.survivor(whole)
-            && !self.incidents.contains_key(&part)
+    fn record_void_split(&mut self, original: IncidentId, split_off: IncidentId) {
+        if let Some(original) = self.survivor(original)
+            && !self.incidents.contains_key(&split_off)
         {
-            self.void_splits.entry(part).or_insert(whole);
+            self.void_splits.entry(split_off).or_insert(original);
         }
     }
 
     /// Appends a change to the history of its incident, and to that of an incident created by a split.
-    fn append_history(&mut self, order: &Order, change: &Arc<Change>, void: Option<Refusal>) {
+    fn append_history(&mut self, order: &ChangeOrder, change: &Arc<Change>, void: Option<IncidentRefusal>) {
         let created = match &change.kind {
             ChangeKind::Split { into, .. } if void.is_none() => Some(*into),
             _ => None,
@@ -102,8 +112,14 @@ impl Folded {
         for id in [Some(change.incident), created].into_iter().flatten() {
             if let Some(incident) = self.incidents.get_mut(&id) {
                 let revision = incident.revision() + 1;
-                let reopens = incident.alarm.cause == Cause::Reopened { change: order.id };
-                incident.history.push(Entry { id: order.id, revision, change: Arc::clone(change), void, reopens });
+                let reopens = incident.alarm.cause == AlarmCause::Reopened { change: order.id };
+                incident.history.push(HistoryEntry {
+                    id: order.id,
+                    revision,
+                    change: Arc::clone(change),
+                    void,
+                    reopens,
+                });
             }
         }
     }

@@ -13,38 +13,38 @@ pub const EDGES_SHOWN_MAX: usize = 512;
 
 /// The entity graph of an incident.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Graph {
+pub struct IncidentGraph {
     /// The entities with their numbers of alerts, precise ones first, then by descending number.
     pub entities: Vec<(Entity, u64)>,
     /// The pairs of entities with their numbers of common alerts, highest first. Each pair occurs once.
     pub edges: Vec<(Entity, Entity, u64)>,
     /// The number of entities and edges beyond the limits.
-    pub left_out: u64,
+    pub omitted: u64,
 }
 
-pub fn graph(incident: &Incident) -> Graph {
+pub fn entity_graph(incident: &Incident) -> IncidentGraph {
     let mut counts: BTreeMap<&Entity, u64> = BTreeMap::new();
-    for entity in incident.alerts.values().flat_map(|line| &line.entities) {
+    for entity in incident.alerts.values().flat_map(|summary| &summary.entities) {
         *counts.entry(entity).or_default() += 1;
     }
     let mut entities: Vec<(Entity, u64)> = counts.into_iter().map(|(entity, count)| (entity.clone(), count)).collect();
     entities.sort_by_key(|(entity, count)| (detection::entity::is_broad(entity.kind), std::cmp::Reverse(*count)));
-    let mut left_out = entities.len().saturating_sub(ENTITIES_SHOWN_MAX);
+    let mut omitted = entities.len().saturating_sub(ENTITIES_SHOWN_MAX);
     entities.truncate(ENTITIES_SHOWN_MAX);
     let shown: BTreeSet<&Entity> = entities.iter().map(|(entity, _)| entity).collect();
     let mut pairs: BTreeMap<(&Entity, &Entity), u64> = BTreeMap::new();
-    for line in incident.alerts.values() {
-        let known: Vec<&Entity> = line.entities.iter().filter(|entity| shown.contains(entity)).collect();
-        for (index, one) in known.iter().enumerate() {
-            for other in &known[index + 1..] {
-                *pairs.entry((one, other)).or_default() += 1;
+    for summary in incident.alerts.values() {
+        let shown_entities: Vec<&Entity> = summary.entities.iter().filter(|entity| shown.contains(entity)).collect();
+        for (index, left) in shown_entities.iter().enumerate() {
+            for right in &shown_entities[index + 1..] {
+                *pairs.entry((left, right)).or_default() += 1;
             }
         }
     }
     let mut edges: Vec<(Entity, Entity, u64)> =
-        pairs.into_iter().map(|((one, other), count)| (one.clone(), other.clone(), count)).collect();
+        pairs.into_iter().map(|((left, right), count)| (left.clone(), right.clone(), count)).collect();
     edges.sort_by_key(|(_, _, count)| std::cmp::Reverse(*count));
-    left_out += edges.len().saturating_sub(EDGES_SHOWN_MAX);
+    omitted += edges.len().saturating_sub(EDGES_SHOWN_MAX);
     edges.truncate(EDGES_SHOWN_MAX);
-    Graph { entities, edges, left_out: left_out as u64 }
+    IncidentGraph { entities, edges, omitted: omitted as u64 }
 }

@@ -8,10 +8,10 @@
 //! came.
 
 use crate::LOG_MAX;
-use crate::change::{Change, ChangeKind, Order};
-use crate::fold::{Folded, fold};
-use crate::refusal::Refusal;
-use crate::state::{Entry, Incident};
+use crate::change::{Change, ChangeKind, ChangeOrder};
+use crate::fold::{FoldState, fold};
+use crate::refusal::IncidentRefusal;
+use crate::state::{HistoryEntry, Incident};
 use detection::id::{AlertId, IdHasher, IncidentId, VersionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub struct IncidentIndex {
     /// The changes addressed to each incident, from which the incidents are computed.
-    logs: BTreeMap<IncidentId, BTreeMap<Order, Arc<Change>>>,
-    folded: Folded,
-    groups: Groups,
+    logs: BTreeMap<IncidentId, BTreeMap<ChangeOrder, Arc<Change>>>,
+    state: FoldState,
+    groups: IncidentGroups,
 }
 
 /// A union-find of related incidents. Groups only grow: folding too many incidents together is slower, never wrong.
 #[derive(Debug, Default)]
-struct Groups {
+struct IncidentGroups {
     /// The incident that identifies the group of each incident.
     root: BTreeMap<IncidentId, IncidentId>,
     members: BTreeMap<IncidentId, BTreeSet<IncidentId>>,
@@ -61,18 +61,18 @@ impl IncidentIndex {
     }
 
     /// Adds a change only if it is not void, so that an invalid command is refused before anything is stored.
-    pub fn attempt(&mut self, change: Change) -> Result<(Entry, BTreeSet<IncidentId>), Refusal> {
+    pub fn try_apply(&mut self, change: Change) -> Result<(HistoryEntry, BTreeSet<IncidentId>), IncidentRefusal> {
         let order = change.order();
         let id = change.incident;
         let changed = self.extend([change]);
-        let entry = self.folded.incidents.get(&id).and_then(|incident| {
+        let entry = self.state.incidents.get(&id).and_then(|incident| {
             let entry = incident.history.iter().rev().find(|entry| entry.id == order.id)?;
             Some(entry.clone())
         });
         let refusal = match entry {
             Some(entry) if entry.void.is_none() => return Ok((entry, changed)),
-            Some(entry) => entry.void.unwrap_or(Refusal::Unknown),
-            None => Refusal::Unknown,
+            Some(entry) => entry.void.unwrap_or(IncidentRefusal::Unknown),
+            None => IncidentRefusal::Unknown,
         };
         // The change is void, or is in no history: take it out again, and recompute the incidents without it.
         if let Some(log) = self.logs.get_mut(&id) {
@@ -86,36 +86,36 @@ impl IncidentIndex {
     }
 
     pub fn get(&self, id: IncidentId) -> Option<&Incident> {
-        self.folded.incidents.get(&id)
+        self.state.incidents.get(&id)
     }
     /// Returns all incidents, by id.
     pub fn iter(&self) -> impl Iterator<Item = &Incident> {
-        self.folded.incidents.values()
+        self.state.incidents.values()
     }
     /// Resolves `id` to the incident that now has its alerts, following merges and void splits.
     pub fn survivor(&self, id: IncidentId) -> Option<&Incident> {
-        self.get(self.folded.survivor(id)?)
+        self.get(self.state.survivor(id)?)
     }
     /// Returns a hash that changes with the incident or the one it was merged into, to detect concurrent edits.
     /// Notifications and continued bursts do not change it.
     pub fn version(&self, id: IncidentId) -> Option<VersionId> {
         let mut hash = IdHasher::new("holdfast incident version 1");
-        self.get(id)?.add_to(&mut hash);
-        self.survivor(id)?.add_to(&mut hash);
+        self.get(id)?.hash_visible_state(&mut hash);
+        self.survivor(id)?.hash_visible_state(&mut hash);
         Some(VersionId::from_hasher(hash))
     }
     /// Returns the incident that contains an alert.
-    pub fn home(&self, alert: AlertId) -> Option<IncidentId> {
-        self.folded.home.get(&alert).copied()
+    pub fn incident_of_alert(&self, alert: AlertId) -> Option<IncidentId> {
+        self.state.incident_by_alert.get(&alert).copied()
     }
     pub fn len(&self) -> usize {
-        self.folded.incidents.len()
+        self.state.incidents.len()
     }
     pub fn is_empty(&self) -> bool {
-        self.folded.incidents.is_empty()
+        self.state.incidents.is_empty()
     }
     /// Returns the position of the latest change of all incidents.
-    pub fn last(&self) -> Option<Order> {
+    pub fn last_order(&self) -> Option<ChangeOrder> {
         self.logs.values().filter_map(|log| log.keys().next_back()).max().copied()
     }
     /// Returns the number of recorded changes of an incident, including void ones but not those of merged incidents.
@@ -123,9 +123,9 @@ impl IncidentIndex {
         self.logs.get(&id).map_or(0, BTreeMap::len)
     }
 
-    /// Evicts groups whose incidents are all closed or merged, the oldest last event first, until at most `keep`
+    /// Evicts groups whose incidents are all closed or merged, the oldest last event first, until at most `retained_max`
     /// incidents of such groups are left. Returns the evicted incidents; the store keeps them.
-    pub fn evict_settled(&mut self, keep: usize) -> BTreeSet<IncidentId> {
+    pub fn evict_settled(&mut self, retained_max: usize) -> BTreeSet<IncidentId> {
         // The evictable groups, as (time of the last event, root); `count` is the number of their incidents.
         let mut settled: Vec<(u64, IncidentId)> = Vec::new();
         let mut count = 0;
@@ -139,54 +139,55 @@ impl IncidentIndex {
         settled.sort_unstable();
         let mut evicted = BTreeSet::new();
         for (_, root) in settled {
-            if count <= keep {
+            if count <= retained_max {
                 break;
             }
             let Some(members) = self.groups.remove(root) else { continue };
             count -= members.len().min(count);
             for id in &members {
                 self.logs.remove(id);
-                self.folded.incidents.remove(id);
-                self.folded.void_splits.remove(id);
+                self.state.incidents.remove(id);
+                self.state.void_splits.remove(id);
             }
             evicted.extend(members);
         }
-        self.folded.home.retain(|_, id| !evicted.contains(id));
+        self.state.incident_by_alert.retain(|_, id| !evicted.contains(id));
         evicted
     }
 
     /// Recomputes the groups of the touched incidents from their logs. Returns the incidents that changed.
     fn refold(&mut self, touched: &BTreeSet<IncidentId>) -> BTreeSet<IncidentId> {
-        let roots: BTreeSet<IncidentId> = touched.iter().map(|id| self.groups.root_of(*id)).collect();
+        let roots: BTreeSet<IncidentId> = touched.iter().map(|id| self.groups.find_root(*id)).collect();
         let mut changed = BTreeSet::new();
         for root in roots {
             let members = self.groups.members.get(&root).cloned().unwrap_or_else(|| BTreeSet::from([root]));
             let logs = members.iter().filter_map(|id| self.logs.get(id)).flatten();
-            let mut sorted: Vec<(Order, Arc<Change>)> = logs.map(|(at, change)| (*at, Arc::clone(change))).collect();
+            let mut sorted: Vec<(ChangeOrder, Arc<Change>)> =
+                logs.map(|(order, change)| (*order, Arc::clone(change))).collect();
             sorted.sort_unstable_by_key(|(order, _)| *order);
             let folded = fold(&sorted);
             // Removes the group's old results, and notes which incidents differ, before the new ones are added.
             for id in &members {
-                let before = self.folded.incidents.remove(id);
-                self.folded.void_splits.remove(id);
+                let before = self.state.incidents.remove(id);
+                self.state.void_splits.remove(id);
                 for alert in before.iter().flat_map(|incident| incident.alerts.keys().chain(incident.superseded.keys()))
                 {
-                    self.folded.home.remove(alert);
+                    self.state.incident_by_alert.remove(alert);
                 }
                 if before.as_ref() != folded.incidents.get(id) {
                     changed.insert(*id);
                 }
             }
-            self.folded.incidents.extend(folded.incidents);
-            self.folded.home.extend(folded.home);
-            self.folded.void_splits.extend(folded.void_splits);
+            self.state.incidents.extend(folded.incidents);
+            self.state.incident_by_alert.extend(folded.incident_by_alert);
+            self.state.void_splits.extend(folded.void_splits);
         }
         changed
     }
 }
 
-impl Groups {
-    fn root_of(&self, id: IncidentId) -> IncidentId {
+impl IncidentGroups {
+    fn find_root(&self, id: IncidentId) -> IncidentId {
         self.root.get(&id).copied().unwrap_or(id)
     }
 
@@ -194,8 +195,8 @@ impl Groups {
     fn add(&mut self, change: &Change) {
         let id = change.incident;
         self.root.entry(id).or_insert(id);
-        self.members.entry(self.root_of(id)).or_default().insert(id);
-        let (alerts, others) = match &change.kind {
+        self.members.entry(self.find_root(id)).or_default().insert(id);
+        let (alerts, related) = match &change.kind {
             ChangeKind::Opened { alert, .. }
             | ChangeKind::AlertJoined { alert, .. }
             | ChangeKind::AlertExtended { alert, .. } => (vec![*alert], None),
@@ -206,25 +207,25 @@ impl Groups {
         };
         for alert in alerts {
             let other = *self.by_alert.entry(alert).or_insert(id);
-            self.unite(id, other);
+            self.union(id, other);
         }
-        if let Some(other) = others {
-            self.unite(id, other);
+        if let Some(other) = related {
+            self.union(id, other);
         }
     }
 
-    fn unite(&mut self, one: IncidentId, other: IncidentId) {
-        let one = self.root_of(one);
-        let other = self.root_of(other);
-        if one == other {
+    fn union(&mut self, left: IncidentId, right: IncidentId) {
+        let left = self.find_root(left);
+        let right = self.find_root(right);
+        if left == right {
             return;
         }
-        let mut joined = self.members.remove(&other).unwrap_or_default();
-        joined.insert(other);
+        let mut joined = self.members.remove(&right).unwrap_or_default();
+        joined.insert(right);
         for id in &joined {
-            self.root.insert(*id, one);
+            self.root.insert(*id, left);
         }
-        self.members.entry(one).or_default().append(&mut joined);
+        self.members.entry(left).or_default().append(&mut joined);
     }
 
     fn remove(&mut self, root: IncidentId) -> Option<BTreeSet<IncidentId>> {

@@ -1,6 +1,6 @@
 //! Incidents: alerts about the same entities, handled by people until they are closed.
 //!
-//! Read [`Incident`] first, then [`IncidentEngine`], which turns each [`Input`] into [`Effect`]s. [`escalation`]
+//! Read [`Incident`] first, then [`IncidentEngine`], which turns each [`IncidentInput`] into [`IncidentEffect`]s. [`escalation`]
 //! computes which pages are due.
 //!
 //! Event-sourced: each [`Change`] records author, time, reason and kind, and is never edited. An incident is a fold
@@ -8,7 +8,8 @@
 //! incidents, in whatever order and batches the changes arrived. Pure: no clock and no store; the caller stores the
 //! changes and executes the effects.
 
-mod alert_line;
+mod alert_summary;
+mod apply;
 pub mod breach;
 mod change;
 mod command;
@@ -20,22 +21,21 @@ mod index;
 pub mod link;
 pub mod mute;
 mod refusal;
-mod request;
 pub mod risk;
-mod rules;
 mod sharing;
 mod state;
 mod status;
 pub mod timeline;
+mod validation;
 
-pub use alert_line::AlertLine;
-pub use change::{AHEAD_MS_MAX, Change, ChangeError, ChangeKind, Order};
-pub use command::{Effect, IncidentCommand, Input};
-pub use engine::{IncidentEngine, JOIN_WINDOW_MS, Options};
+pub use alert_summary::AlertSummary;
+pub use change::{AHEAD_MS_MAX, Change, ChangeError, ChangeKind, ChangeOrder};
+pub use command::{IncidentCommand, IncidentEffect, IncidentInput};
+pub use engine::{EngineOptions, IncidentEngine, JOIN_WINDOW_MS};
 pub use index::IncidentIndex;
-pub use refusal::Refusal;
-pub use state::{Acknowledgement, Alarm, Cause, Entry, Incident, Suppression};
-pub use status::{Priority, Status};
+pub use refusal::IncidentRefusal;
+pub use state::{Acknowledgement, Alarm, AlarmCause, HistoryEntry, Incident, IncidentMute};
+pub use status::{LifecycleStatus, Priority};
 
 /// The most alerts that join one incident; a further one opens another incident.
 pub const ALERTS_MAX: usize = 256;
@@ -56,12 +56,12 @@ pub const REASON_SIZE_BYTES_MAX: usize = 2 * 1024;
 /// The most event summaries that an incident lists; its alerts keep theirs.
 pub const EVENTS_MAX: usize = 512;
 /// The most event summaries of one alert that an incident lists: half from its start, half from its end.
-pub const EVENTS_OF_ALERT_MAX: usize = 4;
+pub const EVENTS_PER_ALERT_MAX: usize = 4;
 /// The most reporting deadlines of one incident.
-pub const CLOCKS_MAX: usize = 64;
+pub const DEADLINES_MAX: usize = 64;
 /// The most sent notifications that one incident records.
-pub const NOTIFIED_MAX: usize = 4_096;
+pub const NOTIFICATIONS_MAX: usize = 4_096;
 /// The longest time for which pages can be muted.
-pub const SUPPRESSION_MAX_MS: u64 = 7 * 24 * 3_600_000;
+pub const MUTE_MAX_MS: u64 = 7 * 24 * 3_600_000;
 /// The most bytes of a stored change.
 pub const CHANGE_SIZE_BYTES_MAX: usize = 60 * 1024;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The reason why a command is refused, or why a concurrent change from another region is void.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum Refusal {
+pub enum IncidentRefusal {
     /// The incident, alert or change does not exist.
     #[error("no such incident, alert or change")]
     Unknown,
@@ -35,10 +35,12 @@ pub enum Refusal {
     HistoryFull,
     /// The current status does not allow the new one.
     #[error("the incident's current status does not allow this status")]
-    Transition,
+    #[serde(rename = "transition")]
+    InvalidTransition,
     /// A reporting obligation is open.
     #[error("a reporting deadline is still running: record that it is met, or stop it")]
-    ClockRunning,
+    #[serde(rename = "clock_running")]
+    DeadlineRunning,
     /// The incidents belong to different tenants.
     #[error("the incidents belong to different tenants")]
     OtherTenant,
@@ -47,7 +49,8 @@ pub enum Refusal {
     TooLarge,
     /// The alerts are not all in this incident, or are all of its alerts.
     #[error("only some of the incident's own alerts can be split off")]
-    NotAPart,
+    #[serde(rename = "not_a_part")]
+    InvalidSplit,
     /// A change that cannot be undone.
     #[error("only a merge, a split or an undo can be undone")]
     NotUndoable,

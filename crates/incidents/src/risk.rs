@@ -4,9 +4,9 @@
 //! one noisy rule does not outweigh several quiet ones. Critical assets and attacks that progress from tactic to tactic
 //! raise the score. A mute does not lower it.
 
-use crate::alert_line::AlertLine;
-use crate::breach::Clock;
-use crate::link::decayed;
+use crate::alert_summary::AlertSummary;
+use crate::breach::ReportingDeadline;
+use crate::link::decay;
 use crate::state::Incident;
 use crate::status::Priority;
 use detection::alert::{Entity, Severity};
@@ -35,8 +35,8 @@ pub enum Criticality {
 impl Criticality {
     /// Returns the criticality with a lower-case name.
     pub fn from_name(name: &str) -> Option<Self> {
-        let all = [("low", Self::Low), ("normal", Self::Normal), ("high", Self::High), ("vital", Self::Vital)];
-        all.into_iter().find(|(known, _)| *known == name).map(|(_, criticality)| criticality)
+        let by_name = [("low", Self::Low), ("normal", Self::Normal), ("high", Self::High), ("vital", Self::Vital)];
+        by_name.into_iter().find(|(candidate, _)| *candidate == name).map(|(_, criticality)| criticality)
     }
     const fn percent(self) -> u64 {
         match self {
@@ -50,7 +50,7 @@ impl Criticality {
 
 /// The parameters of the risk score.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Weights {
+pub struct RiskWeights {
     /// The time after which an alert counts half.
     pub half_life_ms: u64,
     /// The increase of the score for each further tactic, in percent.
@@ -59,7 +59,7 @@ pub struct Weights {
     pub assets: BTreeMap<Entity, Criticality>,
 }
 
-impl Default for Weights {
+impl Default for RiskWeights {
     fn default() -> Self {
         Self { half_life_ms: 24 * 3_600_000, tactic_percent: 25, assets: BTreeMap::new() }
     }
@@ -68,7 +68,7 @@ impl Default for Weights {
 /// OCSF's risk levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Level {
+pub enum RiskLevel {
     /// Below 10 points.
     Info,
     /// From 10 points.
@@ -86,7 +86,7 @@ pub enum Level {
 pub struct Risk {
     /// The score in points.
     pub score: u64,
-    pub level: Level,
+    pub level: RiskLevel,
     /// The saturated points of each rule before the factors, in thousandths.
     pub rules: BTreeMap<Arc<str>, u64>,
     /// The highest criticality among the concerned entities that are listed as assets; normal if none is.
@@ -95,98 +95,103 @@ pub struct Risk {
     pub tactics: Vec<Tactic>,
 }
 
-pub fn of_incident(incident: &Incident, weights: &Weights, now_ms: u64) -> Risk {
-    of(incident.alerts.values(), weights, now_ms)
+pub fn incident_risk(incident: &Incident, weights: &RiskWeights, now_ms: u64) -> Risk {
+    compute_risk(incident.alerts.values(), weights, now_ms)
 }
 
 /// Returns the risk of an entity at `now_ms` over all given incidents that concern it, including closed and muted
 /// ones.
-pub fn of_entity<'a>(
+pub fn entity_risk<'a>(
     incidents: impl IntoIterator<Item = &'a Incident>,
     entity: &Entity,
-    weights: &Weights,
+    weights: &RiskWeights,
     now_ms: u64,
 ) -> Risk {
-    let lines = incidents.into_iter().flat_map(|incident| incident.alerts.values());
-    of(lines.filter(|line| line.entities.contains(entity)), weights, now_ms)
+    let summaries = incidents.into_iter().flat_map(|incident| incident.alerts.values());
+    compute_risk(summaries.filter(|summary| summary.entities.contains(entity)), weights, now_ms)
 }
 
 /// Returns the priority of an incident: set by a person, else derived from risk and at least high while a reporting
 /// obligation is open.
 pub fn priority(incident: &Incident, risk: &Risk) -> Priority {
-    let of_risk = match risk.level {
-        Level::Info | Level::Low => Priority::Low,
-        Level::Medium => Priority::Medium,
-        Level::High => Priority::High,
-        Level::Critical => Priority::Critical,
+    let derived = match risk.level {
+        RiskLevel::Info | RiskLevel::Low => Priority::Low,
+        RiskLevel::Medium => Priority::Medium,
+        RiskLevel::High => Priority::High,
+        RiskLevel::Critical => Priority::Critical,
     };
-    let must_report = incident.clocks.iter().any(Clock::is_open);
-    incident.priority_set.unwrap_or(if must_report { of_risk.max(Priority::High) } else { of_risk })
+    let must_report = incident.deadlines.iter().any(ReportingDeadline::is_open);
+    incident.priority_set.unwrap_or(if must_report { derived.max(Priority::High) } else { derived })
 }
 
-fn of<'a>(lines: impl IntoIterator<Item = &'a AlertLine>, weights: &Weights, now_ms: u64) -> Risk {
+fn compute_risk<'a>(summaries: impl IntoIterator<Item = &'a AlertSummary>, weights: &RiskWeights, now_ms: u64) -> Risk {
     let mut by_rule: BTreeMap<Arc<str>, Vec<u64>> = BTreeMap::new();
     let mut criticality: Option<Criticality> = None;
-    let mut lines: Vec<&AlertLine> = lines.into_iter().collect();
-    lines.sort_by_key(|line| (line.first_ms, line.last_ms, line.rule.clone()));
-    for line in &lines {
-        let points = decayed(millipoints(line), now_ms.saturating_sub(line.last_ms), weights.half_life_ms);
-        by_rule.entry(line.rule.clone()).or_default().push(points);
-        for entity in &line.entities {
+    let mut summaries: Vec<&AlertSummary> = summaries.into_iter().collect();
+    summaries.sort_by_key(|summary| (summary.first_ms, summary.last_ms, summary.rule.clone()));
+    for summary in &summaries {
+        let points = decay(millipoints(summary), now_ms.saturating_sub(summary.last_ms), weights.half_life_ms);
+        by_rule.entry(summary.rule.clone()).or_default().push(points);
+        for entity in &summary.entities {
             criticality = criticality.max(weights.assets.get(entity).copied());
         }
     }
-    let rules: BTreeMap<Arc<str>, u64> = by_rule.into_iter().map(|(rule, points)| (rule, saturated(points))).collect();
+    let rules: BTreeMap<Arc<str>, u64> =
+        by_rule.into_iter().map(|(rule, points)| (rule, saturating_total(points))).collect();
     let criticality = criticality.unwrap_or_default();
-    let tactics = chain(&lines);
+    let tactics = longest_tactic_chain(&summaries);
     let extra_tactics = (tactics.len() as u64).saturating_sub(1);
     let sum: u64 = rules.values().sum();
     // The divisors remove the two percentages, then the thousandths.
     let score = sum * criticality.percent() * (100 + weights.tactic_percent * extra_tactics) / 10_000 / 1_000;
-    Risk { score, level: level(score), rules, criticality, tactics }
+    Risk { score, level: risk_level(score), rules, criticality, tactics }
 }
 
 /// Returns an alert's points before decay, in thousandths: by severity, up to twice as many for long bursts.
-fn millipoints(line: &AlertLine) -> u64 {
-    let points = match line.severity {
+fn millipoints(summary: &AlertSummary) -> u64 {
+    let points = match summary.severity {
         Severity::Informational => 1,
         Severity::Low => 10,
         Severity::Medium => 30,
         Severity::High => 70,
         Severity::Critical => 100,
     };
-    points * 10 * (100 + 5 * u64::from(line.count.max(1).ilog2()).min(20))
+    points * 10 * (100 + 5 * u64::from(summary.count.max(1).ilog2()).min(20))
 }
 
 /// Sums the points of a rule's alerts, each weighted half of the one before, so that the sum stays below twice the
 /// highest.
-fn saturated(mut points: Vec<u64>) -> u64 {
-    points.sort_unstable_by(|one, other| other.cmp(one));
+fn saturating_total(mut points: Vec<u64>) -> u64 {
+    points.sort_unstable_by(|left, right| right.cmp(left));
     points.iter().zip(0..u64::BITS).map(|(points, rank)| points >> rank).sum()
 }
 
-const fn level(score: u64) -> Level {
+const fn risk_level(score: u64) -> RiskLevel {
     match score {
-        0..10 => Level::Info,
-        10..30 => Level::Low,
-        30..70 => Level::Medium,
-        70..150 => Level::High,
-        _ => Level::Critical,
+        0..10 => RiskLevel::Info,
+        10..30 => RiskLevel::Low,
+        30..70 => RiskLevel::Medium,
+        70..150 => RiskLevel::High,
+        _ => RiskLevel::Critical,
     }
 }
 
 /// Returns the longest chain of ATT&CK tactics that advances both through the attack stages and through the alerts,
 /// which must be sorted by time. Each alert adds at most one tactic.
-fn chain(lines: &[&AlertLine]) -> Vec<Tactic> {
+fn longest_tactic_chain(summaries: &[&AlertSummary]) -> Vec<Tactic> {
     // The longest chain so far that ends in each tactic.
     let mut best: BTreeMap<Tactic, Vec<Tactic>> = BTreeMap::new();
-    for line in lines {
+    for summary in summaries {
         let before = best.clone();
-        for tactic in AttackMapping::from_tags(line.tags.iter().map(AsRef::as_ref)).tactics {
-            let mut sequence =
-                before.range(..tactic).map(|(_, chain)| chain).max_by_key(|it| it.len()).cloned().unwrap_or_default();
+        for tactic in AttackMapping::from_tags(summary.tags.iter().map(AsRef::as_ref)).tactics {
+            let mut sequence = before
+                .range(..tactic)
+                .map(|(_, chain)| chain)
+                .max_by_key(|chain| chain.len())
+                .cloned()
+                .unwrap_or_default();
             sequence.push(tactic);
-            if best.get(&tactic).is_none_or(|known| known.len() < sequence.len()) {
+            if best.get(&tactic).is_none_or(|current| current.len() < sequence.len()) {
                 best.insert(tactic, sequence);
             }
         }

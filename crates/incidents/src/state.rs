@@ -1,12 +1,12 @@
 //! The current state of an incident: the result of folding its changes.
 
-use crate::alert_line::AlertLine;
-use crate::status::{Priority, Status};
+use crate::alert_summary::AlertSummary;
+use crate::status::{LifecycleStatus, Priority};
 
 use crate::EVENTS_MAX;
-use crate::breach::Clock;
+use crate::breach::ReportingDeadline;
 use crate::change::{Change, ChangeKind};
-use crate::refusal::Refusal;
+use crate::refusal::IncidentRefusal;
 use detection::alert::{Entity, EntityKind, EventSummary, Severity};
 use detection::entity::is_public_address;
 use detection::entity_counts::EntityCounts;
@@ -18,11 +18,12 @@ use std::sync::Arc;
 /// The reason why people are notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
-pub enum Cause {
+pub enum AlarmCause {
     /// The incident is new.
     Opened,
     /// The severity rose since people were last notified.
-    Graver {
+    #[serde(rename = "graver")]
+    SeverityRaised {
         /// The new severity.
         severity: Severity,
     },
@@ -42,9 +43,10 @@ pub struct Acknowledgement {
 /// The alarm of an incident, which makes escalation notify people.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alarm {
-    pub cause: Cause,
+    pub cause: AlarmCause,
     /// The start of the alarm.
-    pub begun_ms: u64,
+    #[serde(rename = "begun_ms")]
+    pub started_ms: u64,
     /// The severity of the incident at that time.
     pub severity: Severity,
     pub acknowledged: Option<Acknowledgement>,
@@ -52,7 +54,7 @@ pub struct Alarm {
 
 /// A mute of one incident's pages. Risk still counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Suppression {
+pub struct IncidentMute {
     pub until_ms: u64,
     /// The severity of the incident when it was muted; a higher one pages again.
     pub severity: Severity,
@@ -62,13 +64,13 @@ pub struct Suppression {
 
 /// A change at its position in the history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Entry {
+pub struct HistoryEntry {
     pub id: ChangeId,
     /// The position in the incident's history as recorded so far, from 1.
     pub revision: u64,
     pub change: Arc<Change>,
     /// The reason why the change has no effect, if it has none: an earlier change in the order forbids it.
-    pub void: Option<Refusal>,
+    pub void: Option<IncidentRefusal>,
     /// Whether the change reopened the incident.
     pub reopens: bool,
 }
@@ -82,7 +84,7 @@ pub struct Incident {
     pub tenant: Arc<str>,
     /// The title of the rule with the highest severity.
     pub title: Arc<str>,
-    pub status: Status,
+    pub status: LifecycleStatus,
     /// The severity: set by a person, else the highest of the alerts.
     pub severity: Severity,
     /// The severity that a person set.
@@ -92,7 +94,7 @@ pub struct Incident {
     pub assignee: Option<String>,
     /// The entities that the alerts concern.
     pub entities: BTreeSet<Entity>,
-    pub alerts: BTreeMap<AlertId, AlertLine>,
+    pub alerts: BTreeMap<AlertId, AlertSummary>,
     /// The first and last events of each alert by time, at most [`EVENTS_MAX`].
     pub events: Vec<Arc<EventSummary>>,
     /// The time of the first event.
@@ -111,15 +113,17 @@ pub struct Incident {
     /// The incidents that were merged into this one.
     pub absorbed: BTreeSet<IncidentId>,
     /// The reporting deadlines.
-    pub clocks: Vec<Clock>,
-    pub suppression: Option<Suppression>,
+    #[serde(rename = "clocks")]
+    pub deadlines: Vec<ReportingDeadline>,
+    #[serde(rename = "suppression")]
+    pub mute: Option<IncidentMute>,
     pub alarm: Alarm,
     /// The ids of sent notifications.
     pub notified: BTreeSet<NotificationId>,
     /// The replaced alerts, each with the alert that covers its events.
     pub superseded: BTreeMap<AlertId, AlertId>,
     /// All changes, in order.
-    pub history: Vec<Entry>,
+    pub history: Vec<HistoryEntry>,
 }
 
 impl Incident {
@@ -128,17 +132,19 @@ impl Incident {
         self.history.len() as u64
     }
     /// Returns the last time at which it was opened or reopened, absorbed another, or gained an entity.
-    pub fn widened_ms(&self) -> u64 {
-        let mut known = BTreeSet::new();
+    pub fn last_widened_ms(&self) -> u64 {
+        let mut seen = BTreeSet::new();
         let mut widened_ms = self.opened_ms;
         for entry in self.history.iter().filter(|entry| entry.void.is_none()) {
-            let before = known.len();
+            let count_before = seen.len();
             match &entry.change.kind {
-                ChangeKind::Opened { line, .. } | ChangeKind::AlertJoined { line, .. } => known.extend(&line.entities),
-                ChangeKind::AlertExtended { whom, .. } => known.extend(whom.iter().map(|(entity, _)| entity)),
+                ChangeKind::Opened { summary, .. } | ChangeKind::AlertJoined { summary, .. } => {
+                    seen.extend(&summary.entities)
+                }
+                ChangeKind::AlertExtended { entities, .. } => seen.extend(entities.iter().map(|(entity, _)| entity)),
                 _ => {}
             }
-            if known.len() > before || entry.reopens || matches!(entry.change.kind, ChangeKind::Merged { .. }) {
+            if seen.len() > count_before || entry.reopens || matches!(entry.change.kind, ChangeKind::Merged { .. }) {
                 widened_ms = entry.change.at_ms();
             }
         }
@@ -146,64 +152,64 @@ impl Incident {
     }
 
     /// Returns the end of the mute; `None` if the incident is not muted at `now_ms`.
-    pub fn quiet_until_ms(&self, now_ms: u64) -> Option<u64> {
-        let active = self.suppression.as_ref().filter(|it| now_ms < it.until_ms && self.peak_severity() <= it.severity);
+    pub fn muted_until_ms(&self, now_ms: u64) -> Option<u64> {
+        let active = self.mute.as_ref().filter(|mute| now_ms < mute.until_ms && self.peak_severity() <= mute.severity);
         active.map(|active| active.until_ms)
     }
     /// Returns whether the incident is closed or merged into another one.
     pub fn is_settled(&self) -> bool {
-        self.status == Status::Closed || self.merged_into.is_some()
+        self.status == LifecycleStatus::Closed || self.merged_into.is_some()
     }
     /// Returns whether an alert names an address of the internet.
     pub fn has_public_address(&self) -> bool {
         self.entities.iter().any(|entity| entity.kind == EntityKind::Address && is_public_address(&entity.name))
     }
     /// Returns the highest severity of the alerts, whatever a person set.
-    pub fn gravest(&self) -> Severity {
-        self.alerts.values().map(|line| line.severity).max().unwrap_or_default()
+    pub fn max_alert_severity(&self) -> Severity {
+        self.alerts.values().map(|summary| summary.severity).max().unwrap_or_default()
     }
     /// Returns the highest severity of the alerts, or the one that a person set if that is higher.
     pub fn peak_severity(&self) -> Severity {
-        self.gravest().max(self.severity_set.unwrap_or_default())
+        self.max_alert_severity().max(self.severity_set.unwrap_or_default())
     }
     /// Returns the entities concerned with their numbers of events. The numbers are lower bounds, because several rules
     /// may have counted the same events.
-    pub fn whom(&self) -> EntityCounts {
+    pub fn entity_counts(&self) -> EntityCounts {
         // Alerts of one rule have different events, so their counts add up. Across rules the highest count wins.
         let mut by_rule: BTreeMap<&str, EntityCounts> = BTreeMap::new();
-        for line in self.alerts.values() {
-            by_rule.entry(&line.rule).or_default().add_all(&line.whom());
+        for summary in self.alerts.values() {
+            by_rule.entry(&summary.rule).or_default().add_all(&summary.entity_counts());
         }
         let mut counts = EntityCounts::default();
-        for of_rule in by_rule.values() {
-            counts.merge_max(of_rule);
+        for rule_counts in by_rule.values() {
+            counts.merge_max(rule_counts);
         }
         counts
     }
     /// Returns the number of changes that people made.
-    pub(super) fn changes_by_people(&self) -> usize {
-        self.history.iter().filter(|entry| entry.change.is_by_a_person()).count()
+    pub(super) fn manual_change_count(&self) -> usize {
+        self.history.iter().filter(|entry| entry.change.is_manual()).count()
     }
     /// Returns whether a person separated the two incidents. The engine must not join them again.
-    pub fn was_parted_from(&self, other: IncidentId) -> bool {
+    pub fn was_separated_from(&self, other: IncidentId) -> bool {
         self.history.iter().any(|entry| match &entry.change.kind {
-            ChangeKind::Merged { from } => *from == other && entry.void == Some(Refusal::Undone),
+            ChangeKind::Merged { from } => *from == other && entry.void == Some(IncidentRefusal::Undone),
             ChangeKind::Split { into, .. } => *into == other && entry.void.is_none(),
             _ => false,
         })
     }
 
     /// Adds everything that people can see of the incident to a hash.
-    pub(super) fn add_to(&self, hash: &mut IdHasher) {
+    pub(super) fn hash_visible_state(&self, hash: &mut IdHasher) {
         // The history alone is not enough: a change addressed to an absorbed incident is recorded only in that one.
-        let set = (self.status, self.severity_set, self.priority_set, &self.assignee, &self.post_mortem);
-        let rest = (&self.merged_into, &self.absorbed, &self.clocks, &self.suppression, &self.alarm);
-        let json = serde_json::to_vec(&(set, rest)).expect("incident state has only string keys");
+        let manual_fields = (self.status, self.severity_set, self.priority_set, &self.assignee, &self.post_mortem);
+        let rest = (&self.merged_into, &self.absorbed, &self.deadlines, &self.mute, &self.alarm);
+        let json = serde_json::to_vec(&(manual_fields, rest)).expect("incident state has only string keys");
         hash.add_part(&json);
         for alert in self.alerts.keys() {
             hash.add_part(alert.as_bytes());
         }
-        let is_visible = |entry: &&Entry| {
+        let is_visible = |entry: &&HistoryEntry| {
             let kind = &entry.change.kind;
             !matches!(
                 kind,
@@ -216,7 +222,7 @@ impl Incident {
     }
 
     /// Recomputes the fields that derive from the alerts.
-    pub(super) fn refresh(&mut self) {
+    pub(super) fn recompute_derived(&mut self) {
         // A superseded alert is dropped only once its replacement is in this incident.
         for (old, by) in &self.superseded {
             if old != by && self.alerts.contains_key(by) {
@@ -227,16 +233,18 @@ impl Incident {
             // The alerts moved to the incident that this one was merged into.
             return;
         }
-        let most_severe =
-            self.alerts.iter().min_by_key(|(id, line)| (std::cmp::Reverse(line.severity), line.first_ms, **id));
-        if let Some((_, line)) = most_severe {
-            self.title = line.title.clone();
+        let most_severe = self
+            .alerts
+            .iter()
+            .min_by_key(|(id, summary)| (std::cmp::Reverse(summary.severity), summary.first_ms, **id));
+        if let Some((_, summary)) = most_severe {
+            self.title = summary.title.clone();
         }
-        self.severity = self.severity_set.unwrap_or_else(|| self.gravest());
-        self.entities = self.alerts.values().flat_map(|line| line.entities.iter().cloned()).collect();
-        self.first_ms = self.alerts.values().map(|line| line.first_ms).min().unwrap_or(self.first_ms);
-        self.last_ms = self.alerts.values().map(|line| line.last_ms).max().unwrap_or(self.last_ms);
-        let mut events: Vec<&Arc<EventSummary>> = self.alerts.values().flat_map(|line| &line.events).collect();
+        self.severity = self.severity_set.unwrap_or_else(|| self.max_alert_severity());
+        self.entities = self.alerts.values().flat_map(|summary| summary.entities.iter().cloned()).collect();
+        self.first_ms = self.alerts.values().map(|summary| summary.first_ms).min().unwrap_or(self.first_ms);
+        self.last_ms = self.alerts.values().map(|summary| summary.last_ms).max().unwrap_or(self.last_ms);
+        let mut events: Vec<&Arc<EventSummary>> = self.alerts.values().flat_map(|summary| &summary.events).collect();
         events.sort_by_key(|event| (event.time_ms, event.id));
         events.dedup_by_key(|event| event.id);
         self.events = events.into_iter().take(EVENTS_MAX).cloned().collect();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// returns a resolved or closed incident to `New`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Status {
+pub enum LifecycleStatus {
     /// Nobody has looked at the incident.
     New,
     /// Someone works on the incident.
@@ -20,7 +20,7 @@ pub enum Status {
     Closed,
 }
 
-impl Status {
+impl LifecycleStatus {
     /// Returns OCSF's `status_id` of class 2005.
     pub const fn ocsf_id(self) -> u32 {
         match self {
@@ -60,7 +60,8 @@ pub enum Priority {
 impl Priority {
     /// Returns the priority with a lower-case name.
     pub fn from_name(name: &str) -> Option<Self> {
-        let all = [("low", Self::Low), ("medium", Self::Medium), ("high", Self::High), ("critical", Self::Critical)];
-        all.into_iter().find(|(known, _)| *known == name).map(|(_, priority)| priority)
+        let by_name =
+            [("low", Self::Low), ("medium", Self::Medium), ("high", Self::High), ("critical", Self::Critical)];
+        by_name.into_iter().find(|(candidate, _)| *candidate == name).map(|(_, priority)| priority)
     }
 }

@@ -27,7 +27,7 @@ pub enum Command {
         #[arg(long)]
         rule: Option<String>,
         /// Only for alerts of this tenant.
-        #[arg(long, conflicts_with = "incident")]
+        #[arg(long, conflicts_with = "incident_id")]
         tenant: Option<String>,
         /// The duration, such as 30m, 2h or 3d; at most 7d.
         #[arg(long = "for", value_name = "DURATION", value_parser = parse_span)]

@@ -4,8 +4,8 @@
 
 pub use super::state::Urgency;
 
-use super::rota::Schedule;
-use super::state::State;
+use super::schedule::Schedule;
+use super::state::EscalationState;
 use crate::Priority;
 use crate::risk::Criticality;
 use detection::alert::{Entity, Severity};
@@ -81,14 +81,14 @@ pub struct Recipient {
 
 impl Recipient {
     /// Returns each channel with the name of the target and the person.
-    pub(super) fn by_channel(self) -> impl Iterator<Item = (String, Option<Arc<str>>, Channel)> {
+    pub(super) fn into_channels(self) -> impl Iterator<Item = (String, Option<Arc<str>>, Channel)> {
         let Self { target, person, channels } = self;
         channels.into_iter().map(move |channel| (target.clone(), person.clone(), channel))
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Step {
+pub struct PolicyStep {
     pub notify: Vec<Target>,
     /// The time until the next step, unless someone acknowledges first.
     pub acknowledge_within_ms: u64,
@@ -96,7 +96,7 @@ pub struct Step {
 
 /// The conditions of a policy besides severity and tenant. A condition that is not set always holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Conditions {
+pub struct PolicyConditions {
     pub priority_min: Option<Priority>,
     /// The lowest risk score, in points.
     pub risk_min: u64,
@@ -104,10 +104,10 @@ pub struct Conditions {
     pub events_within_ms: Option<u64>,
 }
 
-impl Conditions {
-    fn hold(&self, urgency: &Urgency, from_ms: u64) -> bool {
+impl PolicyConditions {
+    fn are_met(&self, urgency: &Urgency, from_ms: u64) -> bool {
         let is_recent = |within_ms: u64| urgency.last_ms.saturating_add(within_ms) >= from_ms;
-        self.priority_min.is_none_or(|least| urgency.priority >= least)
+        self.priority_min.is_none_or(|priority_min| urgency.priority >= priority_min)
             && urgency.risk >= self.risk_min
             && self.events_within_ms.is_none_or(is_recent)
     }
@@ -125,11 +125,11 @@ pub struct Policy {
     pub severity_min: Severity,
     /// The tenants whose incidents the policy covers; empty for all.
     pub tenants: Vec<Arc<str>>,
-    pub conditions: Conditions,
+    pub conditions: PolicyConditions,
     /// The number of times that all steps are repeated.
     pub repeats: u32,
     /// The steps, in order.
-    pub steps: Vec<Step>,
+    pub steps: Vec<PolicyStep>,
     /// The targets that are notified if nobody is on call, and after the last step if nobody acknowledged.
     pub fallback: Vec<Target>,
 }
@@ -153,7 +153,7 @@ pub struct EscalationConfig {
     /// The criticality of entities that differ from the default; it raises or lowers risk.
     pub assets: BTreeMap<Entity, Criticality>,
     /// The entities that never join alerts, such as a monitor's address.
-    pub join_never: BTreeSet<Entity>,
+    pub join_stop_list: BTreeSet<Entity>,
     /// The longest time between an alert and an incident that it joins; `None` for the default.
     pub join_window_ms: Option<u64>,
     /// The tenants whose shared alerts join incidents of that tenant, and none of the platform.
@@ -167,25 +167,26 @@ pub struct EscalationConfig {
 impl EscalationConfig {
     /// Returns the first policy that covers a tenant and severity, whatever its further conditions.
     pub fn policy(&self, tenant: &str, severity: Severity) -> Option<&Policy> {
-        self.policies_of(tenant, severity).next()
+        self.matching_policies(tenant, severity).next()
     }
 
-    fn policies_of(&self, tenant: &str, severity: Severity) -> impl Iterator<Item = &Policy> {
+    fn matching_policies(&self, tenant: &str, severity: Severity) -> impl Iterator<Item = &Policy> {
         let covers_tenant =
-            move |policy: &&Policy| policy.tenants.is_empty() || policy.tenants.iter().any(|one| **one == *tenant);
+            move |policy: &&Policy| policy.tenants.is_empty() || policy.tenants.iter().any(|name| **name == *tenant);
         self.policies.iter().filter(move |policy| severity >= policy.severity_min).filter(covers_tenant)
     }
 
     /// Returns the first matching policy for an incident, and the time from which its steps count: the start of the
     /// alarm, but not before the document took effect, nor before the last event if the policy has conditions. Once a
     /// policy has paged, that time is fixed and the policy matches even if its conditions no longer hold.
-    pub(super) fn select_policy(&self, state: &State, now_ms: u64) -> Option<(&Policy, u64)> {
-        let active = state.active.as_ref();
-        let from_ms = active.map_or(state.begun_ms.max(self.applied_ms), |active| active.from_ms);
+    pub(super) fn select_policy(&self, state: &EscalationState, now_ms: u64) -> Option<(&Policy, u64)> {
+        let active = state.active_policy.as_ref();
+        let from_ms = active.map_or(state.started_ms.max(self.applied_ms), |active| active.from_ms);
         let applies = |policy: &&Policy| {
-            active.is_some_and(|active| active.policy == policy.name) || policy.conditions.hold(&state.urgency, from_ms)
+            active.is_some_and(|active| active.policy == policy.name)
+                || policy.conditions.are_met(&state.urgency, from_ms)
         };
-        let policy = self.policies_of(&state.tenant, state.severity).find(applies)?;
+        let policy = self.matching_policies(&state.tenant, state.severity).find(applies)?;
         let is_conditional = active.is_none() && policy.conditions.is_set();
         Some((policy, if is_conditional { from_ms.max(state.urgency.last_ms.min(now_ms)) } else { from_ms }))
     }
@@ -196,21 +197,21 @@ impl EscalationConfig {
     }
 
     /// Returns the policy for a tenant's incidents of critical severity.
-    pub fn gravest(&self, tenant: &str) -> Option<&Policy> {
+    pub fn critical_policy(&self, tenant: &str) -> Option<&Policy> {
         self.policy(tenant, Severity::Critical)
     }
 
     /// Returns every person and webhook that a policy can notify at any time, with the channels.
-    pub fn reaches(&self, policy: &Policy) -> BTreeSet<(String, Channel)> {
+    pub fn reachable_channels(&self, policy: &Policy) -> BTreeSet<(String, Channel)> {
         let targets = policy.steps.iter().flat_map(|step| &step.notify).chain(&policy.fallback);
-        let each = targets.flat_map(|target| match target {
+        let recipients = targets.flat_map(|target| match target {
             Target::Schedule(name) => {
                 let people = self.schedules.get(name).map(Schedule::people).unwrap_or_default();
                 people.into_iter().flat_map(|login| self.resolve(&Target::Person(login), 0)).collect()
             }
             other => self.resolve(other, 0),
         });
-        each.flat_map(Recipient::by_channel).map(|(target, _, channel)| (target, channel)).collect()
+        recipients.flat_map(Recipient::into_channels).map(|(target, _, channel)| (target, channel)).collect()
     }
 
     /// Returns warnings about policies that are valid but may leave an incident without notification.
@@ -219,14 +220,14 @@ impl EscalationConfig {
         let warnings = without_fallback.map(|policy| {
             format!("policy {} has no fallback: nobody is paged if its last step is not acknowledged", policy.name)
         });
-        let general = self.policy("", Severity::High).filter(|_| !self.always_pages("", Severity::High));
-        let conditional = general.map(|policy| {
+        let conditional_policy = self.policy("", Severity::High).filter(|_| !self.always_pages("", Severity::High));
+        let gap_warning = conditional_policy.map(|policy| {
             format!(
                 "policy {} has conditions, and no policy follows for the severe incidents that miss them",
                 policy.name
             )
         });
-        warnings.chain(conditional).collect()
+        warnings.chain(gap_warning).collect()
     }
 
     /// Returns whether a new incident of a tenant and severity gets a policy even at a medium priority and any risk.
@@ -234,14 +235,14 @@ impl EscalationConfig {
         let is_unconditional = |policy: &Policy| {
             policy.conditions.risk_min == 0 && policy.conditions.priority_min <= Some(Priority::Medium)
         };
-        self.policies_of(tenant, severity).any(is_unconditional)
+        self.matching_policies(tenant, severity).any(is_unconditional)
     }
 
     /// Resolves a target at a time. Returns nothing if nobody is on call.
     pub fn resolve(&self, target: &Target, at_ms: u64) -> Vec<Recipient> {
         let person = |target: String, login: &str| {
             let person = self.people.get(login).map(|person| person.login.clone());
-            Recipient { target, person, channels: self.channels_of(login) }
+            Recipient { target, person, channels: self.person_channels(login) }
         };
         match target {
             Target::Person(login) => vec![person(format!("person:{login}"), login)],
@@ -254,21 +255,21 @@ impl EscalationConfig {
                 on_call.map(|login| person(format!("schedule:{name}"), login)).into_iter().collect()
             }
             Target::Webhook(name) => {
-                let channels = self.webhook(name).into_iter().collect();
+                let channels = self.webhook_channel(name).into_iter().collect();
                 vec![Recipient { target: format!("webhook:{name}"), person: None, channels }]
             }
         }
     }
 
-    fn webhook(&self, name: &str) -> Option<Channel> {
+    fn webhook_channel(&self, name: &str) -> Option<Channel> {
         let webhook = self.webhooks.get(name)?;
         Some(Channel::Webhook { name: webhook.name.clone(), url: webhook.url.clone() })
     }
 
-    fn channels_of(&self, login: &str) -> Vec<Channel> {
+    fn person_channels(&self, login: &str) -> Vec<Channel> {
         let Some(person) = self.people.get(login) else { return Vec::new() };
         let email = person.email.as_ref().map(|address| Channel::Email { address: address.clone() });
-        let webhook = person.webhook.as_ref().and_then(|name| self.webhook(name));
+        let webhook = person.webhook.as_ref().and_then(|name| self.webhook_channel(name));
         email.into_iter().chain(webhook).collect()
     }
 }

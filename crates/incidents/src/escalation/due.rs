@@ -3,10 +3,10 @@
 //! A step is due a fixed time after the alarm began (the incident was opened, reopened or became more severe), so every
 //! caller gets the same ids at any time. The only state is the list of sent notifications, which the incident records.
 
-pub use super::state::{ActivePolicy, State, Stop};
+pub use super::state::{ActivePolicy, EscalationState, StopReason};
 
 use super::config::{Channel, EscalationConfig, Policy, Recipient, Target};
-use crate::Cause;
+use crate::AlarmCause;
 use detection::id::{IdHasher, IncidentId, NotificationId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -40,11 +40,12 @@ pub struct DuePage {
 #[serde(rename_all = "snake_case")]
 pub enum RunStatus {
     /// The escalation stopped.
-    Stopped(Stop),
+    Stopped(StopReason),
     /// No policy covers the incident.
     NoPolicy,
     /// Pages are muted.
-    Quiet,
+    #[serde(rename = "quiet")]
+    Muted,
     /// Further steps will follow.
     Running,
     /// All steps have passed without an acknowledgement. Monitoring should raise an alarm of its own.
@@ -53,7 +54,7 @@ pub enum RunStatus {
 
 /// A step that has become due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reached {
+pub struct ReachedStep {
     /// The round of steps, from 0.
     pub round: u32,
     /// The step, from 0.
@@ -65,21 +66,21 @@ pub struct Reached {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Due {
+pub struct DuePages {
     /// The notifications to send, the longest due first.
     pub notifications: Vec<DuePage>,
-    /// The time at which to call [`due`] again, unless the incident changes earlier.
+    /// The time at which to call [`due_pages`] again, unless the incident changes earlier.
     pub next_ms: Option<u64>,
     pub status: RunStatus,
     /// The last step that became due; `None` if the escalation stopped, is muted or has no policy.
-    pub reached: Option<Reached>,
+    pub reached: Option<ReachedStep>,
     /// The policy that applies and the time from which its steps count.
-    pub begun: Option<ActivePolicy>,
+    pub active_policy: Option<ActivePolicy>,
 }
 
 /// A step of a policy, with the time at which it becomes due.
 #[derive(Clone, Copy)]
-struct Slot<'a> {
+struct ScheduledStep<'a> {
     round: u32,
     step: u32,
     at_ms: u64,
@@ -89,100 +90,108 @@ struct Slot<'a> {
 
 /// Returns the notifications that are due for an incident at `now_ms`. Each channel gets only the one of its latest
 /// step, and sent ones are left out. If nobody is on call, the fallback is notified as well.
-pub fn due(config: &EscalationConfig, state: &State, now_ms: u64) -> Due {
-    let nothing = |status, next_ms| Due { notifications: Vec::new(), next_ms, status, reached: None, begun: None };
-    if let Some(stop) = state.stop {
-        return nothing(RunStatus::Stopped(stop), None);
+pub fn due_pages(config: &EscalationConfig, state: &EscalationState, now_ms: u64) -> DuePages {
+    let no_pages =
+        |status, next_ms| DuePages { notifications: Vec::new(), next_ms, status, reached: None, active_policy: None };
+    if let Some(stop_reason) = state.stop_reason {
+        return no_pages(RunStatus::Stopped(stop_reason), None);
     }
     let Some((policy, from_ms)) = config.select_policy(state, now_ms) else {
-        return nothing(RunStatus::NoPolicy, None);
+        return no_pages(RunStatus::NoPolicy, None);
     };
-    if let Some(until_ms) = state.quiet_until_ms.filter(|until_ms| now_ms < *until_ms) {
-        return nothing(RunStatus::Quiet, Some(until_ms));
+    if let Some(until_ms) = state.muted_until_ms.filter(|until_ms| now_ms < *until_ms) {
+        return no_pages(RunStatus::Muted, Some(until_ms));
     }
-    let slots = slots(policy, from_ms);
-    let next_ms = slots.iter().map(|slot| slot.at_ms).find(|at_ms| *at_ms > now_ms);
+    let scheduled_steps = schedule_steps(policy, from_ms);
+    let next_ms = scheduled_steps.iter().map(|scheduled| scheduled.at_ms).find(|at_ms| *at_ms > now_ms);
     let mut notifications = Vec::new();
     // Goes through past steps from the latest, so that a channel gets only the page of its latest step.
     let mut paged: BTreeSet<Channel> = BTreeSet::new();
-    for slot in slots.iter().rev().filter(|slot| slot.at_ms <= now_ms) {
-        for (target, person, channel) in recipients(config, policy, slot, now_ms) {
+    for scheduled in scheduled_steps.iter().rev().filter(|scheduled| scheduled.at_ms <= now_ms) {
+        for (target, person, channel) in recipients(config, policy, scheduled, now_ms) {
             if !paged.insert(channel.clone()) {
                 continue;
             }
-            let id = id_of(state, slot, &target, &channel);
+            let id = page_id(state, scheduled, &target, &channel);
             if !state.sent.contains(&id) {
                 notifications.push(DuePage {
                     id,
                     incident: state.incident,
                     policy: policy.name.clone(),
-                    round: slot.round,
-                    step: slot.step,
+                    round: scheduled.round,
+                    step: scheduled.step,
                     target,
                     person,
                     channel,
-                    due_ms: slot.at_ms,
-                    acknowledge_by_ms: slot.at_ms.saturating_add(slot.within_ms),
+                    due_ms: scheduled.at_ms,
+                    acknowledge_by_ms: scheduled.at_ms.saturating_add(scheduled.within_ms),
                 });
             }
         }
     }
-    notifications.sort_by_key(|one| (one.due_ms, one.id));
+    notifications.sort_by_key(|page| (page.due_ms, page.id));
     let status = if next_ms.is_some() { RunStatus::Running } else { RunStatus::Exhausted };
-    let reached = slots.iter().rev().find(|slot| slot.at_ms <= now_ms).map(|slot| Reached {
-        round: slot.round,
-        step: slot.step,
-        at_ms: slot.at_ms,
-        acknowledge_by_ms: slot.at_ms.saturating_add(slot.within_ms),
-    });
-    let begun = Some(ActivePolicy { policy: policy.name.clone(), from_ms });
-    Due { notifications, next_ms, status, reached, begun }
+    let reached =
+        scheduled_steps.iter().rev().find(|scheduled| scheduled.at_ms <= now_ms).map(|scheduled| ReachedStep {
+            round: scheduled.round,
+            step: scheduled.step,
+            at_ms: scheduled.at_ms,
+            acknowledge_by_ms: scheduled.at_ms.saturating_add(scheduled.within_ms),
+        });
+    let active_policy = Some(ActivePolicy { policy: policy.name.clone(), from_ms });
+    DuePages { notifications, next_ms, status, reached, active_policy }
 }
 
 /// Returns the steps of all rounds in order; the last is the fallback.
-fn slots(policy: &Policy, begun_ms: u64) -> Vec<Slot<'_>> {
-    let mut slots = Vec::new();
-    let mut at_ms = begun_ms;
+fn schedule_steps(policy: &Policy, started_ms: u64) -> Vec<ScheduledStep<'_>> {
+    let mut scheduled_steps = Vec::new();
+    let mut at_ms = started_ms;
     for round in 0..=policy.repeats {
         for (step, index) in policy.steps.iter().zip(0..) {
             let within_ms = step.acknowledge_within_ms;
-            slots.push(Slot { round, step: index, at_ms, within_ms, notify: &step.notify });
+            scheduled_steps.push(ScheduledStep { round, step: index, at_ms, within_ms, notify: &step.notify });
             at_ms = at_ms.saturating_add(within_ms);
         }
     }
-    slots.push(Slot { round: policy.repeats + 1, step: 0, at_ms, within_ms: 0, notify: &policy.fallback });
-    slots
+    scheduled_steps.push(ScheduledStep {
+        round: policy.repeats + 1,
+        step: 0,
+        at_ms,
+        within_ms: 0,
+        notify: &policy.fallback,
+    });
+    scheduled_steps
 }
 
 /// Resolves the targets of a step to the people on call at `now_ms`. Target names do not depend on who that is.
 fn recipients(
     config: &EscalationConfig,
     policy: &Policy,
-    slot: &Slot<'_>,
+    scheduled: &ScheduledStep<'_>,
     now_ms: u64,
 ) -> Vec<(String, Option<Arc<str>>, Channel)> {
-    let mut all = Vec::new();
-    let mut somebody_is_missing = false;
-    for target in slot.notify {
-        let found = config.resolve(target, now_ms);
-        somebody_is_missing |= found.is_empty();
-        all.extend(found);
+    let mut resolved = Vec::new();
+    let mut has_unresolved_target = false;
+    for target in scheduled.notify {
+        let target_recipients = config.resolve(target, now_ms);
+        has_unresolved_target |= target_recipients.is_empty();
+        resolved.extend(target_recipients);
     }
-    if somebody_is_missing {
-        all.extend(policy.fallback.iter().flat_map(|target| config.resolve(target, now_ms)));
+    if has_unresolved_target {
+        resolved.extend(policy.fallback.iter().flat_map(|target| config.resolve(target, now_ms)));
     }
-    all.into_iter().flat_map(Recipient::by_channel).collect()
+    resolved.into_iter().flat_map(Recipient::into_channels).collect()
 }
 
-fn id_of(state: &State, slot: &Slot<'_>, target: &str, channel: &Channel) -> NotificationId {
+fn page_id(state: &EscalationState, scheduled: &ScheduledStep<'_>, target: &str, channel: &Channel) -> NotificationId {
     let mut hash = IdHasher::new("holdfast notification 1");
     hash.add_part(state.incident.as_bytes());
     match &state.cause {
-        Cause::Opened => hash.add_part(b"opened"),
-        Cause::Graver { severity } => hash.add_part(b"graver").add_part(severity.name().as_bytes()),
-        Cause::Reopened { change } => hash.add_part(b"reopened").add_part(change.as_bytes()),
+        AlarmCause::Opened => hash.add_part(b"opened"),
+        AlarmCause::SeverityRaised { severity } => hash.add_part(b"graver").add_part(severity.name().as_bytes()),
+        AlarmCause::Reopened { change } => hash.add_part(b"reopened").add_part(change.as_bytes()),
     };
-    hash.add_part(&slot.round.to_le_bytes()).add_part(&slot.step.to_le_bytes()).add_part(target.as_bytes());
+    hash.add_part(&scheduled.round.to_le_bytes()).add_part(&scheduled.step.to_le_bytes()).add_part(target.as_bytes());
     hash.add_part(channel.kind().as_bytes());
     NotificationId::from_hasher(hash)
 }

@@ -10,7 +10,7 @@ pub struct PolicyError {
     pub file: Arc<str>,
     /// The line, from 1.
     pub line: u32,
-    pub reason: Reason,
+    pub reason: PolicyErrorKind,
 }
 
 impl fmt::Display for PolicyError {
@@ -22,7 +22,7 @@ impl std::error::Error for PolicyError {}
 
 /// The reason why a policy document is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Reason {
+pub enum PolicyErrorKind {
     /// The document is larger than [`super::DOCUMENT_SIZE_BYTES_MAX`].
     #[error("the document is too large")]
     TooLarge,
@@ -37,7 +37,7 @@ pub enum Reason {
     },
     /// The document has an unsupported version.
     #[error("unsupported version {found}; this program reads version 1")]
-    Version { found: u32 },
+    UnsupportedVersion { found: u32 },
     /// The document has too many items of a kind.
     #[error("more than {max} {what}")]
     TooMany {
@@ -105,7 +105,7 @@ pub enum Reason {
     },
     /// A time span ends before it begins.
     #[error("override ends before it starts")]
-    Backwards,
+    EndBeforeStart,
     /// A policy notifies a schedule, which may have gaps, but its fallback is empty or contains a schedule.
     #[error("policy {name} needs a fallback of people, teams or webhooks")]
     NoFallback {

@@ -1,7 +1,7 @@
 //! Escalation: decides whom to page about an incident, when, and whom to page next if nobody acknowledges.
 //!
 //! Read [`parse`] first, which turns a policy document into an [`EscalationConfig`], then [`due()`], which computes the
-//! due pages, and [`advance`], which records them in a [`Run`].
+//! due pages, and [`advance`], which records them in a [`EscalationRun`].
 //!
 //! Pure: due pages are a function of the policy document, the incident and the time. There are no timers to lose: the
 //! leaseholder polls, and page ids depend neither on the caller nor on the time, so a failover sends none twice.
@@ -11,20 +11,20 @@ mod document;
 mod due;
 mod error;
 mod remind;
-mod rota;
 mod run;
+mod schedule;
 mod state;
 pub mod ticket;
 
 pub use config::{
-    Channel, Conditions, EscalationConfig, Person, Policy, Recipient, Step, Target, Team, Urgency, Webhook,
+    Channel, EscalationConfig, Person, Policy, PolicyConditions, PolicyStep, Recipient, Target, Team, Urgency, Webhook,
 };
 pub use document::parse;
-pub use due::{ActivePolicy, Due, DuePage, Reached, RunStatus, State, Stop, due};
-pub use error::{PolicyError, Reason};
-pub use remind::{Mark, Reminder, remind};
-pub use rota::{Layer, Override, Schedule};
-pub use run::{AT_ONCE_MAX, Advance, DELIVERY_TIMEOUT_MS, Run, SENT_MAX, advance};
+pub use due::{ActivePolicy, DuePage, DuePages, EscalationState, ReachedStep, RunStatus, StopReason, due_pages};
+pub use error::{PolicyError, PolicyErrorKind};
+pub use remind::{Reminder, ReminderMark, due_reminders};
+pub use run::{DELIVERY_TIMEOUT_MS, EscalationRun, PAGES_PER_CALL_MAX, RunUpdate, SENT_MAX, advance};
+pub use schedule::{Layer, Override, Schedule};
 pub use ticket::Ticket;
 
 /// The most bytes of a policy document, which is stored in one field.
@@ -40,7 +40,7 @@ pub const LAYERS_MAX: usize = 16;
 /// The most overrides of a schedule.
 pub const OVERRIDES_MAX: usize = 512;
 /// The most days of one on-call rotation.
-pub const TURN_DAYS_MAX: u32 = 366;
+pub const ROTATION_DAYS_MAX: u32 = 366;
 /// The most steps of a policy.
 pub const STEPS_MAX: usize = 16;
 /// The most targets of a step.
@@ -48,6 +48,6 @@ pub const TARGETS_MAX: usize = 16;
 /// The most times that a policy's steps are repeated.
 pub const REPEATS_MAX: u32 = 10;
 /// The shortest and longest time to acknowledge a step. Times of seconds are for drills.
-pub const ACKNOWLEDGE_MS: std::ops::RangeInclusive<u64> = 5_000..=24 * 3_600_000;
+pub const ACKNOWLEDGE_RANGE_MS: std::ops::RangeInclusive<u64> = 5_000..=24 * 3_600_000;
 /// The most errors that are reported for one document.
 pub const ERRORS_MAX: usize = 100;

@@ -5,7 +5,7 @@
 
 use super::config::{Channel, EscalationConfig, Recipient};
 use crate::Incident;
-use crate::breach::{Clock, ClockKind};
+use crate::breach::{DeadlineKind, ReportingDeadline};
 use detection::id::{IdHasher, IncidentId, NotificationId};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// The share of a deadline's time after which a reminder is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Mark {
+pub enum ReminderMark {
     /// Half of the time.
     Half,
     /// Three quarters of the time.
@@ -23,7 +23,7 @@ pub enum Mark {
     Over,
 }
 
-impl Mark {
+impl ReminderMark {
     pub const ALL: [Self; 3] = [Self::Half, Self::ThreeQuarters, Self::Over];
 
     const fn quarters(self) -> u64 {
@@ -34,9 +34,9 @@ impl Mark {
         }
     }
 
-    fn at_ms(self, clock: &Clock) -> u64 {
-        let span_ms = clock.due_ms.saturating_sub(clock.aware_ms);
-        clock.aware_ms.saturating_add(span_ms / 4 * self.quarters() + span_ms % 4 * self.quarters() / 4)
+    fn at_ms(self, deadline: &ReportingDeadline) -> u64 {
+        let span_ms = deadline.due_ms.saturating_sub(deadline.aware_ms);
+        deadline.aware_ms.saturating_add(span_ms / 4 * self.quarters() + span_ms % 4 * self.quarters() / 4)
     }
 }
 
@@ -45,11 +45,11 @@ pub struct Reminder {
     /// The id, which depends neither on the caller nor on the time of the call.
     pub id: NotificationId,
     pub incident: IncidentId,
-    pub clock: ClockKind,
+    pub deadline: DeadlineKind,
     /// The tenant, controller or authority concerned.
     pub subject: String,
     /// The mark that has passed.
-    pub mark: Mark,
+    pub mark: ReminderMark,
     pub at_ms: u64,
     /// The deadline of the report.
     pub due_ms: u64,
@@ -61,35 +61,36 @@ pub struct Reminder {
 }
 
 /// Returns the reminders that are due for an incident, and the time of the next mark.
-pub fn remind(config: &EscalationConfig, incident: &Incident, now_ms: u64) -> (Vec<Reminder>, Option<u64>) {
+pub fn due_reminders(config: &EscalationConfig, incident: &Incident, now_ms: u64) -> (Vec<Reminder>, Option<u64>) {
     let mut reminders = Vec::new();
     let mut next_ms = None::<u64>;
     // Deadlines do not depend on severity: if no policy covers the incident's, use the one for critical incidents.
-    let policy = config.policy(&incident.tenant, incident.severity).or_else(|| config.gravest(&incident.tenant));
-    for clock in incident.clocks.iter().filter(|clock| clock.is_open()) {
-        let ahead = Mark::ALL.into_iter().map(|mark| mark.at_ms(clock)).find(|at_ms| *at_ms > now_ms);
-        next_ms = [next_ms, ahead].into_iter().flatten().min();
-        let passed = Mark::ALL.into_iter().rev().find(|mark| mark.at_ms(clock) <= now_ms);
+    let policy =
+        config.policy(&incident.tenant, incident.severity).or_else(|| config.critical_policy(&incident.tenant));
+    for deadline in incident.deadlines.iter().filter(|deadline| deadline.is_open()) {
+        let next_mark_ms = ReminderMark::ALL.into_iter().map(|mark| mark.at_ms(deadline)).find(|at_ms| *at_ms > now_ms);
+        next_ms = [next_ms, next_mark_ms].into_iter().flatten().min();
+        let passed = ReminderMark::ALL.into_iter().rev().find(|mark| mark.at_ms(deadline) <= now_ms);
         let (Some(mark), Some(policy)) = (passed, policy) else { continue };
         // Reminds the targets of the first step, or the fallback if they resolve to nobody; each channel once.
-        let first = policy.steps.first().map_or(&[][..], |step| &step.notify);
-        let mut recipients: Vec<_> = first.iter().flat_map(|target| config.resolve(target, now_ms)).collect();
+        let first_targets = policy.steps.first().map_or(&[][..], |step| &step.notify);
+        let mut recipients: Vec<_> = first_targets.iter().flat_map(|target| config.resolve(target, now_ms)).collect();
         if recipients.is_empty() {
             recipients = policy.fallback.iter().flat_map(|target| config.resolve(target, now_ms)).collect();
         }
         let mut reminded = BTreeSet::new();
-        let each = recipients.into_iter().flat_map(Recipient::by_channel);
-        for (target, person, channel) in each.filter(|(_, _, channel)| reminded.insert(channel.clone())) {
-            let kind = clock.kind;
-            let subject = clock.subject.clone();
-            let id = id_of(incident.id, clock, mark, &target, &channel);
-            let at_ms = mark.at_ms(clock);
-            let due_ms = clock.due_ms;
+        let channels = recipients.into_iter().flat_map(Recipient::into_channels);
+        for (target, person, channel) in channels.filter(|(_, _, channel)| reminded.insert(channel.clone())) {
+            let kind = deadline.kind;
+            let subject = deadline.subject.clone();
+            let id = reminder_id(incident.id, deadline, mark, &target, &channel);
+            let at_ms = mark.at_ms(deadline);
+            let due_ms = deadline.due_ms;
             let incident = incident.id;
             reminders.push(Reminder {
                 id,
                 incident,
-                clock: kind,
+                deadline: kind,
                 subject,
                 mark,
                 at_ms,
@@ -103,18 +104,24 @@ pub fn remind(config: &EscalationConfig, incident: &Incident, now_ms: u64) -> (V
     (reminders, next_ms)
 }
 
-fn id_of(incident: IncidentId, clock: &Clock, mark: Mark, target: &str, channel: &Channel) -> NotificationId {
-    let kind: &[u8] = match clock.kind {
-        ClockKind::GdprAuthority => b"gdpr_authority",
-        ClockKind::Nis2EarlyWarning => b"nis2_early_warning",
-        ClockKind::Nis2Notification => b"nis2_notification",
-        ClockKind::ProcessorNotice => b"processor_notice",
+fn reminder_id(
+    incident: IncidentId,
+    deadline: &ReportingDeadline,
+    mark: ReminderMark,
+    target: &str,
+    channel: &Channel,
+) -> NotificationId {
+    let kind: &[u8] = match deadline.kind {
+        DeadlineKind::GdprAuthority => b"gdpr_authority",
+        DeadlineKind::Nis2EarlyWarning => b"nis2_early_warning",
+        DeadlineKind::Nis2Notification => b"nis2_notification",
+        DeadlineKind::ProcessorNotice => b"processor_notice",
     };
     let mut hash = IdHasher::new("holdfast reminder 1");
     hash.add_part(incident.as_bytes())
         .add_part(kind)
-        .add_part(clock.subject.as_bytes())
-        .add_part(&clock.due_ms.to_le_bytes());
+        .add_part(deadline.subject.as_bytes())
+        .add_part(&deadline.due_ms.to_le_bytes());
     hash.add_part(&mark.quarters().to_le_bytes()).add_part(target.as_bytes()).add_part(channel.kind().as_bytes());
     NotificationId::from_hasher(hash)
 }

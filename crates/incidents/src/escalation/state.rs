@@ -1,6 +1,6 @@
 //! The state of an incident as far as escalation depends on it.
 
-use crate::{Cause, Incident, Priority, Status, risk};
+use crate::{AlarmCause, Incident, LifecycleStatus, Priority, risk};
 use detection::alert::Severity;
 use detection::id::{IncidentId, NotificationId};
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The reason why an escalation stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Stop {
+pub enum StopReason {
     /// Someone acknowledged the incident.
     Acknowledged,
     /// The incident is resolved or closed.
@@ -29,54 +29,54 @@ pub struct ActivePolicy {
 
 /// The state of an incident as escalation needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct State {
+pub struct EscalationState {
     pub incident: IncidentId,
     /// The tenant that owns the incident.
     pub tenant: Arc<str>,
-    pub cause: Cause,
+    pub cause: AlarmCause,
     /// The start of the alarm.
-    pub begun_ms: u64,
+    pub started_ms: u64,
     /// The severity at the start of the alarm, which selects the policy.
     pub severity: Severity,
     pub urgency: Urgency,
     /// The policy that has already paged people, if there is one.
-    pub active: Option<ActivePolicy>,
+    pub active_policy: Option<ActivePolicy>,
     /// The reason why the escalation stopped, if it did.
-    pub stop: Option<Stop>,
+    pub stop_reason: Option<StopReason>,
     /// The end of the mute, if the incident is muted.
-    pub quiet_until_ms: Option<u64>,
+    pub muted_until_ms: Option<u64>,
     pub sent: BTreeSet<NotificationId>,
 }
 
-impl State {
+impl EscalationState {
     /// Returns the state of an incident with its risk and priority at `now_ms`.
-    pub fn at(incident: &Incident, weights: &risk::Weights, now_ms: u64) -> Self {
-        let risk = risk::of_incident(incident, weights, now_ms);
+    pub fn with_risk(incident: &Incident, weights: &risk::RiskWeights, now_ms: u64) -> Self {
+        let risk = risk::incident_risk(incident, weights, now_ms);
         let urgency =
             Urgency { priority: risk::priority(incident, &risk), risk: risk.score, last_ms: incident.last_ms };
-        Self { urgency, ..Self::of(incident) }
+        Self { urgency, ..Self::from_incident(incident) }
     }
 
     /// Returns the state of an incident without computing its risk.
-    pub fn of(incident: &Incident) -> Self {
-        let stop = if incident.merged_into.is_some() {
-            Some(Stop::Merged)
-        } else if matches!(incident.status, Status::Resolved | Status::Closed) {
-            Some(Stop::Ended)
+    pub fn from_incident(incident: &Incident) -> Self {
+        let stop_reason = if incident.merged_into.is_some() {
+            Some(StopReason::Merged)
+        } else if matches!(incident.status, LifecycleStatus::Resolved | LifecycleStatus::Closed) {
+            Some(StopReason::Ended)
         } else {
-            incident.alarm.acknowledged.as_ref().map(|_| Stop::Acknowledged)
+            incident.alarm.acknowledged.as_ref().map(|_| StopReason::Acknowledged)
         };
         Self {
             incident: incident.id,
             tenant: incident.tenant.clone(),
             cause: incident.alarm.cause,
-            begun_ms: incident.alarm.begun_ms,
+            started_ms: incident.alarm.started_ms,
             severity: incident.alarm.severity,
             urgency: Urgency { priority: Priority::Low, risk: 0, last_ms: incident.last_ms },
-            active: None,
-            stop,
+            active_policy: None,
+            stop_reason,
             // Time 0 returns the end of the mute even if it has passed; `due_pages` compares it with the clock.
-            quiet_until_ms: incident.quiet_until_ms(0),
+            muted_until_ms: incident.muted_until_ms(0),
             sent: incident.notified.clone(),
         }
     }

@@ -20,7 +20,7 @@ pub const NAME_SIZE_BYTES_MAX: usize = 512;
 /// The most fields, links and sinks of a ticket, each.
 pub const ITEMS_MAX: usize = 64;
 /// The author of changes that the program makes.
-pub const OUTBOX: &str = "outbox";
+pub const OUTBOX_AUTHOR: &str = "outbox";
 
 /// The state of the work on a ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub enum TicketState {
 /// A kind of change to a ticket.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "kind")]
-pub enum TicketAct {
+pub enum TicketChangeKind {
     /// The ticket was opened.
     Opened {
         /// The incident that the ticket is about.
@@ -79,31 +79,33 @@ pub enum TicketAct {
     Failed { sink: String, revision: u64, reason: String },
 }
 
-impl TicketAct {
+impl TicketChangeKind {
     /// Returns whether sinks must receive the change.
-    const fn is_content(&self) -> bool {
+    const fn changes_content(&self) -> bool {
         !matches!(self, Self::Sent { .. } | Self::Failed { .. })
     }
 
     /// Checks that required texts are present and no text is too long.
-    pub fn check(&self) -> Result<(), NotDone> {
-        let long = |text: &str| text.len() <= TEXT_SIZE_BYTES_MAX;
-        let name = |text: &str| !text.trim().is_empty() && text.len() <= NAME_SIZE_BYTES_MAX;
-        let fits = match self {
-            Self::Opened { queue, title, description, .. } => name(queue) && name(title) && long(description),
-            Self::Titled { title } => name(title),
-            Self::FieldSet { name: field, value } => name(field) && value.as_deref().is_none_or(long),
-            Self::Commented { text } => !text.trim().is_empty() && long(text),
-            Self::Linked { to } | Self::Unlinked { to } => name(to),
+    pub fn validate(&self) -> Result<(), TicketError> {
+        let is_valid_text = |text: &str| text.len() <= TEXT_SIZE_BYTES_MAX;
+        let is_valid_name = |text: &str| !text.trim().is_empty() && text.len() <= NAME_SIZE_BYTES_MAX;
+        let is_valid = match self {
+            Self::Opened { queue, title, description, .. } => {
+                is_valid_name(queue) && is_valid_name(title) && is_valid_text(description)
+            }
+            Self::Titled { title } => is_valid_name(title),
+            Self::FieldSet { name: field, value } => is_valid_name(field) && value.as_deref().is_none_or(is_valid_text),
+            Self::Commented { text } => !text.trim().is_empty() && is_valid_text(text),
+            Self::Linked { to } | Self::Unlinked { to } => is_valid_name(to),
             Self::StateSet { .. } | Self::Retried | Self::Sent { .. } | Self::Failed { .. } => true,
         };
-        if fits { Ok(()) } else { Err(NotDone::BadText) }
+        if is_valid { Ok(()) } else { Err(TicketError::BadText) }
     }
 }
 
 /// The reason why a change to a ticket is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotDone {
+pub enum TicketError {
     /// A text is empty or too long.
     #[error("a text is empty or too long")]
     BadText,
@@ -124,9 +126,10 @@ pub struct TicketChange {
     pub region: RegionId,
     /// The version of the stored form.
     pub version: u32,
-    /// The author: a login, or [`OUTBOX`].
+    /// The author: a login, or [`OUTBOX_AUTHOR`].
     pub by: String,
-    pub act: TicketAct,
+    #[serde(rename = "act")]
+    pub kind: TicketChangeKind,
 }
 
 impl TicketChange {
@@ -160,7 +163,7 @@ pub enum SyncState {
 /// The delivery state of the newest revision over all sinks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Sync {
+pub enum SyncStatus {
     /// A sink has not responded yet.
     Pending,
     /// Every expected sink has accepted the revision.
@@ -217,9 +220,9 @@ impl Ticket {
         let sorted: BTreeSet<TicketChange> = changes.into_iter().collect();
         let mut ticket: Option<Self> = None;
         for change in &sorted {
-            match (&mut ticket, &change.act) {
+            match (&mut ticket, &change.kind) {
                 (Some(ticket), _) => drop(ticket.apply(change)),
-                (None, TicketAct::Opened { incident, queue, title, description }) => {
+                (None, TicketChangeKind::Opened { incident, queue, title, description }) => {
                     let at_ms = change.hlc.wall_ms();
                     ticket = Some(Self {
                         id: ticket_id(*incident, queue),
@@ -244,47 +247,50 @@ impl Ticket {
     }
 
     /// Returns the delivery state of the newest revision, over the `expected` sinks and all others that responded.
-    pub fn sync(&self, expected: &BTreeSet<String>) -> Sync {
-        let newest = |state: &SyncState| match state {
+    pub fn sync_status(&self, expected: &BTreeSet<String>) -> SyncStatus {
+        let is_current = |state: &SyncState| match state {
             SyncState::Sent { revision, .. } | SyncState::Failed { revision, .. } => *revision >= self.revision,
         };
-        let known: BTreeMap<&String, &SyncState> = self.sync.iter().filter(|(_, state)| newest(state)).collect();
-        if known.values().any(|state| matches!(state, SyncState::Failed { .. })) {
-            return Sync::Failed;
+        let responses: BTreeMap<&String, &SyncState> =
+            self.sync.iter().filter(|(_, state)| is_current(state)).collect();
+        if responses.values().any(|state| matches!(state, SyncState::Failed { .. })) {
+            return SyncStatus::Failed;
         }
-        let is_complete = !known.is_empty() && expected.iter().all(|sink| known.contains_key(sink));
-        if is_complete { Sync::Sent } else { Sync::Pending }
+        let is_complete = !responses.is_empty() && expected.iter().all(|sink| responses.contains_key(sink));
+        if is_complete { SyncStatus::Sent } else { SyncStatus::Pending }
     }
 
     /// Applies a change, or returns why it has no effect.
-    pub fn apply(&mut self, change: &TicketChange) -> Result<(), NotDone> {
-        if change.act.is_content() && self.revision >= CHANGES_MAX as u64 {
-            return Err(NotDone::Full);
+    pub fn apply(&mut self, change: &TicketChange) -> Result<(), TicketError> {
+        if change.kind.changes_content() && self.revision >= CHANGES_MAX as u64 {
+            return Err(TicketError::Full);
         }
         let at_ms = change.hlc.wall_ms();
-        let changed = |is_changed: bool| if is_changed { Ok(()) } else { Err(NotDone::NoEffect) };
-        match &change.act {
-            TicketAct::Opened { .. } => return Err(NotDone::NoEffect),
-            TicketAct::Titled { title } => changed(std::mem::replace(&mut self.title, title.clone()) != *title)?,
-            TicketAct::StateSet { to } => changed(std::mem::replace(&mut self.state, *to) != *to)?,
-            TicketAct::FieldSet { name, value: Some(value) } => {
-                if self.fields.len() >= ITEMS_MAX && !self.fields.contains_key(name) {
-                    return Err(NotDone::Full);
-                }
-                changed(self.fields.insert(name.clone(), value.clone()).as_ref() != Some(value))?;
+        let require_change = |is_changed: bool| if is_changed { Ok(()) } else { Err(TicketError::NoEffect) };
+        match &change.kind {
+            TicketChangeKind::Opened { .. } => return Err(TicketError::NoEffect),
+            TicketChangeKind::Titled { title } => {
+                require_change(std::mem::replace(&mut self.title, title.clone()) != *title)?
             }
-            TicketAct::FieldSet { name, value: None } => changed(self.fields.remove(name).is_some())?,
-            TicketAct::Commented { text } => {
+            TicketChangeKind::StateSet { to } => require_change(std::mem::replace(&mut self.state, *to) != *to)?,
+            TicketChangeKind::FieldSet { name, value: Some(value) } => {
+                if self.fields.len() >= ITEMS_MAX && !self.fields.contains_key(name) {
+                    return Err(TicketError::Full);
+                }
+                require_change(self.fields.insert(name.clone(), value.clone()).as_ref() != Some(value))?;
+            }
+            TicketChangeKind::FieldSet { name, value: None } => require_change(self.fields.remove(name).is_some())?,
+            TicketChangeKind::Commented { text } => {
                 self.comments.push(Comment { at_ms, by: change.by.clone(), text: text.clone() });
             }
-            TicketAct::Linked { .. } if self.links.len() >= ITEMS_MAX => return Err(NotDone::Full),
-            TicketAct::Linked { to } => changed(self.links.insert(to.clone()))?,
-            TicketAct::Unlinked { to } => changed(self.links.remove(to))?,
-            TicketAct::Retried => {}
-            TicketAct::Sent { sink, revision } => {
+            TicketChangeKind::Linked { .. } if self.links.len() >= ITEMS_MAX => return Err(TicketError::Full),
+            TicketChangeKind::Linked { to } => require_change(self.links.insert(to.clone()))?,
+            TicketChangeKind::Unlinked { to } => require_change(self.links.remove(to))?,
+            TicketChangeKind::Retried => {}
+            TicketChangeKind::Sent { sink, revision } => {
                 return self.record_response(sink, SyncState::Sent { revision: *revision, at_ms });
             }
-            TicketAct::Failed { sink, revision, reason } => {
+            TicketChangeKind::Failed { sink, revision, reason } => {
                 // A character has up to four bytes.
                 let reason = reason.chars().take(NAME_SIZE_BYTES_MAX / 4).collect();
                 return self.record_response(sink, SyncState::Failed { revision: *revision, at_ms, reason });
@@ -297,19 +303,20 @@ impl Ticket {
 
     /// Records a sink's response. The one about the newest revision counts; for the same revision, acceptance replaces
     /// a refusal.
-    fn record_response(&mut self, sink: &str, state: SyncState) -> Result<(), NotDone> {
-        let revision_of = |state: &SyncState| match state {
+    fn record_response(&mut self, sink: &str, state: SyncState) -> Result<(), TicketError> {
+        let revision_in = |state: &SyncState| match state {
             SyncState::Sent { revision, .. } | SyncState::Failed { revision, .. } => *revision,
         };
         if self.sync.len() >= ITEMS_MAX && !self.sync.contains_key(sink) {
-            return Err(NotDone::Full);
+            return Err(TicketError::Full);
         }
-        let is_stale = |known: &SyncState| {
-            let is_late_success = matches!((known, &state), (SyncState::Failed { .. }, SyncState::Sent { .. }));
-            revision_of(known) > revision_of(&state) || revision_of(known) == revision_of(&state) && !is_late_success
+        let is_stale = |previous: &SyncState| {
+            let is_late_success = matches!((previous, &state), (SyncState::Failed { .. }, SyncState::Sent { .. }));
+            revision_in(previous) > revision_in(&state)
+                || revision_in(previous) == revision_in(&state) && !is_late_success
         };
         if self.sync.get(sink).is_some_and(is_stale) {
-            return Err(NotDone::NoEffect);
+            return Err(TicketError::NoEffect);
         }
         self.sync.insert(sink.to_owned(), state);
         Ok(())

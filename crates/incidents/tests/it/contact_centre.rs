@@ -5,7 +5,7 @@ use company::{CUSTOMERS, Company, Happening, plots};
 use detection::engine::{self, Detector};
 use detection::rules::load_dir;
 use detection::{Position, RawEvent, Severity, SourceKind, entity};
-use incidents::{Incident, IncidentEngine, Input, Options};
+use incidents::{EngineOptions, Incident, IncidentEngine, IncidentInput};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -15,75 +15,75 @@ const DAY_S: u64 = 86_400;
 const TICK_S: u64 = 600;
 
 /// Returns the incidents of the provider and one customer with 200 agents.
-fn incidents_of_a_week(seed: u64, planted: Vec<Happening>) -> Vec<Incident> {
+fn replay_week(seed: u64, planted: Vec<Happening>) -> Vec<Incident> {
     let mut week = [Company { seed, seats: 200, calls: 4 }.life(MONDAY_S..MONDAY_S + 7 * DAY_S), planted].concat();
-    week.retain(|one| one.tenant != CUSTOMERS[1]);
-    incidents_of(week)
+    week.retain(|event| event.tenant != CUSTOMERS[1]);
+    replay(week)
 }
 
-fn incidents_of(mut life: Vec<Happening>) -> Vec<Incident> {
+fn replay(mut events: Vec<Happening>) -> Vec<Incident> {
     let (rules, errors) = load_dir(Path::new("../../cluster/rules"));
     assert!(errors.is_empty(), "{errors:?}");
     let mut detector = Detector::new(rules, engine::DetectorOptions::default());
-    let mut grouping = IncidentEngine::new(Options::default());
+    let mut grouping = IncidentEngine::new(EngineOptions::default());
     let mut effects = Vec::new();
-    let mut ticked_s = 0;
-    life.sort_by_key(|one| one.at_s);
-    for (sequence, (at_s, line)) in (0..).zip(life.iter().filter_map(|one| Some((one.at_s, one.line()?)))) {
+    let mut last_tick_s = 0;
+    events.sort_by_key(|event| event.at_s);
+    for (sequence, (at_s, line)) in (0..).zip(events.iter().filter_map(|event| Some((event.at_s, event.line()?)))) {
         let now_ms = at_s * 1_000;
         let position = Some(Position { stream: "events/eu".into(), sequence });
         let raw = RawEvent { source: SourceKind::Syslog, received_ms: now_ms, position, bytes: line.to_owned().into() };
         detector.process_raw(now_ms, &raw, &mut effects).unwrap();
-        if at_s >= ticked_s + TICK_S {
-            ticked_s = at_s;
+        if at_s >= last_tick_s + TICK_S {
+            last_tick_s = at_s;
             detector.step(now_ms, engine::Input::Tick, &mut effects);
         }
-        effects.drain(..).for_each(|effect| grouping.step(now_ms, input(effect), &mut Vec::new()));
+        effects.drain(..).for_each(|effect| grouping.step(now_ms, to_incident_input(effect), &mut Vec::new()));
     }
     grouping.iter().filter(|incident| incident.merged_into.is_none()).cloned().collect()
 }
 
-fn input(effect: engine::Effect) -> Input {
+fn to_incident_input(effect: engine::Effect) -> IncidentInput {
     match effect {
-        engine::Effect::Alert(alert) => Input::Alert(alert.as_ref().clone()),
-        engine::Effect::Superseded { old, by } => Input::Superseded { old, by },
-        engine::Effect::Extended { alert, count, last_ms, entities: whom } => {
-            Input::Extended { alert, count, last_ms, whom }
+        engine::Effect::Alert(alert) => IncidentInput::Alert(alert.as_ref().clone()),
+        engine::Effect::Superseded { old, by } => IncidentInput::Superseded { old, by },
+        engine::Effect::Extended { alert, count, last_ms, entities } => {
+            IncidentInput::Extended { alert, count, last_ms, entities }
         }
     }
 }
 
-fn rules_of(incident: &Incident) -> impl Iterator<Item = &str> {
-    incident.alerts.values().map(|line| &*line.rule)
+fn rule_ids(incident: &Incident) -> impl Iterator<Item = &str> {
+    incident.alerts.values().map(|summary| &*summary.rule)
 }
 
 #[test]
-fn a_normal_week_raises_no_incident_above_low() {
-    let incidents = incidents_of_a_week(1, Vec::new());
-    let rules: BTreeSet<&str> = incidents.iter().flat_map(rules_of).collect();
+fn normal_week_raises_only_low_incidents() {
+    let incidents = replay_week(1, Vec::new());
+    let rules: BTreeSet<&str> = incidents.iter().flat_map(rule_ids).collect();
     assert_eq!(rules, BTreeSet::from(["first_call_to_country", "sip_guessing_slow", "sip_many_phones_refused"]));
     assert!(incidents.iter().all(|incident| incident.severity == Severity::Low));
 }
 
 #[test]
-fn guessing_a_registration_and_costly_calls_in_that_week_are_one_incident() {
-    let incidents = incidents_of_a_week(2, plots::toll_fraud(MONDAY_S + 5 * DAY_S + 7_200, 60));
-    let grave: Vec<&Incident> = incidents.iter().filter(|incident| incident.severity > Severity::Low).collect();
-    let [incident] = grave[..] else { panic!("{:?}", grave.iter().map(|one| &one.title).collect::<Vec<_>>()) };
+fn toll_fraud_forms_one_incident() {
+    let incidents = replay_week(2, plots::toll_fraud(MONDAY_S + 5 * DAY_S + 7_200, 60));
+    let severe: Vec<&Incident> = incidents.iter().filter(|incident| incident.severity > Severity::Low).collect();
+    let [incident] = severe[..] else { panic!("{:?}", severe.iter().map(|item| &item.title).collect::<Vec<_>>()) };
     assert_eq!((&*incident.title, incident.severity), ("SIP password guessing succeeded", Severity::Critical));
     for rule in ["sip_guessing", "toll_fraud_costly_calls"] {
-        assert!(rules_of(incident).any(|raised| raised == rule), "{rule}");
+        assert!(rule_ids(incident).any(|raised| raised == rule), "{rule}");
     }
-    let named: Vec<String> = incident.entities.iter().map(entity::qualified_name).collect();
+    let entities: Vec<String> = incident.entities.iter().map(entity::qualified_name).collect();
     for name in ["user:2001", "address:198.51.100.23", "number:+8821300000001", "number:+5370000003"] {
-        assert!(named.iter().any(|one| one == name), "{name} in {named:?}");
+        assert!(entities.iter().any(|item| item == name), "{name} in {entities:?}");
     }
 }
 
 const PROVIDER: Company = Company { seed: 3, seats: 0, calls: 0 };
 
 #[test]
-fn a_year_of_clouds_and_servers_is_understood_and_stays_low() {
+fn normal_year_parses_and_stays_low() {
     let year = PROVIDER.systems(MONDAY_S..MONDAY_S + 365 * DAY_S);
     // Rules read most events of Windows as they are, without a parser.
     for line in year.iter().take(500).filter_map(Happening::line).filter(|line| !line.contains("EventID")) {
@@ -91,15 +91,15 @@ fn a_year_of_clouds_and_servers_is_understood_and_stays_low() {
         let raw = RawEvent { source: SourceKind::Syslog, received_ms: MONDAY_S * 1_000, position: None, bytes };
         assert!(detection::normalise::normalise(&raw).unwrap().is_understood(), "{line}");
     }
-    let incidents = incidents_of(year);
-    let grave = incidents.iter().filter(|incident| incident.severity > Severity::Low);
-    assert_eq!(grave.flat_map(rules_of).collect::<BTreeSet<_>>(), BTreeSet::new());
+    let incidents = replay(year);
+    let severe = incidents.iter().filter(|incident| incident.severity > Severity::Low);
+    assert_eq!(severe.flat_map(rule_ids).collect::<BTreeSet<_>>(), BTreeSet::new());
 }
 
 #[test]
-fn each_intrusion_opens_a_serious_incident_of_its_own() {
+fn each_intrusion_opens_separate_serious_incident() {
     let day = PROVIDER.systems(MONDAY_S..MONDAY_S + DAY_S);
-    let incidents = incidents_of([day, plots::intrusions(MONDAY_S + 10 * 3_600)].concat());
+    let incidents = replay([day, plots::intrusions(MONDAY_S + 10 * 3_600)].concat());
     let serious: Vec<&Incident> = incidents.iter().filter(|incident| incident.severity >= Severity::High).collect();
     for rule in [
         "push_storm_accepted",
@@ -111,7 +111,7 @@ fn each_intrusion_opens_a_serious_incident_of_its_own() {
         "linux_reverse_shell",
         "windows_log_cleared",
     ] {
-        assert!(serious.iter().any(|incident| rules_of(incident).any(|raised| raised == rule)), "{rule}");
+        assert!(serious.iter().any(|incident| rule_ids(incident).any(|raised| raised == rule)), "{rule}");
     }
     assert_eq!(serious.len(), 8);
 }

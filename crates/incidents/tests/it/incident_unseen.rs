@@ -1,108 +1,115 @@
 //! An acknowledgement or a mute covers only what people have seen.
 
-use crate::incident_support::{HOUR_MS, NOW_MS, alert, command, engine, entity, step};
+use crate::incident_support::{HOUR_MS, NOW_MS, alert, engine, entity, run_command, step};
 use detection::EntityKind::{Address, Host, Tenant, User};
 use detection::Severity::{Critical, High, Medium};
 use detection::{Alert, EntityCounts, Severity};
-use incidents::mute::{Mute, Subject, VERSION, quiet_until_ms, seen_with};
-use incidents::{Incident, IncidentCommand, IncidentEngine, Input, Status};
+use incidents::mute::{Mute, MuteSubject, VERSION, muted_until_ms, seen_entities};
+use incidents::{Incident, IncidentCommand, IncidentEngine, IncidentInput, LifecycleStatus};
 
-fn login(number: u8, severity: Severity, address: &str, host: &str) -> Alert {
+fn login_alert(number: u8, severity: Severity, address: &str, host: &str) -> Alert {
     alert(number, NOW_MS, severity, &[(User, "admin"), (Address, address), (Host, host)])
 }
 
 /// Returns an engine with a critical incident whose paging somebody has stopped.
-fn quiet(by: IncidentCommand) -> (IncidentEngine, Incident) {
+fn silenced_incident(silencer: IncidentCommand) -> (IncidentEngine, Incident) {
     let mut engine = engine(1);
-    let (first, _) = step(&mut engine, NOW_MS, Input::Alert(login(1, Critical, "203.0.113.1", "test")));
-    command(&mut engine, NOW_MS, first.id, by).unwrap();
+    let (first, _) = step(&mut engine, NOW_MS, IncidentInput::Alert(login_alert(1, Critical, "203.0.113.1", "test")));
+    run_command(&mut engine, NOW_MS, first.id, silencer).unwrap();
     (engine, first)
 }
 
-fn pages(incident: &Incident) -> bool {
-    incident.status == Status::New && incident.alarm.acknowledged.is_none() && incident.quiet_until_ms(NOW_MS).is_none()
+fn is_paging(incident: &Incident) -> bool {
+    incident.status == LifecycleStatus::New
+        && incident.alarm.acknowledged.is_none()
+        && incident.muted_until_ms(NOW_MS).is_none()
 }
 
 #[test]
-fn a_common_name_alone_joins_nothing() {
-    let (mut engine, first) = quiet(IncidentCommand::Acknowledge);
-    let (second, _) = step(&mut engine, NOW_MS, Input::Alert(login(2, Critical, "203.0.113.2", "billing")));
-    assert!(second.id != first.id && pages(&second));
+fn common_login_alone_does_not_join() {
+    let (mut engine, first) = silenced_incident(IncidentCommand::Acknowledge);
+    let (second, _) =
+        step(&mut engine, NOW_MS, IncidentInput::Alert(login_alert(2, Critical, "203.0.113.2", "billing")));
+    assert!(second.id != first.id && is_paging(&second));
 }
 
 #[test]
-fn a_serious_alert_with_a_new_attacker_or_target_pages_again() {
+fn new_attacker_or_target_pages_again() {
     for (address, host) in [("203.0.113.1", "billing"), ("203.0.113.2", "test")] {
-        for by in [IncidentCommand::Acknowledge, IncidentCommand::Suppress { until_ms: NOW_MS + HOUR_MS }] {
-            let (mut engine, first) = quiet(by);
-            for seen in [login(2, High, "203.0.113.1", "test"), login(3, Medium, address, host)] {
-                assert!(!pages(&step(&mut engine, NOW_MS, Input::Alert(seen)).0));
+        for silencer in [IncidentCommand::Acknowledge, IncidentCommand::Mute { until_ms: NOW_MS + HOUR_MS }] {
+            let (mut engine, first) = silenced_incident(silencer);
+            for known_alert in [login_alert(2, High, "203.0.113.1", "test"), login_alert(3, Medium, address, host)] {
+                assert!(!is_paging(&step(&mut engine, NOW_MS, IncidentInput::Alert(known_alert)).0));
             }
-            let (after, change) = step(&mut engine, NOW_MS, Input::Alert(login(4, Critical, address, host)));
-            assert!(after.id == first.id && pages(&after) && change.reopens);
+            let (after, change) =
+                step(&mut engine, NOW_MS, IncidentInput::Alert(login_alert(4, Critical, address, host)));
+            assert!(after.id == first.id && is_paging(&after) && change.reopens);
         }
     }
 }
 
 #[test]
-fn a_critical_burst_that_reaches_another_host_pages_again() {
-    let (mut engine, first) = quiet(IncidentCommand::Acknowledge);
+fn critical_burst_on_new_host_pages_again() {
+    let (mut engine, first) = silenced_incident(IncidentCommand::Acknowledge);
     let alert = *first.alerts.keys().next().unwrap();
     for (count, host, expected) in [(2, "test", false), (3, "billing", true)] {
-        let whom = EntityCounts::from_counts([(entity(Host, host), count)], 0);
-        let (after, _) = step(&mut engine, NOW_MS, Input::Extended { alert, count, last_ms: NOW_MS, whom });
-        assert_eq!(pages(&after), expected, "{host}");
+        let entities = EntityCounts::from_counts([(entity(Host, host), count)], 0);
+        let (after, _) = step(&mut engine, NOW_MS, IncidentInput::Extended { alert, count, last_ms: NOW_MS, entities });
+        assert_eq!(is_paging(&after), expected, "{host}");
     }
 }
 
 #[test]
-fn a_high_burst_pages_again_for_another_host_but_not_for_another_name() {
-    let (mut engine, _) = quiet(IncidentCommand::Acknowledge);
-    let burst = login(2, High, "203.0.113.1", "test");
+fn high_burst_pages_again_only_for_new_host() {
+    let (mut engine, _) = silenced_incident(IncidentCommand::Acknowledge);
+    let burst = login_alert(2, High, "203.0.113.1", "test");
     let alert = burst.id;
-    step(&mut engine, NOW_MS, Input::Alert(burst));
-    for (count, new, expected) in [(2, entity(User, "guest"), false), (3, entity(Host, "billing"), true)] {
-        let whom = EntityCounts::from_counts([(new, count)], 0);
-        let (after, _) = step(&mut engine, NOW_MS, Input::Extended { alert, count, last_ms: NOW_MS, whom });
-        assert_eq!(pages(&after), expected, "{count}");
+    step(&mut engine, NOW_MS, IncidentInput::Alert(burst));
+    for (count, new_entity, expected) in [(2, entity(User, "guest"), false), (3, entity(Host, "billing"), true)] {
+        let entities = EntityCounts::from_counts([(new_entity, count)], 0);
+        let (after, _) = step(&mut engine, NOW_MS, IncidentInput::Extended { alert, count, last_ms: NOW_MS, entities });
+        assert_eq!(is_paging(&after), expected, "{count}");
     }
 }
 
 #[test]
-fn the_mute_of_one_user_does_not_cover_a_serious_alert_about_two() {
-    let subject = Subject::Entity(entity(User, "ann"));
+fn user_mute_excludes_serious_multi_user_alert() {
+    let subject = MuteSubject::Entity(entity(User, "ann"));
     let until_ms = NOW_MS + HOUR_MS;
-    let mutes = [mute(subject)];
+    let mutes = [new_mute(subject)];
     for (severity, expected) in [(Medium, Some(until_ms)), (High, None)] {
-        let both = alert(1, NOW_MS, severity, &[(User, "ann"), (User, "bob")]);
-        assert_eq!(quiet_until_ms(&step(&mut engine(1), NOW_MS, Input::Alert(both)).0, &mutes, NOW_MS), expected);
+        let two_users = alert(1, NOW_MS, severity, &[(User, "ann"), (User, "bob")]);
+        assert_eq!(
+            muted_until_ms(&step(&mut engine(1), NOW_MS, IncidentInput::Alert(two_users)).0, &mutes, NOW_MS),
+            expected
+        );
     }
 }
 
-fn mute(subject: Subject) -> Mute {
+fn new_mute(subject: MuteSubject) -> Mute {
     let until_ms = NOW_MS + HOUR_MS;
     let seen = Default::default();
-    Mute { version: VERSION, subject, tenant: None, until_ms, by: "soc".into(), why: "a test".into(), seen }
+    Mute { version: VERSION, subject, tenant: None, until_ms, by: "soc".into(), reason: "a test".into(), seen }
 }
 
 fn is_muted(mute: &Mute, alert: Alert) -> bool {
-    let (incident, _) = step(&mut engine(1), NOW_MS, Input::Alert(alert));
-    quiet_until_ms(&incident, std::slice::from_ref(mute), NOW_MS).is_some()
+    let (incident, _) = step(&mut engine(1), NOW_MS, IncidentInput::Alert(alert));
+    muted_until_ms(&incident, std::slice::from_ref(mute), NOW_MS).is_some()
 }
 
 #[test]
-fn the_mute_of_a_user_covers_the_places_of_their_open_incidents() {
-    let (engine, _) = quiet(IncidentCommand::Acknowledge);
-    let subject = Subject::Entity(entity(User, "admin"));
-    let mute = Mute { seen: seen_with(&subject, engine.iter()), ..mute(subject) };
-    assert!(is_muted(&mute, login(2, Critical, "203.0.113.1", "test")));
-    assert!(is_muted(&mute, login(3, Medium, "203.0.113.2", "billing")));
-    assert!(!is_muted(&mute, login(4, Critical, "203.0.113.2", "billing")));
+fn user_mute_covers_known_addresses_and_hosts() {
+    let (engine, _) = silenced_incident(IncidentCommand::Acknowledge);
+    let subject = MuteSubject::Entity(entity(User, "admin"));
+    let mute = Mute { seen: seen_entities(&subject, engine.iter()), ..new_mute(subject) };
+    assert!(is_muted(&mute, login_alert(2, Critical, "203.0.113.1", "test")));
+    assert!(is_muted(&mute, login_alert(3, Medium, "203.0.113.2", "billing")));
+    assert!(!is_muted(&mute, login_alert(4, Critical, "203.0.113.2", "billing")));
 }
 
 #[test]
-fn a_mute_takes_a_network_and_the_tenant_of_the_events() {
-    let mute = Mute { tenant: Some("acme".into()), ..mute(Subject::Entity(entity(Address, "203.0.113.0/24"))) };
+fn mute_matches_network_and_event_tenant() {
+    let mute = Mute { tenant: Some("acme".into()), ..new_mute(MuteSubject::Entity(entity(Address, "203.0.113.0/24"))) };
     for (address, tenant, expected) in
         [("203.0.113.5", "acme", true), ("203.0.114.5", "acme", false), ("203.0.113.5", "birch", false)]
     {
@@ -111,11 +118,11 @@ fn a_mute_takes_a_network_and_the_tenant_of_the_events() {
 }
 
 #[test]
-fn an_incident_widens_only_with_a_new_entity() {
+fn incident_widens_only_with_new_entity() {
     let mut engine = engine(1);
     let mut widened_after = |number: u8, host: &str| {
-        let input = Input::Alert(login(number, Critical, "203.0.113.1", host));
-        step(&mut engine, NOW_MS + u64::from(number), input).0.widened_ms() - NOW_MS
+        let input = IncidentInput::Alert(login_alert(number, Critical, "203.0.113.1", host));
+        step(&mut engine, NOW_MS + u64::from(number), input).0.last_widened_ms() - NOW_MS
     };
     assert_eq!([widened_after(1, "test"), widened_after(2, "test"), widened_after(3, "vault")], [1, 1, 3]);
 }

@@ -116,7 +116,14 @@ async fn escalate(topics: &str) {
     let alerts = vec![whole.alerts[0].id.clone()];
     let split = fixture.operation(second, IncidentAction::Split(Split { alerts: alerts.clone(), why: None })).await;
     let alert = alerts[0].parse().unwrap();
-    let part = fixture.topics.incidents.cache.look(|engine| engine.incidents().home(alert)).await.unwrap().unwrap();
+    let part = fixture
+        .topics
+        .incidents
+        .cache
+        .look(|engine| engine.incidents().incident_of_alert(alert))
+        .await
+        .unwrap()
+        .unwrap();
     service.lock().open.entry(format!("incident/{part}")).or_default();
     let start = StartClock { clock, subject: "BSI".into(), aware_ms, limit_hours: None, why: None };
     fixture.operation(part, IncidentAction::StartClock(start)).await;
@@ -210,7 +217,9 @@ async fn a_listed_tenant_gets_the_incidents_and_pages_about_it_and_nothing_of_ot
     for (tag, tenant) in [("holdfast.shared", "acme"), ("holdfast.shared", "bolt"), ("internal", "acme")] {
         let alert = alert(fixture.node.now_ms(), tag, tenant, ("address", "203.0.113.7"));
         raise(&fixture.node, &alert).await;
-        homes.extend(fixture.topics.incidents.cache.look(|engine| engine.incidents().home(alert.id)).await.unwrap());
+        homes.extend(
+            fixture.topics.incidents.cache.look(|engine| engine.incidents().incident_of_alert(alert.id)).await.unwrap(),
+        );
     }
     assert!(homes[1] == homes[2] && fixture.try_act(homes[0], merge(homes[1])).await.is_err());
     assert_eq!(sink.called(), ["ann@example.org", "bob@example.org"]);

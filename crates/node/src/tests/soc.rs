@@ -128,7 +128,7 @@ impl Fixture {
         let draft = AuditDraft::new(audit::Action::AlertRaised);
         self.node.keep_json(platform::ALERTS, alert.id.to_string(), Condition::BeAbsent, &alert, draft).await.unwrap();
         until("the alert is filed", async || {
-            self.topics.incidents.cache.look(|engine| engine.incidents().home(alert.id)).await.unwrap()
+            self.topics.incidents.cache.look(|engine| engine.incidents().incident_of_alert(alert.id)).await.unwrap()
         })
         .await
     }

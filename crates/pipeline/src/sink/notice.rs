@@ -5,7 +5,7 @@
 use super::{Notification, Topic};
 use detection::{Alert, Entity, EntityKind, EventSummary, Severity};
 use events::normalise::OCSF_VERSION;
-use incidents::{AlertLine, ChangeKind, Entry, Incident, Status};
+use incidents::{AlertSummary, ChangeKind, HistoryEntry, Incident, LifecycleStatus};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -50,12 +50,12 @@ impl Notification {
         }
     }
 
-    pub fn of_incident(incident: &Incident, change: &Entry) -> Self {
+    pub fn of_incident(incident: &Incident, change: &HistoryEntry) -> Self {
         let at_ms = change.change.at_ms();
         // OCSF activities: 1 is Create, 2 Update, 3 Close.
         let activity_id = match (change.revision, incident.status) {
             (1, _) => 1,
-            (_, Status::Closed) => 3,
+            (_, LifecycleStatus::Closed) => 3,
             _ => 2,
         };
         let listed = &incident.events[..incident.events.len().min(EVENTS_LISTED_MAX)];
@@ -98,15 +98,17 @@ impl Notification {
 
 /// Names a change that people should be notified of. Returns `None` for any other, such as a further alert or a
 /// comment.
-fn news(incident: &Incident, change: &Entry) -> Option<&'static str> {
+fn news(incident: &Incident, change: &HistoryEntry) -> Option<&'static str> {
     match &change.change.kind {
         _ if change.void.is_some() => None,
         _ if change.reopens => Some("reopened"),
         ChangeKind::Opened { .. } => Some("opened"),
-        ChangeKind::AlertJoined { line, .. } => {
+        ChangeKind::AlertJoined { summary: line, .. } => {
             let earlier = incident.history.iter().take_while(|entry| entry.id != change.id);
             let before = earlier.filter(|entry| entry.void.is_none()).filter_map(|entry| match &entry.change.kind {
-                ChangeKind::Opened { line, .. } | ChangeKind::AlertJoined { line, .. } => Some(line.severity),
+                ChangeKind::Opened { summary: line, .. } | ChangeKind::AlertJoined { summary: line, .. } => {
+                    Some(line.severity)
+                }
                 _ => None,
             });
             // A notification carries the current severity, so a rise that a later one has superseded would be a
@@ -142,7 +144,7 @@ fn finding(class_uid: u32, activity_id: u32, time_ms: u64, severity: Severity, t
     })
 }
 
-fn alert_line(id: &str, line: &AlertLine) -> Value {
+fn alert_line(id: &str, line: &AlertSummary) -> Value {
     json!({
         "uid": id,
         "title": line.title,

@@ -6,7 +6,7 @@ use crate::ocsf_schema as ocsf;
 use detection::{Alert, Entity, EntityKind, EventSummary, RuleReference, SemanticHash, Severity};
 use events::EventId;
 use events::normalise::OCSF_VERSION;
-use incidents::{Effect, IncidentCommand, IncidentEngine, Input, Options};
+use incidents::{EngineOptions, IncidentCommand, IncidentEffect, IncidentEngine, IncidentInput};
 use pipeline::sink::{Notification, Topic};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -63,13 +63,13 @@ fn an_alert_is_a_detection_finding() {
 
 #[test]
 fn each_change_of_an_incident_is_an_incident_finding_under_a_key_of_its_own() {
-    let mut desk = IncidentEngine::new(Options::default());
+    let mut desk = IncidentEngine::new(EngineOptions::default());
     let mut notices = Vec::new();
-    let mut step = |input: Input| {
+    let mut step = |input: IncidentInput| {
         let mut effects = Vec::new();
         desk.step(NOW_MS, input, &mut effects);
         for effect in effects {
-            if let Effect::Changed { incident, change } = effect {
+            if let IncidentEffect::Changed { incident, change } = effect {
                 assert_eq!(
                     Notification::of_incident(&incident, &change),
                     Notification::of_incident(&incident, &change)
@@ -79,8 +79,9 @@ fn each_change_of_an_incident_is_an_incident_finding_under_a_key_of_its_own() {
         }
         notices.last().unwrap().0
     };
-    let incident = step(Input::Alert(alert()));
-    let command = |command| Input::Command { incident, by: "ann".into(), why: None, command, seen: None };
+    let incident = step(IncidentInput::Alert(alert()));
+    let command =
+        |command| IncidentInput::Command { incident, by: "ann".into(), reason: None, command, expected_versions: None };
     step(command(IncidentCommand::Acknowledge));
     step(command(IncidentCommand::Close { post_mortem: "a script; its address is blocked".into() }));
     let bodies: Vec<Value> =
@@ -96,22 +97,23 @@ fn each_change_of_an_incident_is_an_incident_finding_under_a_key_of_its_own() {
 
 #[test]
 fn a_further_alert_is_news_only_if_it_raises_the_severity() {
-    let mut desk = IncidentEngine::new(Options::default());
-    let mut step = |input: Input| {
+    let mut desk = IncidentEngine::new(EngineOptions::default());
+    let mut step = |input: IncidentInput| {
         let mut effects = Vec::new();
         desk.step(NOW_MS, input, &mut effects);
-        let Some(Effect::Changed { incident, change }) = effects.pop() else { panic!("nothing has changed") };
+        let Some(IncidentEffect::Changed { incident, change }) = effects.pop() else { panic!("nothing has changed") };
         let body: Value = serde_json::from_str(&Notification::of_incident(&incident, &change).body).unwrap();
         (incident.id, body["unmapped"]["news"].clone())
     };
     let further = |number: u8, severity: Severity| {
-        Input::Alert(Alert { id: detection::AlertId::from_bytes([number; 32]), severity, ..alert() })
+        IncidentInput::Alert(Alert { id: detection::AlertId::from_bytes([number; 32]), severity, ..alert() })
     };
-    let (incident, news) = step(Input::Alert(alert()));
+    let (incident, news) = step(IncidentInput::Alert(alert()));
     assert_eq!(news, "opened");
     assert_eq!(step(further(1, Severity::High)).1, Value::Null);
     assert_eq!(step(further(2, Severity::Critical)).1, "severity raised");
     assert_eq!(step(further(3, Severity::Critical)).1, Value::Null);
-    let command = |command| Input::Command { incident, by: "ann".into(), why: None, command, seen: None };
+    let command =
+        |command| IncidentInput::Command { incident, by: "ann".into(), reason: None, command, expected_versions: None };
     assert_eq!(step(command(IncidentCommand::Acknowledge)).1, "acknowledged");
 }

@@ -123,6 +123,6 @@ pub(super) fn alike(index: &IncidentIndex, incidents: Vec<IncidentSummary>) -> V
 pub(super) fn summarise(incidents: &IncidentIndex, row: &mut IncidentSummary) {
     let ids = std::iter::once(&row.id).chain(&row.alike).filter_map(|id| id.parse::<IncidentId>().ok());
     let mut counts = EntityCounts::default();
-    ids.filter_map(|id| incidents.get(id)).for_each(|incident| counts.add_all(&incident.whom()));
+    ids.filter_map(|id| incidents.get(id)).for_each(|incident| counts.add_all(&incident.entity_counts()));
     row.about = about(&counts);
 }

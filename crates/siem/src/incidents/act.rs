@@ -5,8 +5,8 @@ use crate::types::IncidentAction;
 use api::ApiResult;
 use api::problem::Problem;
 use detection::{IncidentId, Severity};
-use incidents::breach::ClockKind;
-use incidents::{IncidentCommand, Priority, Status};
+use incidents::breach::DeadlineKind;
+use incidents::{IncidentCommand, LifecycleStatus, Priority};
 
 const fn verdict(verdict: wire::IncidentVerdict) -> &'static str {
     match verdict {
@@ -54,22 +54,33 @@ pub(super) fn of(action: IncidentAction, now_ms: u64) -> ApiResult<(Option<Strin
             one(Some(undo.why), IncidentCommand::Undo { change })
         }
         IncidentAction::Suppress(suppress) => {
-            one(Some(suppress.why), IncidentCommand::Suppress { until_ms: suppress.until_ms })
+            one(Some(suppress.why), IncidentCommand::Mute { until_ms: suppress.until_ms })
         }
-        IncidentAction::Unsuppress => one(None, IncidentCommand::Unsuppress),
+        IncidentAction::Unsuppress => one(None, IncidentCommand::Unmute),
         IncidentAction::StartClock(start) => {
             let aware_ms = start.aware_ms.unwrap_or(now_ms);
             let clock = clock(start.clock);
             let limit_ms = start.limit_hours.map(|hours| hours.saturating_mul(3_600_000));
-            one(start.why, IncidentCommand::StartClock { clock, subject: start.subject, aware_ms, limit_ms })
+            one(
+                start.why,
+                IncidentCommand::StartDeadline { deadline: clock, subject: start.subject, aware_ms, limit_ms },
+            )
         }
         IncidentAction::MeetClock(met) => {
             let at_ms = met.at_ms.unwrap_or(now_ms);
             let clock = clock(met.clock);
-            one(None, IncidentCommand::MeetClock { clock, subject: met.subject, at_ms, reference: met.reference })
+            one(
+                None,
+                IncidentCommand::MeetDeadline {
+                    deadline: clock,
+                    subject: met.subject,
+                    at_ms,
+                    reference: met.reference,
+                },
+            )
         }
         IncidentAction::StopClock(stop) => {
-            one(Some(stop.why), IncidentCommand::StopClock { clock: clock(stop.clock), subject: stop.subject })
+            one(Some(stop.why), IncidentCommand::StopDeadline { deadline: clock(stop.clock), subject: stop.subject })
         }
     }
 }
@@ -83,13 +94,13 @@ pub(super) const fn time(action: &IncidentAction) -> (&'static str, &'static str
     }
 }
 
-const fn status(status: wire::IncidentStatus) -> Status {
+const fn status(status: wire::IncidentStatus) -> LifecycleStatus {
     match status {
-        wire::IncidentStatus::New => Status::New,
-        wire::IncidentStatus::InProgress => Status::InProgress,
-        wire::IncidentStatus::OnHold => Status::OnHold,
-        wire::IncidentStatus::Resolved => Status::Resolved,
-        wire::IncidentStatus::Closed => Status::Closed,
+        wire::IncidentStatus::New => LifecycleStatus::New,
+        wire::IncidentStatus::InProgress => LifecycleStatus::InProgress,
+        wire::IncidentStatus::OnHold => LifecycleStatus::OnHold,
+        wire::IncidentStatus::Resolved => LifecycleStatus::Resolved,
+        wire::IncidentStatus::Closed => LifecycleStatus::Closed,
     }
 }
 
@@ -112,12 +123,12 @@ const fn priority(priority: wire::Priority) -> Priority {
     }
 }
 
-const fn clock(clock: wire::ClockKind) -> ClockKind {
+const fn clock(clock: wire::ClockKind) -> DeadlineKind {
     match clock {
-        wire::ClockKind::GdprAuthority => ClockKind::GdprAuthority,
-        wire::ClockKind::Nis2EarlyWarning => ClockKind::Nis2EarlyWarning,
-        wire::ClockKind::Nis2Notification => ClockKind::Nis2Notification,
-        wire::ClockKind::ProcessorNotice => ClockKind::ProcessorNotice,
+        wire::ClockKind::GdprAuthority => DeadlineKind::GdprAuthority,
+        wire::ClockKind::Nis2EarlyWarning => DeadlineKind::Nis2EarlyWarning,
+        wire::ClockKind::Nis2Notification => DeadlineKind::Nis2Notification,
+        wire::ClockKind::ProcessorNotice => DeadlineKind::ProcessorNotice,
     }
 }
 

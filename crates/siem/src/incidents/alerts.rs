@@ -86,7 +86,7 @@ impl Incidents {
     /// Converts alerts to views for a tenant or the platform, with the incident that each belongs to.
     async fn views(&self, found: &[Stored], tenant: Option<&str>) -> ApiResult<Vec<AlertView>> {
         let incidents = self.cache.look(|engine| {
-            let home = |stored: &Stored| engine.incidents().home(stored.alert.id).map(|id| id.to_string());
+            let home = |stored: &Stored| engine.incidents().incident_of_alert(stored.alert.id).map(|id| id.to_string());
             found.iter().map(home).collect::<Vec<Option<String>>>()
         });
         let rules = Arc::clone(&self.rules.borrow().rules);

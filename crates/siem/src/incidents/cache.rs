@@ -11,7 +11,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use detection::rules::TENANT_FIELD;
 use detection::{Alert, AlertId, Entity, EntityCounts, EntityKind, IncidentId, VersionId, entity};
-use incidents::{Change, ChangeKind, Effect, Incident, IncidentEngine, IncidentIndex, Input};
+use incidents::{Change, ChangeKind, Incident, IncidentEffect, IncidentEngine, IncidentIndex, IncidentInput};
 use machine::command::{Command, Condition, Idempotency, Outcome, RecordOperation, Refusal, Row, Select, Transact};
 use machine::control::platform::{self, ONLY};
 use machine::draft::AuditDraft;
@@ -44,7 +44,7 @@ pub struct CacheState {
 pub(crate) struct Decided {
     /// One transaction for each input that changes something.
     pub(crate) writes: Vec<Transact>,
-    pub(crate) effects: Vec<Effect>,
+    pub(crate) effects: Vec<IncidentEffect>,
     /// The alerts that are too large for any incident.
     pub(crate) oversized: Vec<AlertId>,
 }
@@ -73,10 +73,10 @@ impl CacheState {
         self.engine.as_mut().ok_or(Problem::Internal)
     }
 
-    fn options(&self, node: &Node) -> incidents::Options {
-        let defaults = incidents::Options::default();
+    fn options(&self, node: &Node) -> incidents::EngineOptions {
+        let defaults = incidents::EngineOptions::default();
         let closed_max = self.settled_max.unwrap_or(defaults.closed_max);
-        incidents::Options { region: node.region.id, closed_max, ..defaults }
+        incidents::EngineOptions { region: node.region.id, closed_max, ..defaults }
     }
 
     /// Applies the current policy document's settings for joining alerts.
@@ -86,7 +86,7 @@ impl CacheState {
             self.policy = Some(document.revision);
             if let Ok(config) = document.config() {
                 let window_ms = config.join_window_ms.unwrap_or(incidents::JOIN_WINDOW_MS);
-                self.refresh(node)?.join_by(config.join_never, window_ms);
+                self.refresh(node)?.set_join_options(config.join_stop_list, window_ms);
                 self.by_tenant = config.join_by_tenant;
             }
         }
@@ -114,9 +114,9 @@ impl CacheState {
     }
 
     /// Gives a shared alert to its tenant if the policy says so. No incident has alerts of two owners.
-    fn with_owner(&mut self, node: &Node, mut input: Input) -> ApiResult<Input> {
+    fn with_owner(&mut self, node: &Node, mut input: IncidentInput) -> ApiResult<IncidentInput> {
         match &mut input {
-            Input::Alert(alert) => {
+            IncidentInput::Alert(alert) => {
                 let shared = shared_with(alert, alert.events.len() as u64 + alert.events_left_out);
                 if let Some(tenant) = shared.and_then(|tenant| self.by_tenant.get(tenant)) {
                     alert.tenant = Arc::clone(tenant);
@@ -124,9 +124,9 @@ impl CacheState {
             }
             // The burst of a rule that does not group by tenant may continue with other tenants' events. Their entities
             // must not appear in this tenant's incident.
-            Input::Extended { alert, whom, .. } => {
+            IncidentInput::Extended { alert, entities: whom, .. } => {
                 let incidents = self.refresh(node)?.incidents();
-                if let Some(home) = incidents.home(*alert).and_then(|id| incidents.get(id))
+                if let Some(home) = incidents.incident_of_alert(*alert).and_then(|id| incidents.get(id))
                     && &*home.tenant != "platform"
                     && stored_alert(node, *alert)?.is_some_and(|stored| !stored.is_for(&home.tenant))
                 {
@@ -140,30 +140,30 @@ impl CacheState {
 
     /// Applies inputs to the incidents in memory, as if the results were stored already. A caller that cannot store
     /// them must discard this cache.
-    pub(crate) fn decide(&mut self, node: &Node, inputs: &[Input], draft: &AuditDraft) -> ApiResult<Decided> {
+    pub(crate) fn decide(&mut self, node: &Node, inputs: &[IncidentInput], draft: &AuditDraft) -> ApiResult<Decided> {
         let now_ms = node.now_ms();
         let mut decided = Decided { writes: Vec::new(), effects: Vec::new(), oversized: Vec::new() };
-        if inputs.iter().any(|input| matches!(input, Input::Alert(_))) {
+        if inputs.iter().any(|input| matches!(input, IncidentInput::Alert(_))) {
             self.apply_policy(node)?;
         }
         for input in inputs {
             let mut effects = Vec::new();
             let owned = self.with_owner(node, input.clone())?;
             let engine = match input {
-                Input::Command { incident, command: incidents::IncidentCommand::Merge { from }, .. } => {
+                IncidentInput::Command { incident, command: incidents::IncidentCommand::Merge { from }, .. } => {
                     self.refresh_with(node, *incident)?;
                     self.refresh_with(node, *from)?
                 }
-                Input::Command { incident, .. } => self.refresh_with(node, *incident)?,
+                IncidentInput::Command { incident, .. } => self.refresh_with(node, *incident)?,
                 _ => self.refresh(node)?,
             };
             engine.step(now_ms, owned, &mut effects);
-            if let (Input::Alert(alert), [Effect::Refused { .. }]) = (input, effects.as_slice()) {
+            if let (IncidentInput::Alert(alert), [IncidentEffect::Refused { .. }]) = (input, effects.as_slice()) {
                 decided.oversized.push(alert.id);
             }
             let mut operations = Vec::from_iter(repeated(node, engine, input));
             for effect in &effects {
-                let Effect::Changed { incident, change } = effect else { continue };
+                let IncidentEffect::Changed { incident, change } = effect else { continue };
                 let json = change
                     .change
                     .encode()
@@ -184,15 +184,17 @@ impl CacheState {
 
 /// If another region has already grouped this alert about the control plane, returns the operation that stores that
 /// change again, unchanged: this region's sinks get only what is in its own change log.
-fn repeated(node: &Node, engine: &IncidentEngine, input: &Input) -> Option<RecordOperation> {
-    let Input::Alert(raised) = input else { return None };
-    let incident = engine.get(engine.incidents().home(raised.id).filter(|_| is_of_control(node, raised))?)?;
+fn repeated(node: &Node, engine: &IncidentEngine, input: &IncidentInput) -> Option<RecordOperation> {
+    let IncidentInput::Alert(raised) = input else { return None };
+    let incident =
+        engine.get(engine.incidents().incident_of_alert(raised.id).filter(|_| is_of_control(node, raised))?)?;
     let entry = incident.history.iter().rfind(|entry| match &entry.change.kind {
         ChangeKind::Opened { alert, .. } | ChangeKind::AlertJoined { alert, .. } => *alert == raised.id,
         _ => false,
     })?;
     // A change from a clock that was ahead is ordered by the time of its record, which must stay.
-    let change = Some(&entry.change).filter(|change| change.region != node.region.id && change.counts.is_none())?;
+    let change =
+        Some(&entry.change).filter(|change| change.region != node.region.id && change.corrected_hlc.is_none())?;
     let resource = format!("incidents/{}/{}", incident.id, entry.revision);
     Some(put_json(platform::INCIDENTS, change.key(), Condition::Nothing, change.encode().ok()?, resource))
 }
@@ -219,7 +221,7 @@ fn changes(node: &Node, wanted: impl Fn(&str) -> bool) -> ApiResult<Vec<(String,
         }
         let Some(Value::Text(json)) = record.fields.get(&ONLY).map(FieldState::value) else { return };
         match Change::decode(json.as_bytes()) {
-            Ok(change) => all.push((key, change.committed(record.version().hlc))),
+            Ok(change) => all.push((key, change.with_commit_time(record.version().hlc))),
             Err(error) => tracing::error!(%error, key, "a change of an incident cannot be read"),
         }
     })?;
@@ -351,7 +353,7 @@ impl Cache {
         lease: &mut LeaseHandle,
         rows: Vec<Row>,
         mut writes: Vec<Transact>,
-        inputs: &[Input],
+        inputs: &[IncidentInput],
         draft: &AuditDraft,
         precondition: impl FnOnce(&IncidentEngine) -> bool,
     ) -> Result<bool, LeaseLost> {
@@ -409,12 +411,12 @@ impl Cache {
 
     /// Applies a user's command to the incidents, and stores the resulting changes atomically. Concurrent changes of
     /// other nodes are merged when they are read, but of those that name the same version, the log takes only one.
-    pub(crate) async fn apply(&self, input: &Input, draft: &AuditDraft) -> ApiResult<Vec<Effect>> {
+    pub(crate) async fn apply(&self, input: &IncidentInput, draft: &AuditDraft) -> ApiResult<Vec<IncidentEffect>> {
         let mut state = self.state.lock().await;
         // If this function is interrupted or fails from here on, the cache remains empty and is read again.
         let mut cache = std::mem::take(&mut *state);
         let version = match input {
-            Input::Command { incident, seen: Some(_), .. } => {
+            IncidentInput::Command { incident, expected_versions: Some(_), .. } => {
                 cache.refresh_with(&self.node, *incident)?.incidents().version(*incident)
             }
             _ => None,

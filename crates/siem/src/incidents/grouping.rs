@@ -8,7 +8,7 @@ use super::change_log::{self, ChangeLogEntry, POSITION, STORE_EVERY};
 use crate::detection::record::{COUNT, ENTITIES, LAST_MS, SUPERSEDED_BY, decode_entities};
 use async_trait::async_trait;
 use detection::AlertId;
-use incidents::Input;
+use incidents::IncidentInput;
 use machine::control::platform::{self, ONLY};
 use model::codec::encode;
 use replica::audit_log::record::draft;
@@ -42,7 +42,7 @@ impl LeasedTask for AlertGrouping {
                 change_log::wait_for_changes(&lease.node, lease.node.world.until_beat(POLL_INTERVAL)).await;
                 continue;
             }
-            let inputs: Vec<Input> = entries.iter().flat_map(inputs_of).collect();
+            let inputs: Vec<IncidentInput> = entries.iter().flat_map(inputs_of).collect();
             // If there were no alerts, the position is stored later, together with the next ones.
             if !inputs.is_empty() || end >= stored + STORE_EVERY {
                 if store(&self.0, &mut lease, &inputs, end).await.is_err() {
@@ -56,7 +56,12 @@ impl LeasedTask for AlertGrouping {
 }
 
 /// Stores the changes that follow from alerts, and the position. Retries while the incidents cannot be read.
-async fn store(cache: &Cache, lease: &mut LeaseHandle, inputs: &[Input], position: u64) -> Result<(), LeaseLost> {
+async fn store(
+    cache: &Cache,
+    lease: &mut LeaseHandle,
+    inputs: &[IncidentInput],
+    position: u64,
+) -> Result<(), LeaseLost> {
     let draft = draft(&lease.node, audit::Action::IncidentUpdate, String::new());
     loop {
         let row = (POSITION.to_vec(), Some(encode(&position)));
@@ -68,22 +73,22 @@ async fn store(cache: &Cache, lease: &mut LeaseHandle, inputs: &[Input], positio
 }
 
 /// Returns the engine's inputs from an alert's record: it is new (`ONLY` has its JSON), superseded or extended.
-fn inputs_of(entry: &ChangeLogEntry) -> Vec<Input> {
+fn inputs_of(entry: &ChangeLogEntry) -> Vec<IncidentInput> {
     let Some(alert) = entry.key.parse::<AlertId>().ok().filter(|_| entry.table == platform::ALERTS) else {
         return Vec::new();
     };
     let mut inputs = Vec::new();
     if let Some(json) = entry.text(ONLY) {
         match serde_json::from_str(json) {
-            Ok(alert) => inputs.push(Input::Alert(alert)),
+            Ok(alert) => inputs.push(IncidentInput::Alert(alert)),
             Err(error) => tracing::error!(%error, %alert, "an alert cannot be read"),
         }
     }
     if let Some(by) = entry.text(SUPERSEDED_BY).and_then(|by| by.parse().ok()) {
-        inputs.push(Input::Superseded { old: alert, by });
+        inputs.push(IncidentInput::Superseded { old: alert, by });
     }
     if let (Some(count), Some(last_ms)) = (entry.number(COUNT), entry.number(LAST_MS)) {
-        inputs.push(Input::Extended { alert, count, last_ms, whom: decode_entities(entry.text(ENTITIES)) });
+        inputs.push(IncidentInput::Extended { alert, count, last_ms, entities: decode_entities(entry.text(ENTITIES)) });
     }
     inputs
 }

@@ -1,24 +1,24 @@
 //! Converts the incident engine's severities, priorities, statuses and deadline kinds to the enums of the API.
 
 use crate::types::{ClockKind, IncidentStatus, Priority, Severity};
-use incidents::{Status, breach};
+use incidents::{LifecycleStatus, breach};
 
-pub(super) const fn status(status: Status) -> IncidentStatus {
+pub(super) const fn status(status: LifecycleStatus) -> IncidentStatus {
     match status {
-        Status::New => IncidentStatus::New,
-        Status::InProgress => IncidentStatus::InProgress,
-        Status::OnHold => IncidentStatus::OnHold,
-        Status::Resolved => IncidentStatus::Resolved,
-        Status::Closed => IncidentStatus::Closed,
+        LifecycleStatus::New => IncidentStatus::New,
+        LifecycleStatus::InProgress => IncidentStatus::InProgress,
+        LifecycleStatus::OnHold => IncidentStatus::OnHold,
+        LifecycleStatus::Resolved => IncidentStatus::Resolved,
+        LifecycleStatus::Closed => IncidentStatus::Closed,
     }
 }
 
-pub(super) const fn clock_kind(kind: breach::ClockKind) -> ClockKind {
+pub(super) const fn clock_kind(kind: breach::DeadlineKind) -> ClockKind {
     match kind {
-        breach::ClockKind::GdprAuthority => ClockKind::GdprAuthority,
-        breach::ClockKind::Nis2EarlyWarning => ClockKind::Nis2EarlyWarning,
-        breach::ClockKind::Nis2Notification => ClockKind::Nis2Notification,
-        breach::ClockKind::ProcessorNotice => ClockKind::ProcessorNotice,
+        breach::DeadlineKind::GdprAuthority => ClockKind::GdprAuthority,
+        breach::DeadlineKind::Nis2EarlyWarning => ClockKind::Nis2EarlyWarning,
+        breach::DeadlineKind::Nis2Notification => ClockKind::Nis2Notification,
+        breach::DeadlineKind::ProcessorNotice => ClockKind::ProcessorNotice,
     }
 }
 

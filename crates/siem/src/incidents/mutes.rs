@@ -10,7 +10,7 @@ use api::problem::Problem;
 use api::types::Who;
 use detection::entity;
 use incidents::IncidentEngine;
-use incidents::mute::{MUTES_MAX, Mute, NotMuted, Subject, VERSION, seen_with};
+use incidents::mute::{MUTES_MAX, Mute, MuteError, MuteSubject, VERSION, seen_entities};
 use machine::command::Condition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
@@ -53,17 +53,17 @@ impl Incidents {
         let subject = self.subject(&request).await?;
         let mute = Mute {
             version: VERSION,
-            seen: self.cache.look(|engine| seen_with(&subject, engine.iter())).await?,
+            seen: self.cache.look(|engine| seen_entities(&subject, engine.iter())).await?,
             subject,
             tenant: request.tenant.map(Into::into),
             until_ms: request.until_ms,
             by: who.session.account().login.as_str().into(),
-            why: request.why.into(),
+            reason: request.why.into(),
         };
-        mute.check(self.node.world.clock.wall_ms()).map_err(|error| match error {
-            NotMuted::TimeOutOfRange => Problem::invalid("until_ms", error.to_string()),
-            NotMuted::ReasonRequired => Problem::invalid("why", error.to_string()),
-            NotMuted::RuleRequired => Problem::invalid("rule", error.to_string()),
+        mute.validate(self.node.world.clock.wall_ms()).map_err(|error| match error {
+            MuteError::TimeOutOfRange => Problem::invalid("until_ms", error.to_string()),
+            MuteError::ReasonRequired => Problem::invalid("why", error.to_string()),
+            MuteError::RuleRequired => Problem::invalid("rule", error.to_string()),
         })?;
         if active_mutes(&self.node)?.len() >= MUTES_MAX {
             return Err(Problem::conflict(format!("{MUTES_MAX} entities and rules are muted already")));
@@ -78,13 +78,15 @@ impl Incidents {
         self.node.keep_json(platform::MUTES, id, Condition::Nothing, mute, draft).await
     }
 
-    async fn subject(&self, request: &NewMute) -> ApiResult<Subject> {
+    async fn subject(&self, request: &NewMute) -> ApiResult<MuteSubject> {
         match (&request.entity, &request.rule) {
             (Some(text), None) => {
                 let entity = text.split_once(':').and_then(|(kind, name)| entity::parse(kind, name));
-                entity.map(Subject::Entity).ok_or_else(|| Problem::invalid("entity", "kind and name, such as user:ann"))
+                entity
+                    .map(MuteSubject::Entity)
+                    .ok_or_else(|| Problem::invalid("entity", "kind and name, such as user:ann"))
             }
-            (None, Some(rule)) => self.resolve_rule(rule).await.map(Subject::Rule),
+            (None, Some(rule)) => self.resolve_rule(rule).await.map(MuteSubject::Rule),
             _ => Err(Problem::invalid("entity", "specify either entity or rule")),
         }
     }
@@ -107,8 +109,8 @@ impl Incidents {
 
 fn view(mute: &Mute) -> MuteView {
     let (entity, rule) = match &mute.subject {
-        Subject::Entity(entity) => (Some(entity::qualified_name(entity)), None),
-        Subject::Rule(rule) => (None, Some(rule.to_string())),
+        MuteSubject::Entity(entity) => (Some(entity::qualified_name(entity)), None),
+        MuteSubject::Rule(rule) => (None, Some(rule.to_string())),
     };
     MuteView {
         id: mute.id().to_string(),
@@ -117,6 +119,6 @@ fn view(mute: &Mute) -> MuteView {
         tenant: mute.tenant.as_ref().map(ToString::to_string),
         until_ms: mute.until_ms,
         by: mute.by.to_string(),
-        why: mute.why.to_string(),
+        why: mute.reason.to_string(),
     }
 }

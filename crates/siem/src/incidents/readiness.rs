@@ -8,7 +8,7 @@ use crate::rules::canary::required;
 use api::ApiResult;
 use detection::Severity;
 use incidents::escalation::{Policy, Target};
-use incidents::mute::Subject;
+use incidents::mute::MuteSubject;
 use model::TenantId;
 use model::duration::MINUTE_MS;
 use pipeline::sink::{Notification, Topic};
@@ -32,7 +32,7 @@ impl Incidents {
         let mut silent = self.canaries.lock().await.silent(&self.node, rules.clone(), is_shadowed).await?;
         for mute in active_mutes(&self.node)? {
             let is_muted = |name: &&str| {
-                rules.built_in(name).is_some_and(|one| mute.subject == Subject::Rule(one.reference.id.clone()))
+                rules.built_in(name).is_some_and(|one| mute.subject == MuteSubject::Rule(one.reference.id.clone()))
             };
             let tenant = mute.tenant.as_ref().and_then(|name| control.tenant_ids.get(&**name).copied());
             silent
@@ -136,7 +136,8 @@ impl Incidents {
     /// Returns the number of reporting deadlines that have passed without a report.
     pub async fn overdue_reports(&self, now_ms: u64) -> ApiResult<usize> {
         let count = |engine: &incidents::IncidentEngine| {
-            let clocks = engine.iter().filter(|incident| !incident.is_settled()).flat_map(|incident| &incident.clocks);
+            let clocks =
+                engine.iter().filter(|incident| !incident.is_settled()).flat_map(|incident| &incident.deadlines);
             clocks.filter(|clock| clock.is_open() && clock.due_ms < now_ms).count()
         };
         self.cache.look(count).await

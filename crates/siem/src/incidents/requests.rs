@@ -12,7 +12,7 @@ use api::problem::Problem;
 use api::types::{Precondition, Who};
 use detection::{EntityKind, IncidentId, VersionId};
 use identity::Action;
-use incidents::{ChangeKind, Effect, Entry, Incident, Input, Refusal, timeline};
+use incidents::{ChangeKind, HistoryEntry, Incident, IncidentEffect, IncidentInput, IncidentRefusal, timeline};
 use model::TenantId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -70,7 +70,12 @@ impl Incidents {
                 let stored = self.alerts_of(incident)?;
                 let alerts = stored.iter().map(|stored| &stored.alert);
                 let blocks = crate::blocks::stored::of_incident(&self.node, incident)?;
-                Ok(view::timeline(timeline::timeline(index, incident, alerts), incident, blocks, self.node.now_ms()))
+                Ok(view::timeline(
+                    timeline::build_timeline(index, incident, alerts),
+                    incident,
+                    blocks,
+                    self.node.now_ms(),
+                ))
             })
             .await
     }
@@ -147,13 +152,13 @@ impl Incidents {
     }
 
     /// Updates the metrics for people's reaction times.
-    fn measure(&self, incident: &Incident, change: &Entry) {
+    fn measure(&self, incident: &Incident, change: &HistoryEntry) {
         let now_ms = change.change.at_ms();
         let seconds = |since_ms: u64| now_ms.saturating_sub(since_ms) as f64 / 1_000.0;
         let severity = [incident.severity.name()];
         let is_acknowledged = incident.alarm.acknowledged.as_ref().is_some_and(|seen| seen.at_ms == now_ms);
         if is_acknowledged {
-            let began_ms = incident.alarm.begun_ms;
+            let began_ms = incident.alarm.started_ms;
             self.node.metrics.acknowledge_seconds.with_label_values(&severity).observe(seconds(began_ms));
         }
         if matches!(change.change.kind, ChangeKind::Closed { .. }) {
@@ -186,12 +191,18 @@ impl Incidents {
         let base = self.node.draft(who, audit::Action::IncidentUpdate);
         for command in commands {
             // The first of several commands changes the version, so that the precondition applies only to that one.
-            let input = Input::Command { incident, by: by.to_owned(), why: why.clone(), seen: seen.take(), command };
+            let input = IncidentInput::Command {
+                incident,
+                by: by.to_owned(),
+                reason: why.clone(),
+                expected_versions: seen.take(),
+                command,
+            };
             let effects = self.cache.apply(&input, &base).await?;
             for effect in effects {
                 match effect {
-                    Effect::Refused { reason, .. } => return Err(refused(reason, time)),
-                    Effect::Changed { incident, change } => self.measure(&incident, &change),
+                    IncidentEffect::Refused { reason, .. } => return Err(refused(reason, time)),
+                    IncidentEffect::Changed { incident, change } => self.measure(&incident, &change),
                 }
             }
         }
@@ -200,15 +211,15 @@ impl Incidents {
 }
 
 /// Converts a refused command to a problem. `time_limits` is the request's time field, and its permitted values.
-fn refused(reason: Refusal, time: (&str, &str)) -> Problem {
+fn refused(reason: IncidentRefusal, time: (&str, &str)) -> Problem {
     match reason {
-        Refusal::Unknown => Problem::not_found("incident"),
-        Refusal::Changed => Problem::PreconditionFailed { operation: None },
-        Refusal::TextRequired | Refusal::TextTooLong => Problem::invalid("text", reason.to_string()),
-        Refusal::ReasonRequired => Problem::invalid("why", reason.to_string()),
-        Refusal::TimeOutOfRange => Problem::invalid(time.0, time.1),
-        Refusal::NotAPart => Problem::invalid("alerts", reason.to_string()),
-        Refusal::OtherTenant | Refusal::TooLarge => Problem::invalid("incidents", reason.to_string()),
+        IncidentRefusal::Unknown => Problem::not_found("incident"),
+        IncidentRefusal::Changed => Problem::PreconditionFailed { operation: None },
+        IncidentRefusal::TextRequired | IncidentRefusal::TextTooLong => Problem::invalid("text", reason.to_string()),
+        IncidentRefusal::ReasonRequired => Problem::invalid("why", reason.to_string()),
+        IncidentRefusal::TimeOutOfRange => Problem::invalid(time.0, time.1),
+        IncidentRefusal::InvalidSplit => Problem::invalid("alerts", reason.to_string()),
+        IncidentRefusal::OtherTenant | IncidentRefusal::TooLarge => Problem::invalid("incidents", reason.to_string()),
         _ => Problem::conflict(reason.to_string()),
     }
 }

@@ -14,11 +14,11 @@ use api::types::Etag;
 use detection::attack::AttackMapping;
 use detection::rules::RuleSet;
 use detection::{AlertId, Entity, EntityCounts, VersionId, entity};
-use incidents::breach::{self, Clock, ClockState};
-use incidents::mute::{Mute, quiet_until_ms};
-use incidents::risk::{self, Risk, Weights};
-use incidents::timeline::What;
-use incidents::{ChangeKind, EVENTS_MAX, Entry, Incident, IncidentIndex, graph, timeline as line};
+use incidents::breach::{self, DeadlineState, ReportingDeadline};
+use incidents::mute::{Mute, muted_until_ms};
+use incidents::risk::{self, Risk, RiskWeights};
+use incidents::timeline::TimelineContent;
+use incidents::{ChangeKind, EVENTS_MAX, HistoryEntry, Incident, IncidentIndex, graph, timeline as line};
 use replica::platform::word;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ const ENTITIES_WITH_RISK_MAX: usize = 32;
 pub(super) struct Context {
     pub(super) now_ms: u64,
     pub(super) mutes: Vec<Mute>,
-    pub(super) weights: Weights,
+    pub(super) weights: RiskWeights,
 }
 
 /// A filter with its texts prepared for comparison.
@@ -81,7 +81,7 @@ impl<'a> Matcher<'a> {
 /// Returns whether an incident contains a text, which must be in lower case.
 fn mentions(incident: &Incident, text: &str) -> bool {
     let has = |hay: &str| hay.to_lowercase().contains(text);
-    let in_comment = |entry: &Entry| matches!(&entry.change.kind, ChangeKind::Commented { text } if has(text));
+    let in_comment = |entry: &HistoryEntry| matches!(&entry.change.kind, ChangeKind::Commented { text } if has(text));
     // Entities can also be searched in their usual form, such as `host:web-1`.
     let has_kind = text.contains(':');
     let names =
@@ -127,7 +127,7 @@ pub(crate) fn alert(stored: &Stored, incident: Option<String>, rules: &RuleSet) 
 }
 
 pub(super) fn summary(incident: &Incident, context: &Context) -> IncidentSummary {
-    let risk = risk::of_incident(incident, &context.weights, context.now_ms);
+    let risk = risk::incident_risk(incident, &context.weights, context.now_ms);
     summary_with(incident, &risk, context)
 }
 
@@ -146,15 +146,15 @@ fn summary_with(incident: &Incident, risk: &Risk, context: &Context) -> Incident
         first_ms: incident.first_ms,
         last_ms: incident.last_ms,
         opened_ms: incident.opened_ms,
-        widened_ms: incident.widened_ms(),
+        widened_ms: incident.last_widened_ms(),
         updated_ms: done_ms.unwrap_or(incident.opened_ms),
         closed_ms: incident.closed_ms,
         alert_count: incident.alerts.len() as u64,
         // Filled in only for the rows of the returned page: see `add_entity_summary`.
         about: Vec::new(),
         alike: Vec::new(),
-        due_ms: incident.clocks.iter().filter(|clock| clock.is_open()).map(|clock| clock.due_ms).min(),
-        quiet_until_ms: quiet_until_ms(incident, &context.mutes, context.now_ms),
+        due_ms: incident.deadlines.iter().filter(|clock| clock.is_open()).map(|clock| clock.due_ms).min(),
+        quiet_until_ms: muted_until_ms(incident, &context.mutes, context.now_ms),
         merged_into: incident.merged_into.map(|id| id.to_string()),
     }
 }
@@ -167,14 +167,14 @@ pub(super) fn incident(
     version: VersionId,
     context: &Context,
 ) -> ApiResult<IncidentView> {
-    let risk = risk::of_incident(incident, &context.weights, context.now_ms);
+    let risk = risk::incident_risk(incident, &context.weights, context.now_ms);
     let json = |event| serde_json::to_value(event).unwrap_or_default();
     // An event may be in several alerts. The view lists each once, and only the oldest `EVENTS_MAX`.
     let mut events: Vec<_> = alerts.iter().flat_map(|stored| &stored.alert.events).collect();
     events.sort_by_key(|event| (event.time_ms, event.id));
     events.dedup_by_key(|event| event.id);
     let of = |one: &Stored| alert(one, Some(incident.id.to_string()), rules);
-    let counts = incident.whom();
+    let counts = incident.entity_counts();
     Ok(IncidentView {
         summary: IncidentSummary { about: about(&counts), ..summary_with(incident, &risk, context) },
         severity_set: incident.severity_set.map(severity),
@@ -182,7 +182,7 @@ pub(super) fn incident(
         attack: attack(incident),
         graph: graph_view(incidents, incident, &counts, context),
         concerned: crate::incidents::about::concerned(&counts),
-        clocks: incident.clocks.iter().map(|clock| clock_view(clock, context.now_ms)).collect(),
+        clocks: incident.deadlines.iter().map(|clock| clock_view(clock, context.now_ms)).collect(),
         post_mortem: incident.post_mortem.clone(),
         absorbed: incident.absorbed.iter().map(ToString::to_string).collect(),
         alerts: alerts.iter().map(of).collect(),
@@ -227,14 +227,14 @@ fn attack(incident: &Incident) -> AttackView {
 }
 
 fn graph_view(incidents: &IncidentIndex, incident: &Incident, counts: &EntityCounts, context: &Context) -> EntityGraph {
-    let found = graph::graph(incident);
+    let found = graph::entity_graph(incident);
     let events: BTreeMap<&Entity, u64> = counts.iter().collect();
     let mut entities: Vec<EntityView> = Vec::with_capacity(found.entities.len());
     for (index, (entity, alerts)) in found.entities.iter().enumerate() {
         let risk = match index < ENTITIES_WITH_RISK_MAX {
             true => {
                 let concerned = incidents.iter().filter(|one| one.entities.contains(entity));
-                risk::of_entity(concerned, entity, &context.weights, context.now_ms).score
+                risk::entity_risk(concerned, entity, &context.weights, context.now_ms).score
             }
             false => 0,
         };
@@ -247,17 +247,17 @@ fn graph_view(incidents: &IncidentIndex, incident: &Incident, counts: &EntityCou
         other: entity::qualified_name(right),
         alerts: *alerts,
     };
-    EntityGraph { entities, edges: found.edges.iter().map(edge).collect(), left_out: found.left_out }
+    EntityGraph { entities, edges: found.edges.iter().map(edge).collect(), left_out: found.omitted }
 }
 
-fn clock_view(clock: &Clock, now_ms: u64) -> ClockView {
+fn clock_view(clock: &ReportingDeadline, now_ms: u64) -> ClockView {
     let signed = |ms: u64| i64::try_from(ms).unwrap_or(i64::MAX);
     let (state, left_ms) = match clock.state(now_ms) {
-        ClockState::Running { left_ms } => ("running", Some(signed(left_ms))),
-        ClockState::Overdue { over_ms } => ("overdue", Some(-signed(over_ms))),
-        ClockState::Met => ("met", None),
-        ClockState::MetLate { over_ms } => ("met_late", Some(-signed(over_ms))),
-        ClockState::Stopped => ("stopped", None),
+        DeadlineState::Running { remaining_ms: left_ms } => ("running", Some(signed(left_ms))),
+        DeadlineState::Overdue { overdue_ms: over_ms } => ("overdue", Some(-signed(over_ms))),
+        DeadlineState::Met => ("met", None),
+        DeadlineState::MetLate { overdue_ms: over_ms } => ("met_late", Some(-signed(over_ms))),
+        DeadlineState::Stopped => ("stopped", None),
     };
     ClockView {
         clock: clock_kind(clock.kind),
@@ -277,21 +277,23 @@ pub(super) fn timeline(
     blocks: Vec<(u64, BlockView)>,
     now_ms: u64,
 ) -> Timeline {
-    let view = |line::Item { time_ms, what }| match what {
-        What::Event { event, alerts } => Moment::Event {
+    let view = |line::TimelineItem { time_ms, content: what }| match what {
+        TimelineContent::Event { event, alerts } => Moment::Event {
             time_ms,
             text: event_text(&event),
             entities: event.entities.iter().map(entity::qualified_name).collect(),
             alerts: alerts.iter().map(ToString::to_string).collect(),
         },
-        What::Alert { alert, line } => Moment::Alert {
+        TimelineContent::Alert { alert, summary: line } => Moment::Alert {
             time_ms,
             alert: alert.to_string(),
             rule: line.rule.to_string(),
             title: line.title.to_string(),
             severity: severity(line.severity),
         },
-        What::Act { entry } => Moment::Act { time_ms, incident: entry.change.incident.to_string(), note: note(&entry) },
+        TimelineContent::Change { entry } => {
+            Moment::Act { time_ms, incident: entry.change.incident.to_string(), note: note(&entry) }
+        }
     };
     let mut moments: Vec<Moment> = timeline.items.into_iter().map(view).collect();
     for note in blocks.into_iter().flat_map(|(since_ms, block)| block_notes(since_ms, block, now_ms)) {
@@ -323,11 +325,11 @@ fn block_notes(time_ms: u64, block: BlockView, now_ms: u64) -> Vec<IncidentNote>
     [begun, ended].into_iter().filter(|note| note.time_ms <= now_ms || note.act == "blocked").collect()
 }
 
-fn note(entry: &Entry) -> IncidentNote {
-    let about = |kind: &breach::ClockKind, rest: &str| format!("{}: {rest}", clock_kind(*kind).name());
+fn note(entry: &HistoryEntry) -> IncidentNote {
+    let about = |kind: &breach::DeadlineKind, rest: &str| format!("{}: {rest}", clock_kind(*kind).name());
     let (act, text) = match &entry.change.kind {
-        ChangeKind::Opened { alert, line, .. } => ("opened", format!("{} ({alert})", line.title)),
-        ChangeKind::AlertJoined { alert, shared, line, .. } => {
+        ChangeKind::Opened { alert, summary: line, .. } => ("opened", format!("{} ({alert})", line.title)),
+        ChangeKind::AlertJoined { alert, shared, summary: line, .. } => {
             ("alert_joined", format!("{} by {} ({alert})", line.title, entity::qualified_name(shared)))
         }
         ChangeKind::AlertSuperseded { old, by } => ("alert_superseded", format!("{old} by {by}")),
@@ -344,13 +346,13 @@ fn note(entry: &Entry) -> IncidentNote {
         ChangeKind::Merged { from } => ("merged", from.to_string()),
         ChangeKind::Split { into, alerts } => ("split", format!("{} alerts into {into}", alerts.len())),
         ChangeKind::Undone { change } => ("undone", change.to_string()),
-        ChangeKind::Suppressed { until_ms } => ("suppressed", until_ms.to_string()),
-        ChangeKind::Unsuppressed => ("unsuppressed", String::new()),
-        ChangeKind::ClockStarted { clock, subject, .. } => ("clock_started", about(clock, subject)),
-        ChangeKind::ClockMet { clock, subject, reference, .. } => {
+        ChangeKind::Muted { until_ms } => ("suppressed", until_ms.to_string()),
+        ChangeKind::Unmuted => ("unsuppressed", String::new()),
+        ChangeKind::DeadlineStarted { deadline: clock, subject, .. } => ("clock_started", about(clock, subject)),
+        ChangeKind::DeadlineMet { deadline: clock, subject, reference, .. } => {
             ("clock_met", about(clock, &format!("{subject} ({reference})")))
         }
-        ChangeKind::ClockStopped { clock, subject } => ("clock_stopped", about(clock, subject)),
+        ChangeKind::DeadlineStopped { deadline: clock, subject } => ("clock_stopped", about(clock, subject)),
         ChangeKind::Notified { target, .. } => ("notified", target.clone()),
         ChangeKind::NotNotified { target, reason } => ("not_notified", format!("{target}: {reason}")),
     };
@@ -360,7 +362,7 @@ fn note(entry: &Entry) -> IncidentNote {
         actor: entry.change.by.clone(),
         act: act.into(),
         text,
-        why: entry.change.why.clone(),
+        why: entry.change.reason.clone(),
         void: entry.void.map(|why| why.to_string()),
         reopened: entry.reopens,
         outcome: None,

@@ -1,117 +1,119 @@
 //! Parses the schedules of a policy document: time zones, days, times of day, rotations and overrides.
 
 use super::raw::{RawLayer, RawOverride, RawSchedule};
-use super::{Name, Reader, shown};
-use crate::escalation::error::Reason;
-use crate::escalation::rota::{Layer, Override, Schedule, millisecond};
-use crate::escalation::{LAYERS_MAX, OVERRIDES_MAX, TURN_DAYS_MAX};
+use super::{DocumentReader, SpannedText, excerpt};
+use crate::escalation::error::PolicyErrorKind;
+use crate::escalation::schedule::{Layer, Override, Schedule, to_epoch_ms};
+use crate::escalation::{LAYERS_MAX, OVERRIDES_MAX, ROTATION_DAYS_MAX};
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use toml::Spanned;
 
-impl Reader<'_> {
-    pub(super) fn schedule(&mut self, raw: Spanned<RawSchedule>) {
-        let at = raw.span();
+impl DocumentReader<'_> {
+    pub(super) fn read_schedule(&mut self, raw: Spanned<RawSchedule>) {
+        let span = raw.span();
         let raw = raw.into_inner();
-        let Some(zone) = zone(raw.time_zone.get_ref()) else {
-            return self.error(raw.time_zone.span(), Reason::BadZone { name: shown(raw.time_zone.get_ref()) });
+        let Some(zone) = find_time_zone(raw.time_zone.get_ref()) else {
+            return self
+                .report(raw.time_zone.span(), PolicyErrorKind::BadZone { name: excerpt(raw.time_zone.get_ref()) });
         };
-        if !self.check_count(at.clone(), raw.layer.len(), LAYERS_MAX, "layers") {
+        if !self.check_count(span.clone(), raw.layer.len(), LAYERS_MAX, "layers") {
             return;
         }
-        if raw.stand_in.len() > OVERRIDES_MAX {
-            return self.error(at, Reason::TooMany { what: "overrides", max: OVERRIDES_MAX });
+        if raw.overrides.len() > OVERRIDES_MAX {
+            return self.report(span, PolicyErrorKind::TooMany { what: "overrides", max: OVERRIDES_MAX });
         }
-        let layers: Vec<Layer> = raw.layer.into_iter().filter_map(|layer| self.layer(layer)).collect();
-        let overrides = raw.stand_in.into_iter().filter_map(|one| self.read_override(&zone, one)).collect();
-        let Some(name) = self.name(&raw.name, "the schedule's name") else { return };
+        let layers: Vec<Layer> = raw.layer.into_iter().filter_map(|layer| self.read_layer(layer)).collect();
+        let overrides =
+            raw.overrides.into_iter().filter_map(|raw_override| self.read_override(&zone, raw_override)).collect();
+        let Some(name) = self.read_name(&raw.name, "the schedule's name") else { return };
         if self.config.schedules.insert(name.clone(), Schedule { name, zone, layers, overrides }).is_some() {
-            self.duplicate(&raw.name);
+            self.report_duplicate(&raw.name);
         }
     }
 
-    fn layer(&mut self, raw: Spanned<RawLayer>) -> Option<Layer> {
+    fn read_layer(&mut self, raw: Spanned<RawLayer>) -> Option<Layer> {
         let raw = raw.into_inner();
-        let members = self.members(raw.members.span(), raw.members.get_ref());
+        let members = self.read_members(raw.members.span(), raw.members.get_ref());
         let every_days = *raw.every_days.get_ref();
-        if !(1..=TURN_DAYS_MAX).contains(&every_days) {
-            self.error(raw.every_days.span(), Reason::OutOfRange { what: "every_days", range: "1 to 366" });
+        if !(1..=ROTATION_DAYS_MAX).contains(&every_days) {
+            self.report(raw.every_days.span(), PolicyErrorKind::OutOfRange { what: "every_days", range: "1 to 366" });
         }
         let mut days = [raw.days.is_none(); 7];
         for name in raw.days.iter().flatten() {
             const DAYS: [&str; 7] = ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
             match DAYS.iter().position(|day| day == name.get_ref()) {
                 Some(day) => days[day] = true,
-                None => self.bad_time(name, "a day such as monday"),
+                None => self.report_bad_time(name, "a day such as monday"),
             }
         }
         let hours = match raw.hours.as_ref().map(|hours| (hours.span(), hours.get_ref().as_slice())) {
             None => None,
             Some((_, [from, to])) => {
-                let from = self.time(from)?;
-                let to = self.time(to)?;
+                let from = self.read_time(from)?;
+                let to = self.read_time(to)?;
                 (from != to).then_some((from, to))
             }
-            Some((at, _)) => {
-                self.error(
-                    at,
-                    Reason::OutOfRange { what: "hours", range: "two times of day, such as 08:00 and 18:00" },
+            Some((span, _)) => {
+                self.report(
+                    span,
+                    PolicyErrorKind::OutOfRange { what: "hours", range: "two times of day, such as 08:00 and 18:00" },
                 );
                 None
             }
         };
         if !days.contains(&true) {
-            let at = raw.days.as_ref().and_then(|days| days.first()).map_or(raw.members.span(), Spanned::span);
-            self.error(at, Reason::Empty { what: "days" });
+            let span = raw.days.as_ref().and_then(|days| days.first()).map_or(raw.members.span(), Spanned::span);
+            self.report(span, PolicyErrorKind::Empty { what: "days" });
         }
-        let from = civil::<Date>(raw.from.get_ref(), 10);
+        let from = parse_exact::<Date>(raw.from.get_ref(), 10);
         if from.is_none() {
-            self.bad_time(&raw.from, "a day such as 2026-01-05");
+            self.report_bad_time(&raw.from, "a day such as 2026-01-05");
         }
-        Some(Layer { members, from: from?, hand_over: self.time(&raw.hand_over)?, every_days, days, hours })
+        Some(Layer { members, from: from?, hand_over: self.read_time(&raw.hand_over)?, every_days, days, hours })
     }
 
     fn read_override(&mut self, zone: &TimeZone, raw: Spanned<RawOverride>) -> Option<Override> {
         let raw = raw.into_inner();
-        let mut at = |name: &Name| {
-            let local = civil::<DateTime>(name.get_ref(), 16).and_then(|local| zone.to_timestamp(local).ok());
-            let found = local.and_then(millisecond);
-            if found.is_none() {
-                self.bad_time(name, "a day and time such as 2026-12-24T09:00");
+        let mut read_timestamp = |name: &SpannedText| {
+            let local = parse_exact::<DateTime>(name.get_ref(), 16).and_then(|local| zone.to_timestamp(local).ok());
+            let timestamp_ms = local.and_then(to_epoch_ms);
+            if timestamp_ms.is_none() {
+                self.report_bad_time(name, "a day and time such as 2026-12-24T09:00");
             }
-            found
+            timestamp_ms
         };
-        let from_ms = at(&raw.from)?;
-        let to_ms = at(&raw.to)?;
+        let from_ms = read_timestamp(&raw.from)?;
+        let to_ms = read_timestamp(&raw.to)?;
         if to_ms <= from_ms {
-            self.error(raw.to.span(), Reason::Backwards);
+            self.report(raw.to.span(), PolicyErrorKind::EndBeforeStart);
         }
         let Some((login, _)) = self.config.people.get_key_value(raw.login.get_ref().as_str()) else {
-            self.unknown("person", &raw.login);
+            self.report_unknown("person", &raw.login);
             return None;
         };
         Some(Override { login: login.clone(), from_ms, to_ms })
     }
 
-    fn bad_time(&mut self, name: &Name, expected: &'static str) {
-        self.error(name.span(), Reason::BadTime { text: shown(name.get_ref()), expected });
+    fn report_bad_time(&mut self, name: &SpannedText, expected: &'static str) {
+        self.report(name.span(), PolicyErrorKind::BadTime { text: excerpt(name.get_ref()), expected });
     }
 
-    fn time(&mut self, name: &Name) -> Option<Time> {
-        let time = civil::<Time>(name.get_ref(), 5);
+    fn read_time(&mut self, name: &SpannedText) -> Option<Time> {
+        let time = parse_exact::<Time>(name.get_ref(), 5);
         if time.is_none() {
-            self.bad_time(name, "a time of day such as 09:00");
+            self.report_bad_time(name, "a time of day such as 09:00");
         }
         time
     }
 }
 
 /// Returns a time zone by name, from the compiled-in database.
-fn zone(name: &str) -> Option<TimeZone> {
+fn find_time_zone(name: &str) -> Option<TimeZone> {
     TimeZoneDatabase::bundled().get(name).ok()
 }
 
 /// Parses a date or time if the text has exactly `length` bytes, so that partial and longer forms are refused.
-fn civil<T: std::str::FromStr>(text: &str, length: usize) -> Option<T> {
+fn parse_exact<T: std::str::FromStr>(text: &str, length: usize) -> Option<T> {
     (text.len() == length).then(|| text.parse().ok()).flatten()
 }

@@ -80,7 +80,7 @@ pub(super) struct RawSchedule {
     #[serde(default)]
     pub layer: Vec<Spanned<RawLayer>>,
     #[serde(default, rename = "override")]
-    pub stand_in: Vec<Spanned<RawOverride>>,
+    pub overrides: Vec<Spanned<RawOverride>>,
 }
 
 #[derive(Deserialize)]
@@ -113,7 +113,7 @@ pub(super) struct RawPolicy {
     #[serde(default)]
     pub risk_min: u64,
     pub events_within: Option<Text>,
-    #[serde(default = "never")]
+    #[serde(default = "no_repeats")]
     pub repeats: Spanned<u32>,
     #[serde(default)]
     pub step: Vec<Spanned<RawStep>>,
@@ -121,7 +121,7 @@ pub(super) struct RawPolicy {
     pub fallback: Vec<Text>,
 }
 
-fn never() -> Spanned<u32> {
+fn no_repeats() -> Spanned<u32> {
     Spanned::new(0..0, 0)
 }
 

@@ -6,8 +6,8 @@ pub use model::duration::HOUR_MS;
 use detection::{Alert, Entity, EntityKind, EventSummary, IncidentId, RuleReference, SemanticHash, Severity};
 use events::EventId;
 use incidents::{
-    Change, ChangeKind, Effect, Entry, Incident, IncidentCommand, IncidentEngine, IncidentIndex, Input, Options,
-    Refusal,
+    Change, ChangeKind, EngineOptions, HistoryEntry, Incident, IncidentCommand, IncidentEffect, IncidentEngine,
+    IncidentIndex, IncidentInput, IncidentRefusal,
 };
 use model::RegionId;
 use std::collections::BTreeMap;
@@ -19,7 +19,13 @@ pub fn entity(kind: EntityKind, name: &str) -> Entity {
     Entity { kind, name: name.into() }
 }
 
-pub fn tagged(number: u8, time_ms: u64, severity: Severity, entities: &[(EntityKind, &str)], tags: &[&str]) -> Alert {
+pub fn tagged_alert(
+    number: u8,
+    time_ms: u64,
+    severity: Severity,
+    entities: &[(EntityKind, &str)],
+    tags: &[&str],
+) -> Alert {
     let entities = entities.iter().map(|(kind, name)| entity(*kind, name)).collect();
     let event = EventSummary {
         id: EventId::from_bytes([number; 16]),
@@ -39,64 +45,68 @@ pub fn tagged(number: u8, time_ms: u64, severity: Severity, entities: &[(EntityK
 }
 
 pub fn alert(number: u8, time_ms: u64, severity: Severity, entities: &[(EntityKind, &str)]) -> Alert {
-    tagged(number, time_ms, severity, entities, &[])
+    tagged_alert(number, time_ms, severity, entities, &[])
 }
 
 pub fn engine(region: u16) -> IncidentEngine {
-    IncidentEngine::new(Options { region: RegionId::new(region), ..Options::default() })
+    IncidentEngine::new(EngineOptions { region: RegionId::new(region), ..EngineOptions::default() })
 }
 
 /// Processes an input that must change something. Returns the incident and its last change.
-pub fn step(engine: &mut IncidentEngine, now_ms: u64, input: Input) -> (Incident, Entry) {
+pub fn step(engine: &mut IncidentEngine, now_ms: u64, input: IncidentInput) -> (Incident, HistoryEntry) {
     let mut effects = Vec::new();
     engine.step(now_ms, input, &mut effects);
     match effects.pop() {
-        Some(Effect::Changed { incident, change }) => (*incident, change),
+        Some(IncidentEffect::Changed { incident, change }) => (*incident, change),
         other => panic!("{other:?}"),
     }
 }
 
-pub fn command(
+pub fn run_command(
     engine: &mut IncidentEngine,
     now_ms: u64,
     incident: IncidentId,
     command: IncidentCommand,
-) -> Result<Entry, Refusal> {
+) -> Result<HistoryEntry, IncidentRefusal> {
     let mut effects = Vec::new();
-    let why = Some("because".into());
-    engine.step(now_ms, Input::Command { incident, by: "soc".into(), why, seen: None, command }, &mut effects);
+    let reason = Some("because".into());
+    engine.step(
+        now_ms,
+        IncidentInput::Command { incident, by: "soc".into(), reason, expected_versions: None, command },
+        &mut effects,
+    );
     match effects.pop() {
-        Some(Effect::Changed { change, .. }) => Ok(change),
-        Some(Effect::Refused { reason, .. }) => Err(reason),
+        Some(IncidentEffect::Changed { change, .. }) => Ok(change),
+        Some(IncidentEffect::Refused { reason, .. }) => Err(reason),
         None => panic!("command had no effect"),
     }
 }
 
-pub fn changes(effects: &[Effect]) -> Vec<Change> {
-    let change = |effect: &Effect| match effect {
-        Effect::Changed { change, .. } => Some((*change.change).clone()),
-        Effect::Refused { .. } => None,
+pub fn emitted_changes(effects: &[IncidentEffect]) -> Vec<Change> {
+    let to_change = |effect: &IncidentEffect| match effect {
+        IncidentEffect::Changed { change: to_change, .. } => Some((*to_change.change).clone()),
+        IncidentEffect::Refused { .. } => None,
     };
-    effects.iter().filter_map(change).collect()
+    effects.iter().filter_map(to_change).collect()
 }
 
-pub fn incidents(changes: impl IntoIterator<Item = Change>) -> IncidentIndex {
+pub fn build_index(changes: impl IntoIterator<Item = Change>) -> IncidentIndex {
     let mut incidents = IncidentIndex::new();
     incidents.extend(changes);
     incidents
 }
 
-pub fn all(incidents: &IncidentIndex) -> Vec<Incident> {
+pub fn all_incidents(incidents: &IncidentIndex) -> Vec<Incident> {
     incidents.iter().cloned().collect()
 }
 
 /// Checks the invariants that hold after any concurrent changes.
-pub fn check_whole(incidents: &IncidentIndex, changes: &[Change]) {
-    let mut homes = BTreeMap::new();
+pub fn assert_invariants(incidents: &IncidentIndex, changes: &[Change]) {
+    let mut incident_by_alert = BTreeMap::new();
     for incident in incidents.iter() {
         for alert in incident.alerts.keys() {
-            assert_eq!(homes.insert(*alert, incident.id), None, "an alert in two incidents");
-            assert_eq!(incidents.home(*alert), Some(incident.id));
+            assert_eq!(incident_by_alert.insert(*alert, incident.id), None, "an alert in two incidents");
+            assert_eq!(incidents.incident_of_alert(*alert), Some(incident.id));
         }
         if let Some(into) = incident.merged_into {
             assert!(incident.alerts.is_empty() && incidents.get(into).is_some());
@@ -105,8 +115,8 @@ pub fn check_whole(incidents: &IncidentIndex, changes: &[Change]) {
     }
     for change in changes {
         if let ChangeKind::Opened { alert, .. } | ChangeKind::AlertJoined { alert, .. } = &change.kind {
-            let home = incidents.home(*alert).and_then(|id| incidents.get(id)).expect("no alert is lost");
-            assert!(home.alerts.contains_key(alert) || home.superseded.contains_key(alert));
+            let owner = incidents.incident_of_alert(*alert).and_then(|id| incidents.get(id)).expect("no alert is lost");
+            assert!(owner.alerts.contains_key(alert) || owner.superseded.contains_key(alert));
         }
     }
 }

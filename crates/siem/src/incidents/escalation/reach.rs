@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub(crate) fn unreached(config: &EscalationConfig, sinks: &[Arc<dyn Sink>]) -> Vec<(String, String)> {
     let mut found = Vec::new();
     for policy in &config.policies {
-        for (target, channel) in config.reaches(policy) {
+        for (target, channel) in config.reachable_channels(policy) {
             let is_served = probes(policy, &channel)
                 .iter()
                 .all(|probe| sinks.iter().any(|sink| sink.can_page() && sink.wants(probe)));
@@ -25,10 +25,9 @@ pub(crate) fn unreached(config: &EscalationConfig, sinks: &[Arc<dyn Sink>]) -> V
 
 /// Returns the e-mail addresses of the contacts that a sink pages, or `None` if it pages no contact.
 pub(crate) fn served(config: &EscalationConfig, sink: &dyn Sink) -> Option<Vec<String>> {
-    let all = config
-        .policies
-        .iter()
-        .flat_map(|policy| config.reaches(policy).into_iter().flat_map(move |(_, channel)| probes(policy, &channel)));
+    let all = config.policies.iter().flat_map(|policy| {
+        config.reachable_channels(policy).into_iter().flat_map(move |(_, channel)| probes(policy, &channel))
+    });
     let wanted: Vec<Notification> = all.filter(|probe| sink.can_page() && sink.wants(probe)).collect();
     let addresses: BTreeSet<&String> = wanted.iter().flat_map(|probe| &probe.to).collect();
     (!wanted.is_empty()).then(|| addresses.into_iter().cloned().collect())

@@ -8,7 +8,7 @@ use crate::types::{ApplyPolicy, EscalationList, EscalationView, OnCallList, OnCa
 use api::ApiResult;
 use api::problem::{Problem, Violation};
 use api::types::{Etag, Precondition, Who};
-use incidents::escalation::{EscalationConfig, Run, RunStatus, Stop};
+use incidents::escalation::{EscalationConfig, EscalationRun, RunStatus, StopReason};
 use machine::command::Condition;
 use machine::control::platform;
 use machine::draft::AuditDraft;
@@ -74,11 +74,11 @@ impl Incidents {
 
     pub async fn escalations(&self, who: &Who) -> ApiResult<EscalationList> {
         may_see(&self.node, who, "escalations").await?;
-        let runs = self.node.json_records::<Run>(platform::ESCALATIONS, "")?;
-        let mut runs: Vec<Run> = runs.into_iter().map(|(_, _, run)| run).collect();
+        let runs = self.node.json_records::<EscalationRun>(platform::ESCALATIONS, "")?;
+        let mut runs: Vec<EscalationRun> = runs.into_iter().map(|(_, _, run)| run).collect();
         runs.sort_by_key(|run| {
             let is_over = matches!(run.status, RunStatus::Stopped(_));
-            (is_over, std::cmp::Reverse(run.begun_ms), run.incident)
+            (is_over, std::cmp::Reverse(run.started_ms), run.incident)
         });
         Ok(EscalationList { escalations: runs.into_iter().take(SHOWN_MAX).map(view).collect() })
     }
@@ -132,25 +132,25 @@ impl Incidents {
     }
 }
 
-fn view(run: Run) -> EscalationView {
+fn view(run: EscalationRun) -> EscalationView {
     let (status, stopped_by) = match run.status {
         RunStatus::Running => ("running", None),
-        RunStatus::Quiet => ("quiet", None),
+        RunStatus::Muted => ("quiet", None),
         RunStatus::NoPolicy => ("no_policy", None),
         RunStatus::Exhausted => ("exhausted", None),
-        RunStatus::Stopped(Stop::Acknowledged) => ("stopped", Some("acknowledged")),
-        RunStatus::Stopped(Stop::Ended) => ("stopped", Some("ended")),
-        RunStatus::Stopped(Stop::Merged) => ("stopped", Some("merged")),
+        RunStatus::Stopped(StopReason::Acknowledged) => ("stopped", Some("acknowledged")),
+        RunStatus::Stopped(StopReason::Ended) => ("stopped", Some("ended")),
+        RunStatus::Stopped(StopReason::Merged) => ("stopped", Some("merged")),
     };
     EscalationView {
         incident: run.incident.to_string(),
         policy: run.policy.map(|name| name.to_string()),
         standing: status.to_owned(),
         stopped_by: stopped_by.map(str::to_owned),
-        begun_ms: run.begun_ms,
+        begun_ms: run.started_ms,
         round: run.reached.map(|reached| reached.round + 1),
         step: run.reached.map(|reached| reached.step + 1),
-        told: run.told,
+        told: run.notified,
         acknowledge_by_ms: run.reached.map(|reached| reached.acknowledge_by_ms),
         sent: run.sent.len() as u64,
     }

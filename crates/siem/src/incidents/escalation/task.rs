@@ -5,7 +5,7 @@
 //! Invariant: the state of an escalation, the pages of its next step and their entries in the incident's history are
 //! stored in one checkpoint. Only stored pages are sent, and the next leaseholder continues from the records.
 //!
-//! A `Run` is the stored state of one incident's escalation, and its `RunStatus` says whether it continues. Reminders
+//! A `EscalationRun` is the stored state of one incident's escalation, and its `RunStatus` says whether it continues. Reminders
 //! are pages about an incident's legal reporting deadlines, and are independent of runs.
 
 use super::policy::{active_mutes, policy_document};
@@ -18,13 +18,14 @@ use api::ApiResult;
 use api::problem::Problem;
 use async_trait::async_trait;
 use detection::{IncidentId, NotificationId, entity};
-use incidents::breach::{Clock, ClockState};
+use incidents::breach::{DeadlineState, ReportingDeadline};
 use incidents::escalation::{
-    Advance, Channel, DuePage, EscalationConfig, Mark, Reminder, Run, RunStatus, State, Stop, advance, remind,
+    Channel, DuePage, EscalationConfig, EscalationRun, EscalationState, Reminder, ReminderMark, RunStatus, RunUpdate,
+    StopReason, advance, due_reminders,
 };
-use incidents::mute::{Mute, quiet_until_ms};
-use incidents::risk::Weights;
-use incidents::{Incident, IncidentCommand, IncidentEngine, Input};
+use incidents::mute::{Mute, muted_until_ms};
+use incidents::risk::RiskWeights;
+use incidents::{Incident, IncidentCommand, IncidentEngine, IncidentInput};
 use machine::command::Condition;
 use machine::control::platform;
 use model::duration::format as span;
@@ -115,14 +116,18 @@ struct Planner {
 }
 
 /// Returns the weights for the risk of incidents under the given policies.
-pub(crate) fn weights(config: &EscalationConfig) -> Weights {
-    let usual = Weights::default();
-    Weights { assets: config.assets.clone(), half_life_ms: config.half_life_ms.unwrap_or(usual.half_life_ms), ..usual }
+pub(crate) fn weights(config: &EscalationConfig) -> RiskWeights {
+    let usual = RiskWeights::default();
+    RiskWeights {
+        assets: config.assets.clone(),
+        half_life_ms: config.half_life_ms.unwrap_or(usual.half_life_ms),
+        ..usual
+    }
 }
 
 /// An incident that may need pages, with the properties that they show.
 struct Candidate {
-    state: State,
+    state: EscalationState,
     opened_in: Option<RegionId>,
     title: String,
     entities: Vec<String>,
@@ -136,7 +141,7 @@ type PlannedStep = (Step, Vec<Notification>);
 
 /// The changes of one step, which are stored atomically.
 struct Step {
-    run: Run,
+    run: EscalationRun,
     /// The status of the stored run, if there is one.
     previous: Option<RunStatus>,
     notifications: Vec<DuePage>,
@@ -185,21 +190,22 @@ impl Planner {
         let config = self.policy(node)?;
         let mutes = active_mutes(node)?;
         let weights = config.has_conditions().then(|| weights(config));
-        let runs = node.json_records::<Run>(platform::ESCALATIONS, "")?;
-        let runs: BTreeMap<IncidentId, Run> = runs.into_iter().map(|(_, _, run)| (run.incident, run)).collect();
+        let runs = node.json_records::<EscalationRun>(platform::ESCALATIONS, "")?;
+        let runs: BTreeMap<IncidentId, EscalationRun> =
+            runs.into_iter().map(|(_, _, run)| (run.incident, run)).collect();
         // Collect the reminders, and the incidents that may need a step: those that nobody has acknowledged, ended or
         // merged (`stop`), and those whose stored run has yet to be stopped.
         let candidates = task.cache.look(|engine| {
             observe(node, config, engine.iter(), now_ms);
             let is_running = |id| runs.get(&id).is_some_and(|run| !matches!(run.status, RunStatus::Stopped(_)));
             let all = engine.iter().map(|incident| Candidate::of(incident, (&mutes[..], weights.as_ref()), now_ms));
-            let candidates = all.filter(|item| item.state.stop.is_none() || is_running(item.state.incident));
+            let candidates = all.filter(|item| item.state.stop_reason.is_none() || is_running(item.state.incident));
             let reminded = engine.iter().filter(|incident| incident.merged_into.is_none());
             let reminded = reminded.map(|incident| (incident, wait_ms(node, opened_in(incident))));
             let mut reminders = Vec::new();
             let mut next = u64::MAX;
             for (incident, wait_ms) in reminded {
-                let (due, next_ms) = remind(config, incident, now_ms.saturating_sub(wait_ms));
+                let (due, next_ms) = due_reminders(config, incident, now_ms.saturating_sub(wait_ms));
                 reminders.push(due.iter().map(|one| reminder(incident, one)).collect::<Vec<Notification>>());
                 next = next.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(wait_ms)));
             }
@@ -218,9 +224,9 @@ impl Planner {
             let now_ms = now_ms.saturating_sub(wait_ms);
             let stored = runs.get(&item.state.incident);
             // Stop waiting for pages that have an outcome or have timed out; the latter become `timed_out`.
-            let updated = stored.map(|run| run.heard(now_ms, |id| has_outcome(node, id)));
+            let updated = stored.map(|run| run.settle_deliveries(now_ms, |id| has_outcome(node, id)));
             let (known, late) = updated.map_or((None, Vec::new()), |(run, late)| (Some(run), late));
-            let Advance { run, notifications, next_ms } = advance(known.as_ref(), config, &item.state, now_ms);
+            let RunUpdate { run, notifications, next_ms } = advance(known.as_ref(), config, &item.state, now_ms);
             next = next.min(next_ms.map_or(u64::MAX, |next_ms| next_ms.saturating_add(wait_ms)));
             // There is a step to store if `advance` has changed the run, or else if the outcomes of pages have.
             if let Some(run) = run.or_else(|| known.filter(|known| Some(known) != stored)) {
@@ -281,9 +287,12 @@ fn target_of(node: &Node, id: NotificationId) -> String {
 
 impl Candidate {
     /// Computes the incident's risk only if weights are given.
-    fn of(incident: &Incident, (mutes, weights): (&[Mute], Option<&Weights>), now_ms: u64) -> Self {
-        let state = weights.map_or_else(|| State::of(incident), |weights| State::at(incident, weights, now_ms));
-        let state = State { quiet_until_ms: quiet_until_ms(incident, mutes, now_ms), ..state };
+    fn of(incident: &Incident, (mutes, weights): (&[Mute], Option<&RiskWeights>), now_ms: u64) -> Self {
+        let state = weights.map_or_else(
+            || EscalationState::from_incident(incident),
+            |weights| EscalationState::with_risk(incident, weights, now_ms),
+        );
+        let state = EscalationState { muted_until_ms: muted_until_ms(incident, mutes, now_ms), ..state };
         let tenants = incident.entities.iter().filter(|one| one.kind == detection::EntityKind::Tenant);
         Self {
             state,
@@ -320,21 +329,22 @@ async fn store(cache: &Cache, lease: &mut LeaseHandle, (step, pages): PlannedSte
     });
     let operations: ApiResult<Vec<_>> = std::iter::once(run).chain(pages).collect();
     let Ok(operations) = operations else { return Ok(true) };
-    let notified = step.notifications.iter().map(|one| Input::Command {
+    let notified = step.notifications.iter().map(|one| IncidentInput::Command {
         incident: id,
         by: BY.into(),
-        why: None,
-        seen: None,
+        reason: None,
+        expected_versions: None,
         command: IncidentCommand::Notified {
             notification: one.id,
             target: page::target_name(&one.target, one.person.as_deref()),
         },
     });
     let missed = step.missed.iter().map(|target| page::not_notified(id, BY, target.clone(), "no sink took it in time"));
-    let inputs: Vec<Input> = notified.chain(missed).collect();
+    let inputs: Vec<IncidentInput> = notified.chain(missed).collect();
     let stops = matches!(step.run.status, RunStatus::Stopped(_));
-    let is_as_planned =
-        |engine: &IncidentEngine| engine.get(id).is_some_and(|now| State::of(now).stop.is_some() == stops);
+    let is_as_planned = |engine: &IncidentEngine| {
+        engine.get(id).is_some_and(|now| EscalationState::from_incident(now).stop_reason.is_some() == stops)
+    };
     let writes = vec![transact(operations, draft.clone())];
     if !cache.report(lease, Vec::new(), writes, &inputs, &draft, is_as_planned).await? {
         return Ok(false);
@@ -353,7 +363,7 @@ fn count(node: &Node, step: &Step) {
         tracing::error!(incident = %id, target_of_call = target, "no sink accepted a page in time");
     }
     let was_running = step.previous.is_some_and(|previous| !matches!(previous, RunStatus::Stopped(_)));
-    if was_running && step.run.status == RunStatus::Stopped(Stop::Acknowledged) {
+    if was_running && step.run.status == RunStatus::Stopped(StopReason::Acknowledged) {
         pages.with_label_values(&["acknowledged"]).inc();
     }
     // Nobody has acknowledged, whether or not there is a fallback.
@@ -399,16 +409,16 @@ async fn store_reminders(lease: &mut LeaseHandle, reminders: Vec<Notification>) 
 fn reminder(incident: &Incident, one: &Reminder) -> Notification {
     let (to, receiver) = recipients(&one.channel);
     let gone = match one.mark {
-        Mark::Half => "half of the time to report is gone",
-        Mark::ThreeQuarters => "three quarters of the time to report are gone",
-        Mark::Over => "the time to report is OVER",
+        ReminderMark::Half => "half of the time to report is gone",
+        ReminderMark::ThreeQuarters => "three quarters of the time to report are gone",
+        ReminderMark::Over => "the time to report is OVER",
     };
     let body = serde_json::json!({
         "incident": one.incident,
         "title": incident.title,
         "severity": incident.severity.name(),
         "tenant": incident.tenant,
-        "clock": one.clock,
+        "clock": one.deadline,
         "subject": one.subject,
         "mark": one.mark,
         "due_ms": one.due_ms,
@@ -477,14 +487,14 @@ fn observe<'a>(node: &Node, config: &EscalationConfig, incidents: impl Iterator<
     }
     for incident in incidents.filter(|incident| incident.merged_into.is_none()) {
         incident_gauge.with_label_values(&[&*word(&incident.status), incident.severity.name()]).inc();
-        let open = |clock: &Clock| match clock.state(now_ms) {
-            ClockState::Running { .. } => Some("running"),
-            ClockState::Overdue { .. } => Some("overdue"),
+        let open = |clock: &ReportingDeadline| match clock.state(now_ms) {
+            DeadlineState::Running { .. } => Some("running"),
+            DeadlineState::Overdue { .. } => Some("overdue"),
             _ => None,
         };
-        incident.clocks.iter().filter_map(open).for_each(|state| clock_gauge.with_label_values(&[state]).inc());
-        if config.gravest(&incident.tenant).is_none() {
-            let open = incident.clocks.iter().filter(|clock| clock.is_open()).count();
+        incident.deadlines.iter().filter_map(open).for_each(|state| clock_gauge.with_label_values(&[state]).inc());
+        if config.critical_policy(&incident.tenant).is_none() {
+            let open = incident.deadlines.iter().filter(|clock| clock.is_open()).count();
             clock_gauge.with_label_values(&["nobody_reminded"]).add(i64::try_from(open).unwrap_or(i64::MAX));
         }
     }

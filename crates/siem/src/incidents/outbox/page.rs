@@ -6,9 +6,9 @@
 
 use api::ApiResult;
 use detection::IncidentId;
-use incidents::breach::ClockKind;
-use incidents::escalation::{State, Stop};
-use incidents::{IncidentCommand, IncidentEngine, Input};
+use incidents::breach::DeadlineKind;
+use incidents::escalation::{EscalationState, StopReason};
+use incidents::{IncidentCommand, IncidentEngine, IncidentInput};
 use machine::command::{Condition, RecordOperation};
 use machine::control::platform;
 use pipeline::sink::Notification;
@@ -75,7 +75,7 @@ struct Body {
     #[serde(default)]
     receiver: serde_json::Value,
     /// The reporting deadline, if the page is a reminder.
-    clock: Option<ClockKind>,
+    clock: Option<DeadlineKind>,
     #[serde(default)]
     subject: String,
 }
@@ -98,13 +98,13 @@ pub(super) fn obsolete_reason<'a>(
     // later page about the same incident waits for the same contact.
     if let Some(kind) = fields.clock {
         let is_open =
-            incident.clocks.iter().any(|one| one.kind == kind && one.subject == fields.subject && one.is_open());
+            incident.deadlines.iter().any(|one| one.kind == kind && one.subject == fields.subject && one.is_open());
         return (!is_open).then(|| "the reporting deadline is met or no longer exists".to_owned());
     }
-    match State::of(incident).stop {
-        Some(Stop::Acknowledged) => return Some("somebody has acknowledged in the meantime".to_owned()),
-        Some(Stop::Ended) => return Some("the incident has ended in the meantime".to_owned()),
-        Some(Stop::Merged) => return Some("the incident was merged in the meantime".to_owned()),
+    match EscalationState::from_incident(incident).stop_reason {
+        Some(StopReason::Acknowledged) => return Some("somebody has acknowledged in the meantime".to_owned()),
+        Some(StopReason::Ended) => return Some("the incident has ended in the meantime".to_owned()),
+        Some(StopReason::Merged) => return Some("the incident was merged in the meantime".to_owned()),
         None => {}
     }
     let is_newer = |other: &Notification| {
@@ -117,15 +117,15 @@ pub(super) fn obsolete_reason<'a>(
 }
 
 /// Returns the command that records in the incident's history that somebody was not notified.
-pub(super) fn not_sent(page: &Notification, reason: &str) -> Option<Input> {
+pub(super) fn not_sent(page: &Notification, reason: &str) -> Option<IncidentInput> {
     Some(not_notified(body(page)?.incident, BY, target(page), reason))
 }
 
 /// Like [`not_sent_command`], for a given incident, author and target.
-pub(crate) fn not_notified(incident: IncidentId, by: &str, target: String, reason: &str) -> Input {
+pub(crate) fn not_notified(incident: IncidentId, by: &str, target: String, reason: &str) -> IncidentInput {
     let reason = reason.chars().filter(|c| !c.is_control()).take(REASON_CHARACTERS_MAX).collect();
     let command = IncidentCommand::NotNotified { target, reason };
-    Input::Command { incident, by: by.to_owned(), why: None, seen: None, command }
+    IncidentInput::Command { incident, by: by.to_owned(), reason: None, expected_versions: None, command }
 }
 
 pub(crate) fn target(page: &Notification) -> String {

@@ -4,9 +4,9 @@
 use super::page::PAGE;
 use api::ApiResult;
 use detection::IncidentId;
-use incidents::breach::Clock;
-use incidents::escalation::{Mark, State};
-use incidents::{ChangeKind, Entry, Incident, IncidentEngine};
+use incidents::breach::ReportingDeadline;
+use incidents::escalation::{EscalationState, ReminderMark};
+use incidents::{ChangeKind, HistoryEntry, Incident, IncidentEngine};
 use machine::control::platform;
 use pipeline::sink::Notification;
 use pipeline::sink::webhook::{dedup_key, reminder_key};
@@ -20,13 +20,13 @@ pub(super) fn add_keys(
     node: &Node,
     engine: &IncidentEngine,
     incident: &Incident,
-    entry: &Entry,
+    entry: &HistoryEntry,
     notification: &mut Notification,
 ) -> ApiResult<()> {
     let mut body: Value = serde_json::from_str(&notification.body).unwrap_or_default();
     let has_news = body["unmapped"]["news"].is_string();
     let is_restored = entry.change.incident != incident.id && matches!(entry.change.kind, ChangeKind::Undone { .. });
-    let names_steps = has_news && (is_restored || State::of(incident).stop.is_some());
+    let names_steps = has_news && (is_restored || EscalationState::from_incident(incident).stop_reason.is_some());
     let parts = Vec::from_iter(undone_parts(incident).filter(|_| has_news));
     let mut steps = BTreeSet::new();
     for id in incident.notified.iter().filter(|_| names_steps || !parts.is_empty()) {
@@ -38,7 +38,7 @@ pub(super) fn add_keys(
     for part in parts {
         let key = format!("incident/{part}");
         ended.extend(steps.extract_if(.., |step| step.starts_with(&key)));
-        ended.extend(incident.clocks.iter().flat_map(|clock| reminders(part, clock)));
+        ended.extend(incident.deadlines.iter().flat_map(|clock| reminders(part, clock)));
         ended.insert(key);
     }
     if !names_steps && ended.is_empty() {
@@ -57,13 +57,13 @@ pub(super) fn add_keys(
 
 /// Returns the keys of the reminders of the deadline that a change has ended. Earlier ones may have been sent for an
 /// incident that was merged into this one.
-fn of_ended_deadline(engine: &IncidentEngine, incident: &Incident, entry: &Entry) -> Vec<String> {
-    let (ChangeKind::ClockMet { clock, subject, .. } | ChangeKind::ClockStopped { clock, subject }) =
-        &entry.change.kind
+fn of_ended_deadline(engine: &IncidentEngine, incident: &Incident, entry: &HistoryEntry) -> Vec<String> {
+    let (ChangeKind::DeadlineMet { deadline: clock, subject, .. }
+    | ChangeKind::DeadlineStopped { deadline: clock, subject }) = &entry.change.kind
     else {
         return Vec::new();
     };
-    let last = incident.clocks.iter().rfind(|one| one.kind == *clock && one.subject == *subject);
+    let last = incident.deadlines.iter().rfind(|one| one.kind == *clock && one.subject == *subject);
     let Some(ended) = last.filter(|one| !one.is_open()) else { return Vec::new() };
     let mut keys = Vec::new();
     let mut waiting = vec![incident];
@@ -74,9 +74,9 @@ fn of_ended_deadline(engine: &IncidentEngine, incident: &Incident, entry: &Entry
     keys
 }
 
-fn reminders(incident: IncidentId, clock: &Clock) -> impl Iterator<Item = String> {
+fn reminders(incident: IncidentId, clock: &ReportingDeadline) -> impl Iterator<Item = String> {
     let page = move |mark| json!({"incident": incident, "clock": clock.kind, "subject": clock.subject, "mark": mark});
-    Mark::ALL.into_iter().filter_map(move |mark| reminder_key(&page(mark)))
+    ReminderMark::ALL.into_iter().filter_map(move |mark| reminder_key(&page(mark)))
 }
 
 /// Returns the incidents that were split off, and no longer exist because the split was undone.

@@ -8,7 +8,7 @@ use crate::incidents::cache::{Cache, shared_with};
 use crate::incidents::change_log::ChangeLogEntry;
 use api::ApiResult;
 use detection::Alert;
-use incidents::{Change, ChangeKind, Entry, Incident, IncidentEngine};
+use incidents::{Change, ChangeKind, HistoryEntry, Incident, IncidentEngine};
 use machine::command::Select;
 use machine::control::platform::{self, ONLY};
 use model::{FieldState, Value};
@@ -91,8 +91,9 @@ async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Vec<
             let Some(entry) = incident.history.iter().find(|entry| entry.id == id) else { return Ok(Vec::new()) };
             let mut all = vec![of_incident(node, engine, incident, entry)?];
             for other in also_changed(engine, incident, entry) {
-                let earlier = other.history.iter().filter(|one| one.change.counts_at() < entry.change.counts_at());
-                let entry = Entry { revision: earlier.count() as u64 + 1, reopens: false, ..entry.clone() };
+                let earlier =
+                    other.history.iter().filter(|one| one.change.effective_hlc() < entry.change.effective_hlc());
+                let entry = HistoryEntry { revision: earlier.count() as u64 + 1, reopens: false, ..entry.clone() };
                 all.push(of_incident(node, engine, other, &entry)?);
             }
             Ok(all)
@@ -111,8 +112,8 @@ async fn from_json(cache: &Cache, source: &Source, json: &str) -> ApiResult<Vec<
 }
 
 /// Returns the incidents that a change ends or revives without being in their history: the other side of a merge.
-fn also_changed<'a>(engine: &'a IncidentEngine, incident: &'a Incident, entry: &'a Entry) -> Vec<&'a Incident> {
-    let undone = |entry: &&'a Entry| match &entry.change.kind {
+fn also_changed<'a>(engine: &'a IncidentEngine, incident: &'a Incident, entry: &'a HistoryEntry) -> Vec<&'a Incident> {
+    let undone = |entry: &&'a HistoryEntry| match &entry.change.kind {
         ChangeKind::Undone { change } => incident.history.iter().find(|one| one.id == *change),
         _ => None,
     };
@@ -128,7 +129,7 @@ fn also_changed<'a>(engine: &'a IncidentEngine, incident: &'a Incident, entry: &
 }
 
 /// Returns the notification of a change, with what a pager needs to know.
-fn of_incident(node: &Node, engine: &IncidentEngine, incident: &Incident, entry: &Entry) -> ApiResult<Forms> {
+fn of_incident(node: &Node, engine: &IncidentEngine, incident: &Incident, entry: &HistoryEntry) -> ApiResult<Forms> {
     let mut notification = Notification::of_incident(incident, entry);
     super::pager::add_keys(node, engine, incident, entry, &mut notification)?;
     Ok(Forms::only(notification))

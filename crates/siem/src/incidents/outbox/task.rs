@@ -15,7 +15,7 @@ use crate::incidents::change_log::{self, ChangeLogEntry, POSITION, STORE_EVERY};
 use crate::incidents::tickets::stored::{self, ticket_response};
 use api::ApiResult;
 use async_trait::async_trait;
-use incidents::Input;
+use incidents::IncidentInput;
 use machine::command::{Row, Transact};
 use machine::control::platform;
 use model::codec::{decode, encode};
@@ -109,7 +109,7 @@ struct NotificationSender<'a> {
     /// The keys of postponed notifications that have a row.
     postponed: BTreeSet<String>,
     writes: Vec<Transact>,
-    inputs: Vec<Input>,
+    inputs: Vec<IncidentInput>,
     /// The platform's version vector when rejected notifications were last checked for replay requests.
     replays_read_at: Option<VersionVector>,
 }

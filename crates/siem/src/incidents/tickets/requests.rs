@@ -14,7 +14,9 @@ use crate::types::{ChangeTicket, NewTicket, TicketFilter, TicketList, TicketView
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Etag, Precondition, Who};
-use incidents::escalation::ticket::{NotDone, Sync, Ticket, TicketAct, TicketChange, TicketState, ticket_id};
+use incidents::escalation::ticket::{
+    SyncStatus, Ticket, TicketChange, TicketChangeKind, TicketError, TicketState, ticket_id,
+};
 use machine::command::Condition;
 use machine::control::platform;
 use model::Hlc;
@@ -78,13 +80,13 @@ impl Incidents {
         if stored_ticket(&self.node, &ticket_id(incident, &request.queue).to_string()).is_ok() {
             return Err(Problem::conflict("the incident has a ticket in this queue"));
         }
-        let opened = TicketAct::Opened {
+        let opened = TicketChangeKind::Opened {
             incident,
             queue: request.queue,
             title: request.title.unwrap_or(known_title),
             description: request.description,
         };
-        opened.check().map_err(problem_of)?;
+        opened.validate().map_err(problem_of)?;
         let change = ticket_change(&self.node, Hlc::ZERO, who.session.account().login.as_str(), opened);
         let ticket = Ticket::fold([change.clone()]).ok_or(Problem::Internal)?;
         self.store_ticket(who, ticket, vec![change], Head::default()).await
@@ -108,10 +110,10 @@ impl Incidents {
             }
             let mut changes = Vec::new();
             for act in acts(request.clone()) {
-                act.check().map_err(problem_of)?;
+                act.validate().map_err(problem_of)?;
                 // Sending again is pointless once every sink has accepted the current revision.
-                if act == TicketAct::Retried && ticket.sync(&head.sinks) == Sync::Sent {
-                    return Err(problem_of(NotDone::NoEffect));
+                if act == TicketChangeKind::Retried && ticket.sync_status(&head.sinks) == SyncStatus::Sent {
+                    return Err(problem_of(TicketError::NoEffect));
                 }
                 let change = ticket_change(&self.node, last, who.session.account().login.as_str(), act);
                 ticket.apply(&change).map_err(problem_of)?;
@@ -158,7 +160,7 @@ impl Incidents {
 }
 
 /// Returns the requested changes in the order in which they are applied.
-fn acts(request: ChangeTicket) -> Vec<TicketAct> {
+fn acts(request: ChangeTicket) -> Vec<TicketChangeKind> {
     let ChangeTicket { title, state, fields, comment, link, unlink, retry } = request;
     let state = state.map(|state| match state {
         wire::TicketState::Open => TicketState::Open,
@@ -166,21 +168,21 @@ fn acts(request: ChangeTicket) -> Vec<TicketAct> {
         wire::TicketState::Waiting => TicketState::Waiting,
         wire::TicketState::Done => TicketState::Done,
     });
-    let fields = fields.into_iter().map(|(name, value)| TicketAct::FieldSet { name, value });
+    let fields = fields.into_iter().map(|(name, value)| TicketChangeKind::FieldSet { name, value });
     let single = [
-        title.map(|title| TicketAct::Titled { title }),
-        comment.map(|text| TicketAct::Commented { text }),
-        link.map(|to| TicketAct::Linked { to }),
-        unlink.map(|to| TicketAct::Unlinked { to }),
-        state.map(|to| TicketAct::StateSet { to }),
-        retry.then_some(TicketAct::Retried),
+        title.map(|title| TicketChangeKind::Titled { title }),
+        comment.map(|text| TicketChangeKind::Commented { text }),
+        link.map(|to| TicketChangeKind::Linked { to }),
+        unlink.map(|to| TicketChangeKind::Unlinked { to }),
+        state.map(|to| TicketChangeKind::StateSet { to }),
+        retry.then_some(TicketChangeKind::Retried),
     ];
     fields.chain(single.into_iter().flatten()).collect()
 }
 
-fn problem_of(why: NotDone) -> Problem {
+fn problem_of(why: TicketError) -> Problem {
     match why {
-        NotDone::BadText => Problem::invalid("body", why.to_string()),
-        NotDone::NoEffect | NotDone::Full => Problem::conflict(why.to_string()),
+        TicketError::BadText => Problem::invalid("body", why.to_string()),
+        TicketError::NoEffect | TicketError::Full => Problem::conflict(why.to_string()),
     }
 }

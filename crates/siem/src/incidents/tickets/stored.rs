@@ -10,7 +10,9 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::Etag;
 use detection::{Severity, TicketId};
-use incidents::escalation::ticket::{OUTBOX, Sync, SyncState, Ticket, TicketAct, TicketChange, TicketState, VERSION};
+use incidents::escalation::ticket::{
+    OUTBOX_AUTHOR, SyncState, SyncStatus, Ticket, TicketChange, TicketChangeKind, TicketState, VERSION,
+};
 use machine::command::{Condition, RecordOperation, Transact};
 use machine::control::platform;
 use machine::draft::AuditDraft;
@@ -50,9 +52,9 @@ pub(crate) fn ticket_changes(node: &Node) -> ApiResult<BTreeMap<String, Vec<Tick
 }
 
 /// Returns a change that follows the last one.
-pub(crate) fn ticket_change(node: &Node, last: Hlc, by: &str, act: TicketAct) -> TicketChange {
+pub(crate) fn ticket_change(node: &Node, last: Hlc, by: &str, act: TicketChangeKind) -> TicketChange {
     let hlc = last.advance(Hlc::new(node.now_ms(), 0));
-    TicketChange { hlc, region: node.region.id, version: VERSION, by: by.to_owned(), act }
+    TicketChange { hlc, region: node.region.id, version: VERSION, by: by.to_owned(), kind: act }
 }
 
 /// Returns a ticket and the time of its last change.
@@ -94,8 +96,8 @@ pub(crate) async fn unsent_tickets(cache: &Cache) -> ApiResult<Vec<Notification>
     let node = &*cache.node;
     let mut notifications = Vec::new();
     for (id, changes) in ticket_changes(node)? {
-        // Changes by `OUTBOX` only record the responses of sinks.
-        let by_people = || changes.iter().filter(|change| change.by != OUTBOX);
+        // Changes by `OUTBOX_AUTHOR` only record the responses of sinks.
+        let by_people = || changes.iter().filter(|change| change.by != OUTBOX_AUTHOR);
         let regions: BTreeSet<_> = by_people().map(|change| change.region).collect();
         let last = by_people().map(|change| change.hlc).max().unwrap_or_default();
         let is_quiet = last.wall_ms().saturating_add(SETTLED_MS) < node.now_ms();
@@ -123,10 +125,10 @@ pub(crate) fn ticket_response(
     let (_, last) = stored_ticket(node, id).ok()?;
     let sink = sink.to_owned();
     let act = match refused {
-        Some(reason) => TicketAct::Failed { sink, revision, reason },
-        None => TicketAct::Sent { sink, revision },
+        Some(reason) => TicketChangeKind::Failed { sink, revision, reason },
+        None => TicketChangeKind::Sent { sink, revision },
     };
-    let change = ticket_change(node, last, OUTBOX, act);
+    let change = ticket_change(node, last, OUTBOX_AUTHOR, act);
     Some(transact(vec![put_change(id, &change).ok()?], draft.clone()))
 }
 
@@ -178,10 +180,10 @@ pub(crate) const fn state(state: TicketState) -> wire::TicketState {
 
 /// Returns a ticket as the API and sinks see it.
 pub(crate) fn view(ticket: Ticket, head: &Head) -> ApiResult<TicketView> {
-    let sync = match ticket.sync(&head.sinks) {
-        Sync::Pending => TicketSync::Pending,
-        Sync::Sent => TicketSync::Sent,
-        Sync::Failed => TicketSync::Failed,
+    let sync = match ticket.sync_status(&head.sinks) {
+        SyncStatus::Pending => TicketSync::Pending,
+        SyncStatus::Sent => TicketSync::Sent,
+        SyncStatus::Failed => TicketSync::Failed,
     };
     let sink = |(sink, state): (String, SyncState)| match state {
         SyncState::Sent { revision, at_ms } => TicketSink { sink, revision, at_ms, refused: None },

@@ -2,37 +2,42 @@
 
 use crate::change::ChangeKind;
 use crate::command::IncidentCommand;
-use crate::refusal::Refusal;
-use crate::status::Status;
+use crate::refusal::IncidentRefusal;
+use crate::status::LifecycleStatus;
 use detection::id::{IdHasher, IncidentId};
 use model::Hlc;
 
 impl IncidentCommand {
     /// Checks that required texts and reasons are present and that reported times are not in the future.
-    pub(super) fn check(&self, now_ms: u64, status: Status, why: Option<&str>) -> Result<(), Refusal> {
+    pub(super) fn validate(
+        &self,
+        now_ms: u64,
+        status: LifecycleStatus,
+        reason: Option<&str>,
+    ) -> Result<(), IncidentRefusal> {
         let has_text = |text: &str| !text.trim().is_empty();
         let needs_reason = match self {
-            Self::SetStatus { .. } => status == Status::Closed,
-            Self::Suppress { .. } | Self::StopClock { .. } | Self::Undo { .. } => true,
+            Self::SetStatus { .. } => status == LifecycleStatus::Closed,
+            Self::Mute { .. } | Self::StopDeadline { .. } | Self::Undo { .. } => true,
             _ => false,
         };
-        match why {
-            Some(why) if !has_text(why) => return Err(Refusal::TextRequired),
-            None if needs_reason => return Err(Refusal::ReasonRequired),
+        match reason {
+            Some(reason) if !has_text(reason) => return Err(IncidentRefusal::TextRequired),
+            None if needs_reason => return Err(IncidentRefusal::ReasonRequired),
             _ => {}
         }
         let is_complete = match self {
             Self::Assign { to: text } | Self::Comment { text } | Self::PostMortem { text } => has_text(text),
-            Self::StartClock { subject, .. } => has_text(subject),
-            Self::MeetClock { subject, reference, .. } => has_text(subject) && has_text(reference),
+            Self::StartDeadline { subject, .. } => has_text(subject),
+            Self::MeetDeadline { subject, reference, .. } => has_text(subject) && has_text(reference),
             _ => true,
         };
         if !is_complete {
-            return Err(Refusal::TextRequired);
+            return Err(IncidentRefusal::TextRequired);
         }
         match self {
-            Self::StartClock { aware_ms: at_ms, .. } | Self::MeetClock { at_ms, .. } if *at_ms > now_ms => {
-                Err(Refusal::TimeOutOfRange)
+            Self::StartDeadline { aware_ms: at_ms, .. } | Self::MeetDeadline { at_ms, .. } if *at_ms > now_ms => {
+                Err(IncidentRefusal::TimeOutOfRange)
             }
             _ => Ok(()),
         }
@@ -40,7 +45,7 @@ impl IncidentCommand {
 
     /// Converts the command to a kind of change. The id of an incident created by a split derives from the original
     /// incident, the time and the alerts.
-    pub(super) fn kind(self, id: IncidentId, hlc: Hlc) -> ChangeKind {
+    pub(super) fn into_change_kind(self, id: IncidentId, hlc: Hlc) -> ChangeKind {
         match self {
             Self::Acknowledge => ChangeKind::Acknowledged,
             Self::Assign { to } => ChangeKind::Assigned { to },
@@ -61,15 +66,18 @@ impl IncidentCommand {
                 ChangeKind::Split { alerts, into: IncidentId::from_hasher(hash) }
             }
             Self::Undo { change } => ChangeKind::Undone { change },
-            Self::Suppress { until_ms } => ChangeKind::Suppressed { until_ms },
-            Self::Unsuppress => ChangeKind::Unsuppressed,
-            Self::StartClock { clock, subject, aware_ms, limit_ms } => {
-                ChangeKind::ClockStarted { clock, subject, aware_ms, limit_ms: limit_ms.unwrap_or(clock.limit_ms()) }
+            Self::Mute { until_ms } => ChangeKind::Muted { until_ms },
+            Self::Unmute => ChangeKind::Unmuted,
+            Self::StartDeadline { deadline, subject, aware_ms, limit_ms } => ChangeKind::DeadlineStarted {
+                deadline,
+                subject,
+                aware_ms,
+                limit_ms: limit_ms.unwrap_or(deadline.limit_ms()),
+            },
+            Self::MeetDeadline { deadline, subject, at_ms, reference } => {
+                ChangeKind::DeadlineMet { deadline, subject, at_ms, reference }
             }
-            Self::MeetClock { clock, subject, at_ms, reference } => {
-                ChangeKind::ClockMet { clock, subject, at_ms, reference }
-            }
-            Self::StopClock { clock, subject } => ChangeKind::ClockStopped { clock, subject },
+            Self::StopDeadline { deadline, subject } => ChangeKind::DeadlineStopped { deadline, subject },
             Self::Notified { notification, target } => ChangeKind::Notified { notification, target },
             Self::NotNotified { target, reason } => ChangeKind::NotNotified { target, reason },
         }

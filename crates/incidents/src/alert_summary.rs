@@ -1,6 +1,6 @@
 //! The summary of an alert that an incident stores, bounded so that it fits into one change.
 
-use crate::EVENTS_OF_ALERT_MAX;
+use crate::EVENTS_PER_ALERT_MAX;
 use detection::alert::{Alert, Entity, EventSummary, Severity};
 use detection::entity_counts::EntityCounts;
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ const TAG_CHARACTERS_MAX: usize = 128;
 
 /// The summary of an alert in its incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AlertLine {
+pub struct AlertSummary {
     /// The rule's id.
     pub rule: Arc<str>,
     pub title: Arc<str>,
@@ -28,10 +28,12 @@ pub struct AlertLine {
     pub entities: BTreeSet<Entity>,
     /// The number of events for each entity, in the order of `entities`; empty if they were not counted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub events_of: Vec<u64>,
+    #[serde(rename = "events_of")]
+    pub event_counts: Vec<u64>,
     /// The number of occurrences of entities that did not fit into `entities`.
     #[serde(default, skip_serializing_if = "is_zero")]
-    pub beyond: u64,
+    #[serde(rename = "beyond")]
+    pub overflow: u64,
     /// The number of events so far, including those that only extend the burst.
     pub count: u64,
     /// The time of the first event.
@@ -42,11 +44,12 @@ pub struct AlertLine {
     pub events: Vec<Arc<EventSummary>>,
 }
 
-impl AlertLine {
-    pub fn of(alert: &Alert) -> Self {
+impl AlertSummary {
+    pub fn from_alert(alert: &Alert) -> Self {
         let count = alert.events.len();
-        let half = EVENTS_OF_ALERT_MAX / 2;
-        let ends = alert.events.iter().enumerate().filter(|(index, _)| *index < half || *index + half >= count);
+        let half = EVENTS_PER_ALERT_MAX / 2;
+        let first_and_last =
+            alert.events.iter().enumerate().filter(|(index, _)| *index < half || *index + half >= count);
         let counts = alert.entity_counts();
         Self {
             rule: truncate(&alert.rule.id, NAME_CHARACTERS_MAX),
@@ -54,30 +57,30 @@ impl AlertLine {
             severity: alert.severity,
             tags: alert.rule.tags.iter().take(TAGS_MAX).map(|tag| truncate(tag, TAG_CHARACTERS_MAX)).collect(),
             entities: counts.iter().map(|(entity, _)| entity.clone()).collect(),
-            events_of: counts.iter().map(|(_, events)| events).collect(),
-            beyond: counts.overflow(),
+            event_counts: counts.iter().map(|(_, events)| events).collect(),
+            overflow: counts.overflow(),
             count: count as u64 + alert.events_left_out,
             first_ms: alert.first_ms,
             last_ms: alert.last_ms,
-            events: ends.map(|(_, event)| event.clone()).collect(),
+            events: first_and_last.map(|(_, event)| event.clone()).collect(),
         }
     }
 
     /// Returns the entities concerned with their numbers of events; one each if they were not counted.
-    pub fn whom(&self) -> EntityCounts {
-        let events = self.events_of.iter().copied().chain(std::iter::repeat(1));
-        EntityCounts::from_counts(self.entities.iter().cloned().zip(events), self.beyond)
+    pub fn entity_counts(&self) -> EntityCounts {
+        let events = self.event_counts.iter().copied().chain(std::iter::repeat(1));
+        EntityCounts::from_counts(self.entities.iter().cloned().zip(events), self.overflow)
     }
 
     /// Adds later counts of the same burst. Returns whether they changed anything.
-    pub(super) fn learn(&mut self, later: &EntityCounts) -> bool {
-        let mut counts = self.whom();
+    pub(super) fn merge_counts(&mut self, later: &EntityCounts) -> bool {
+        let mut counts = self.entity_counts();
         if later.is_empty() || !counts.merge_max(later) {
             return false;
         }
         self.entities = counts.iter().map(|(entity, _)| entity.clone()).collect();
-        self.events_of = counts.iter().map(|(_, events)| events).collect();
-        self.beyond = counts.overflow();
+        self.event_counts = counts.iter().map(|(_, events)| events).collect();
+        self.overflow = counts.overflow();
         true
     }
 }

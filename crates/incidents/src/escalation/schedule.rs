@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The number of days ahead in which daily hours are searched for the next hand-over.
-const DAYS_AHEAD: i64 = 15;
+const LOOKAHEAD_DAYS: i64 = 15;
 
 /// A layer of a schedule, through whose members the on-call role rotates.
 #[derive(Clone, Debug, PartialEq)]
@@ -56,74 +56,79 @@ pub struct Schedule {
 impl Schedule {
     /// Returns the login of the person on call; `None` if nobody is.
     pub fn on_call(&self, at_ms: u64) -> Option<&str> {
-        let active_override = self.overrides.iter().rev().find(|one| (one.from_ms..one.to_ms).contains(&at_ms));
-        if let Some(one) = active_override {
-            return Some(&one.login);
+        let active_override = self.overrides.iter().rev().find(|entry| (entry.from_ms..entry.to_ms).contains(&at_ms));
+        if let Some(entry) = active_override {
+            return Some(&entry.login);
         }
-        let at = timestamp(at_ms)?;
-        self.layers.iter().rev().find_map(|layer| layer.on_call(&self.zone, at))
+        let timestamp = from_epoch_ms(at_ms)?;
+        self.layers.iter().rev().find_map(|layer| layer.on_call(&self.zone, timestamp))
     }
 
     /// Returns everyone who can ever be on call.
     pub fn people(&self) -> BTreeSet<Arc<str>> {
         let members = self.layers.iter().flat_map(|layer| &layer.members);
-        members.chain(self.overrides.iter().map(|one| &one.login)).cloned().collect()
+        members.chain(self.overrides.iter().map(|entry| &entry.login)).cloned().collect()
     }
 
     /// Returns the time of the next hand-over and the person then on call, `None` if nobody is. Searches each member's
-    /// next rotation and the daily hours of the next [`DAYS_AHEAD`] days.
+    /// next rotation and the daily hours of the next [`LOOKAHEAD_DAYS`] days.
     pub fn next_hand_over(&self, at_ms: u64) -> Option<(u64, Option<&str>)> {
-        let now = self.on_call(at_ms);
-        let mut edges: BTreeSet<u64> = self.overrides.iter().flat_map(|one| [one.from_ms, one.to_ms]).collect();
-        let at = timestamp(at_ms)?;
-        edges.extend(self.layers.iter().flat_map(|layer| layer.edges(&self.zone, at)));
-        edges.range(at_ms + 1..).map(|edge| (*edge, self.on_call(*edge))).find(|(_, next)| *next != now)
+        let current = self.on_call(at_ms);
+        let mut boundaries: BTreeSet<u64> =
+            self.overrides.iter().flat_map(|entry| [entry.from_ms, entry.to_ms]).collect();
+        let timestamp = from_epoch_ms(at_ms)?;
+        boundaries.extend(self.layers.iter().flat_map(|layer| layer.boundaries(&self.zone, timestamp)));
+        boundaries
+            .range(at_ms + 1..)
+            .map(|boundary_ms| (*boundary_ms, self.on_call(*boundary_ms)))
+            .find(|(_, next)| *next != current)
     }
 }
 
 impl Layer {
-    fn on_call(&self, zone: &TimeZone, at: Timestamp) -> Option<&str> {
-        if !self.covers(zone, at) {
+    fn on_call(&self, zone: &TimeZone, timestamp: Timestamp) -> Option<&str> {
+        if !self.covers(zone, timestamp) {
             return None;
         }
-        let turn = self.turn(zone, at)?;
-        let index = usize::try_from(turn).ok()? % self.members.len().max(1);
+        let rotation = self.rotation_index(zone, timestamp)?;
+        let index = usize::try_from(rotation).ok()? % self.members.len().max(1);
         self.members.get(index).map(|login| &**login)
     }
 
     /// Returns the index of the rotation at a time; `None` before the first.
-    fn turn(&self, zone: &TimeZone, at: Timestamp) -> Option<i64> {
-        let mut day = zone.to_datetime(at).date();
-        if at < zone.to_timestamp(day.to_datetime(self.hand_over)).ok()? {
+    fn rotation_index(&self, zone: &TimeZone, timestamp: Timestamp) -> Option<i64> {
+        let mut day = zone.to_datetime(timestamp).date();
+        if timestamp < zone.to_timestamp(day.to_datetime(self.hand_over)).ok()? {
             day = day.yesterday().ok()?;
         }
         let days = days_between(self.from, day);
         (days >= 0).then(|| days / i64::from(self.every_days.max(1)))
     }
 
-    fn covers(&self, zone: &TimeZone, at: Timestamp) -> bool {
-        let local = zone.to_datetime(at);
-        let on = |date: Date| self.days[weekday(date)];
+    fn covers(&self, zone: &TimeZone, timestamp: Timestamp) -> bool {
+        let local = zone.to_datetime(timestamp);
+        let is_shift_day = |date: Date| self.days[weekday(date)];
         match self.hours {
-            None => on(local.date()),
-            Some((from, to)) if from < to => on(local.date()) && (from..to).contains(&local.time()),
+            None => is_shift_day(local.date()),
+            Some((from, to)) if from < to => is_shift_day(local.date()) && (from..to).contains(&local.time()),
             // The shift passes midnight: before its end it belongs to the previous day.
-            Some((from, _)) if local.time() >= from => on(local.date()),
-            Some((_, to)) => local.time() < to && local.date().yesterday().is_ok_and(on),
+            Some((from, _)) if local.time() >= from => is_shift_day(local.date()),
+            Some((_, to)) => local.time() < to && local.date().yesterday().is_ok_and(is_shift_day),
         }
     }
 
     /// Returns the times at which the person on call may change.
-    fn edges(&self, zone: &TimeZone, at: Timestamp) -> Vec<u64> {
-        let today = zone.to_datetime(at).date();
-        let every = i64::from(self.every_days.max(1));
-        let turn = days_between(self.from, today).max(0) / every;
-        let turns = (turn..=turn + self.members.len() as i64 + 1).map(|turn| (turn * every, self.hand_over));
-        let turns = turns.filter_map(|(days, time)| Some(add_days(self.from, days)?.to_datetime(time)));
+    fn boundaries(&self, zone: &TimeZone, timestamp: Timestamp) -> Vec<u64> {
+        let today = zone.to_datetime(timestamp).date();
+        let every_days = i64::from(self.every_days.max(1));
+        let rotation = days_between(self.from, today).max(0) / every_days;
+        let hand_overs = (rotation..=rotation + self.members.len() as i64 + 1)
+            .map(|rotation| (rotation * every_days, self.hand_over));
+        let hand_overs = hand_overs.filter_map(|(days, time)| Some(add_days(self.from, days)?.to_datetime(time)));
         let times = self.hours.map_or([Time::midnight(); 2], |(from, to)| [from, to]);
-        let days = (0..=DAYS_AHEAD).filter_map(|days| add_days(today, days));
+        let days = (0..=LOOKAHEAD_DAYS).filter_map(|days| add_days(today, days));
         let days = days.flat_map(|day| times.map(|time| day.to_datetime(time)));
-        turns.chain(days).filter_map(|local| millisecond(zone.to_timestamp(local).ok()?)).collect()
+        hand_overs.chain(days).filter_map(|local| to_epoch_ms(zone.to_timestamp(local).ok()?)).collect()
     }
 }
 
@@ -140,10 +145,10 @@ fn days_between(from: Date, to: Date) -> i64 {
     to.duration_since(from).as_hours() / 24
 }
 
-fn timestamp(at_ms: u64) -> Option<Timestamp> {
+fn from_epoch_ms(at_ms: u64) -> Option<Timestamp> {
     Timestamp::from_millisecond(i64::try_from(at_ms).ok()?).ok()
 }
 
-pub(super) fn millisecond(at: Timestamp) -> Option<u64> {
-    u64::try_from(at.as_millisecond()).ok()
+pub(super) fn to_epoch_ms(timestamp: Timestamp) -> Option<u64> {
+    u64::try_from(timestamp.as_millisecond()).ok()
 }
