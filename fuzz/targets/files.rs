@@ -3,7 +3,7 @@
 
 mod support;
 
-use archive::question::{Ask, Limits, Progress, Question};
+use archive::query::{QueryText, SearchLimits, SearchProgress, SearchQuery};
 use archive::{LocalArchive, Span, Tenants};
 use libfuzzer_sys::fuzz_target;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ static FILLED: LazyLock<Filled> = LazyLock::new(|| {
         }
     }));
     let archive = support::archive(&[("acme", "door opened")]);
-    archive.roll().expect("the archive file can be written");
+    archive.flush_to_disk().expect("the archive file can be written");
     let path = archive.files().remove(0).path.clone();
     let bytes = std::fs::read(&path).expect("the archive file can be read");
     Filled { archive, path, bytes }
@@ -50,14 +50,14 @@ fuzz_target!(|input: (u16, Vec<(u16, u8)>)| {
     }
     std::fs::write(&FILLED.path, bytes).expect("the damaged file can be written");
     for text in QUESTIONS {
-        let sql = Ask::Sql(text.to_owned(), Default::default());
+        let sql = QueryText::Sql(text.to_owned(), Default::default());
         let tenants = Tenants::one("acme");
-        let request = Question { tenants, audit: Tenants::All.into(), span: Span::ALL, ask: sql, rows_max: 100 };
+        let request = SearchQuery { tenants, audit: Tenants::All.into(), span: Span::ALL, text: sql, rows_max: 100 };
         let _ = search::run(
             FILLED.archive.snapshot(&request.tenants, request.span),
             &request,
-            Limits::default(),
-            &Arc::new(Progress::default()),
+            SearchLimits::default(),
+            &Arc::new(SearchProgress::default()),
         );
     }
 });

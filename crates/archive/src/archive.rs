@@ -6,13 +6,13 @@
 //! one file or in the buffer.
 
 use crate::ArchiveError;
-use crate::damage::Damages;
+use crate::broken_files::BrokenFiles;
+use crate::buffer::{EventBuffer, group_by_file};
 pub use crate::file::FileEntry;
 use crate::file::NewFile;
 use crate::layout::{self, Partition, Span};
-use crate::open::{Open, sorted};
-use crate::row::{self, Entry, Row};
-use crate::write::Effort;
+use crate::row::{self, ArchiveEntry, Row};
+use crate::write::CompressionLevel;
 use arrow_array::RecordBatch;
 use events::RawEvent;
 use parking_lot::RwLock;
@@ -22,14 +22,14 @@ use std::io;
 use std::sync::Arc;
 
 /// The number of buffered events at which they are written to files.
-pub const OPEN_ROWS_MAX: usize = 50_000;
+pub const BUFFER_ROWS_MAX: usize = 50_000;
 /// The number of events that are converted into columns at a time, which bounds the memory for the conversion.
 const BATCH_ROWS: usize = 256;
 /// The memory of buffered events at which they are written to files.
-pub const OPEN_BYTES_MAX: usize = 64 << 20;
+pub const BUFFER_BYTES_MAX: usize = 64 << 20;
 /// With more tenants than this in the buffer, the flush interval grows in proportion, at most tenfold, because each
 /// flush writes one file for each tenant.
-const OPEN_TENANTS: u64 = 60;
+const SLOW_FLUSH_TENANTS: u64 = 60;
 /// The largest number of files. Beyond it nothing is written until some are merged or removed.
 const FILES_MAX: usize = if cfg!(test) { 1_000 } else { 4_000_000 };
 
@@ -72,7 +72,7 @@ impl Tenants {
     pub fn none() -> Self {
         Self::Only(BTreeSet::new())
     }
-    pub fn has(&self, name: &str) -> bool {
+    pub fn contains(&self, name: &str) -> bool {
         match self {
             Self::All => true,
             Self::Only(names) => names.contains(name),
@@ -86,26 +86,26 @@ pub struct Snapshot {
     /// The files, by tenant and hour.
     pub files: Vec<Arc<FileEntry>>,
     /// The events that are not in a file yet, sorted. No batch has rows of two tenants.
-    pub open: Vec<RecordBatch>,
+    pub buffered: Vec<RecordBatch>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct State {
+pub(crate) struct ArchiveState {
     pub(crate) files: BTreeMap<Partition, Vec<Arc<FileEntry>>>,
-    open: Open,
+    buffer: EventBuffer,
     committed: Checkpoint,
 }
 
 #[derive(Debug, Default)]
 pub struct Archive {
-    pub(crate) state: RwLock<State>,
-    pub(crate) damages: Damages,
+    pub(crate) state: RwLock<ArchiveState>,
+    pub(crate) broken_files: BrokenFiles,
 }
 
 impl Archive {
     /// Returns the sequence at which to continue reading a stream.
-    pub fn next(&self, stream: &str) -> u64 {
-        self.state.read().open.next.get(stream).copied().unwrap_or(0)
+    pub fn next_sequence(&self, stream: &str) -> u64 {
+        self.state.read().buffer.next.get(stream).copied().unwrap_or(0)
     }
 
     /// Returns the last commit that was applied.
@@ -114,68 +114,75 @@ impl Archive {
     }
 
     /// Adds the event at a position of a stream; `None` only advances the position. Ignores positions already read.
-    pub fn take(&self, stream: &str, sequence: u64, entry: Option<Entry>, now_ms: u64) {
-        let row = entry.as_ref().map(Row::of);
-        self.state.write().open.push(stream, sequence, row, now_ms);
+    pub fn append(&self, stream: &str, sequence: u64, entry: Option<ArchiveEntry>, now_ms: u64) {
+        let row = entry.as_ref().map(Row::from_entry);
+        self.state.write().buffer.push(stream, sequence, row, now_ms);
     }
 
     /// A faster [`Self::append`] for an audit log entry. Its owner is the tenant that it names if that one `exists`,
     /// else the platform.
-    pub fn take_audit(&self, stream: &str, sequence: u64, raw: &RawEvent, exists: impl Fn(&str) -> bool, now_ms: u64) {
-        let row = Row::of_audit(raw, |name| layout::is_tenant(name) && exists(name), true);
-        self.state.write().open.push(stream, sequence, row, now_ms);
+    pub fn append_audit(
+        &self,
+        stream: &str,
+        sequence: u64,
+        raw: &RawEvent,
+        exists: impl Fn(&str) -> bool,
+        now_ms: u64,
+    ) {
+        let row = Row::from_audit(raw, |name| layout::is_valid_tenant_name(name) && exists(name), true);
+        self.state.write().buffer.push(stream, sequence, row, now_ms);
     }
 
     /// Records that a stream has lost its events before `sequence`, which were received before `until_ms`.
-    pub fn note_gap(&self, stream: &str, sequence: u64, until_ms: u64) {
-        let open = &mut self.state.write().open;
-        if open.next.get(stream).is_none_or(|next| *next < sequence) {
-            open.gaps.insert(stream.to_owned(), (sequence, until_ms));
+    pub fn record_gap(&self, stream: &str, sequence: u64, until_ms: u64) {
+        let buffer = &mut self.state.write().buffer;
+        if buffer.next.get(stream).is_none_or(|next| *next < sequence) {
+            buffer.gaps.insert(stream.to_owned(), (sequence, until_ms));
         }
     }
 
     /// Returns the time before which received events may be missing; 0 if none are.
     pub fn complete_since_ms(&self) -> u64 {
         let state = self.state.read();
-        state.open.complete_since_ms().max(state.committed.complete_since_ms)
+        state.buffer.complete_since_ms().max(state.committed.complete_since_ms)
     }
 
     /// Returns whether the buffer has reached its limit of rows or bytes.
-    pub fn is_full(&self) -> bool {
-        let open = &self.state.read().open;
-        open.len() >= OPEN_ROWS_MAX || open.size_bytes >= OPEN_BYTES_MAX
+    pub fn is_buffer_full(&self) -> bool {
+        let buffer = &self.state.read().buffer;
+        buffer.len() >= BUFFER_ROWS_MAX || buffer.size_bytes >= BUFFER_BYTES_MAX
     }
 
     /// Returns whether the buffer should be flushed now. `wait_ms` is the flush interval with few tenants.
-    pub fn is_due(&self, now_ms: u64, wait_ms: u64) -> bool {
-        let is_old = |open: &Open| {
-            let age_ms_max = (open.tenants.len() as u64 * wait_ms / OPEN_TENANTS).clamp(wait_ms, 10 * wait_ms);
-            open.since_ms.is_some_and(|since_ms| now_ms.abs_diff(since_ms) >= age_ms_max)
+    pub fn is_flush_due(&self, now_ms: u64, wait_ms: u64) -> bool {
+        let is_old = |buffer: &EventBuffer| {
+            let age_ms_max = (buffer.tenants.len() as u64 * wait_ms / SLOW_FLUSH_TENANTS).clamp(wait_ms, 10 * wait_ms);
+            buffer.oldest_ms.is_some_and(|since_ms| now_ms.abs_diff(since_ms) >= age_ms_max)
         };
-        self.is_full() || is_old(&self.state.read().open)
+        self.is_buffer_full() || is_old(&self.state.read().buffer)
     }
 
     /// Encodes the buffered events of the tenants that pass `should_store`. They stay in the buffer until the commit is
     /// applied. Returns `None` if no stream has advanced.
-    pub fn flush(&self, keeps: impl Fn(&str) -> bool) -> Result<Option<Flush>, ArchiveError> {
+    pub fn flush(&self, should_store: impl Fn(&str) -> bool) -> Result<Option<Flush>, ArchiveError> {
         let (rows, checkpoint) = {
-            let State { files, open, committed } = &*self.state.read();
-            if open.next == committed.next {
+            let ArchiveState { files, buffer, committed } = &*self.state.read();
+            if buffer.next == committed.next {
                 return Ok(None);
             }
             if files.values().map(Vec::len).sum::<usize>() >= FILES_MAX {
                 let error = io::Error::new(io::ErrorKind::QuotaExceeded, format!("limit of {FILES_MAX} files reached"));
                 return Err(ArchiveError::Disk { path: "the archive".into(), error });
             }
-            let complete_since_ms = open.complete_since_ms().max(committed.complete_since_ms);
-            let checkpoint = Checkpoint { epoch: committed.epoch + 1, next: open.next.clone(), complete_since_ms };
-            (Vec::from_iter(open.rows().filter(|row| keeps(&row.tenant)).cloned()), checkpoint)
+            let complete_since_ms = buffer.complete_since_ms().max(committed.complete_since_ms);
+            let checkpoint = Checkpoint { epoch: committed.epoch + 1, next: buffer.next.clone(), complete_since_ms };
+            (Vec::from_iter(buffer.rows().filter(|row| should_store(&row.tenant)).cloned()), checkpoint)
         };
         let encode = |((partition, stray), rows): ((Partition, bool), Vec<Arc<Row>>)| {
-            let batches = rows.chunks(BATCH_ROWS).map(|rows| row::columns(rows.iter().map(Arc::as_ref)));
-            NewFile::encode(partition, stray, Effort::Quick, batches)
+            let batches = rows.chunks(BATCH_ROWS).map(|rows| row::rows_to_batch(rows.iter().map(Arc::as_ref)));
+            NewFile::encode(partition, stray, CompressionLevel::Fast, batches)
         };
-        Ok(Some(Flush { files: sorted(&rows).into_iter().map(encode).collect::<Result<_, _>>()?, checkpoint }))
+        Ok(Some(Flush { files: group_by_file(&rows).into_iter().map(encode).collect::<Result<_, _>>()?, checkpoint }))
     }
 
     /// Applies commits as one step, and drops the buffered events that the new files contain.
@@ -185,7 +192,7 @@ impl Archive {
         added: Vec<Arc<FileEntry>>,
         is_removed: Option<&dyn Fn(&FileEntry) -> bool>,
     ) {
-        let State { files, open, committed } = &mut *self.state.write();
+        let ArchiveState { files, buffer, committed } = &mut *self.state.write();
         if let Some(is_removed) = is_removed {
             files.retain(|_, files| {
                 files.retain(|file| !is_removed(file));
@@ -196,33 +203,34 @@ impl Archive {
             files.entry(file.partition.clone()).or_default().push(file);
         }
         if checkpoint.next != committed.next {
-            open.drop_before(&checkpoint.next);
+            buffer.drop_before(&checkpoint.next);
         }
         *committed = checkpoint;
     }
 
     /// Returns the current events of some tenants and a span.
     pub fn snapshot(&self, tenants: &Tenants, span: Span) -> Snapshot {
-        let (files, entries) = {
+        let (files, rows) = {
             let state = self.state.read();
-            let wanted = state.files.iter().filter(|(partition, _)| tenants.has(&partition.tenant));
+            let wanted = state.files.iter().filter(|(partition, _)| tenants.contains(&partition.tenant));
             let files =
-                wanted.flat_map(|(_, files)| files.iter().filter(|file| file.may_hold(span)).cloned()).collect();
-            let wanted = |entry: &&Arc<Row>| tenants.has(&entry.tenant) && span.contains(entry.time_ms);
-            (files, state.open.rows().filter(wanted).cloned().collect::<Vec<_>>())
+                wanted.flat_map(|(_, files)| files.iter().filter(|file| file.may_contain(span)).cloned()).collect();
+            let wanted = |entry: &&Arc<Row>| tenants.contains(&entry.tenant) && span.contains(entry.time_ms);
+            (files, state.buffer.rows().filter(wanted).cloned().collect::<Vec<_>>())
         };
-        let open = sorted(&entries).into_values().map(|entries| row::columns(entries.iter().map(Arc::as_ref)));
-        let open = open.map(|batch| row::completed(batch).expect("the rows were made of valid entries")).collect();
-        Snapshot { files, open }
+        let buffered = group_by_file(&rows).into_values().map(|rows| row::rows_to_batch(rows.iter().map(Arc::as_ref)));
+        let buffered =
+            buffered.map(|batch| row::fill_audit_fields(batch).expect("the rows were made of valid entries")).collect();
+        Snapshot { files, buffered }
     }
 
     /// Returns the tenants that may have events in a span.
     pub fn tenants(&self, span: Span) -> BTreeSet<Arc<str>> {
         let state = self.state.read();
-        let holds = |files: &Vec<Arc<FileEntry>>| files.iter().any(|file| file.may_hold(span));
-        let files = state.files.iter().filter(|(_, files)| holds(files)).map(|(partition, _)| &partition.tenant);
-        let open = state.open.rows().filter(|entry| span.contains(entry.time_ms));
-        files.chain(open.map(|entry| &entry.tenant)).cloned().collect()
+        let overlaps = |files: &Vec<Arc<FileEntry>>| files.iter().any(|file| file.may_contain(span));
+        let files = state.files.iter().filter(|(_, files)| overlaps(files)).map(|(partition, _)| &partition.tenant);
+        let buffered = state.buffer.rows().filter(|entry| span.contains(entry.time_ms));
+        files.chain(buffered.map(|entry| &entry.tenant)).cloned().collect()
     }
 
     pub fn files(&self) -> Vec<Arc<FileEntry>> {
@@ -230,27 +238,27 @@ impl Archive {
     }
 
     /// Returns the number of events that are not in a file yet.
-    pub fn open_rows(&self) -> usize {
-        self.state.read().open.len()
+    pub fn buffered_rows(&self) -> usize {
+        self.state.read().buffer.len()
     }
 
     /// Remembers a broken file, which is skipped and listed until it is removed.
     pub fn report_broken(&self, path: &str, reason: &str) {
-        self.damages.report(path.as_ref(), reason);
+        self.broken_files.report(path.as_ref(), reason);
     }
 
     /// Turns the error of a broken file into `None`, and remembers the file. Other errors are passed on.
-    pub fn skip_broken<T>(&self, read: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
-        if let Err(ArchiveError::Broken { path, reason }) = &read {
+    pub fn skip_broken<T>(&self, result: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+        if let Err(ArchiveError::Broken { path, reason }) = &result {
             self.report_broken(path, reason);
             return Ok(None);
         }
-        read.map(Some)
+        result.map(Some)
     }
 
     /// Returns the broken files, each with the reason.
-    pub fn broken(&self) -> BTreeMap<std::path::PathBuf, String> {
-        self.damages.among(|| self.files())
+    pub fn broken_files(&self) -> BTreeMap<std::path::PathBuf, String> {
+        self.broken_files.prune_and_list(|| self.files())
     }
 }
 
@@ -261,45 +269,48 @@ mod tests {
 
     const STREAM: &str = "events/eu";
 
-    fn take(archive: &Archive, tenant: &str, sequence: u64) {
-        archive.take(STREAM, sequence, Some(entry(tenant, sequence, 1_000, r#"{"message":"x"}"#)), 0);
+    fn append_event(archive: &Archive, tenant: &str, sequence: u64) {
+        archive.append(STREAM, sequence, Some(entry(tenant, sequence, 1_000, r#"{"message":"x"}"#)), 0);
     }
 
-    fn commit(flush: &Flush, to: &Archive) {
-        to.apply(flush.checkpoint.clone(), flush.files.iter().map(NewFile::in_memory).collect(), None);
+    fn apply_flush(flush: &Flush, archive: &Archive) {
+        archive.apply(flush.checkpoint.clone(), flush.files.iter().map(NewFile::to_memory_entry).collect(), None);
     }
 
     #[test]
-    fn the_events_of_many_tenants_wait_longer_for_their_files() {
+    fn flush_interval_grows_with_tenant_count() {
         let archive = Archive::default();
         let mut sequence = 0;
         for (tenants, age_ms) in [(2, 60_000), (700, 600_000), (100, 100_000), (200, 200_000)] {
             for tenant in 0..tenants {
-                take(&archive, &format!("tenant{tenant}"), sequence);
+                append_event(&archive, &format!("tenant{tenant}"), sequence);
                 sequence += 1;
             }
-            assert!(!archive.is_due(age_ms - 1, 60_000) && archive.is_due(age_ms, 60_000), "{tenants}");
-            commit(&archive.flush(|_| true).unwrap().unwrap(), &archive);
+            assert!(!archive.is_flush_due(age_ms - 1, 60_000) && archive.is_flush_due(age_ms, 60_000), "{tenants}");
+            apply_flush(&archive.flush(|_| true).unwrap().unwrap(), &archive);
         }
         assert_eq!(archive.files().len(), FILES_MAX + 2);
-        take(&archive, "acme", sequence);
+        append_event(&archive, "acme", sequence);
         assert!(matches!(archive.flush(|_| true), Err(ArchiveError::Disk { .. })), "there are too many files");
     }
 
     #[test]
-    fn a_commit_of_another_node_replaces_the_open_events_that_it_has() {
+    fn remote_commit_drops_covered_buffered_events() {
         let writer = Archive::default();
         let ahead = Archive::default();
         let behind = Archive::default();
         for (archive, count) in [(&writer, 5), (&ahead, 8), (&behind, 2)] {
-            (0..count).for_each(|sequence| take(archive, "acme", sequence));
+            (0..count).for_each(|sequence| append_event(archive, "acme", sequence));
         }
         // The log has dropped the events that the writer has stored.
-        behind.note_gap(STREAM, 5, 1_000);
+        behind.record_gap(STREAM, 5, 1_000);
         let flush = writer.flush(|_| true).unwrap().unwrap();
-        for (archive, open, next) in [(&writer, 0, 5), (&ahead, 3, 8), (&behind, 0, 5)] {
-            commit(&flush, archive);
-            assert_eq!((archive.open_rows(), archive.next(STREAM), archive.complete_since_ms()), (open, next, 0));
+        for (archive, buffered, next) in [(&writer, 0, 5), (&ahead, 3, 8), (&behind, 0, 5)] {
+            apply_flush(&flush, archive);
+            assert_eq!(
+                (archive.buffered_rows(), archive.next_sequence(STREAM), archive.complete_since_ms()),
+                (buffered, next, 0)
+            );
         }
     }
 }

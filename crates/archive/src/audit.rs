@@ -6,35 +6,37 @@ use events::normalise::class;
 use serde::{Deserialize, Serialize};
 
 /// The substring that marks a resource name as that of a record.
-pub const RECORDS: &str = "/records/";
+pub const RECORD_MARKER: &str = "/records/";
 
 /// The tenants whose audit log entries a query may read.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Audit {
+pub struct AuditScope {
     /// Tenants whose entries are all readable.
-    pub whole: Tenants,
+    #[serde(rename = "whole")]
+    pub full: Tenants,
     /// Tenants whose entries are readable only if they name no record: logins, accounts, roles, the platform itself.
-    pub plain: Tenants,
+    #[serde(rename = "plain")]
+    pub without_records: Tenants,
 }
 
-impl From<Tenants> for Audit {
-    fn from(whole: Tenants) -> Self {
-        Self { whole, plain: Tenants::none() }
+impl From<Tenants> for AuditScope {
+    fn from(full: Tenants) -> Self {
+        Self { full, without_records: Tenants::none() }
     }
 }
 
-impl Audit {
+impl AuditScope {
     /// Whether any entry of a tenant is readable.
-    pub fn has_some(&self, tenant: &str) -> bool {
-        self.whole.has(tenant) || self.plain.has(tenant)
+    pub fn allows_any(&self, tenant: &str) -> bool {
+        self.full.contains(tenant) || self.without_records.contains(tenant)
     }
 
     /// Whether this entry of a tenant is readable.
-    pub fn has(&self, tenant: &str, entry: &Event) -> bool {
-        self.whole.has(tenant) || (self.plain.has(tenant) && !names_record(entry))
+    pub fn allows(&self, tenant: &str, entry: &Event) -> bool {
+        self.full.contains(tenant) || (self.without_records.contains(tenant) && !names_record(entry))
     }
 }
 
 fn names_record(entry: &Event) -> bool {
-    entry.class_uid == class::DATASTORE || entry.text("resources.name").is_some_and(|name| name.contains(RECORDS))
+    entry.class_uid == class::DATASTORE || entry.text("resources.name").is_some_and(|name| name.contains(RECORD_MARKER))
 }

@@ -16,7 +16,7 @@ const BLOCK_BYTES: u64 = 512 << 10;
 /// The number of blocks that an open file keeps. Each column that is read needs one.
 const BLOCKS_MAX: usize = 24;
 /// The reason for which a search leaves out a file that has no copy.
-pub const GIVEN_UP: &str = "it is lost, and its loss was accepted";
+pub const LOSS_ACCEPTED: &str = "it is lost, and its loss was accepted";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Blob {
@@ -27,7 +27,7 @@ pub struct Blob {
 }
 
 /// The blobs of a region.
-pub trait Store: std::fmt::Debug + Send + Sync {
+pub trait BlobSource: std::fmt::Debug + Send + Sync {
     /// Returns the path of this node's copy, which may be missing or damaged.
     fn path(&self, blob: &Blob) -> Option<PathBuf>;
     /// Returns a range of the plaintext from an intact copy, or `None` if the blob's loss was accepted. Blocks.
@@ -35,34 +35,34 @@ pub trait Store: std::fmt::Debug + Send + Sync {
 }
 
 #[derive(Debug)]
-pub(crate) struct Reader {
+pub(crate) struct BlobReader {
     pub(crate) blob: Blob,
-    store: Arc<dyn Store>,
+    store: Arc<dyn BlobSource>,
     local: Option<ContentFile>,
     /// The fetched blocks by number, the latest last.
     blocks: Mutex<VecDeque<(u64, Bytes)>>,
     /// The error of the last fetch, if it failed. The file itself may be intact.
-    pub(crate) outage: Mutex<Option<String>>,
+    pub(crate) fetch_error: Mutex<Option<String>>,
 }
 
-impl Reader {
-    pub(crate) fn open(blob: &Blob, store: &Arc<dyn Store>) -> Self {
+impl BlobReader {
+    pub(crate) fn open(blob: &Blob, store: &Arc<dyn BlobSource>) -> Self {
         let local = store.path(blob).and_then(|path| ContentFile::open_headerless(&path, &blob.key).ok());
-        let (blocks, outage) = Default::default();
-        Self { blob: blob.clone(), store: Arc::clone(store), local, blocks, outage }
+        let (blocks, fetch_error) = Default::default();
+        Self { blob: blob.clone(), store: Arc::clone(store), local, blocks, fetch_error }
     }
 
-    pub(crate) fn read_exact_at(&self, mut bytes: &mut [u8], mut at: u64) -> io::Result<()> {
-        if self.local.as_ref().is_some_and(|local| local.read_exact_at(bytes, at).is_ok()) {
+    pub(crate) fn read_exact_at(&self, mut bytes: &mut [u8], mut offset: u64) -> io::Result<()> {
+        if self.local.as_ref().is_some_and(|local| local.read_exact_at(bytes, offset).is_ok()) {
             return Ok(());
         }
         while !bytes.is_empty() {
-            let block = self.block(at / BLOCK_BYTES)?;
-            let rest = block.get((at % BLOCK_BYTES) as usize..).filter(|rest| !rest.is_empty());
+            let block = self.block(offset / BLOCK_BYTES)?;
+            let rest = block.get((offset % BLOCK_BYTES) as usize..).filter(|rest| !rest.is_empty());
             let rest = rest.ok_or(io::ErrorKind::UnexpectedEof)?;
             let (filled, unfilled) = bytes.split_at_mut(rest.len().min(bytes.len()));
             filled.copy_from_slice(&rest[..filled.len()]);
-            at = at + filled.len() as u64;
+            offset = offset + filled.len() as u64;
             bytes = unfilled;
         }
         Ok(())
@@ -70,8 +70,8 @@ impl Reader {
 
     fn block(&self, number: u64) -> io::Result<Bytes> {
         let mut blocks = self.blocks.lock();
-        let known = blocks.iter().position(|(known, _)| *known == number).and_then(|index| blocks.remove(index));
-        let block = known.map_or_else(|| self.fetch(number), |(_, block)| Ok(block))?;
+        let cached = blocks.iter().position(|(cached, _)| *cached == number).and_then(|index| blocks.remove(index));
+        let block = cached.map_or_else(|| self.fetch(number), |(_, block)| Ok(block))?;
         if blocks.len() == BLOCKS_MAX {
             blocks.pop_front();
         }
@@ -82,7 +82,7 @@ impl Reader {
     fn fetch(&self, number: u64) -> io::Result<Bytes> {
         let range = number * BLOCK_BYTES..self.blob.size_bytes.min((number + 1) * BLOCK_BYTES);
         let fetched = self.store.read(&self.blob, range);
-        *self.outage.lock() = fetched.as_ref().err().map(ToString::to_string);
-        fetched?.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, GIVEN_UP))
+        *self.fetch_error.lock() = fetched.as_ref().err().map(ToString::to_string);
+        fetched?.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, LOSS_ACCEPTED))
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::file::FileEntry;
 use crate::local::LocalArchive;
-use crate::read::Opened;
+use crate::read::FileReader;
 use crate::{ArchiveError, row};
 use encryption::FileCipher;
 use serde::Serialize;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Report {
+pub struct ArchiveCheckReport {
     pub files: u64,
     /// The number of events in intact files.
     pub rows: u64,
@@ -21,16 +21,16 @@ pub struct Report {
 }
 
 /// Reads all files of an archive completely. `should_continue` gets the number of files read before each further one.
-pub fn check(root: &Path, files: &FileCipher, should_continue: impl Fn(u64) -> bool) -> Report {
-    let mut report = Report::default();
-    let archive = match LocalArchive::list_offline(root, files) {
+pub fn check(root: &Path, files: &FileCipher, should_continue: impl Fn(u64) -> bool) -> ArchiveCheckReport {
+    let mut report = ArchiveCheckReport::default();
+    let entries = match LocalArchive::list_offline(root, files) {
         Ok(files) => files,
         Err(error) => {
             report.broken.insert(root.display().to_string(), error.to_string());
             return report;
         }
     };
-    for entry in archive {
+    for entry in entries {
         if !should_continue(report.files) {
             break;
         }
@@ -52,11 +52,11 @@ pub fn check(root: &Path, files: &FileCipher, should_continue: impl Fn(u64) -> b
 
 /// Checks that a file has its original bytes and that every event in it can be read.
 fn verify(entry: &FileEntry) -> Result<(), ArchiveError> {
-    let opened = Opened::open(&entry.loaded(entry.verified()?))?;
+    let reader = FileReader::open(&entry.with_bytes(entry.read_verified()?))?;
     let columns: Vec<usize> = (0..row::schema().fields().len()).collect();
     let mut rows = 0;
-    for group in opened.groups(None)? {
-        for batch in opened.read(group, &columns, None)? {
+    for group in reader.row_groups(None)? {
+        for batch in reader.read(group, &columns, None)? {
             rows += batch?.num_rows() as u64;
         }
     }

@@ -12,26 +12,26 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub(crate) enum Descriptor {
     Local(ContentFile),
-    Blob(Arc<blob::Reader>),
+    Blob(Arc<blob::BlobReader>),
     Memory(Bytes),
 }
 
 impl Descriptor {
     /// Returns the error of the last fetch of a blob. It tells an unreachable file from a damaged one.
-    pub(crate) fn outage(&self) -> Option<String> {
-        if let Self::Blob(reader) = self { reader.outage.lock().clone() } else { None }
+    pub(crate) fn fetch_error(&self) -> Option<String> {
+        if let Self::Blob(reader) = self { reader.fetch_error.lock().clone() } else { None }
     }
 
     /// Returns the bytes of a range that lies within the file.
     pub(crate) fn read(&self, start: u64, length: usize) -> io::Result<Bytes> {
-        let filled = |read: &dyn Fn(&mut [u8]) -> io::Result<()>| {
+        let read_with = |read: &dyn Fn(&mut [u8]) -> io::Result<()>| {
             let mut bytes = vec![0; length];
             read(&mut bytes).map(|()| bytes.into())
         };
         match self {
-            Self::Local(content) => filled(&|bytes| content.read_exact_at(bytes, start)),
-            Self::Blob(reader) => filled(&|bytes| reader.read_exact_at(bytes, start)),
-            Self::Memory(all) => Ok(all.slice(start as usize..start as usize + length)),
+            Self::Local(content) => read_with(&|bytes| content.read_exact_at(bytes, start)),
+            Self::Blob(reader) => read_with(&|bytes| reader.read_exact_at(bytes, start)),
+            Self::Memory(memory) => Ok(memory.slice(start as usize..start as usize + length)),
         }
     }
 }
@@ -48,15 +48,15 @@ impl Length for Descriptor {
 
 pub(crate) struct Cursor {
     file: Descriptor,
-    at: u64,
+    offset: u64,
 }
 
 impl Read for Cursor {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.len().saturating_sub(self.at).min(bytes.len() as u64) as usize;
+        let count = self.file.len().saturating_sub(self.offset).min(bytes.len() as u64) as usize;
         if count > 0 {
-            bytes[..count].copy_from_slice(&self.file.read(self.at, count)?);
-            self.at += count as u64;
+            bytes[..count].copy_from_slice(&self.file.read(self.offset, count)?);
+            self.offset += count as u64;
         }
         Ok(count)
     }
@@ -66,7 +66,7 @@ impl ChunkReader for Descriptor {
     type T = BufReader<Cursor>;
 
     fn get_read(&self, start: u64) -> Result<Self::T> {
-        Ok(BufReader::new(Cursor { file: self.clone(), at: start }))
+        Ok(BufReader::new(Cursor { file: self.clone(), offset: start }))
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes> {

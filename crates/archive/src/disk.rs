@@ -12,20 +12,20 @@ use std::path::Path;
 pub(crate) const TEMP_SUFFIX: &str = ".tmp";
 
 /// From this many files on, one `syncfs` replaces an `fsync` of each, since every sync delays those of the Raft log.
-const MANY_FILES: usize = 16;
+const SYNCFS_FILES_MIN: usize = 16;
 
 /// Adds the path of the file or folder to an error.
-pub(crate) fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> ArchiveError + '_ {
+pub(crate) fn disk_error(path: &Path) -> impl FnOnce(std::io::Error) -> ArchiveError + '_ {
     move |error| ArchiveError::Disk { path: path.display().to_string(), error }
 }
 
 /// Returns the error for a file that did not open. One that is there and cannot be decrypted is broken.
-pub(crate) fn unopened(path: &Path, error: std::io::Error) -> ArchiveError {
+pub(crate) fn open_error(path: &Path, error: std::io::Error) -> ArchiveError {
     let broken = |reason: String| ArchiveError::Broken { path: path.display().to_string(), reason };
     match error.kind() {
         ErrorKind::NotFound => broken("file not found".into()),
         ErrorKind::InvalidData => broken(error.to_string()),
-        _ => failed(path)(error),
+        _ => disk_error(path)(error),
     }
 }
 
@@ -41,8 +41,8 @@ pub(crate) fn write_unsynced(path: &Path, bytes: &[u8]) -> Result<(), ArchiveErr
 
 /// Makes files below a folder durable, with their names.
 pub(crate) fn sync_all(root: &Path, files: &[&Path]) -> Result<(), ArchiveError> {
-    if files.len() >= MANY_FILES {
-        return File::open(root).and_then(|root| Ok(rustix::fs::syncfs(root)?)).map_err(failed(root));
+    if files.len() >= SYNCFS_FILES_MIN {
+        return File::open(root).and_then(|root| Ok(rustix::fs::syncfs(root)?)).map_err(disk_error(root));
     }
     files.iter().try_for_each(|file| sync(file).and_then(|()| sync(file.parent().unwrap_or(file))))
 }
@@ -51,9 +51,9 @@ fn replace(path: &Path, bytes: &[u8], before_rename: fn(&File) -> std::io::Resul
     let mut temp = path.as_os_str().to_owned();
     temp.push(TEMP_SUFFIX);
     let temp = Path::new(&temp);
-    let mut file = File::create(temp).map_err(failed(temp))?;
-    let written = file.write_all(bytes).and_then(|()| before_rename(&file)).map_err(failed(temp));
-    let renamed = written.and_then(|()| fs::rename(temp, path).map_err(failed(path)));
+    let mut file = File::create(temp).map_err(disk_error(temp))?;
+    let written = file.write_all(bytes).and_then(|()| before_rename(&file)).map_err(disk_error(temp));
+    let renamed = written.and_then(|()| fs::rename(temp, path).map_err(disk_error(path)));
     if renamed.is_err() {
         // The disk may be full, so a useless file must not take the remaining space.
         let _ = fs::remove_file(temp);
@@ -63,26 +63,26 @@ fn replace(path: &Path, bytes: &[u8], before_rename: fn(&File) -> std::io::Resul
 
 /// Makes a file durable, or the names in a folder.
 pub(crate) fn sync(path: &Path) -> Result<(), ArchiveError> {
-    File::open(path).and_then(|opened| opened.sync_all()).map_err(failed(path))
+    File::open(path).and_then(|file| file.sync_all()).map_err(disk_error(path))
 }
 
 /// Creates a folder and its missing parents below `root`, durably.
-pub(crate) fn make_folder(root: &Path, folder: &Path) -> Result<(), ArchiveError> {
+pub(crate) fn create_folder(root: &Path, folder: &Path) -> Result<(), ArchiveError> {
     if folder.is_dir() {
         return Ok(());
     }
     if let (Some(parent), true) = (folder.parent(), folder != root) {
-        make_folder(root, parent)?;
+        create_folder(root, parent)?;
         fs::create_dir(folder)
             .or_else(|error| if folder.is_dir() { Ok(()) } else { Err(error) })
-            .map_err(failed(folder))?;
+            .map_err(disk_error(folder))?;
         return sync(parent);
     }
-    fs::create_dir_all(folder).map_err(failed(folder))
+    fs::create_dir_all(folder).map_err(disk_error(folder))
 }
 
 /// Removes a folder if it is empty, and then its empty parents below `root`.
-pub(crate) fn remove_empty(root: &Path, folder: &Path) {
+pub(crate) fn remove_empty_folders(root: &Path, folder: &Path) {
     let mut folder = folder;
     while folder != root && fs::remove_dir(folder).is_ok() {
         let Some(parent) = folder.parent() else { return };

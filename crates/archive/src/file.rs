@@ -1,11 +1,11 @@
 //! A file of the archive: its metadata, the location of its bytes, and the keys that decrypt them.
 
 use crate::ArchiveError;
-use crate::blob::{self, Blob, Store};
+use crate::blob::{self, Blob, BlobSource};
 use crate::descriptor::Descriptor;
-use crate::disk::unopened;
+use crate::disk::open_error;
 use crate::layout::{FileName, Partition, Span};
-use crate::write::{self, Effort};
+use crate::write::{self, CompressionLevel};
 use arrow_array::RecordBatch;
 use bytes::Bytes;
 use encryption::FileCipher;
@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// The error text for a file that was changed after it was written.
-const CHANGED: &str = "content does not match the hash in the file name";
+const HASH_MISMATCH: &str = "content does not match the hash in the file name";
 
 /// A file of the archive. Readers keep a local one on the disk by holding an `Arc` of this.
 #[derive(Debug)]
@@ -32,18 +32,18 @@ pub struct FileEntry {
     pub size_bytes: u64,
     /// The size of the rows in memory, once it is known.
     pub(crate) decoded_bytes: OnceLock<u64>,
-    pub(crate) access: Access,
+    pub(crate) source: FileSource,
     is_obsolete: AtomicBool,
 }
 
 /// The location of a file's bytes, with the keys to read them.
 #[derive(Clone, Debug)]
-pub(crate) enum Access {
+pub(crate) enum FileSource {
     /// A local file, with the keys of the node and of the tenant.
-    Node(FileCipher),
+    NodeKeys(FileCipher),
     /// A local file with only its own key, `None` if it is not encrypted. The search process gets no more than this.
-    File(Option<Secret>),
-    Blob(Blob, Arc<dyn Store>),
+    FileKey(Option<Secret>),
+    Blob(Blob, Arc<dyn BlobSource>),
     Memory(Bytes),
 }
 
@@ -61,12 +61,12 @@ impl NewFile {
     pub(crate) fn encode(
         partition: Partition,
         stray: bool,
-        effort: Effort,
+        effort: CompressionLevel,
         batches: impl IntoIterator<Item = RecordBatch>,
     ) -> Result<Self, ArchiveError> {
         let mut rows = 0;
         let counted = batches.into_iter().inspect(|batch| rows += batch.num_rows() as u64);
-        let bytes = write::file(&partition.tenant, effort, counted)?.into();
+        let bytes = write::encode_file(&partition.tenant, effort, counted)?.into();
         Ok(Self { partition, stray, rows, bytes })
     }
 
@@ -77,9 +77,9 @@ impl NewFile {
     }
 
     #[cfg(test)]
-    pub(crate) fn in_memory(&self) -> Arc<FileEntry> {
+    pub(crate) fn to_memory_entry(&self) -> Arc<FileEntry> {
         let name = FileName { epoch: 0, rows: self.rows, stray: self.stray, hash: String::new() };
-        FileEntry::new(PathBuf::new(), self.partition.clone(), name, 0, Access::Memory(self.bytes.clone()))
+        FileEntry::new(PathBuf::new(), self.partition.clone(), name, 0, FileSource::Memory(self.bytes.clone()))
     }
 }
 
@@ -89,61 +89,69 @@ impl FileEntry {
         partition: Partition,
         name: FileName,
         size_bytes: u64,
-        access: Access,
+        source: FileSource,
     ) -> Arc<Self> {
         let decoded_bytes = OnceLock::new();
         let is_obsolete = AtomicBool::new(false);
-        Arc::new(Self { path, partition, name, size_bytes, decoded_bytes, access, is_obsolete })
+        Arc::new(Self { path, partition, name, size_bytes, decoded_bytes, source, is_obsolete })
     }
 
     /// Describes a file that is a blob.
-    pub fn of_blob(
+    pub fn from_blob(
         partition: Partition,
         name: FileName,
         decoded_bytes: u64,
-        (blob, store): (Blob, Arc<dyn Store>),
+        (blob, store): (Blob, Arc<dyn BlobSource>),
     ) -> Arc<Self> {
-        let path = partition.folder(Path::new(""), &FileCipher::plain()).join(name.text());
-        let entry = Self::new(path, partition, name, blob.size_bytes, Access::Blob(blob, store));
+        let path = partition.folder(Path::new(""), &FileCipher::plain()).join(name.format());
+        let entry = Self::new(path, partition, name, blob.size_bytes, FileSource::Blob(blob, store));
         entry.decoded_bytes.get_or_init(|| decoded_bytes);
         entry
     }
 
     pub const fn blob(&self) -> Option<&Blob> {
-        if let Access::Blob(blob, _) = &self.access { Some(blob) } else { None }
+        if let FileSource::Blob(blob, _) = &self.source { Some(blob) } else { None }
     }
 
     /// Returns a copy of this entry that reads from `bytes`, the file's plaintext, and so does no I/O.
-    pub fn loaded(&self, bytes: Bytes) -> Arc<Self> {
-        Self::new(self.path.clone(), self.partition.clone(), self.name.clone(), self.size_bytes, Access::Memory(bytes))
+    pub fn with_bytes(&self, bytes: Bytes) -> Arc<Self> {
+        Self::new(
+            self.path.clone(),
+            self.partition.clone(),
+            self.name.clone(),
+            self.size_bytes,
+            FileSource::Memory(bytes),
+        )
     }
 
     pub(crate) fn open(&self) -> Result<Descriptor, ArchiveError> {
-        let local = match &self.access {
-            Access::Node(files) => ContentFile::open(&self.path, files),
-            Access::File(key) => ContentFile::open_with_key(&self.path, key.as_ref()),
-            Access::Blob(blob, store) => return Ok(Descriptor::Blob(Arc::new(blob::Reader::open(blob, store)))),
-            Access::Memory(bytes) => return Ok(Descriptor::Memory(bytes.clone())),
+        let local = match &self.source {
+            FileSource::NodeKeys(files) => ContentFile::open(&self.path, files),
+            FileSource::FileKey(key) => ContentFile::open_with_key(&self.path, key.as_ref()),
+            FileSource::Blob(blob, store) => {
+                return Ok(Descriptor::Blob(Arc::new(blob::BlobReader::open(blob, store))));
+            }
+            FileSource::Memory(bytes) => return Ok(Descriptor::Memory(bytes.clone())),
         };
-        local.map(Descriptor::Local).map_err(|error| unopened(&self.path, error))
+        local.map(Descriptor::Local).map_err(|error| open_error(&self.path, error))
     }
 
     /// Returns the plaintext of a local file, if it has the hash in its name.
-    pub(crate) fn verified(&self) -> Result<Bytes, ArchiveError> {
+    pub(crate) fn read_verified(&self) -> Result<Bytes, ArchiveError> {
         let file = self.open()?;
-        let bytes = file.read(0, file.len() as usize).map_err(|error| unopened(&self.path, error))?;
-        if FileName::hash_of(&blake3::hash(&bytes)) != self.name.hash {
-            return Err(ArchiveError::Broken { path: self.path.display().to_string(), reason: CHANGED.into() });
+        let bytes = file.read(0, file.len() as usize).map_err(|error| open_error(&self.path, error))?;
+        if FileName::short_hash(&blake3::hash(&bytes)) != self.name.hash {
+            return Err(ArchiveError::Broken { path: self.path.display().to_string(), reason: HASH_MISMATCH.into() });
         }
         Ok(bytes)
     }
 
     /// Returns the key of a local file, or `None` if it is not encrypted.
     pub(crate) fn key(&self) -> std::io::Result<Option<Secret>> {
-        match &self.access {
-            Access::Node(files) => read_file_key(&self.path, files),
-            Access::File(key) => Ok(key.clone()),
-            Access::Blob(..) | Access::Memory(_) => Ok(None),
+        match &self.source {
+            FileSource::NodeKeys(files) => read_file_key(&self.path, files),
+            FileSource::FileKey(key) => Ok(key.clone()),
+            FileSource::Blob(..) | FileSource::Memory(_) => Ok(None),
         }
     }
 
@@ -153,7 +161,7 @@ impl FileEntry {
     }
 
     /// Whether the file may hold events of a span.
-    pub fn may_hold(&self, span: Span) -> bool {
+    pub fn may_contain(&self, span: Span) -> bool {
         self.name.stray || self.partition.span().overlaps(span)
     }
 }

@@ -6,8 +6,8 @@
 //! decide who may see a job, by its owner's name.
 
 use crate::ArchiveError;
-use crate::hunt::Found;
-use crate::question::{Answer, Progress};
+use crate::hunt::HuntResult;
+use crate::query::{SearchProgress, SearchResult};
 use model::TenantId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -20,67 +20,67 @@ pub const TENANTS_RUNNING_MAX: usize = 3;
 /// The number of jobs of the platform's own users that run at once, whatever tenants do.
 pub const PLATFORM_RUNNING_MAX: usize = 2;
 /// The number of jobs that are kept, including running ones.
-pub const KEPT_MAX: usize = 64;
+pub const RETAINED_MAX: usize = 64;
 /// The number of jobs of one tenant that are kept.
-pub const KEPT_EACH_MAX: usize = 16;
+pub const RETAINED_PER_TENANT_MAX: usize = 16;
 /// The size of all kept results as JSON, in bytes.
-pub const KEPT_BYTES_MAX: usize = 256 << 20;
+pub const RETAINED_BYTES_MAX: usize = 256 << 20;
 /// The time for which a finished job is kept.
-pub const KEPT_MS: u64 = 3_600_000;
+pub const RETENTION_MS: u64 = 3_600_000;
 
 #[derive(Clone, Debug)]
-pub enum Outcome {
+pub enum JobOutcome {
     /// The result of a search.
-    Rows(Arc<Answer>),
+    Rows(Arc<SearchResult>),
     /// The alerts of a hunt.
-    Alerts(Arc<Found>),
+    Alerts(Arc<HuntResult>),
     /// The error that ended the job.
     Failed(Arc<ArchiveError>),
 }
 
 /// The description of a job for lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct About {
+pub struct JobInfo {
     /// The unique name of the user who started the job.
     pub owner: String,
     /// The owner's tenant, whose slot the job takes.
-    pub by: TenantId,
+    pub owner_tenant: TenantId,
     /// `search` or `hunt`.
     pub kind: &'static str,
     /// The tenants whose events are read, in words.
-    pub tenant: String,
+    pub searched_tenants: String,
     /// The query, in words.
-    pub question: String,
+    pub query: String,
     /// The dialect, if the query is in SQL.
     pub dialect: Option<model::sql::Dialect>,
-    pub began_ms: u64,
+    pub started_ms: u64,
 }
 
 #[derive(Debug)]
-pub struct Job {
-    pub about: About,
-    pub progress: Arc<Progress>,
+pub struct SearchJob {
+    pub info: JobInfo,
+    pub progress: Arc<SearchProgress>,
     /// The end time in milliseconds and the result, once the job has ended.
-    done: watch::Sender<Option<(u64, Outcome)>>,
+    done: watch::Sender<Option<(u64, JobOutcome)>>,
 }
 
-impl Job {
+impl SearchJob {
     /// Returns the result if the job has ended.
-    pub fn outcome(&self) -> Option<Outcome> {
+    pub fn outcome(&self) -> Option<JobOutcome> {
         self.done.borrow().as_ref().map(|(_, outcome)| outcome.clone())
     }
     fn ended_ms(&self) -> Option<u64> {
-        self.done.borrow().as_ref().map(|(at_ms, _)| *at_ms)
+        self.done.borrow().as_ref().map(|(ended_ms, _)| *ended_ms)
     }
     fn size_bytes(&self) -> usize {
         match self.done.borrow().as_ref() {
-            Some((_, Outcome::Rows(answer))) => answer.size_bytes,
-            Some((_, Outcome::Alerts(found))) => found.size_bytes,
-            Some((_, Outcome::Failed(_))) | None => 0,
+            Some((_, JobOutcome::Rows(result))) => result.size_bytes,
+            Some((_, JobOutcome::Alerts(hunt))) => hunt.size_bytes,
+            Some((_, JobOutcome::Failed(_))) | None => 0,
         }
     }
     /// Waits until the job has ended, and returns its result.
-    pub async fn ended(&self) -> Option<Outcome> {
+    pub async fn wait(&self) -> Option<JobOutcome> {
         let mut done = self.done.subscribe();
         let ended = done.wait_for(Option::is_some).await.ok()?;
         ended.as_ref().map(|(_, outcome)| outcome.clone())
@@ -90,36 +90,42 @@ impl Job {
 /// The error for a job that was refused because no slot is free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("other searches are running: wait for one, or cancel it")]
-pub struct Busy;
+pub struct NoSlotError;
 
-type JobMap = BTreeMap<u128, Arc<Job>>;
+type JobMap = BTreeMap<u128, Arc<SearchJob>>;
 
 #[derive(Debug, Default)]
-pub struct Jobs {
+pub struct SearchJobs {
     jobs: Mutex<JobMap>,
 }
 
-impl Jobs {
+impl SearchJobs {
     /// Starts a job. `work` runs on a thread that it may block.
-    pub fn begin(
+    pub fn start(
         &self,
         id: u128,
-        about: About,
+        info: JobInfo,
         now: impl Fn() -> u64 + Send + 'static,
-        work: impl FnOnce(&Arc<Progress>) -> Outcome + Send + 'static,
-    ) -> Result<Arc<Job>, Busy> {
-        let job = Arc::new(Job { about, progress: Arc::default(), done: watch::channel(None).0 });
+        work: impl FnOnce(&Arc<SearchProgress>) -> JobOutcome + Send + 'static,
+    ) -> Result<Arc<SearchJob>, NoSlotError> {
+        let job = Arc::new(SearchJob { info, progress: Arc::default(), done: watch::channel(None).0 });
         {
             let mut jobs = self.jobs.lock();
             let now_ms = now();
-            jobs.retain(|_, job| job.ended_ms().is_none_or(|at_ms| now_ms < at_ms + KEPT_MS));
-            let by = job.about.by;
-            if !has_slot(&jobs, by) {
-                return Err(Busy);
+            jobs.retain(|_, job| job.ended_ms().is_none_or(|ended_ms| now_ms < ended_ms + RETENTION_MS));
+            let owner_tenant = job.info.owner_tenant;
+            if !has_slot(&jobs, owner_tenant) {
+                return Err(NoSlotError);
             }
-            evict(&mut jobs, |jobs| jobs.values().filter(|job| job.about.by == by).count() >= KEPT_EACH_MAX, Some(by));
+            evict(
+                &mut jobs,
+                |jobs| {
+                    jobs.values().filter(|job| job.info.owner_tenant == owner_tenant).count() >= RETAINED_PER_TENANT_MAX
+                },
+                Some(owner_tenant),
+            );
             let size_bytes = |jobs: &JobMap| jobs.values().map(|job| job.size_bytes()).sum::<usize>();
-            evict(&mut jobs, |jobs| jobs.len() >= KEPT_MAX || size_bytes(jobs) > KEPT_BYTES_MAX, None);
+            evict(&mut jobs, |jobs| jobs.len() >= RETAINED_MAX || size_bytes(jobs) > RETAINED_BYTES_MAX, None);
             jobs.insert(id, Arc::clone(&job));
         }
         let running = Arc::clone(&job);
@@ -131,15 +137,15 @@ impl Jobs {
         Ok(job)
     }
 
-    pub fn get(&self, id: u128) -> Option<Arc<Job>> {
+    pub fn get(&self, id: u128) -> Option<Arc<SearchJob>> {
         self.jobs.lock().get(&id).cloned()
     }
 
     /// Returns the jobs of an owner, or all jobs if `owner` is `None`.
-    pub fn list(&self, owner: Option<&str>) -> Vec<(u128, Arc<Job>)> {
+    pub fn list(&self, owner: Option<&str>) -> Vec<(u128, Arc<SearchJob>)> {
         let jobs = self.jobs.lock();
-        let own = jobs.iter().filter(|(_, job)| owner.is_none_or(|owner| job.about.owner == owner));
-        own.map(|(id, job)| (*id, Arc::clone(job))).collect()
+        let owned = jobs.iter().filter(|(_, job)| owner.is_none_or(|owner| job.info.owner == owner));
+        owned.map(|(id, job)| (*id, Arc::clone(job))).collect()
     }
 
     /// Cancels a running job, or drops a finished one.
@@ -154,19 +160,19 @@ impl Jobs {
 }
 
 /// Whether a tenant may start another job.
-fn has_slot(jobs: &JobMap, by: TenantId) -> bool {
-    let running = || jobs.values().filter(|job| job.ended_ms().is_none()).map(|job| job.about.by);
-    let own = running().filter(|other| *other == by).count();
-    if by == TenantId::PLATFORM {
-        return own < PLATFORM_RUNNING_MAX;
+fn has_slot(jobs: &JobMap, owner_tenant: TenantId) -> bool {
+    let running = || jobs.values().filter(|job| job.ended_ms().is_none()).map(|job| job.info.owner_tenant);
+    let tenant_running = running().filter(|other| *other == owner_tenant).count();
+    if owner_tenant == TenantId::PLATFORM {
+        return tenant_running < PLATFORM_RUNNING_MAX;
     }
-    own == 0 && running().filter(|other| *other != TenantId::PLATFORM).count() < TENANTS_RUNNING_MAX
+    tenant_running == 0 && running().filter(|other| *other != TenantId::PLATFORM).count() < TENANTS_RUNNING_MAX
 }
 
 /// Drops the oldest finished jobs, of one tenant or of all, while there are too many.
 fn evict(jobs: &mut JobMap, too_many: impl Fn(&JobMap) -> bool, tenant: Option<TenantId>) {
     while too_many(jobs) {
-        let candidates = jobs.iter().filter(|(_, job)| tenant.is_none_or(|tenant| job.about.by == tenant));
+        let candidates = jobs.iter().filter(|(_, job)| tenant.is_none_or(|tenant| job.info.owner_tenant == tenant));
         let Some((_, oldest)) = candidates.filter_map(|(id, job)| Some((job.ended_ms()?, *id))).min() else { return };
         jobs.remove(&oldest);
     }
@@ -174,12 +180,12 @@ fn evict(jobs: &mut JobMap, too_many: impl Fn(&JobMap) -> bool, tenant: Option<T
 
 /// Ends a job even if its work panics, so that its slot becomes free.
 struct EndGuard<'a> {
-    job: &'a Job,
+    job: &'a SearchJob,
     now: &'a dyn Fn() -> u64,
 }
 
 impl EndGuard<'_> {
-    fn end(self, outcome: Outcome) {
+    fn end(self, outcome: JobOutcome) {
         self.job.done.send_replace(Some(((self.now)(), outcome)));
     }
 }
@@ -187,8 +193,8 @@ impl EndGuard<'_> {
 impl Drop for EndGuard<'_> {
     fn drop(&mut self) {
         if self.job.outcome().is_none() {
-            let why = ArchiveError::Question("the job panicked: see the node's log".into());
-            self.job.done.send_replace(Some(((self.now)(), Outcome::Failed(Arc::new(why)))));
+            let error = ArchiveError::InvalidQuery("the job panicked: see the node's log".into());
+            self.job.done.send_replace(Some(((self.now)(), JobOutcome::Failed(Arc::new(error)))));
         }
     }
 }
@@ -197,74 +203,91 @@ impl Drop for EndGuard<'_> {
 mod tests {
     use super::*;
 
-    fn about(owner: &str, by: u64) -> About {
-        let by = TenantId::new(by);
-        let tenant = "acme".into();
-        let question = "x".into();
-        About { owner: owner.into(), by, kind: "search", tenant, question, dialect: None, began_ms: 0 }
+    fn job_info(owner: &str, owner_tenant: u64) -> JobInfo {
+        let owner_tenant = TenantId::new(owner_tenant);
+        let searched_tenants = "acme".into();
+        let query = "x".into();
+        JobInfo {
+            owner: owner.into(),
+            owner_tenant,
+            kind: "search",
+            searched_tenants,
+            query,
+            dialect: None,
+            started_ms: 0,
+        }
     }
 
-    fn until_cancelled(progress: &Arc<Progress>) -> Outcome {
+    fn run_until_cancelled(progress: &Arc<SearchProgress>) -> JobOutcome {
         while !progress.is_cancelled() {
             std::hint::spin_loop();
         }
-        Outcome::Failed(Arc::new(ArchiveError::Cancelled))
+        JobOutcome::Failed(Arc::new(ArchiveError::Cancelled))
     }
 
     #[tokio::test]
-    async fn a_job_is_cancelled_and_then_forgotten_and_others_wait_their_turn() {
-        let jobs = Jobs::default();
-        let one = jobs.begin(1, about("ann", 7), || 0, until_cancelled).unwrap();
-        assert_eq!(jobs.begin(2, about("bob", 7), || 0, until_cancelled).err(), Some(Busy));
+    async fn remove_cancels_job_and_frees_slot() {
+        let jobs = SearchJobs::default();
+        let job = jobs.start(1, job_info("ann", 7), || 0, run_until_cancelled).unwrap();
+        assert_eq!(jobs.start(2, job_info("bob", 7), || 0, run_until_cancelled).err(), Some(NoSlotError));
         assert_eq!((jobs.list(Some("ann")).len(), jobs.list(Some("bob")).len()), (1, 0));
         jobs.remove(1);
-        assert!(matches!(one.ended().await, Some(Outcome::Failed(why)) if matches!(*why, ArchiveError::Cancelled)));
+        assert!(
+            matches!(job.wait().await, Some(JobOutcome::Failed(error)) if matches!(*error, ArchiveError::Cancelled))
+        );
         assert!(jobs.get(1).is_some());
         jobs.remove(1);
         assert!(jobs.get(1).is_none());
-        jobs.begin(3, about("bob", 7), || 0, until_cancelled).unwrap();
+        jobs.start(3, job_info("bob", 7), || 0, run_until_cancelled).unwrap();
         jobs.remove(3);
     }
 
     #[tokio::test]
-    async fn no_tenant_takes_the_archive_from_another_and_all_leave_room_for_the_platform() {
-        let jobs = Jobs::default();
+    async fn tenants_and_platform_have_separate_slots() {
+        let jobs = SearchJobs::default();
         let platform = TenantId::PLATFORM.get();
         let owners = [7, 7, 8, 9, 10, platform, platform, platform];
-        let begun = (1..).zip(owners).map(|(id, by)| jobs.begin(id, about("x", by), || 0, until_cancelled).is_ok());
-        assert_eq!(begun.collect::<Vec<_>>(), [true, false, true, true, false, true, true, false]);
+        let started = (1..)
+            .zip(owners)
+            .map(|(id, owner_tenant)| jobs.start(id, job_info("x", owner_tenant), || 0, run_until_cancelled).is_ok());
+        assert_eq!(started.collect::<Vec<_>>(), [true, false, true, true, false, true, true, false]);
         for (id, _) in jobs.list(None) {
             jobs.remove(id);
         }
     }
 
     #[tokio::test]
-    async fn work_that_panics_leaves_its_slot() {
-        let jobs = Jobs::default();
-        let job = jobs.begin(1, about("ann", 7), || 0, |_| panic!("a defect")).unwrap();
-        assert!(matches!(job.ended().await, Some(Outcome::Failed(_))));
-        jobs.begin(2, about("ann", 7), || 0, |_| Outcome::Rows(Arc::default())).unwrap().ended().await;
+    async fn panicking_job_frees_slot() {
+        let jobs = SearchJobs::default();
+        let job = jobs.start(1, job_info("ann", 7), || 0, |_| panic!("a defect")).unwrap();
+        assert!(matches!(job.wait().await, Some(JobOutcome::Failed(_))));
+        jobs.start(2, job_info("ann", 7), || 0, |_| JobOutcome::Rows(Arc::default())).unwrap().wait().await;
     }
 
     #[tokio::test]
-    async fn results_are_forgotten_by_age_by_tenant_and_by_size() {
-        let jobs = Jobs::default();
-        let run = async |id: u128, by: u64, now_ms: u64, size_bytes: usize| {
-            let answer = Answer { size_bytes, ..Answer::default() };
-            let job = jobs.begin(id, about("ann", by), move || now_ms, |_| Outcome::Rows(Arc::new(answer)));
-            job.unwrap().ended().await;
+    async fn results_are_evicted_by_age_tenant_and_size() {
+        let jobs = SearchJobs::default();
+        let run = async |id: u128, owner_tenant: u64, now_ms: u64, size_bytes: usize| {
+            let result = SearchResult { size_bytes, ..SearchResult::default() };
+            let job =
+                jobs.start(id, job_info("ann", owner_tenant), move || now_ms, |_| JobOutcome::Rows(Arc::new(result)));
+            job.unwrap().wait().await;
         };
         run(0, 1, 0, 1).await;
         for id in 1..100 {
             run(id, 7, id as u64, 1).await;
         }
         // A tenant with many jobs loses its own results first.
-        assert_eq!(jobs.list(None).len(), KEPT_EACH_MAX + 1);
-        assert!(jobs.get(0).is_some() && jobs.get(99).is_some() && jobs.get(100 - KEPT_EACH_MAX as u128 - 1).is_none());
-        run(100, 8, 200, KEPT_BYTES_MAX).await;
+        assert_eq!(jobs.list(None).len(), RETAINED_PER_TENANT_MAX + 1);
+        assert!(
+            jobs.get(0).is_some()
+                && jobs.get(99).is_some()
+                && jobs.get(100 - RETAINED_PER_TENANT_MAX as u128 - 1).is_none()
+        );
+        run(100, 8, 200, RETAINED_BYTES_MAX).await;
         run(101, 9, 201, 1).await;
         assert_eq!(jobs.list(None).len(), 2, "the large recent result stays, and older ones are evicted");
-        run(102, 9, KEPT_MS + 201, 1).await;
+        run(102, 9, RETENTION_MS + 201, 1).await;
         assert_eq!(jobs.list(None).len(), 1);
     }
 }

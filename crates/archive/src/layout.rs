@@ -1,6 +1,6 @@
 //! The layout of files: `tenant=<t>/day=YYYY-MM-DD/hour=HH/<epoch>-<rows>-<hash>.parquet`.
 //!
-//! The folder names the hour in which the events happened. Events that happened more than [`NEAR_MS`] before their
+//! The folder names the hour in which the events happened. Events that happened more than [`STRAY_DELAY_MS`] before their
 //! receipt are strays: they lie in the hour of their receipt, in separate files (`stray-…`). So a source with a broken
 //! clock can create rows, but no folders.
 
@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// An event that is received more than this after it happened is a stray.
-pub const NEAR_MS: u64 = 24 * HOUR_MS;
+pub const STRAY_DELAY_MS: u64 = 24 * HOUR_MS;
 /// The number of hexadecimal digits of the content hash in a file's name.
 const HASH_DIGITS: usize = 16;
 /// The prefix of the names of tenants' folders.
-pub(crate) const TENANT: &str = "tenant=";
+pub(crate) const TENANT_PREFIX: &str = "tenant=";
 /// The length of a tenant's name, in bytes.
 const TENANT_BYTES_MAX: usize = 128;
 
@@ -50,10 +50,10 @@ pub struct Partition {
 
 impl Partition {
     /// Returns the partition of an event, and whether the event is a stray in it.
-    pub fn of(tenant: &Arc<str>, time_ms: u64, received_ms: u64) -> (Self, bool) {
-        let stray = time_ms.saturating_add(NEAR_MS) < received_ms;
-        let at_ms = if stray { received_ms } else { time_ms };
-        (Self { tenant: Arc::clone(tenant), hour: at_ms / HOUR_MS }, stray)
+    pub fn for_event(tenant: &Arc<str>, time_ms: u64, received_ms: u64) -> (Self, bool) {
+        let stray = time_ms.saturating_add(STRAY_DELAY_MS) < received_ms;
+        let partition_ms = if stray { received_ms } else { time_ms };
+        (Self { tenant: Arc::clone(tenant), hour: partition_ms / HOUR_MS }, stray)
     }
     /// Returns the hour as a span. Strays of the partition may be from any time before.
     pub const fn span(&self) -> Span {
@@ -61,32 +61,32 @@ impl Partition {
     }
     /// Returns the folder below `root`. In encrypted archives it does not show the tenant's name.
     pub fn folder(&self, root: &Path, files: &FileCipher) -> PathBuf {
-        root.join(format!("{TENANT}{}", files.encrypt_name(&self.tenant)))
-            .join(format!("day={}", day_text(self.hour / 24)))
+        root.join(format!("{TENANT_PREFIX}{}", files.encrypt_name(&self.tenant)))
+            .join(format!("day={}", format_day(self.hour / 24)))
             .join(format!("hour={:02}", self.hour % 24))
     }
     /// Parses a tenant's name and two folder names of a partition.
     pub fn parse(tenant: &str, day: &str, hour: &str) -> Option<Self> {
-        let tenant = Some(tenant).filter(|name| is_tenant(name))?;
-        let day = day_of(day.strip_prefix("day=")?)?;
+        let tenant = Some(tenant).filter(|name| is_valid_tenant_name(name))?;
+        let day = parse_day(day.strip_prefix("day=")?)?;
         let hour = hour.strip_prefix("hour=").filter(|text| text.len() == 2)?.parse::<u64>().ok()?;
         (hour < 24).then(|| Self { tenant: tenant.into(), hour: day * 24 + hour })
     }
 }
 
 /// Returns the tenant whose folder has this name.
-pub fn tenant_of(folder: &str, files: &FileCipher) -> Option<String> {
-    files.decrypt_name(folder.strip_prefix(TENANT)?)
+pub fn parse_tenant_folder(folder: &str, files: &FileCipher) -> Option<String> {
+    files.decrypt_name(folder.strip_prefix(TENANT_PREFIX)?)
 }
 
 /// Whether a text may name a tenant's folder. Such a name never leads outside the archive.
-pub fn is_tenant(name: &str) -> bool {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-    !name.is_empty() && name.len() <= TENANT_BYTES_MAX && !name.starts_with('.') && name.bytes().all(fits)
+pub fn is_valid_tenant_name(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+    !name.is_empty() && name.len() <= TENANT_BYTES_MAX && !name.starts_with('.') && name.bytes().all(is_allowed)
 }
 
 /// Formats a day since 1970 as `YYYY-MM-DD`.
-pub fn day_text(day: u64) -> String {
+pub fn format_day(day: u64) -> String {
     let seconds = i64::try_from(day.saturating_mul(86_400)).unwrap_or(i64::MAX);
     // Timestamps end in the year 9999. A node with a working clock writes nothing later.
     let timestamp = jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX);
@@ -94,10 +94,10 @@ pub fn day_text(day: u64) -> String {
 }
 
 /// Parses `YYYY-MM-DD` into a day since 1970.
-pub fn day_of(text: &str) -> Option<u64> {
+pub fn parse_day(text: &str) -> Option<u64> {
     let midnight: jiff::Timestamp = format!("{text}T00:00:00Z").parse().ok()?;
     let day = u64::try_from(midnight.as_second()).ok()? / 86_400;
-    (day_text(day) == text).then_some(day)
+    (format_day(day) == text).then_some(day)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +113,7 @@ pub struct FileName {
 }
 
 impl FileName {
-    pub fn text(&self) -> String {
+    pub fn format(&self) -> String {
         let stray = if self.stray { "stray-" } else { "" };
         format!("{stray}{:012}-{}-{}.parquet", self.epoch, self.rows, self.hash)
     }
@@ -126,10 +126,10 @@ impl FileName {
         let hash = parts.next()?;
         let name = Self { epoch: epoch.parse().ok()?, rows: rows.parse().ok()?, stray, hash: hash.to_owned() };
         let is_hash = hash.len() == HASH_DIGITS && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
-        (parts.next().is_none() && is_hash && name.text() == text).then_some(name)
+        (parts.next().is_none() && is_hash && name.format() == text).then_some(name)
     }
     /// Returns the part of a hash that file names contain.
-    pub fn hash_of(hash: &blake3::Hash) -> String {
+    pub fn short_hash(hash: &blake3::Hash) -> String {
         hash.to_hex()[..HASH_DIGITS].to_owned()
     }
 }
@@ -140,36 +140,39 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_broken_clock_makes_rows_but_no_folders() {
+    fn stray_events_use_partition_of_receipt() {
         let tenant: Arc<str> = "acme".into();
         let now = 1_795_467_600_000;
-        let (near, stray) = Partition::of(&tenant, now - HOUR_MS, now);
-        assert_eq!((near.hour, stray), (now / HOUR_MS - 1, false));
-        for time_ms in [0, 1, now - NEAR_MS - 1] {
-            assert_eq!(Partition::of(&tenant, time_ms, now), (Partition { hour: now / HOUR_MS, ..near.clone() }, true));
+        let (recent, stray) = Partition::for_event(&tenant, now - HOUR_MS, now);
+        assert_eq!((recent.hour, stray), (now / HOUR_MS - 1, false));
+        for time_ms in [0, 1, now - STRAY_DELAY_MS - 1] {
+            assert_eq!(
+                Partition::for_event(&tenant, time_ms, now),
+                (Partition { hour: now / HOUR_MS, ..recent.clone() }, true)
+            );
         }
     }
 
     #[test]
-    fn a_tenant_cannot_name_a_folder_outside() {
+    fn tenant_names_cannot_escape_archive() {
         for name in ["", "..", ".", "a/b", "../b", "a\0", ".hidden", "tenant=x"] {
-            assert!(!is_tenant(name), "{name:?}");
+            assert!(!is_valid_tenant_name(name), "{name:?}");
         }
-        assert!(is_tenant("acme-eu_1.test"));
+        assert!(is_valid_tenant_name("acme-eu_1.test"));
     }
 
     proptest! {
         #[test]
-        fn folders_and_names_are_read_back(hour in 0..70_000_000_u64, epoch: u64, rows: u64, stray: bool, bytes: [u8; 8]) {
+        fn folder_and_file_names_round_trip(hour in 0..70_000_000_u64, epoch: u64, rows: u64, stray: bool, bytes: [u8; 8]) {
             let partition = Partition { tenant: "acme".into(), hour };
             let files = FileCipher::plain();
             let folder = partition.folder(Path::new(""), &files);
             let names: Vec<_> = folder.iter().map(|name| name.to_str().unwrap()).collect();
-            let tenant = tenant_of(names[0], &files).unwrap();
+            let tenant = parse_tenant_folder(names[0], &files).unwrap();
             prop_assert_eq!(Partition::parse(&tenant, names[1], names[2]), Some(partition));
-            let hash = FileName::hash_of(&blake3::hash(&bytes));
+            let hash = FileName::short_hash(&blake3::hash(&bytes));
             let name = FileName { epoch, rows, stray, hash };
-            prop_assert_eq!(FileName::parse(&name.text()), Some(name));
+            prop_assert_eq!(FileName::parse(&name.format()), Some(name));
         }
         #[test]
         fn arbitrary_names_never_panic(text in "\\PC{0,40}", day in "\\PC{0,12}") {

@@ -9,9 +9,10 @@
 pub mod archive;
 pub mod audit;
 pub mod blob;
+mod broken_files;
+mod buffer;
 pub mod check;
 pub mod compact;
-mod damage;
 mod descriptor;
 mod disk;
 pub mod export;
@@ -24,10 +25,9 @@ pub mod keys;
 pub mod layout;
 pub mod local;
 pub mod merge;
-mod open;
-pub mod question;
+pub mod query;
 pub mod read;
-pub mod retain;
+pub mod retention;
 mod rewrite;
 pub mod row;
 pub mod searcher;
@@ -37,11 +37,11 @@ pub mod transfer;
 mod write;
 
 pub use archive::{Archive, Snapshot, Tenants};
-pub use audit::Audit;
+pub use audit::AuditScope;
 pub use file::{FileEntry, NewFile};
 pub use layout::Span;
 pub use local::LocalArchive;
-pub use row::Entry;
+pub use row::ArchiveEntry;
 
 /// The reason why the archive could not serve a request.
 #[derive(Debug, thiserror::Error)]
@@ -62,10 +62,10 @@ pub enum ArchiveError {
     Unavailable(String),
     /// The query is invalid; the caller can correct it.
     #[error("{0}")]
-    Question(String),
+    InvalidQuery(String),
     /// The search needs more memory than it may have.
     #[error("the search needs more than its {0} bytes of memory: narrow the time span or the query")]
-    Memory(usize),
+    OutOfMemory(usize),
     /// The search was cancelled.
     #[error("cancelled")]
     Cancelled,

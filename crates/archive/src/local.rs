@@ -8,13 +8,13 @@
 
 use crate::ArchiveError;
 use crate::archive::{Archive, Checkpoint, Flush, Positions};
-use crate::compact::{self, Size};
-use crate::disk::{self, failed};
-use crate::file::{Access, FileEntry, NewFile};
-use crate::find::find;
-use crate::keys::{folder, path, stored};
-use crate::layout::{FileName, TENANT};
-use crate::read::Opened;
+use crate::compact::{self, MergeLimits};
+use crate::disk::{self, disk_error};
+use crate::file::{FileEntry, FileSource, NewFile};
+use crate::find::find_files;
+use crate::keys::{folder, key_path, load_tenant_key};
+use crate::layout::{FileName, TENANT_PREFIX};
+use crate::read::FileReader;
 use encryption::FileCipher;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -24,9 +24,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The file with the latest commit.
-const COMMIT: &str = "commit.json";
+const COMMIT_FILE: &str = "commit.json";
 /// The marker that remains of a retired archive, because a node mistakes an empty folder for an unmounted disk.
-const TAKEN_OVER: &str = "taken-over";
+const TAKEN_OVER_FILE: &str = "taken-over";
 const VERSION: u32 = 1;
 
 /// The content of `commit.json`.
@@ -42,7 +42,7 @@ pub(crate) struct Commit {
     #[serde(default)]
     complete_since_ms: u64,
     #[serde(skip)]
-    is_given_up: bool,
+    is_retired: bool,
 }
 
 impl Commit {
@@ -71,7 +71,7 @@ impl std::ops::Deref for LocalArchive {
 
 /// The files that a commit wrote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct WriteStats {
     pub files: usize,
     /// The number of events.
     pub rows: u64,
@@ -81,7 +81,7 @@ pub struct Written {
 impl LocalArchive {
     /// Returns whether a folder has an archive.
     pub fn exists(root: &Path) -> Result<bool, ArchiveError> {
-        root.join(COMMIT).try_exists().map_err(failed(root))
+        root.join(COMMIT_FILE).try_exists().map_err(disk_error(root))
     }
 
     /// Opens an archive that is not encrypted; see [`Self::open_with`].
@@ -91,24 +91,24 @@ impl LocalArchive {
 
     /// Opens the archive in a folder, or creates it. Removes the leftovers of a crash.
     pub fn open_with(root: &Path, files: &FileCipher) -> Result<Self, ArchiveError> {
-        fs::create_dir_all(root).map_err(failed(root))?;
-        let commit = read_commit(&root.join(COMMIT), files)?;
+        fs::create_dir_all(root).map_err(disk_error(root))?;
+        let commit = read_commit(&root.join(COMMIT_FILE), files)?;
         for path in &commit.replaced {
             let _ = fs::remove_file(root.join(path));
         }
         let archive = Arc::<Archive>::default();
         // `true`: delete unfinished files and those of later epochs.
-        archive.apply(commit.checkpoint(), find(root, files, commit.epoch, true)?, None);
+        archive.apply(commit.checkpoint(), find_files(root, files, commit.epoch, true)?, None);
         Ok(Self { archive, root: root.to_owned(), files: files.clone(), commit: Mutex::new(commit) })
     }
 
     /// Lists the files of an archive that no node has open, without changing anything.
     pub(crate) fn list_offline(root: &Path, files: &FileCipher) -> Result<Vec<Arc<FileEntry>>, ArchiveError> {
-        let commit = read_commit(&root.join(COMMIT), files)?;
-        let mut found = find(root, files, commit.epoch, false)?;
-        found.sort_by(|one, other| one.partition.cmp(&other.partition));
+        let commit = read_commit(&root.join(COMMIT_FILE), files)?;
+        let mut entries = find_files(root, files, commit.epoch, false)?;
+        entries.sort_by(|left, right| left.partition.cmp(&right.partition));
         let is_live = |file: &Arc<FileEntry>| !commit.replaced.iter().any(|path| root.join(path) == file.path);
-        Ok(found.into_iter().filter(is_live).collect())
+        Ok(entries.into_iter().filter(is_live).collect())
     }
 
     pub fn root(&self) -> &Path {
@@ -121,42 +121,42 @@ impl LocalArchive {
     }
 
     /// Writes the buffered events to files. After an error they stay in the buffer, and the next call retries.
-    pub fn roll(&self) -> Result<Written, ArchiveError> {
+    pub fn flush_to_disk(&self) -> Result<WriteStats, ArchiveError> {
         let mut commit = self.commit.lock();
-        let Some(Flush { files, checkpoint }) = self.flush(|_| true)?.filter(|_| !commit.is_given_up) else {
-            return Ok(Written::default());
+        let Some(Flush { files, checkpoint }) = self.flush(|_| true)?.filter(|_| !commit.is_retired) else {
+            return Ok(WriteStats::default());
         };
         let mut written = Vec::new();
-        let done = files.into_iter().try_for_each(|file| self.write(file, checkpoint.epoch, &mut written));
-        self.commit(&mut commit, done, checkpoint, written, &[])
+        let result = files.into_iter().try_for_each(|file| self.write(file, checkpoint.epoch, &mut written));
+        self.commit(&mut commit, result, checkpoint, written, &[])
     }
 
     /// Atomically replaces files by a new one. Does nothing if one of them is already gone.
-    pub(crate) fn replace(&self, old: &[Arc<FileEntry>], new: NewFile) -> Result<Written, ArchiveError> {
+    pub(crate) fn replace(&self, old: &[Arc<FileEntry>], new: NewFile) -> Result<WriteStats, ArchiveError> {
         let mut commit = self.commit.lock();
         let has_all =
             |files: &Vec<Arc<FileEntry>>| old.iter().all(|old| files.iter().any(|file| Arc::ptr_eq(old, file)));
-        if commit.is_given_up || !self.state.read().files.get(&new.partition).is_some_and(has_all) {
-            return Ok(Written::default());
+        if commit.is_retired || !self.state.read().files.get(&new.partition).is_some_and(has_all) {
+            return Ok(WriteStats::default());
         }
         let checkpoint = Checkpoint { epoch: commit.epoch + 1, ..commit.checkpoint() };
         let mut written = Vec::new();
-        let done = self.write(new, checkpoint.epoch, &mut written);
-        self.commit(&mut commit, done, checkpoint, written, old)
+        let result = self.write(new, checkpoint.epoch, &mut written);
+        self.commit(&mut commit, result, checkpoint, written, old)
     }
 
     /// Removes files. They are deleted once nobody reads them any more.
     pub fn remove(&self, files: Vec<Arc<FileEntry>>) {
         let commit = self.commit.lock();
-        self.forget(commit.checkpoint(), Vec::new(), &files);
+        self.swap_files(commit.checkpoint(), Vec::new(), &files);
         for file in files {
             let folder = file.partition.folder(&self.root, &self.files);
             drop(file);
-            disk::remove_empty(&self.root, &folder);
+            disk::remove_empty_folders(&self.root, &folder);
         }
     }
 
-    fn forget(&self, checkpoint: Checkpoint, added: Vec<Arc<FileEntry>>, old: &[Arc<FileEntry>]) {
+    fn swap_files(&self, checkpoint: Checkpoint, added: Vec<Arc<FileEntry>>, old: &[Arc<FileEntry>]) {
         let paths = BTreeSet::from_iter(old.iter().map(|file| &file.path));
         let is_removed = |file: &FileEntry| paths.contains(&file.path);
         self.apply(checkpoint, added, (!old.is_empty()).then_some(&is_removed));
@@ -164,39 +164,44 @@ impl LocalArchive {
     }
 
     /// Merges small files until nothing is left to do or `should_continue` returns false. Broken files are reported.
-    pub fn compact(&self, now_ms: u64, goes_on: impl FnMut() -> bool) -> Result<Written, ArchiveError> {
-        self.compact_to(compact::SIZE, now_ms, goes_on)
+    pub fn compact(&self, now_ms: u64, should_continue: impl FnMut() -> bool) -> Result<WriteStats, ArchiveError> {
+        self.compact_with_limits(compact::MERGE_LIMITS, now_ms, should_continue)
     }
 
-    fn compact_to(&self, size: Size, now_ms: u64, mut goes_on: impl FnMut() -> bool) -> Result<Written, ArchiveError> {
-        let mut written = Written::default();
-        for mut files in self.mergeable(size, now_ms.saturating_sub(compact::SETTLED_MS)) {
+    fn compact_with_limits(
+        &self,
+        limits: MergeLimits,
+        now_ms: u64,
+        mut should_continue: impl FnMut() -> bool,
+    ) -> Result<WriteStats, ArchiveError> {
+        let mut stats = WriteStats::default();
+        for mut files in self.merge_candidates(limits, now_ms.saturating_sub(compact::SETTLE_MS)) {
             for file in files.iter().filter(|file| file.decoded_bytes.get().is_none()) {
-                if let Some(opened) = self.skip_broken(Opened::open(file))? {
-                    file.decoded_bytes.get_or_init(|| opened.size_bytes());
+                if let Some(reader) = self.skip_broken(FileReader::open(file))? {
+                    file.decoded_bytes.get_or_init(|| reader.size_bytes());
                 }
             }
-            while let Some(picked) = compact::pick(&mut files, size).filter(|_| goes_on()) {
+            while let Some(picked) = compact::pick_files(&mut files, limits).filter(|_| should_continue()) {
                 let mut old = Vec::new();
                 let mut loaded = Vec::new();
                 for file in picked {
                     // Without encryption, a flipped bit would otherwise pass into a new file with a valid hash.
-                    if let Some(bytes) = self.skip_broken(file.verified())? {
-                        loaded.push(file.loaded(bytes));
+                    if let Some(bytes) = self.skip_broken(file.read_verified())? {
+                        loaded.push(file.with_bytes(bytes));
                         old.push(file);
                     }
                 }
                 if old.len() > 1
                     && let Some(merged) = self.skip_broken(compact::merge(&loaded))?
                 {
-                    let Written { files, rows, size_bytes } = self.replace(&old, merged)?;
-                    written.files += files;
-                    written.rows += rows;
-                    written.size_bytes += size_bytes;
+                    let WriteStats { files, rows, size_bytes } = self.replace(&old, merged)?;
+                    stats.files += files;
+                    stats.rows += rows;
+                    stats.size_bytes += size_bytes;
                 }
             }
         }
-        Ok(written)
+        Ok(stats)
     }
 
     /// Writes a file without syncing it. Adds it to `written` first, because a failed write may leave it behind.
@@ -206,13 +211,13 @@ impl LocalArchive {
         epoch: u64,
         written: &mut Vec<Arc<FileEntry>>,
     ) -> Result<(), ArchiveError> {
-        let name = FileName { epoch, rows, stray, hash: FileName::hash_of(&blake3::hash(&bytes)) };
-        let files = self.files_for(&partition.tenant)?;
+        let name = FileName { epoch, rows, stray, hash: FileName::short_hash(&blake3::hash(&bytes)) };
+        let files = self.tenant_encryption(&partition.tenant)?;
         let bytes = files.seal(bytes.into());
         let folder = partition.folder(&self.root, &self.files);
-        disk::make_folder(&self.root, &folder)?;
-        let path = folder.join(name.text());
-        written.push(FileEntry::new(path.clone(), partition, name, bytes.len() as u64, Access::Node(files)));
+        disk::create_folder(&self.root, &folder)?;
+        let path = folder.join(name.format());
+        written.push(FileEntry::new(path.clone(), partition, name, bytes.len() as u64, FileSource::NodeKeys(files)));
         disk::write_unsynced(&path, &bytes)
     }
 
@@ -226,47 +231,47 @@ impl LocalArchive {
         checkpoint: Checkpoint,
         new_files: Vec<Arc<FileEntry>>,
         old: &[Arc<FileEntry>],
-    ) -> Result<Written, ArchiveError> {
+    ) -> Result<WriteStats, ArchiveError> {
         let relative = |file: &Arc<FileEntry>| file.path.strip_prefix(&self.root).unwrap_or(&file.path).to_owned();
         current.replaced.retain(|path| self.root.join(path).exists());
-        let done = write_result.and_then(|()| {
+        let result = write_result.and_then(|()| {
             disk::sync_all(&self.root, &new_files.iter().map(|file| file.path.as_path()).collect::<Vec<_>>())?;
             let new_files: BTreeSet<PathBuf> = new_files.iter().map(relative).collect();
             let replaced = current.replaced.iter().cloned().chain(old.iter().map(relative));
             let replaced = replaced.filter(|path| !new_files.contains(path)).collect();
             let Checkpoint { epoch, next, complete_since_ms } = checkpoint.clone();
-            let new = Commit { version: VERSION, epoch, next, replaced, complete_since_ms, is_given_up: false };
+            let new = Commit { version: VERSION, epoch, next, replaced, complete_since_ms, is_retired: false };
             let json = serde_json::to_vec_pretty(&new).expect("names and numbers have a JSON form");
-            let path = self.root.join(COMMIT);
+            let path = self.root.join(COMMIT_FILE);
             let written = disk::write(&path, &self.files.seal(json));
             // A commit whose file has its final name counts, even if the folder could not be synced. After a crash
             // there is either this commit or the one before, and the files of both are complete.
-            if written.is_err() && !read_commit(&path, &self.files).is_ok_and(|found| found == new) {
+            if written.is_err() && !read_commit(&path, &self.files).is_ok_and(|stored| stored == new) {
                 return written;
             }
             *current = new;
             Ok(())
         });
-        if let Err(error) = done {
+        if let Err(error) = result {
             current.replaced.extend(new_files.iter().map(relative));
             new_files.iter().for_each(|file| file.mark_obsolete());
             return Err(error);
         }
         let rows = new_files.iter().map(|file| file.name.rows).sum();
         let size_bytes = new_files.iter().map(|file| file.size_bytes).sum();
-        let written = Written { files: new_files.len(), rows, size_bytes };
-        self.forget(checkpoint, new_files, old);
+        let written = WriteStats { files: new_files.len(), rows, size_bytes };
+        self.swap_files(checkpoint, new_files, old);
         Ok(written)
     }
 
     /// Retires the archive and removes its files. `commit.json` goes first, and no file counts without it, so a crash
     /// leaves all or nothing.
-    pub fn give_up(&self) -> Result<(), ArchiveError> {
-        self.commit.lock().is_given_up = true;
-        disk::write(&self.root.join(TAKEN_OVER), b"The region has taken these events over.\n")?;
-        let path = self.root.join(COMMIT);
+    pub fn retire(&self) -> Result<(), ArchiveError> {
+        self.commit.lock().is_retired = true;
+        disk::write(&self.root.join(TAKEN_OVER_FILE), b"The region has taken these events over.\n")?;
+        let path = self.root.join(COMMIT_FILE);
         if Self::exists(&self.root)? {
-            fs::remove_file(&path).map_err(failed(&path))?;
+            fs::remove_file(&path).map_err(disk_error(&path))?;
         }
         disk::sync(&self.root)?;
         self.remove(self.archive.files());
@@ -275,13 +280,13 @@ impl LocalArchive {
 
     /// Deletes the files and keys in the folder of a retired archive.
     pub fn delete_leftovers(root: &Path) -> Result<(), ArchiveError> {
-        if !root.join(TAKEN_OVER).exists() || Self::exists(root)? {
+        if !root.join(TAKEN_OVER_FILE).exists() || Self::exists(root)? {
             return Ok(());
         }
-        for entry in fs::read_dir(root).map_err(failed(root))? {
-            let entry = entry.map_err(failed(root))?;
-            if entry.file_name().to_string_lossy().starts_with(TENANT) || entry.path() == folder(root) {
-                fs::remove_dir_all(entry.path()).map_err(failed(root))?;
+        for entry in fs::read_dir(root).map_err(disk_error(root))? {
+            let entry = entry.map_err(disk_error(root))?;
+            if entry.file_name().to_string_lossy().starts_with(TENANT_PREFIX) || entry.path() == folder(root) {
+                fs::remove_dir_all(entry.path()).map_err(disk_error(root))?;
             }
         }
         Ok(())
@@ -289,13 +294,13 @@ impl LocalArchive {
 
     /// Returns the encryption for a new file of a tenant, and creates the tenant's key if needed. The caller holds the
     /// commit lock.
-    fn files_for(&self, tenant: &str) -> Result<FileCipher, ArchiveError> {
+    fn tenant_encryption(&self, tenant: &str) -> Result<FileCipher, ArchiveError> {
         if self.files.key().is_some() {
-            let path = path(self.root(), &self.files, tenant);
-            disk::make_folder(self.root(), &folder(self.root()))?;
-            self.files.generate_tenant_key(&path).map_err(failed(&path))?;
+            let path = key_path(self.root(), &self.files, tenant);
+            disk::create_folder(self.root(), &folder(self.root()))?;
+            self.files.generate_tenant_key(&path).map_err(disk_error(&path))?;
         }
-        stored(self.root(), &self.files, tenant)
+        load_tenant_key(self.root(), &self.files, tenant)
     }
 
     /// Removes the events of a tenant, and its key. Returns the name of the key, if it had one.
@@ -305,18 +310,20 @@ impl LocalArchive {
     pub fn erase(&self, tenant: &str) -> Result<Option<String>, ArchiveError> {
         // Buffered events are flushed first, so that they are removed too. The key is deleted only if no file was
         // written since.
-        self.roll()?;
+        self.flush_to_disk()?;
         let files =
             || Vec::from_iter(self.archive.files().into_iter().filter(|file| *file.partition.tenant == *tenant));
         self.remove(files());
         let _commit_lock = self.commit.lock();
-        let path = path(self.root(), &self.files, tenant);
+        let path = key_path(self.root(), &self.files, tenant);
         if !files().is_empty() {
-            return Err(failed(&path)(std::io::Error::other("new events of the tenant arrived during the erasure")));
+            return Err(disk_error(&path)(std::io::Error::other(
+                "new events of the tenant arrived during the erasure",
+            )));
         }
-        let key = stored(self.root(), &self.files, tenant)?.tenant_key_id().map(str::to_owned);
+        let key = load_tenant_key(self.root(), &self.files, tenant)?.tenant_key_id().map(str::to_owned);
         if key.is_some() {
-            std::fs::remove_file(&path).map_err(failed(&path))?;
+            std::fs::remove_file(&path).map_err(disk_error(&path))?;
         }
         Ok(key)
     }
@@ -334,7 +341,7 @@ fn read_commit(path: &Path, files: &FileCipher) -> Result<Commit, ArchiveError> 
             Ok(commit)
         }
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Commit::default()),
-        Err(error) => Err(failed(path)(error)),
+        Err(error) => Err(disk_error(path)(error)),
     }
 }
 
@@ -348,7 +355,7 @@ mod tests {
     const LATER_MS: u64 = NOW_MS + 1_000 * HOUR_MS;
 
     /// Creates an archive with some files in each hour. Each number is the number of events of a file.
-    fn hours(root: &Path, hours: &[&[u64]]) -> LocalArchive {
+    fn archive_with_hours(root: &Path, hours: &[&[u64]]) -> LocalArchive {
         let archive = LocalArchive::open(root).unwrap();
         let line = format!(r#"{{"message":"{}"}}"#, "x".repeat(2_000));
         let mut sequence = 0;
@@ -356,17 +363,17 @@ mod tests {
             for rows in *files {
                 for _ in 0..*rows {
                     let event = entry("acme", sequence, NOW_MS + hour * HOUR_MS + sequence, &line);
-                    archive.take("events/eu", sequence, Some(event), NOW_MS);
+                    archive.append("events/eu", sequence, Some(event), NOW_MS);
                     sequence += 1;
                 }
-                archive.roll().unwrap();
+                archive.flush_to_disk().unwrap();
             }
         }
         archive
     }
 
     /// Returns the numbers of events in each hour's files, the smallest first.
-    fn rows(archive: &Archive) -> Vec<Vec<u64>> {
+    fn rows_per_file(archive: &Archive) -> Vec<Vec<u64>> {
         let rows = |files: &Vec<Arc<FileEntry>>| {
             let mut rows: Vec<u64> = files.iter().map(|file| file.name.rows).collect();
             rows.sort_unstable();
@@ -382,32 +389,33 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_together_holds_up_no_later_hour() {
+    fn oversized_files_do_not_block_compaction() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = hours(folder.path(), &[&[40, 40], &[10, 10, 10], &[30, 5, 45, 5]]);
-        let ten = archive.files().iter().find(|file| file.name.rows == 10).cloned().unwrap();
+        let archive = archive_with_hours(folder.path(), &[&[40, 40], &[10, 10, 10], &[30, 5, 45, 5]]);
+        let ten_row_file = archive.files().iter().find(|file| file.name.rows == 10).cloned().unwrap();
         // There is room for fifty events, so two files of forty never fit. Neither do the remaining files of the last
         // hour.
-        let size = Size { rows_max: 1_000, bytes_max: Opened::open(&ten).unwrap().size_bytes() * 5 };
-        let written = archive.compact_to(size, LATER_MS, || true).unwrap();
-        assert_eq!(rows(&archive), [vec![40, 40], vec![30], vec![40, 45]]);
+        let limits =
+            MergeLimits { rows_max: 1_000, bytes_max: FileReader::open(&ten_row_file).unwrap().size_bytes() * 5 };
+        let written = archive.compact_with_limits(limits, LATER_MS, || true).unwrap();
+        assert_eq!(rows_per_file(&archive), [vec![40, 40], vec![30], vec![40, 45]]);
         assert_eq!((written.files, written.rows), (2, 70));
-        assert_eq!(archive.compact_to(size, LATER_MS, || true).unwrap(), Written::default());
+        assert_eq!(archive.compact_with_limits(limits, LATER_MS, || true).unwrap(), WriteStats::default());
         // Nothing is merged when there is no time for it, or while more events may come.
-        let archive = hours(&folder.path().join("other"), &[&[1, 1]]);
-        assert_eq!(archive.compact(LATER_MS, || false).unwrap(), Written::default());
-        assert_eq!(archive.compact(NOW_MS + HOUR_MS, || true).unwrap(), Written::default());
+        let archive = archive_with_hours(&folder.path().join("other"), &[&[1, 1]]);
+        assert_eq!(archive.compact(LATER_MS, || false).unwrap(), WriteStats::default());
+        assert_eq!(archive.compact(NOW_MS + HOUR_MS, || true).unwrap(), WriteStats::default());
         assert_eq!(archive.compact(LATER_MS, || true).unwrap().rows, 2);
     }
 
     #[test]
-    fn a_damaged_page_is_reported_and_the_others_are_put_together() {
+    fn compaction_reports_and_skips_damaged_file() {
         let folder = tempfile::tempdir().unwrap();
-        let archive = hours(folder.path(), &[&[10, 11, 12], &[10, 10]]);
+        let archive = archive_with_hours(folder.path(), &[&[10, 11, 12], &[10, 10]]);
         let damaged = archive.files().iter().find(|file| file.name.rows == 11).unwrap().path.clone();
         damage(&damaged);
         archive.compact(LATER_MS, || true).unwrap();
-        assert_eq!(rows(&archive), [vec![11, 22], vec![20]]);
-        assert_eq!(archive.broken().into_keys().collect::<Vec<_>>(), [damaged]);
+        assert_eq!(rows_per_file(&archive), [vec![11, 22], vec![20]]);
+        assert_eq!(archive.broken_files().into_keys().collect::<Vec<_>>(), [damaged]);
     }
 }

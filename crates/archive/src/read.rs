@@ -4,7 +4,7 @@
 use crate::ArchiveError;
 use crate::descriptor::Descriptor;
 use crate::file::FileEntry;
-use crate::row::{completed, schema};
+use crate::row::{fill_audit_fields, schema};
 use crate::write::{self, TENANT_KEY};
 use arrow_array::{ArrayRef, BooleanArray, RecordBatch, UInt64Array};
 use arrow_schema::ArrowError;
@@ -35,14 +35,14 @@ pub trait Predicate: Send + Sync {
 }
 
 /// An open file with its verified footer.
-pub struct Opened {
+pub struct FileReader {
     file: Descriptor,
     metadata: ArrowReaderMetadata,
     name: String,
 }
 
 /// Runs the Parquet decoder. Turns its errors and panics into [`ArchiveError::Broken`] for the file `name`.
-pub(crate) fn guarded<T, E: std::fmt::Display>(
+pub(crate) fn guard_decoder<T, E: std::fmt::Display>(
     name: &str,
     work: impl FnOnce() -> Result<T, E>,
 ) -> Result<T, ArchiveError> {
@@ -55,21 +55,21 @@ pub(crate) fn guarded<T, E: std::fmt::Display>(
     }
 }
 
-/// Like [`guarded`], for work that reads a file. The decoder does not tell damage from a file that cannot be reached.
-fn read_guarded<T, E: std::fmt::Display>(
+/// Like [`guard_decoder`], for work that reads a file. The decoder does not tell damage from a file that cannot be reached.
+fn guard_read<T, E: std::fmt::Display>(
     file: &Descriptor,
     name: &str,
     work: impl FnOnce() -> Result<T, E>,
 ) -> Result<T, ArchiveError> {
-    guarded(name, work).map_err(|broken| file.outage().map_or(broken, ArchiveError::Unavailable))
+    guard_decoder(name, work).map_err(|broken| file.fetch_error().map_or(broken, ArchiveError::Unavailable))
 }
 
-impl Opened {
+impl FileReader {
     /// Opens a file, reads its footer and checks that it fits the file's folder and name.
     pub fn open(entry: &FileEntry) -> Result<Self, ArchiveError> {
         let name = entry.path.display().to_string();
         let file = entry.open()?;
-        let metadata = read_guarded(&file, &name, || ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()))?;
+        let metadata = guard_read(&file, &name, || ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()))?;
         let broken = |reason: &str| Err(ArchiveError::Broken { path: name.clone(), reason: reason.into() });
         let footer = metadata.metadata().file_metadata();
         let pairs = footer.key_value_metadata().into_iter().flatten();
@@ -87,14 +87,14 @@ impl Opened {
     }
 
     /// Returns the row groups that may hold matching rows.
-    pub fn groups(&self, filter: Option<&dyn Predicate>) -> Result<Vec<usize>, ArchiveError> {
-        let all = 0..self.metadata.metadata().num_row_groups();
-        let Some(filter) = filter else { return Ok(all.collect()) };
-        let kept = guarded(&self.name, || filter.prune(&Statistics { opened: self }))?;
-        Ok(all.zip(kept).filter_map(|(group, kept)| kept.then_some(group)).collect())
+    pub fn row_groups(&self, filter: Option<&dyn Predicate>) -> Result<Vec<usize>, ArchiveError> {
+        let groups = 0..self.metadata.metadata().num_row_groups();
+        let Some(filter) = filter else { return Ok(groups.collect()) };
+        let may_match = guard_decoder(&self.name, || filter.prune(&Statistics { reader: self }))?;
+        Ok(groups.zip(may_match).filter_map(|(group, may_match)| may_match.then_some(group)).collect())
     }
 
-    pub fn rows(&self, group: usize) -> u64 {
+    pub fn row_count(&self, group: usize) -> u64 {
         u64::try_from(self.metadata.metadata().row_group(group).num_rows()).unwrap_or(0)
     }
 
@@ -114,22 +114,22 @@ impl Opened {
         columns: &[usize],
         filter: Option<Arc<dyn Predicate>>,
     ) -> Result<Batches, ArchiveError> {
-        let mut batches = self.stored(group, &with_sources(columns), filter)?;
-        batches.wanted = Some(columns.len());
+        let mut batches = self.read_stored(group, &with_raw_column(columns), filter)?;
+        batches.column_count = Some(columns.len());
         Ok(batches)
     }
 
     /// Reads some columns of all rows, as they are stored.
-    pub(crate) fn all(&self, columns: &[usize]) -> Result<Vec<RecordBatch>, ArchiveError> {
+    pub(crate) fn read_all(&self, columns: &[usize]) -> Result<Vec<RecordBatch>, ArchiveError> {
         let mut batches = Vec::new();
-        for group in self.groups(None)? {
-            batches.extend(self.stored(group, columns, None)?.collect::<Result<Vec<_>, _>>()?);
+        for group in self.row_groups(None)? {
+            batches.extend(self.read_stored(group, columns, None)?.collect::<Result<Vec<_>, _>>()?);
         }
         Ok(batches)
     }
 
     /// Like [`Self::read`], but does not fill in the `fields` that audit log entries omit.
-    pub(crate) fn stored(
+    pub(crate) fn read_stored(
         &self,
         group: usize,
         columns: &[usize],
@@ -145,26 +145,27 @@ impl Opened {
             .with_batch_size((BATCH_BYTES / row_bytes).clamp(BATCH_ROWS_MIN, BATCH_ROWS_MAX))
             .with_projection(ProjectionMask::roots(parquet, columns.iter().copied()));
         if let Some(filter) = filter {
-            let mask = ProjectionMask::roots(parquet, with_sources(filter.columns()));
-            let predicate =
-                ArrowPredicateFn::new(mask, move |batch| filter.evaluate(&derived(batch, filter.columns().len())?));
+            let mask = ProjectionMask::roots(parquet, with_raw_column(filter.columns()));
+            let predicate = ArrowPredicateFn::new(mask, move |batch| {
+                filter.evaluate(&fill_and_project(batch, filter.columns().len())?)
+            });
             builder = builder.with_row_filter(RowFilter::new(vec![Box::new(predicate)]));
         }
-        let reader = read_guarded(&self.file, &self.name, || builder.build())?;
-        Ok(Batches { file: self.file.clone(), name: self.name.clone(), reader, wanted: None })
+        let reader = guard_read(&self.file, &self.name, || builder.build())?;
+        Ok(Batches { file: self.file.clone(), name: self.name.clone(), reader, column_count: None })
     }
 }
 
 /// Adds `raw`, the last column, if `fields` is selected: omitted `fields` are computed from it.
-fn with_sources(columns: &[usize]) -> Vec<usize> {
+fn with_raw_column(columns: &[usize]) -> Vec<usize> {
     let [fields, raw] = ["fields", "raw"].map(|name| schema().index_of(name).expect("a column of the schema"));
     columns.iter().copied().chain((columns.contains(&fields) && !columns.contains(&raw)).then_some(raw)).collect()
 }
 
 /// Fills in `fields` of a batch that was read [`with_raw_column`], and keeps the first `column_count` columns.
-fn derived(batch: RecordBatch, wanted: usize) -> Result<RecordBatch, ArrowError> {
-    let kept: Vec<usize> = (0..wanted.min(batch.num_columns())).collect();
-    completed(batch)?.project(&kept)
+fn fill_and_project(batch: RecordBatch, column_count: usize) -> Result<RecordBatch, ArrowError> {
+    let indexes: Vec<usize> = (0..column_count.min(batch.num_columns())).collect();
+    fill_audit_fields(batch)?.project(&indexes)
 }
 
 /// Iterates over the batches of a row group.
@@ -172,64 +173,64 @@ pub struct Batches {
     file: Descriptor,
     name: String,
     reader: ParquetRecordBatchReader,
-    wanted: Option<usize>,
+    column_count: Option<usize>,
 }
 
 impl Iterator for Batches {
     type Item = Result<RecordBatch, ArchiveError>;
     fn next(&mut self) -> Option<Self::Item> {
-        let whole = |batch| self.wanted.into_iter().try_fold(batch, derived);
-        read_guarded(&self.file, &self.name, || self.reader.next().map(|batch| whole(batch?)).transpose()).transpose()
+        let finish = |batch| self.column_count.into_iter().try_fold(batch, fill_and_project);
+        guard_read(&self.file, &self.name, || self.reader.next().map(|batch| finish(batch?)).transpose()).transpose()
     }
 }
 
 /// The statistics of a file's row groups, available without reading rows.
 pub struct Statistics<'a> {
-    opened: &'a Opened,
+    reader: &'a FileReader,
 }
 
 impl Statistics<'_> {
     /// Returns the number of row groups.
     pub fn len(&self) -> usize {
-        self.opened.metadata.metadata().num_row_groups()
+        self.reader.metadata.metadata().num_row_groups()
     }
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
     /// Returns the least value of a column in each row group.
     pub fn minima(&self, column: &str) -> Option<ArrayRef> {
-        self.of(column, |converter, groups| converter.row_group_mins(groups).ok())
+        self.with_converter(column, |converter, groups| converter.row_group_mins(groups).ok())
     }
     /// Returns the greatest value of a column in each row group.
     pub fn maxima(&self, column: &str) -> Option<ArrayRef> {
-        self.of(column, |converter, groups| converter.row_group_maxes(groups).ok())
+        self.with_converter(column, |converter, groups| converter.row_group_maxes(groups).ok())
     }
     /// Returns the number of rows without a value of a column in each row group.
-    pub fn nulls(&self, column: &str) -> Option<ArrayRef> {
-        self.of(column, |converter, groups| {
+    pub fn null_counts(&self, column: &str) -> Option<ArrayRef> {
+        self.with_converter(column, |converter, groups| {
             converter.row_group_null_counts(groups).ok().map(|counts| Arc::new(counts) as _)
         })
     }
     /// Returns the number of rows in each row group.
-    pub fn rows(&self) -> ArrayRef {
-        Arc::new((0..self.len()).map(|group| self.opened.rows(group)).collect::<UInt64Array>())
+    pub fn row_counts(&self) -> ArrayRef {
+        Arc::new((0..self.len()).map(|group| self.reader.row_count(group)).collect::<UInt64Array>())
     }
     /// Returns for each row group whether its bloom filter may hold one of these texts; `None` if it has no filter.
-    pub fn may_hold(&self, column: &str, texts: &[&str]) -> Option<Vec<Option<bool>>> {
+    pub fn may_contain(&self, column: &str, texts: &[&str]) -> Option<Vec<Option<bool>>> {
         let index = schema().index_of(column).ok()?;
         let probe = |group| {
-            let filter = self.opened.builder().get_row_group_column_bloom_filter(group, index).ok()??;
+            let filter = self.reader.builder().get_row_group_column_bloom_filter(group, index).ok()??;
             Some(texts.iter().any(|text| filter.check(*text)))
         };
         Some((0..self.len()).map(probe).collect())
     }
 
-    fn of(
+    fn with_converter(
         &self,
         column: &str,
         get: impl FnOnce(&StatisticsConverter<'_>, &[RowGroupMetaData]) -> Option<ArrayRef>,
     ) -> Option<ArrayRef> {
-        let metadata = &self.opened.metadata;
+        let metadata = &self.reader.metadata;
         let converter = StatisticsConverter::try_new(column, metadata.schema(), metadata.parquet_schema()).ok()?;
         get(&converter, metadata.metadata().row_groups())
     }

@@ -7,6 +7,6 @@ mod read;
 mod scales;
 mod write;
 
-pub use cell::Kind;
-pub use read::{Row, Rows, Table};
-pub use write::Writer;
+pub use cell::ColumnKind;
+pub use read::{Rows, TableReader, TableRow};
+pub use write::TableWriter;

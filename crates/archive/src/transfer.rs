@@ -8,7 +8,7 @@
 use crate::ArchiveError;
 use crate::archive::{Archive, Checkpoint, Positions};
 use crate::file::{FileEntry, NewFile};
-use crate::layout::{NEAR_MS, Partition, is_tenant};
+use crate::layout::{Partition, STRAY_DELAY_MS, is_valid_tenant_name};
 use crate::local::LocalArchive;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -26,25 +26,25 @@ enum Frame {
 }
 
 /// A snapshot of the files of a local archive. They stay on the disk as long as this exists.
-pub struct Export {
+pub struct ArchiveExport {
     pub files: Vec<Arc<FileEntry>>,
     pub checkpoint: Checkpoint,
     archive: Arc<Archive>,
 }
 
-impl Export {
+impl ArchiveExport {
     /// Reports a file that is left out, and records the gap in the checkpoint.
     pub(crate) fn report_broken(&mut self, file: &FileEntry, path: &str, reason: &str) {
         self.archive.report_broken(path, reason);
-        // Its events were received at most `NEAR_MS` after the end of its hour.
+        // Its events were received at most `STRAY_DELAY_MS` after the end of its hour.
         let since_ms = &mut self.checkpoint.complete_since_ms;
-        *since_ms = (*since_ms).max(file.partition.span().to_ms + NEAR_MS);
+        *since_ms = (*since_ms).max(file.partition.span().to_ms + STRAY_DELAY_MS);
     }
 
     /// Passes the chunks to `send`.
     pub fn send(mut self, mut send: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         for file in std::mem::take(&mut self.files) {
-            let bytes = match file.verified() {
+            let bytes = match file.read_verified() {
                 Err(ArchiveError::Broken { path, reason }) => {
                     self.report_broken(&file, &path, &reason);
                     continue;
@@ -62,7 +62,7 @@ impl Export {
 }
 
 /// The files that an empty archive has received so far. They are removed again unless the last chunk comes.
-pub struct Import {
+pub struct ArchiveImport {
     archive: Arc<LocalArchive>,
     /// The file that is being received: its partition, whether it has strays, and its number of events.
     file: Option<(Partition, bool, u64)>,
@@ -70,14 +70,14 @@ pub struct Import {
     written: Vec<Arc<FileEntry>>,
 }
 
-impl Import {
+impl ArchiveImport {
     /// Starts to fill an archive that [is new](LocalArchive::is_new).
     pub const fn new(archive: Arc<LocalArchive>) -> Self {
         Self { archive, file: None, bytes: Vec::new(), written: Vec::new() }
     }
 
     /// Processes the next chunk. Returns whether it was the last one. An error ends the import.
-    pub fn take(&mut self, chunk: &[u8]) -> io::Result<bool> {
+    pub fn receive(&mut self, chunk: &[u8]) -> io::Result<bool> {
         if let Some((&DATA_TAG, bytes)) = chunk.split_first() {
             self.bytes.extend_from_slice(bytes);
             return Ok(false);
@@ -93,7 +93,7 @@ impl Import {
             archive.write(NewFile { partition, stray, rows, bytes }, 1, &mut self.written).map_err(io::Error::other)?;
         }
         match serde_json::from_slice(chunk)? {
-            Frame::File { tenant, hour, stray, rows } if is_tenant(&tenant) => {
+            Frame::File { tenant, hour, stray, rows } if is_valid_tenant_name(&tenant) => {
                 self.file = Some((Partition { tenant: tenant.into(), hour }, stray, rows));
                 Ok(false)
             }
@@ -109,7 +109,7 @@ impl Import {
     }
 }
 
-impl Drop for Import {
+impl Drop for ArchiveImport {
     fn drop(&mut self) {
         self.written.iter().for_each(|file| file.mark_obsolete());
     }
@@ -117,9 +117,9 @@ impl Drop for Import {
 
 impl LocalArchive {
     /// Returns the current files. Buffered events are not included: they are still in the logs that they came from.
-    pub fn export(&self) -> Export {
+    pub fn export(&self) -> ArchiveExport {
         let _commit_lock = self.commit.lock();
-        Export { files: self.archive.files(), checkpoint: self.checkpoint(), archive: Arc::clone(&self.archive) }
+        ArchiveExport { files: self.archive.files(), checkpoint: self.checkpoint(), archive: Arc::clone(&self.archive) }
     }
 }
 
@@ -129,30 +129,30 @@ mod tests {
     use crate::row::tests::entry;
 
     #[test]
-    fn a_copy_has_all_files_or_none_and_says_what_a_broken_one_had() {
+    fn import_is_atomic_and_records_broken_files() {
         let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let source = LocalArchive::open(from.path()).unwrap();
         for (sequence, tenant) in (0..).zip(["acme", "globex", "initech"]) {
-            source.take("events/eu", sequence, Some(entry(tenant, sequence, 1_000, r#"{"message":"x"}"#)), 0);
+            source.append("events/eu", sequence, Some(entry(tenant, sequence, 1_000, r#"{"message":"x"}"#)), 0);
         }
-        source.roll().unwrap();
+        source.flush_to_disk().unwrap();
         std::fs::write(&source.files()[1].path, b"damaged").unwrap();
         let mut chunks = Vec::new();
-        let keep = |chunk: &[u8]| {
+        let collect_chunk = |chunk: &[u8]| {
             chunks.push(chunk.to_vec());
             Ok(())
         };
-        source.export().send(keep).unwrap();
+        source.export().send(collect_chunk).unwrap();
         for count in [chunks.len() - 1, chunks.len()] {
-            let mut import = Import::new(Arc::new(LocalArchive::open(to.path()).unwrap()));
+            let mut import = ArchiveImport::new(Arc::new(LocalArchive::open(to.path()).unwrap()));
             assert!(import.archive.is_new() && import.archive.files().is_empty());
-            let ends = chunks[..count].iter().filter(|chunk| import.take(chunk).unwrap()).count();
+            let ends = chunks[..count].iter().filter(|chunk| import.receive(chunk).unwrap()).count();
             assert_eq!(ends == 1, count == chunks.len());
         }
         let copy = LocalArchive::open(to.path()).unwrap();
         let tenants: Vec<String> = copy.files().iter().map(|file| file.partition.tenant.to_string()).collect();
-        assert_eq!((tenants.join(" "), copy.next("events/eu")), ("acme initech".into(), 3));
-        assert_eq!(copy.complete_since_ms(), crate::layout::HOUR_MS + NEAR_MS);
+        assert_eq!((tenants.join(" "), copy.next_sequence("events/eu")), ("acme initech".into(), 3));
+        assert_eq!(copy.complete_since_ms(), crate::layout::HOUR_MS + STRAY_DELAY_MS);
         assert!(crate::check::check(to.path(), &encryption::FileCipher::plain(), |_| true).broken.is_empty());
     }
 }

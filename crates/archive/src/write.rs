@@ -1,7 +1,7 @@
 //! Writes sorted rows as Parquet bytes. The same rows give the same bytes.
 
 use crate::ArchiveError;
-use crate::row::{BLOOM, LARGE, schema};
+use crate::row::{BLOOM_COLUMNS, LARGE_COLUMNS, schema};
 use arrow_array::RecordBatch;
 use parquet::arrow::ArrowWriter;
 use parquet::basic::{Compression, Encoding, ZstdLevel};
@@ -17,23 +17,23 @@ const PAGE_BYTES: usize = 192 << 10;
 /// The footer's key for the tenant that owns the events. A file moved to another tenant's folder is refused.
 pub(crate) const TENANT_KEY: &str = "holdfast.tenant";
 /// The false positive rate of bloom filters.
-const BLOOM_ERROR: f64 = 0.01;
+const BLOOM_FALSE_POSITIVE_RATE: f64 = 0.01;
 /// The columns whose values mostly rise by small steps, so that differences are shorter than a dictionary.
-const RISING: [&str; 3] = ["time", "received", "sequence"];
+const DELTA_COLUMNS: [&str; 3] = ["time", "received", "sequence"];
 
 /// The compression level of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effort {
+pub(crate) enum CompressionLevel {
     /// For new events, most of whose files are merged with others soon.
-    Quick,
+    Fast,
     /// For files that stay. A higher level takes twice the time and saves only a few percent.
-    Thorough,
+    Compact,
 }
 
-fn properties(tenant: &str, effort: Effort) -> WriterProperties {
-    let level = match effort {
-        Effort::Quick => 1,
-        Effort::Thorough => 3,
+fn properties(tenant: &str, compression: CompressionLevel) -> WriterProperties {
+    let level = match compression {
+        CompressionLevel::Fast => 1,
+        CompressionLevel::Compact => 3,
     };
     let level = ZstdLevel::try_new(level).expect("valid zstd level");
     let mut properties = WriterProperties::builder()
@@ -43,24 +43,24 @@ fn properties(tenant: &str, effort: Effort) -> WriterProperties {
         .set_data_page_size_limit(PAGE_BYTES)
         .set_statistics_enabled(EnabledStatistics::Chunk)
         .set_key_value_metadata(Some(vec![KeyValue::new(TENANT_KEY.to_owned(), tenant.to_owned())]));
-    for column in LARGE {
+    for column in LARGE_COLUMNS {
         let column = ColumnPath::from(column);
         properties = properties
             // Without a dictionary the sizes in the footer equal those in memory, so readers can limit their batches.
             .set_column_dictionary_enabled(column.clone(), false)
             .set_column_statistics_enabled(column, EnabledStatistics::None);
     }
-    for column in RISING {
+    for column in DELTA_COLUMNS {
         let column = ColumnPath::from(column);
         properties = properties
             .set_column_dictionary_enabled(column.clone(), false)
             .set_column_encoding(column, Encoding::DELTA_BINARY_PACKED);
     }
-    for column in BLOOM {
+    for column in BLOOM_COLUMNS {
         let column = ColumnPath::from(column);
         properties = properties
             .set_column_bloom_filter_enabled(column.clone(), true)
-            .set_column_bloom_filter_fpp(column, BLOOM_ERROR);
+            .set_column_bloom_filter_fpp(column, BLOOM_FALSE_POSITIVE_RATE);
     }
     properties.build()
 }
@@ -72,18 +72,19 @@ pub(crate) fn decoded_bytes(footer: &ParquetMetaData) -> u64 {
 }
 
 /// Returns the bytes of a file with these rows, which all have the same columns.
-pub(crate) fn file(
+pub(crate) fn encode_file(
     tenant: &Arc<str>,
-    effort: Effort,
+    compression: CompressionLevel,
     rows: impl IntoIterator<Item = RecordBatch>,
 ) -> Result<Vec<u8>, ArchiveError> {
-    let failed = |error: parquet::errors::ParquetError| ArchiveError::Broken {
+    let write_error = |error: parquet::errors::ParquetError| ArchiveError::Broken {
         path: format!("tenant={tenant}"),
         reason: format!("rows cannot be written: {error}"),
     };
     let mut rows = rows.into_iter().peekable();
     let columns = rows.peek().map_or_else(schema, RecordBatch::schema);
-    let mut writer = ArrowWriter::try_new(Vec::new(), columns, Some(properties(tenant, effort))).map_err(failed)?;
-    rows.try_for_each(|batch| writer.write(&batch)).map_err(failed)?;
-    writer.into_inner().map_err(failed)
+    let mut writer =
+        ArrowWriter::try_new(Vec::new(), columns, Some(properties(tenant, compression))).map_err(write_error)?;
+    rows.try_for_each(|batch| writer.write(&batch)).map_err(write_error)?;
+    writer.into_inner().map_err(write_error)
 }

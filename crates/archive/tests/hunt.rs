@@ -3,11 +3,11 @@
 
 mod common;
 
-use archive::forecast::Bounds;
-use archive::hunt::{ALERTS_MAX, Found, Hunt, run};
-use archive::question::{Limits, Progress};
-use archive::{Archive, ArchiveError, Entry, LocalArchive, Span, Tenants};
-use common::{NOW_MS, leaf};
+use archive::forecast::ForecastLimits;
+use archive::hunt::{ALERTS_MAX, Hunt, HuntResult, run};
+use archive::query::{SearchLimits, SearchProgress};
+use archive::{Archive, ArchiveEntry, ArchiveError, LocalArchive, Span, Tenants};
+use common::{NOW_MS, audit_entry};
 use detection::AlertId;
 use detection::engine::{Detector, DetectorOptions, Effect, Input};
 use detection::rules::{RuleSet, load_texts};
@@ -69,11 +69,11 @@ fn rules() -> RuleSet {
 }
 
 /// An action: seconds after the previous one, user, address, kind of action, and seconds until it arrives.
-type Act = (u64, u8, u8, u8, u64);
+type UserAction = (u64, u8, u8, u8, u64);
 
-fn events(acts: &[Act]) -> Vec<(u64, RawEvent)> {
+fn raw_events(actions: &[UserAction]) -> Vec<(u64, RawEvent)> {
     let mut time_ms = NOW_MS;
-    let mut arriving: Vec<(u64, String)> = acts
+    let mut lines: Vec<(u64, String)> = actions
         .iter()
         .map(|(wait, user, address, action, delay)| {
             time_ms += wait * 1000;
@@ -83,8 +83,8 @@ fn events(acts: &[Act]) -> Vec<(u64, RawEvent)> {
             (time_ms + delay * 1000, line.to_string())
         })
         .collect();
-    arriving.sort_by_key(|(received_ms, _)| *received_ms);
-    let numbered = arriving.into_iter().zip(0..).map(|((received_ms, line), sequence)| {
+    lines.sort_by_key(|(received_ms, _)| *received_ms);
+    let numbered = lines.into_iter().zip(0..).map(|((received_ms, line), sequence)| {
         let position = Some(Position { stream: format!("events/{}", sequence % 2).into(), sequence: sequence / 2 });
         (received_ms, RawEvent { source: SourceKind::Ndjson, received_ms, position, bytes: line.into() })
     });
@@ -94,7 +94,7 @@ fn events(acts: &[Act]) -> Vec<(u64, RawEvent)> {
 /// The tenant that owns the events and the rules.
 const OWNER: &str = "acme";
 
-fn owned(raw: &RawEvent) -> Event {
+fn normalise_for_owner(raw: &RawEvent) -> Event {
     normalise_for(raw, EventOwner::Tenant(OWNER)).unwrap()
 }
 
@@ -103,7 +103,7 @@ fn options() -> DetectorOptions {
 }
 
 /// Returns the alerts of live detection that were not superseded, with the times of their last events.
-fn live(arrived: &[(u64, RawEvent)]) -> BTreeMap<AlertId, u64> {
+fn live_alerts(arrivals: &[(u64, RawEvent)]) -> BTreeMap<AlertId, u64> {
     let mut detector = Detector::new(rules(), options());
     let mut effects = Vec::new();
     let mut current = BTreeMap::new();
@@ -118,82 +118,90 @@ fn live(arrived: &[(u64, RawEvent)]) -> BTreeMap<AlertId, u64> {
         }
     };
     let mut end_ms = 0;
-    for (received_ms, raw) in arrived {
+    for (received_ms, raw) in arrivals {
         end_ms = *received_ms;
-        step(end_ms, Input::Event(owned(raw)), &mut current);
+        step(end_ms, Input::Event(normalise_for_owner(raw)), &mut current);
         step(end_ms, Input::Tick, &mut current);
     }
     step(end_ms + 3_600_000, Input::Tick, &mut current);
     current
 }
 
-fn archive(folder: &std::path::Path, arrived: &[(u64, RawEvent)], roll_every: usize) -> LocalArchive {
+fn build_archive(folder: &std::path::Path, arrivals: &[(u64, RawEvent)], flush_every: usize) -> LocalArchive {
     let archive = LocalArchive::open(folder).unwrap();
-    for (count, (now_ms, raw)) in arrived.iter().enumerate() {
+    for (count, (now_ms, raw)) in arrivals.iter().enumerate() {
         let position = raw.position.clone().unwrap();
-        let entry = Entry { tenant: OWNER.into(), source: raw.source, event: owned(raw) };
-        archive.take(&position.stream, position.sequence, Some(entry), *now_ms);
-        if count % roll_every == roll_every - 1 {
-            archive.roll().unwrap();
+        let entry = ArchiveEntry { tenant: OWNER.into(), source: raw.source, event: normalise_for_owner(raw) };
+        archive.append(&position.stream, position.sequence, Some(entry), *now_ms);
+        if count % flush_every == flush_every - 1 {
+            archive.flush_to_disk().unwrap();
         }
     }
     archive
 }
 
-fn hunt_for(span: Span, only: &[&str]) -> Hunt {
-    let only = only.iter().map(|name| (*name).to_owned()).collect();
+fn new_hunt(span: Span, rule_ids: &[&str]) -> Hunt {
+    let rule_ids = rule_ids.iter().map(|name| (*name).to_owned()).collect();
     let tenants = Tenants::one(OWNER);
-    Hunt { tenants, audit: Tenants::All.into(), span, rules: rules(), only, options: options(), known_ms: u64::MAX / 2 }
+    Hunt {
+        tenants,
+        audit: Tenants::All.into(),
+        span,
+        rules: rules(),
+        rule_ids,
+        options: options(),
+        complete_until_ms: u64::MAX / 2,
+    }
 }
 
-fn found(archive: &Archive, hunt: Hunt) -> Found {
-    run(archive, hunt, Limits::default(), &Progress::default()).unwrap()
+fn run_hunt(archive: &Archive, hunt: Hunt) -> HuntResult {
+    run(archive, hunt, SearchLimits::default(), &SearchProgress::default()).unwrap()
 }
 
-fn hunted(archive: &Archive, span: Span, only: &[&str]) -> Vec<(AlertId, String)> {
-    let found = found(archive, hunt_for(span, only));
-    found.alerts.into_iter().map(|alert| (alert.id, alert.rule.id.to_string())).collect()
+fn hunt_alerts(archive: &Archive, span: Span, rule_ids: &[&str]) -> Vec<(AlertId, String)> {
+    let result = run_hunt(archive, new_hunt(span, rule_ids));
+    result.alerts.into_iter().map(|alert| (alert.id, alert.rule.id.to_string())).collect()
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
     // Invariant (detection): A hunt finds the alerts of live detection.
     #[test]
-    fn a_hunt_finds_the_alerts_of_live_detection(
-        acts in proptest::collection::vec((0..40_u64, 0..3_u8, 0..2_u8, 0..3_u8, 0..20_u64), 1..120),
-        roll_every in 1..40_usize,
+    fn hunt_matches_live_detection(
+        actions in proptest::collection::vec((0..40_u64, 0..3_u8, 0..2_u8, 0..3_u8, 0..20_u64), 1..120),
+        flush_every in 1..40_usize,
         end_s in 0..2_000_u64,
     ) {
         let folder = tempfile::tempdir().unwrap();
-        let arrived = events(&acts);
-        let archive = archive(folder.path(), &arrived, roll_every);
-        let found: BTreeSet<AlertId> = hunted(&archive, Span::ALL, &[]).into_iter().map(|(id, _)| id).collect();
-        let live = live(&arrived);
-        prop_assert_eq!(&found, &live.keys().copied().collect());
+        let arrivals = raw_events(&actions);
+        let archive = build_archive(folder.path(), &arrivals, flush_every);
+        let hunt_ids: BTreeSet<AlertId> = hunt_alerts(&archive, Span::ALL, &[]).into_iter().map(|(id, _)| id).collect();
+        let live = live_alerts(&arrivals);
+        prop_assert_eq!(&hunt_ids, &live.keys().copied().collect());
         // A hunt until an earlier time finds the alerts up to then. Later events only complete windows that began
         // before.
         let until = Span { to_ms: NOW_MS + end_s * 1_000, ..Span::ALL };
         let before = live.into_iter().filter(|(_, last_ms)| until.contains(*last_ms)).map(|(id, _)| id).collect();
-        let found_before: BTreeSet<AlertId> = hunted(&archive, until, &[]).into_iter().map(|(id, _)| id).collect();
-        prop_assert_eq!(found_before, before);
+        let hunt_ids_before: BTreeSet<AlertId> = hunt_alerts(&archive, until, &[]).into_iter().map(|(id, _)| id).collect();
+        prop_assert_eq!(hunt_ids_before, before);
         // Compaction and a restart change nothing.
-        archive.roll().unwrap();
+        archive.flush_to_disk().unwrap();
         archive.compact(NOW_MS * 2, || true).unwrap();
         drop(archive);
         let archive = LocalArchive::open(folder.path()).unwrap();
-        let again: BTreeSet<AlertId> = hunted(&archive, Span::ALL, &[]).into_iter().map(|(id, _)| id).collect();
-        prop_assert_eq!(found, again);
+        let after_restart: BTreeSet<AlertId> = hunt_alerts(&archive, Span::ALL, &[]).into_iter().map(|(id, _)| id).collect();
+        prop_assert_eq!(hunt_ids, after_restart);
     }
 }
 
 #[test]
-fn a_hunt_is_bounded_by_its_span_and_rules_but_sees_what_began_before() {
+fn hunt_filters_alerts_but_reads_earlier_events() {
     let folder = tempfile::tempdir().unwrap();
     // Three failures, ten seconds apart, then an export.
-    let acts = [(0, 1, 1, 0, 0), (10, 1, 1, 0, 0), (10, 1, 1, 0, 0), (10, 1, 1, 2, 0)];
-    let archive = archive(folder.path(), &events(&acts), 2);
-    let names = |span, only: &[&str]| -> Vec<String> {
-        hunted(&archive, span, only).into_iter().map(|(_, name)| name).collect()
+    let actions = [(0, 1, 1, 0, 0), (10, 1, 1, 0, 0), (10, 1, 1, 0, 0), (10, 1, 1, 2, 0)];
+    let archive = build_archive(folder.path(), &raw_events(&actions), 2);
+    let names = |span, rule_ids: &[&str]| -> Vec<String> {
+        hunt_alerts(&archive, span, rule_ids).into_iter().map(|(_, name)| name).collect()
     };
     assert_eq!(names(Span::ALL, &["many", "export"]), ["many", "export"]);
     assert_eq!(names(Span::ALL, &["many"]), ["many"]);
@@ -203,74 +211,74 @@ fn a_hunt_is_bounded_by_its_span_and_rules_but_sees_what_began_before() {
 }
 
 #[test]
-fn alerts_that_were_not_asked_for_take_no_room() {
+fn filtered_alerts_do_not_count_towards_limit() {
     let folder = tempfile::tempdir().unwrap();
     // More exports than a hunt keeps, then three failures.
-    let mut acts = vec![(0, 1, 1, 2, 0); ALERTS_MAX + 1];
-    acts.extend([(10, 2, 1, 0, 0); 3]);
-    let archive = archive(folder.path(), &events(&acts), usize::MAX);
-    let many = found(&archive, hunt_for(Span::ALL, &["many"]));
+    let mut actions = vec![(0, 1, 1, 2, 0); ALERTS_MAX + 1];
+    actions.extend([(10, 2, 1, 0, 0); 3]);
+    let archive = build_archive(folder.path(), &raw_events(&actions), usize::MAX);
+    let many = run_hunt(&archive, new_hunt(Span::ALL, &["many"]));
     assert_eq!((many.alerts.len(), many.truncated), (1, false));
     let late = Span { from_ms: NOW_MS + 1, to_ms: u64::MAX / 2 };
-    let late = found(&archive, hunt_for(late, &[]));
+    let late = run_hunt(&archive, new_hunt(late, &[]));
     assert_eq!((late.alerts.len(), late.truncated), (1, false), "alerts before the span do not count either");
-    let all = found(&archive, hunt_for(Span::ALL, &["export"]));
-    assert_eq!((all.alerts.len(), all.truncated), (ALERTS_MAX, true));
+    let exports = run_hunt(&archive, new_hunt(Span::ALL, &["export"]));
+    assert_eq!((exports.alerts.len(), exports.truncated), (ALERTS_MAX, true));
 }
 
 #[test]
-fn a_hunt_looks_back_as_far_as_its_rules_do() {
+fn hunt_looks_back_by_rule_timespan() {
     let folder = tempfile::tempdir().unwrap();
     // Three failures of a user, five hours apart.
-    let acts = [(0, 1, 1, 0, 0), (18_000, 1, 1, 0, 0), (18_000, 1, 1, 0, 0)];
-    let archive = archive(folder.path(), &events(&acts), 2);
+    let actions = [(0, 1, 1, 0, 0), (18_000, 1, 1, 0, 0), (18_000, 1, 1, 0, 0)];
+    let archive = build_archive(folder.path(), &raw_events(&actions), 2);
     let last = Span { from_ms: NOW_MS + 35_000_000, to_ms: NOW_MS + 37_000_000 };
     let hunt = |timespan: &str| {
         let (rules, errors) = load_texts(vec![("rules.yml".into(), RULES.replace("timespan: 1m", timespan))]);
         assert!(errors.is_empty(), "{errors:?}");
-        found(&archive, Hunt { rules, ..hunt_for(last, &["many"]) }).alerts.len()
+        run_hunt(&archive, Hunt { rules, ..new_hunt(last, &["many"]) }).alerts.len()
     };
     assert_eq!((hunt("timespan: 12h"), hunt("timespan: 9h")), (1, 0));
 }
 
 #[test]
-fn a_hunt_meets_the_audit_log_only_where_that_may_be_read() {
+fn hunt_reads_only_permitted_audit_entries() {
     let folder = tempfile::tempdir().unwrap();
     let archive = LocalArchive::open(folder.path()).unwrap();
-    archive.take("audit/eu-0", 0, Some(leaf("acme", 0)), NOW_MS);
-    archive.take("audit/eu-0", 1, Some(leaf("globex", 1)), NOW_MS);
+    archive.append("audit/eu-0", 0, Some(audit_entry("acme", 0)), NOW_MS);
+    archive.append("audit/eu-0", 1, Some(audit_entry("globex", 1)), NOW_MS);
     let rule = "title: v\nname: v\nlogsource: {product: holdfast}\ndetection: {s: {api.operation: record.view}, condition: s}\n";
     for _ in ["open", "in files"] {
         let alerts = |audit: Tenants| {
             let (rules, _) = load_texts(vec![("rules.yml".into(), rule.into())]);
-            let hunt = Hunt { tenants: Tenants::All, audit: audit.into(), rules, ..hunt_for(Span::ALL, &[]) };
-            found(&archive, hunt).alerts.len()
+            let hunt = Hunt { tenants: Tenants::All, audit: audit.into(), rules, ..new_hunt(Span::ALL, &[]) };
+            run_hunt(&archive, hunt).alerts.len()
         };
         assert_eq!(alerts(Tenants::Only([].into())), 0);
         assert_eq!(alerts(Tenants::one("globex")), 1);
         assert_eq!(alerts(Tenants::All), 2);
-        archive.roll().unwrap();
+        archive.flush_to_disk().unwrap();
     }
 }
 
 #[test]
-fn a_hunt_ends_in_time() {
+fn hunt_times_out() {
     let folder = tempfile::tempdir().unwrap();
-    let archive = archive(folder.path(), &events(&[(0, 1, 1, 2, 0)]), 1);
-    let short = Limits { time: std::time::Duration::ZERO, ..Limits::default() };
-    let ended = run(&archive, hunt_for(Span::ALL, &[]), short, &Progress::default());
-    assert!(matches!(ended, Err(ArchiveError::Timeout)), "{ended:?}");
+    let archive = build_archive(folder.path(), &raw_events(&[(0, 1, 1, 2, 0)]), 1);
+    let short = SearchLimits { time: std::time::Duration::ZERO, ..SearchLimits::default() };
+    let result = run(&archive, new_hunt(Span::ALL, &[]), short, &SearchProgress::default());
+    assert!(matches!(result, Err(ArchiveError::Timeout)), "{result:?}");
 }
 
 #[test]
-fn a_forecast_counts_what_rules_would_have_raised_and_keeps_to_its_bounds() {
+fn forecast_counts_alerts_within_limits() {
     let folder = tempfile::tempdir().unwrap();
     // An export an hour, for a day.
-    let acts = vec![(3_600, 1, 1, 2, 0); 24];
-    let archive = archive(folder.path(), &events(&acts), 7);
+    let actions = vec![(3_600, 1, 1, 2, 0); 24];
+    let archive = build_archive(folder.path(), &raw_events(&actions), 7);
     let forecast = |events_max: usize, seconds: u64| {
-        let bounds = Bounds { events_max, time: std::time::Duration::from_secs(seconds) };
-        let report = archive::forecast::run(&archive, &rules(), Span::ALL, bounds);
+        let limits = ForecastLimits { events_max, timeout: std::time::Duration::from_secs(seconds) };
+        let report = archive::forecast::run(&archive, &rules(), Span::ALL, limits);
         report.forecast().get("export").map(|forecast| (forecast.alerts, forecast.per_day.round() as u64))
     };
     assert_eq!(forecast(usize::MAX, 60), Some((24, 25)));
@@ -279,16 +287,16 @@ fn a_forecast_counts_what_rules_would_have_raised_and_keeps_to_its_bounds() {
 }
 
 #[test]
-fn a_forecast_knows_whose_events_are_and_believes_no_clock_that_is_ahead() {
+fn forecast_uses_owner_and_ignores_future_timestamps() {
     let folder = tempfile::tempdir().unwrap();
-    let mut arrived = events(&vec![(3_600, 1, 1, 2, 0); 24]);
+    let mut arrivals = raw_events(&vec![(3_600, 1, 1, 2, 0); 24]);
     // One more event, which claims to have happened in 2099.
-    let (received_ms, mut ahead) = arrived[23].clone();
+    let (received_ms, mut ahead) = arrivals[23].clone();
     ahead.bytes = String::from_utf8_lossy(&ahead.bytes).replace(&received_ms.to_string(), "4070908800000").into();
     ahead.position = Some(Position { stream: "events/0".into(), sequence: 12 });
-    arrived.push((received_ms, ahead));
-    let archive = archive(folder.path(), &arrived, 7);
-    let report = archive::forecast::run(&archive, &rules(), Span::ALL, Bounds::default());
+    arrivals.push((received_ms, ahead));
+    let archive = build_archive(folder.path(), &arrivals, 7);
+    let report = archive::forecast::run(&archive, &rules(), Span::ALL, ForecastLimits::default());
     let per_day = report.forecast().get("owned").map(|forecast| forecast.per_day.round() as u64);
     assert_eq!(per_day, Some(26));
 }

@@ -177,7 +177,7 @@ impl Topics {
         };
         let records = Arc::new(Records::new(node()));
         let processing = Arc::new(Processing::new(node()));
-        records.locate_engine_with(archive::searcher::program);
+        records.locate_engine_with(archive::searcher::find_binary);
         let bucket_feed = Arc::new(Feed { recordings: Arc::clone(&recordings), records: Arc::clone(&records) });
         let detection = Arc::new(Detection::new(node(), rules));
         let assessor =

@@ -2,7 +2,7 @@
 //! goes to the new one, so nothing is interrupted.
 
 use crate::sink::{Bulk, Notification, Refused, Roll, Sink};
-use archive::export::Row;
+use archive::export::ExportRow;
 use async_trait::async_trait;
 use parking_lot::RwLock;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl Bulk for Switch {
     fn roll(&self) -> Roll {
         self.current().bulk().map(|bulk| bulk.roll()).unwrap_or_default()
     }
-    async fn put(&self, owners: &[String], rows: Arc<Vec<Row>>) -> Result<(), Refused> {
+    async fn put(&self, owners: &[String], rows: Arc<Vec<ExportRow>>) -> Result<(), Refused> {
         let sink = self.current();
         sink.bulk().ok_or_else(|| Refused::Later("the sink's type has changed".into()))?.put(owners, rows).await
     }

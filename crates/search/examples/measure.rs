@@ -3,8 +3,8 @@
 //! Run it with `cargo run --release -p search --example measure -- [EVENTS]`. It generates one event a millisecond, of
 //! about 400 bytes, from 1,000 users and 10,000 addresses.
 
-use archive::question::{Ask, Limits, Progress, Question};
-use archive::{Archive, Entry, LocalArchive, Span, Tenants};
+use archive::query::{QueryText, SearchLimits, SearchProgress, SearchQuery};
+use archive::{Archive, ArchiveEntry, LocalArchive, Span, Tenants};
 use events::normalise::normalise;
 use events::{Position, RawEvent, SourceKind};
 use std::sync::Arc;
@@ -51,17 +51,17 @@ fn main() {
             let raw = raw(sequence);
             raw_bytes += raw.bytes.len() as u64;
             let event = normalise(&raw).expect("cannot parse the generated event");
-            archive.take(
+            archive.append(
                 "audit/eu-0",
                 sequence,
-                Some(Entry { tenant: "acme".into(), source: raw.source, event }),
+                Some(ArchiveEntry { tenant: "acme".into(), source: raw.source, event }),
                 START_MS,
             );
-            if archive.is_full() {
-                archive.roll().expect("cannot write an archive file");
+            if archive.is_buffer_full() {
+                archive.flush_to_disk().expect("cannot write an archive file");
             }
         }
-        archive.roll().expect("cannot write an archive file");
+        archive.flush_to_disk().expect("cannot write an archive file");
         raw_bytes
     });
     println!("{:<60} {:9.0} events/s", "", count as f64 / seconds);
@@ -75,27 +75,32 @@ fn main() {
     timed("compact", || archive.compact(u64::MAX / 4, || true).expect("cannot compact the archive"));
     println!("in {} files {:.0} bytes an event", archive.files().len(), size(&archive));
     for ask in [
-        Ask::Text("address:10.3.7.1".into()),
-        Ask::Text("address:192.0.2.1".into()),
-        Ask::Text("user:user-77 operation:login.failed".into()),
-        Ask::Text("unmapped.node:eu-2 user:user-77".into()),
-        Ask::Text("\"o-4711\"".into()),
-        Ask::Sql(
+        QueryText::Text("address:10.3.7.1".into()),
+        QueryText::Text("address:192.0.2.1".into()),
+        QueryText::Text("user:user-77 operation:login.failed".into()),
+        QueryText::Text("unmapped.node:eu-2 user:user-77".into()),
+        QueryText::Text("\"o-4711\"".into()),
+        QueryText::Sql(
             "SELECT user_name, count(*) AS n FROM events GROUP BY 1 ORDER BY 2 DESC LIMIT 10".into(),
             Default::default(),
         ),
     ] {
-        let progress = Arc::new(Progress::default());
-        let question = Question {
+        let progress = Arc::new(SearchProgress::default());
+        let question = SearchQuery {
             tenants: Tenants::one("acme"),
             audit: Tenants::All.into(),
             span: Span::ALL,
-            ask: ask.clone(),
+            text: ask.clone(),
             rows_max: 1000,
         };
         let (answer, _) = timed(&format!("{ask:?}").chars().take(58).collect::<String>(), || {
-            search::run(archive.snapshot(&question.tenants, question.span), &question, Limits::default(), &progress)
-                .expect("search failed")
+            search::run(
+                archive.snapshot(&question.tenants, question.span),
+                &question,
+                SearchLimits::default(),
+                &progress,
+            )
+            .expect("search failed")
         });
         println!("    {} rows, {} read", answer.rows.len(), progress.rows_read.load(Ordering::Relaxed));
     }

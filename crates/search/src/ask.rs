@@ -9,7 +9,7 @@
 
 use super::functions;
 use archive::ArchiveError;
-use archive::row::{BLOOM, schema, time_type};
+use archive::row::{BLOOM_COLUMNS, schema, time_type};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::Like;
@@ -154,7 +154,7 @@ pub(super) fn known_names() -> impl Iterator<Item = String> {
 }
 
 fn invalid(why: impl Into<String>) -> ArchiveError {
-    ArchiveError::Question(why.into())
+    ArchiveError::InvalidQuery(why.into())
 }
 
 /// Parses a query. Returns `None` for the empty query, which matches every event.
@@ -415,8 +415,8 @@ fn text_term(column: &str, op: Op, value: &str) -> Result<Expr, ArchiveError> {
     if value.contains(['*', '?']) {
         return Ok(like(col(column), value));
     }
-    // User, address and host (`BLOOM`) are stored in lower case, so that bloom filters apply.
-    if BLOOM.contains(&column) {
+    // User, address and host (`BLOOM_COLUMNS`) are stored in lower case, so that bloom filters apply.
+    if BLOOM_COLUMNS.contains(&column) {
         return Ok(col(column).eq(lit(value.to_lowercase())));
     }
     Ok(like(col(column), value))
@@ -508,7 +508,7 @@ mod tests {
         for query in
             ["(", ")", "a)", "user:", "or a", "a or", "severity:high", "time>yesterday", "\"open", "user>3", "not"]
         {
-            assert!(matches!(parse(query), Err(ArchiveError::Question(_))), "{query}");
+            assert!(matches!(parse(query), Err(ArchiveError::InvalidQuery(_))), "{query}");
         }
         assert!(parse(&"(".repeat(100)).is_err());
         assert!(parse(&"a ".repeat(1000)).is_err());

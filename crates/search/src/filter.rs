@@ -88,15 +88,15 @@ impl PruningStatistics for Groups<'_> {
         self.0.len()
     }
     fn null_counts(&self, column: &Column) -> Option<ArrayRef> {
-        self.0.nulls(&column.name)
+        self.0.null_counts(&column.name)
     }
     fn row_counts(&self) -> Option<ArrayRef> {
-        Some(self.0.rows())
+        Some(self.0.row_counts())
     }
     fn contained(&self, column: &Column, values: &HashSet<ScalarValue>) -> Option<BooleanArray> {
         // Bloom filters cover texts only, and can only prove absence. Everything else is unknown (null).
         let texts: Option<Vec<&str>> = values.iter().map(|value| value.try_as_str().flatten()).collect();
-        let found = self.0.may_hold(&column.name, &texts?)?;
+        let found = self.0.may_contain(&column.name, &texts?)?;
         Some(found.into_iter().map(|found| (found == Some(false)).then_some(false)).collect())
     }
 }

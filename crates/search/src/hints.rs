@@ -4,7 +4,7 @@
 //! Only events that the caller may see are examined, so hints reveal nothing about others.
 
 use super::scan::EventsTable;
-use super::{ArchiveError, Limits, Progress, Question, ask, functions, session};
+use super::{ArchiveError, SearchLimits, SearchProgress, SearchQuery, ask, functions, session};
 use crate::session::map_error;
 use archive::Snapshot;
 use datafusion::arrow::array::AsArray as _;
@@ -25,11 +25,11 @@ const SAMPLE_MAX: usize = 500;
 /// Returns the hints for a query that found these rows.
 pub(super) async fn find(
     snapshot: &Snapshot,
-    question: &Question,
+    question: &SearchQuery,
     text: &str,
     rows: &[Value],
-    limits: Limits,
-    progress: &Arc<Progress>,
+    limits: SearchLimits,
+    progress: &Arc<SearchProgress>,
 ) -> Result<Vec<String>, ArchiveError> {
     let sample = async |expr: Option<Expr>, rows: usize| sample(snapshot, question, expr, rows, limits, progress).await;
     let mut notes = Vec::new();
@@ -56,11 +56,11 @@ pub(super) async fn find(
 /// Reads the fields of up to `rows_max` matching events, in any order.
 async fn sample(
     snapshot: &Snapshot,
-    question: &Question,
+    question: &SearchQuery,
     expr: Option<Expr>,
     rows_max: usize,
-    limits: Limits,
-    progress: &Arc<Progress>,
+    limits: SearchLimits,
+    progress: &Arc<SearchProgress>,
 ) -> Result<Vec<RecordBatch>, ArchiveError> {
     let map_error = |error| map_error(error, limits);
     let table = EventsTable::new(snapshot.clone(), question.span, &question.audit, Arc::clone(progress));
@@ -73,7 +73,7 @@ async fn sample(
     let mut stream = frame.execute_stream().await.map_err(map_error)?;
     let mut batches = Vec::new();
     while let Some(batch) = stream.try_next().await.map_err(map_error)? {
-        progress.end()?;
+        progress.check()?;
         if batch.num_rows() > 0 {
             batches.push(batch);
         }

@@ -1,6 +1,6 @@
 //! Searches: DataFusion runs a query over the events of some tenants and a time span, within limits.
 //!
-//! Read [`run`] first. It takes a query ([`archive::question::Question`]), which the search process reads from the
+//! Read [`run`] first. It takes a query ([`archive::query::SearchQuery`]), which the search process reads from the
 //! node. A [`Snapshot`] has the files and the events not yet in files (`open`). `progress.check()` fails once the
 //! search is cancelled or has timed out.
 //!
@@ -19,7 +19,9 @@ mod sql;
 pub mod tables;
 
 use archive::layout::HOUR_MS;
-use archive::question::{ANSWER_BYTES_MAX, Answer, Ask, Limits, Progress, QUESTION_BYTES_MAX, Question, ROWS_MAX};
+use archive::query::{
+    QUERY_BYTES_MAX, QueryText, RESULT_BYTES_MAX, ROWS_MAX, SearchLimits, SearchProgress, SearchQuery, SearchResult,
+};
 use archive::{ArchiveError, Snapshot, Span, Tenants, row};
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::DataType;
@@ -49,37 +51,37 @@ const STEP_HOURS: (usize, usize) = (1, 48);
 /// Runs a query over the events of a snapshot. Blocks the thread until it is done, cancelled or out of time.
 pub fn run(
     snapshot: Snapshot,
-    question: &Question,
-    limits: Limits,
-    progress: &Arc<Progress>,
-) -> Result<Answer, ArchiveError> {
-    let text = match &question.ask {
-        Ask::Text(text) | Ask::Sql(text, _) | Ask::Histogram(text, _) => text,
+    question: &SearchQuery,
+    limits: SearchLimits,
+    progress: &Arc<SearchProgress>,
+) -> Result<SearchResult, ArchiveError> {
+    let text = match &question.text {
+        QueryText::Text(text) | QueryText::Sql(text, _) | QueryText::Histogram(text, _) => text,
     };
-    if text.len() > QUESTION_BYTES_MAX {
-        return Err(ArchiveError::Question(format!("longer than {QUESTION_BYTES_MAX} bytes")));
+    if text.len() > QUERY_BYTES_MAX {
+        return Err(ArchiveError::InvalidQuery(format!("longer than {QUERY_BYTES_MAX} bytes")));
     }
     progress.files_total.store(snapshot.files.len() as u64, Ordering::Relaxed);
     // The engine runs on this thread alone, in a runtime of its own.
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(|error| ArchiveError::Disk { path: "a thread".into(), error })?;
-    progress.limit(limits.time);
+    progress.set_timeout(limits.time);
     runtime.block_on(async {
-        match &question.ask {
-            Ask::Text(text) => {
+        match &question.text {
+            QueryText::Text(text) => {
                 let mut answer = newest(snapshot.clone(), question, ask::parse(text)?, limits, progress).await?;
-                let progress = Arc::new(Progress::default());
-                progress.limit(HINTS_TIMEOUT);
+                let progress = Arc::new(SearchProgress::default());
+                progress.set_timeout(HINTS_TIMEOUT);
                 let notes = hints::find(&snapshot, question, text, &answer.rows, limits, &progress).await;
                 answer.notes = notes.unwrap_or_default();
                 Ok(answer)
             }
-            Ask::Sql(text, dialect) => run_sql(snapshot, question, (text, *dialect), limits, progress).await,
-            Ask::Histogram(text, interval_ms) => {
+            QueryText::Sql(text, dialect) => run_sql(snapshot, question, (text, *dialect), limits, progress).await,
+            QueryText::Histogram(text, interval_ms) => {
                 let table = EventsTable::new(snapshot, question.span, &question.audit, Arc::clone(progress));
                 let frame = histogram(&session::context(limits)?, table, ask::parse(text)?, *interval_ms);
                 let frame = frame.map_err(|error| map_error(error, limits))?;
-                let mut answer = Answer::default();
+                let mut answer = SearchResult::default();
                 collect(frame, question.rows_max.min(ROWS_MAX), limits, &mut answer, progress).await?;
                 Ok(answer)
             }
@@ -89,14 +91,14 @@ pub fn run(
 
 async fn run_sql(
     snapshot: Snapshot,
-    question: &Question,
+    question: &SearchQuery,
     (text, dialect): (&str, Dialect),
-    limits: Limits,
-    progress: &Arc<Progress>,
-) -> Result<Answer, ArchiveError> {
+    limits: SearchLimits,
+    progress: &Arc<SearchProgress>,
+) -> Result<SearchResult, ArchiveError> {
     let table = EventsTable::new(snapshot, question.span, &question.audit, Arc::clone(progress));
     let rows_max = question.rows_max.min(ROWS_MAX);
-    let mut answer = Answer::default();
+    let mut answer = SearchResult::default();
     let frame = plan_sql(text, &environment(table, dialect, rows_max + 1), session::builder(limits)?).await;
     collect(frame.map_err(|error| map_error(error, limits))?, rows_max, limits, &mut answer, progress).await?;
     Ok(answer)
@@ -111,7 +113,7 @@ fn environment(table: EventsTable, dialect: Dialect, rows_max: usize) -> Environ
         dialect,
         zone,
         rows_max,
-        lower_case: &row::BLOOM,
+        lower_case: &row::BLOOM_COLUMNS,
         session: None,
         constants: Vec::new(),
         inferred: Default::default(),
@@ -151,21 +153,21 @@ fn histogram(
 /// Finds the newest matching events: reads backwards from the newest hours until there are enough.
 async fn newest(
     snapshot: Snapshot,
-    question: &Question,
+    question: &SearchQuery,
     expr: Option<Expr>,
-    limits: Limits,
-    progress: &Arc<Progress>,
-) -> Result<Answer, ArchiveError> {
+    limits: SearchLimits,
+    progress: &Arc<SearchProgress>,
+) -> Result<SearchResult, ArchiveError> {
     let context = session::context(limits)?;
     let rows_max = question.rows_max.min(ROWS_MAX);
-    let mut answer = Answer::default();
+    let mut answer = SearchResult::default();
     for step in steps(&snapshot, question.span) {
         let (regular, others): (Vec<_>, Vec<_>) =
-            snapshot.files.iter().cloned().partition(|file| !file.name.stray && file.may_hold(step));
+            snapshot.files.iter().cloned().partition(|file| !file.name.stray && file.may_contain(step));
         // Stray files hold events received long after they happened, from any time, so every step includes them.
         let strays = others.into_iter().filter(|file| file.name.stray);
         let files = regular.into_iter().chain(strays).collect();
-        let part = Snapshot { files, open: snapshot.open.clone() };
+        let part = Snapshot { files, buffered: snapshot.buffered.clone() };
         let table = EventsTable::new(part, step, &question.audit, Arc::clone(progress));
         let mut frame = context.read_table(Arc::new(table)).map_err(|error| map_error(error, limits))?;
         if let Some(expr) = expr.clone() {
@@ -222,9 +224,9 @@ fn parse_fields(row: &mut Value) {
 async fn collect(
     frame: DataFrame,
     rows_max: usize,
-    limits: Limits,
-    answer: &mut Answer,
-    progress: &Progress,
+    limits: SearchLimits,
+    answer: &mut SearchResult,
+    progress: &SearchProgress,
 ) -> Result<(), ArchiveError> {
     let map_error = |error| map_error(error, limits);
     if answer.columns.is_empty() {
@@ -237,15 +239,15 @@ async fn collect(
     let plan = plan.await.map_err(map_error)?;
     let mut stream = datafusion::physical_plan::execute_stream(plan, context).map_err(map_error)?;
     while let Some(batch) = stream.try_next().await.map_err(map_error)? {
-        progress.end()?;
+        progress.check()?;
         for line in json(&batch)?.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            if answer.rows.len() >= rows_max || answer.size_bytes >= ANSWER_BYTES_MAX {
+            if answer.rows.len() >= rows_max || answer.size_bytes >= RESULT_BYTES_MAX {
                 answer.truncated = true;
                 return Ok(());
             }
             answer.size_bytes += line.len();
-            let row = serde_json::from_slice(line).map_err(|error| ArchiveError::Question(error.to_string()))?;
-            Progress::count(&progress.rows_matched, 1);
+            let row = serde_json::from_slice(line).map_err(|error| ArchiveError::InvalidQuery(error.to_string()))?;
+            SearchProgress::increment(&progress.rows_matched, 1);
             answer.rows.push(row);
         }
     }
@@ -255,16 +257,16 @@ async fn collect(
 fn json(batch: &RecordBatch) -> Result<Vec<u8>, ArchiveError> {
     let mut writer = LineDelimitedWriter::new(Vec::new());
     let written = writer.write(batch).and_then(|()| writer.finish());
-    written.map_err(|error| ArchiveError::Question(format!("the result cannot be encoded as JSON: {error}")))?;
+    written.map_err(|error| ArchiveError::InvalidQuery(format!("the result cannot be encoded as JSON: {error}")))?;
     Ok(writer.into_inner())
 }
 
 /// Validates a query without reading any data.
-pub fn check(ask: &Ask) -> Result<(), ArchiveError> {
-    let limits = Limits::default();
+pub fn check(ask: &QueryText) -> Result<(), ArchiveError> {
+    let limits = SearchLimits::default();
     match ask {
-        Ask::Text(text) | Ask::Histogram(text, _) => ask::parse(text).map(|_| ()),
-        Ask::Sql(text, dialect) => {
+        QueryText::Text(text) | QueryText::Histogram(text, _) => ask::parse(text).map(|_| ()),
+        QueryText::Sql(text, dialect) => {
             let table = EventsTable::new(Snapshot::default(), Span::ALL, &Tenants::All.into(), Arc::default());
             let checked = sql::parse(text).and_then(|query| sql::check(&query, &environment(table, *dialect, 0)));
             checked.map_err(|error| map_error(error, limits))

@@ -5,8 +5,8 @@
 //! With the argument `tables`, it runs a query over a tenant's tables instead; see `model::sql`.
 
 use archive::ArchiveError;
-use archive::question::{Ask, Limits, Progress};
-use archive::searcher::{Counts, Message, PROGRESS_INTERVAL, Work, read_line, write_line};
+use archive::query::{QueryText, SearchLimits, SearchProgress};
+use archive::searcher::{PROGRESS_INTERVAL, ProgressReport, SearchRequest, SearcherMessage, read_line, write_line};
 use model::sql::port::CatalogTable;
 use model::sql::{self, ExecutorRequest, Query, RowBatch, Scan, TableSchema};
 use parking_lot::Mutex;
@@ -38,22 +38,22 @@ fn main() -> ExitCode {
 fn serve() -> io::Result<()> {
     let mut input = io::stdin().lock();
     let ended = || io::Error::new(io::ErrorKind::UnexpectedEof, "no query on standard input");
-    let (ask, limits): (Ask, Limits) = read_line(&mut input)?.ok_or_else(ended)?;
+    let (ask, limits): (QueryText, SearchLimits) = read_line(&mut input)?.ok_or_else(ended)?;
     limit_memory(limits);
     let output = Arc::new(Mutex::new(io::stdout()));
     if let Err(error) = check(&ask) {
-        return write_line(&mut *output.lock(), &Message::Failed(Counts::default(), error.into()));
+        return write_line(&mut *output.lock(), &SearcherMessage::Failed(ProgressReport::default(), error.into()));
     }
-    write_line(&mut *output.lock(), &Message::Ready)?;
+    write_line(&mut *output.lock(), &SearcherMessage::Ready)?;
     // The node closes the input if it no longer needs the result.
-    let Some(work) = read_line::<Work>(&mut input)? else { return Ok(()) };
-    let progress = Arc::new(Progress::default());
+    let Some(work) = read_line::<SearchRequest>(&mut input)? else { return Ok(()) };
+    let progress = Arc::new(SearchProgress::default());
     report_progress(Arc::clone(&output), Arc::clone(&progress));
     let answer = run(&work, input, &progress);
-    let counts = Counts::of(&progress);
+    let counts = ProgressReport::from_progress(&progress);
     let message = match answer {
-        Ok(answer) => Message::Answer(counts, answer),
-        Err(error) => Message::Failed(counts, error.into()),
+        Ok(answer) => SearcherMessage::Answer(counts, answer),
+        Err(error) => SearcherMessage::Failed(counts, error.into()),
     };
     // The lock is held until the process exits, so that nothing follows the result.
     let mut output = output.lock();
@@ -63,28 +63,32 @@ fn serve() -> io::Result<()> {
 
 /// Validates a query, and exits if that takes too long. The node's timeout starts only with the search itself.
 #[expect(clippy::disallowed_methods, reason = "this process is not simulated, and needs a watchdog thread")]
-fn check(ask: &Ask) -> Result<(), ArchiveError> {
+fn check(ask: &QueryText) -> Result<(), ArchiveError> {
     let (_checking, ended) = mpsc::channel::<()>();
     std::thread::spawn(move || {
         if ended.recv_timeout(CHECK_TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
-            let error = ArchiveError::Question("the query takes too long to plan: split it".into());
-            let _ = write_line(&mut io::stdout(), &Message::Failed(Counts::default(), error.into()));
+            let error = ArchiveError::InvalidQuery("the query takes too long to plan: split it".into());
+            let _ = write_line(&mut io::stdout(), &SearcherMessage::Failed(ProgressReport::default(), error.into()));
             std::process::exit(0);
         }
     });
     search::check(ask)
 }
 
-fn run(work: &Work, input: StdinLock<'_>, progress: &Arc<Progress>) -> Result<archive::question::Answer, ArchiveError> {
+fn run(
+    work: &SearchRequest,
+    input: StdinLock<'_>,
+    progress: &Arc<SearchProgress>,
+) -> Result<archive::query::SearchResult, ArchiveError> {
     let lost =
         |error| ArchiveError::Disk { path: "the events of the last minute".into(), error: io::Error::other(error) };
     let snapshot = work.snapshot(input).map_err(lost)?;
-    search::run(snapshot, &work.question, work.limits, progress)
+    search::run(snapshot, &work.query, work.limits, progress)
 }
 
 fn serve_tables() -> io::Result<()> {
     let query: Query = sql::receive(&mut io::stdin())?;
-    limit_memory(Limits { memory_bytes: query.memory_bytes, time: query.timeout });
+    limit_memory(SearchLimits { memory_bytes: query.memory_bytes, time: query.timeout });
     // Joins and functions build values that the engine does not account for.
     let limit = Some(DATA_OVERHEAD_BYTES + 2 * query.memory_bytes as u64);
     let _ = setrlimit(Resource::Data, Rlimit { current: limit, maximum: limit });
@@ -148,11 +152,12 @@ fn exit_with_node() {
 
 /// Reports the progress regularly from a second thread, also while the engine is busy.
 #[expect(clippy::disallowed_methods, reason = "this process is not simulated, and the engine blocks the main thread")]
-fn report_progress(output: Arc<Mutex<Stdout>>, progress: Arc<Progress>) {
+fn report_progress(output: Arc<Mutex<Stdout>>, progress: Arc<SearchProgress>) {
     std::thread::spawn(move || {
         loop {
             std::thread::sleep(PROGRESS_INTERVAL);
-            let sent = write_line(&mut *output.lock(), &Message::Progress(Counts::of(&progress)));
+            let sent =
+                write_line(&mut *output.lock(), &SearcherMessage::Progress(ProgressReport::from_progress(&progress)));
             // The node is gone, so nobody waits for the result.
             if sent.is_err() {
                 std::process::exit(1);
@@ -162,7 +167,7 @@ fn report_progress(output: Arc<Mutex<Stdout>>, progress: Arc<Progress>) {
 }
 
 /// Limits this process's memory, and makes the OOM killer choose it before the node. Failures to do so are ignored.
-fn limit_memory(limits: Limits) {
+fn limit_memory(limits: SearchLimits) {
     let limit = Some(OVERHEAD_BYTES + 2 * limits.memory_bytes as u64);
     let _ = setrlimit(Resource::As, Rlimit { current: limit, maximum: limit });
     // If a whole container is killed at once, this would make the node the first victim of its machine.

@@ -1,14 +1,14 @@
 //! The table `events`: events not yet in files, then files, read one after the other and filtered while reading.
 
-use super::Progress;
+use super::SearchProgress;
 use crate::filter::Filter;
 use crate::sql::conjunction;
 use archive::Span;
 use archive::archive::FileEntry;
-use archive::audit::RECORDS;
-use archive::read::{Batches, Opened};
+use archive::audit::RECORD_MARKER;
+use archive::read::{Batches, FileReader};
 use archive::row::{AUDIT, DATASTORE, schema, time_type};
-use archive::{Audit, Snapshot, Tenants};
+use archive::{AuditScope, Snapshot, Tenants};
 use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
@@ -31,17 +31,17 @@ use std::sync::Arc;
 pub(super) struct EventsTable {
     snapshot: Snapshot,
     restrictions: Vec<Expr>,
-    progress: Arc<Progress>,
+    progress: Arc<SearchProgress>,
 }
 
 impl EventsTable {
-    pub(super) fn new(mut snapshot: Snapshot, span: Span, audit: &Audit, progress: Arc<Progress>) -> Self {
+    pub(super) fn new(mut snapshot: Snapshot, span: Span, audit: &AuditScope, progress: Arc<SearchProgress>) -> Self {
         let mut restrictions = vec![col("time").gt_eq(timestamp(span.from_ms)), col("time").lt(timestamp(span.to_ms))];
         // Audit log entries need a permission of their own: their tenant is in `audit.full`, or it is in
         // `audit.without_records` and they name no record. Other events pass.
-        if audit.whole != Tenants::All {
-            let plain = in_tenants(&audit.plain).and(names_no_record());
-            restrictions.push(col("source").not_eq(lit(AUDIT)).or(in_tenants(&audit.whole)).or(plain));
+        if audit.full != Tenants::All {
+            let plain = in_tenants(&audit.without_records).and(names_no_record());
+            restrictions.push(col("source").not_eq(lit(AUDIT)).or(in_tenants(&audit.full)).or(plain));
         }
         // The newest files come first, so that a query with a limit gets recent events.
         snapshot.files.sort_by_key(|file| std::cmp::Reverse((file.partition.hour, file.name.epoch)));
@@ -57,9 +57,9 @@ fn in_tenants(tenants: &Tenants) -> Expr {
     }
 }
 
-/// Matches audit entries that are not operations on records (`DATASTORE`) and name no record, as [`Audit`] does.
+/// Matches audit entries that are not operations on records (`DATASTORE`) and name no record, as [`AuditScope`] does.
 fn names_no_record() -> Expr {
-    let named = col("resource").like(lit(format!("%{RECORDS}%")));
+    let named = col("resource").like(lit(format!("%{RECORD_MARKER}%")));
     col("class_uid").not_eq(lit(DATASTORE.cast_signed())).and(named.is_not_true())
 }
 
@@ -116,7 +116,7 @@ struct ScanExec {
     columns: Vec<usize>,
     filter: Arc<Filter>,
     limit: Option<usize>,
-    progress: Arc<Progress>,
+    progress: Arc<SearchProgress>,
     properties: Arc<PlanProperties>,
 }
 
@@ -148,7 +148,7 @@ impl ExecutionPlan for ScanExec {
     fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let scan = Scan {
             files: self.snapshot.files.iter().cloned().collect(),
-            open: self.snapshot.open.iter().cloned().collect(),
+            open: self.snapshot.buffered.iter().cloned().collect(),
             columns: self.columns.clone(),
             filter: Arc::clone(&self.filter),
             rows_left: self.limit.unwrap_or(usize::MAX),
@@ -161,7 +161,7 @@ impl ExecutionPlan for ScanExec {
 
 /// A file that is being read: the row groups left that statistics do not rule out, and the batches of the current one.
 struct OpenFile {
-    opened: Opened,
+    opened: FileReader,
     groups: VecDeque<usize>,
     batches: Option<Batches>,
 }
@@ -173,7 +173,7 @@ struct Scan {
     columns: Vec<usize>,
     filter: Arc<Filter>,
     rows_left: usize,
-    progress: Arc<Progress>,
+    progress: Arc<SearchProgress>,
     /// The entry keeps the file from being removed while it is read.
     file: Option<(Arc<FileEntry>, OpenFile)>,
 }
@@ -182,7 +182,7 @@ impl Iterator for Scan {
     type Item = Result<RecordBatch>;
     fn next(&mut self) -> Option<Self::Item> {
         while self.rows_left > 0 {
-            if let Err(why) = self.progress.end() {
+            if let Err(why) = self.progress.check() {
                 return Some(Err(DataFusionError::External(Box::new(why))));
             }
             let batch = match self.step() {
@@ -205,18 +205,18 @@ impl Scan {
     /// that cannot be read is recorded in `progress` and skipped; an error of the filter fails the query.
     fn step(&mut self) -> Result<Option<RecordBatch>> {
         if let Some(batch) = self.open.pop_front() {
-            Progress::count(&self.progress.rows_read, batch.num_rows());
+            SearchProgress::increment(&self.progress.rows_read, batch.num_rows());
             return Ok(Some(self.filter.apply(&batch)?.project(&self.columns)?));
         }
         if self.file.is_none() {
             let Some(entry) = self.files.pop_front() else { return Ok(None) };
-            Progress::count(&self.progress.files_done, 1);
-            match Opened::open(&entry).and_then(|opened| {
-                let groups = opened.groups(Some(&*self.filter))?.into();
+            SearchProgress::increment(&self.progress.files_done, 1);
+            match FileReader::open(&entry).and_then(|opened| {
+                let groups = opened.row_groups(Some(&*self.filter))?.into();
                 Ok(OpenFile { opened, groups, batches: None })
             }) {
                 Ok(file) => self.file = Some((entry, file)),
-                Err(error) => self.progress.skip(&error),
+                Err(error) => self.progress.record_skipped(&error),
             }
         }
         let Some((_, file)) = &mut self.file else { return Ok(Some(self.empty_batch())) };
@@ -227,7 +227,7 @@ impl Scan {
                 if let Some(fault) = self.filter.take_error() {
                     return Err(DataFusionError::Execution(fault));
                 }
-                self.progress.skip(&error);
+                self.progress.record_skipped(&error);
                 self.file = None;
             }
         }
@@ -245,15 +245,15 @@ impl OpenFile {
         &mut self,
         columns: &[usize],
         filter: &Arc<Filter>,
-        progress: &Progress,
+        progress: &SearchProgress,
     ) -> std::result::Result<Option<RecordBatch>, archive::ArchiveError> {
         loop {
             if let Some(batch) = self.batches.as_mut().and_then(Iterator::next) {
                 return batch.map(|batch| Some(ordered(batch, columns)));
             }
             let Some(group) = self.groups.pop_front() else { return Ok(None) };
-            let rows = usize::try_from(self.opened.rows(group)).unwrap_or(usize::MAX);
-            Progress::count(&progress.rows_read, rows);
+            let rows = usize::try_from(self.opened.row_count(group)).unwrap_or(usize::MAX);
+            SearchProgress::increment(&progress.rows_read, rows);
             self.batches = Some(self.opened.read(group, columns, Some(Arc::clone(filter) as _))?);
         }
     }

@@ -1,6 +1,6 @@
 //! DataFusion's session: bounded memory, one thread and no spilling to disk.
 
-use super::{ArchiveError, Limits};
+use super::{ArchiveError, SearchLimits};
 use crate::sql::refusal;
 use datafusion::error::DataFusionError;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
@@ -17,7 +17,7 @@ pub(super) fn config() -> SessionConfig {
     config
 }
 
-fn runtime(limits: Limits) -> Result<Arc<RuntimeEnv>, ArchiveError> {
+fn runtime(limits: SearchLimits) -> Result<Arc<RuntimeEnv>, ArchiveError> {
     RuntimeEnvBuilder::new()
         .with_memory_pool(Arc::new(GreedyMemoryPool::new(limits.memory_bytes)))
         .with_disk_manager_builder(DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled))
@@ -26,29 +26,29 @@ fn runtime(limits: Limits) -> Result<Arc<RuntimeEnv>, ArchiveError> {
 }
 
 /// Returns a builder for a session without tables, file formats or registered functions.
-pub(super) fn builder(limits: Limits) -> Result<SessionStateBuilder, ArchiveError> {
+pub(super) fn builder(limits: SearchLimits) -> Result<SessionStateBuilder, ArchiveError> {
     Ok(SessionStateBuilder::new().with_config(config()).with_runtime_env(runtime(limits)?))
 }
 
 /// Creates the session of a search.
-pub(super) fn context(limits: Limits) -> Result<SessionContext, ArchiveError> {
+pub(super) fn context(limits: SearchLimits) -> Result<SessionContext, ArchiveError> {
     Ok(SessionContext::new_with_state(builder(limits)?.build()))
 }
 
 /// Creates the context of one plan, with its own memory pool.
-pub(super) fn task(limits: Limits) -> Result<TaskContext, ArchiveError> {
+pub(super) fn task(limits: SearchLimits) -> Result<TaskContext, ArchiveError> {
     Ok(TaskContext::default().with_session_config(config()).with_runtime(runtime(limits)?))
 }
 
 /// Converts an error of the engine into one for the caller.
-pub(crate) fn map_error(error: DataFusionError, limits: Limits) -> ArchiveError {
+pub(crate) fn map_error(error: DataFusionError, limits: SearchLimits) -> ArchiveError {
     match error.find_root() {
-        DataFusionError::ResourcesExhausted(_) => ArchiveError::Memory(limits.memory_bytes),
+        DataFusionError::ResourcesExhausted(_) => ArchiveError::OutOfMemory(limits.memory_bytes),
         root @ DataFusionError::External(why) => match why.downcast_ref() {
             Some(ArchiveError::Cancelled) => ArchiveError::Cancelled,
             Some(ArchiveError::Timeout) => ArchiveError::Timeout,
-            _ => ArchiveError::Question(refusal::message(root)),
+            _ => ArchiveError::InvalidQuery(refusal::message(root)),
         },
-        root => ArchiveError::Question(refusal::message(root)),
+        root => ArchiveError::InvalidQuery(refusal::message(root)),
     }
 }

@@ -5,8 +5,8 @@
 #[path = "../../archive/tests/common/mod.rs"]
 mod common;
 
-use archive::question::{Answer, Ask, Limits, Progress, Question};
-use archive::{Archive, ArchiveError, Audit, LocalArchive, Span, Tenants};
+use archive::query::{QueryText, SearchLimits, SearchProgress, SearchQuery, SearchResult};
+use archive::{Archive, ArchiveError, AuditScope, LocalArchive, Span, Tenants};
 use common::{NOW_MS, event, filled, leaf, leaf_of};
 use events::{Position, RawEvent, SourceKind};
 use std::sync::Arc;
@@ -15,27 +15,27 @@ use std::time::Duration;
 /// Runs a query in this process, as `holdfast-search` does for a node.
 fn run(
     archive: &Archive,
-    question: &Question,
-    limits: Limits,
-    progress: &Arc<Progress>,
-) -> Result<Answer, ArchiveError> {
+    question: &SearchQuery,
+    limits: SearchLimits,
+    progress: &Arc<SearchProgress>,
+) -> Result<SearchResult, ArchiveError> {
     let answer = search::run(archive.snapshot(&question.tenants, question.span), question, limits, progress);
-    progress.report(archive);
+    progress.report_broken(archive);
     answer
 }
 
-fn ask(archive: &Archive, tenants: Tenants, ask: Ask) -> Result<archive::question::Answer, ArchiveError> {
-    let question = Question { tenants, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 1000 };
-    run(archive, &question, Limits::default(), &Arc::new(Progress::default()))
+fn ask(archive: &Archive, tenants: Tenants, ask: QueryText) -> Result<archive::query::SearchResult, ArchiveError> {
+    let question = SearchQuery { tenants, audit: Tenants::All.into(), span: Span::ALL, text: ask, rows_max: 1000 };
+    run(archive, &question, SearchLimits::default(), &Arc::new(SearchProgress::default()))
 }
 
 fn text(archive: &Archive, query: &str) -> Vec<u64> {
-    let answer = ask(archive, Tenants::one("acme"), Ask::Text(query.into())).unwrap();
+    let answer = ask(archive, Tenants::one("acme"), QueryText::Text(query.into())).unwrap();
     answer.rows.iter().map(|row| row["sequence"].as_u64().unwrap()).collect()
 }
 
-fn sql(archive: &Archive, tenant: &str, query: &str) -> Result<archive::question::Answer, ArchiveError> {
-    ask(archive, Tenants::one(tenant), Ask::Sql(query.into(), Default::default()))
+fn sql(archive: &Archive, tenant: &str, query: &str) -> Result<archive::query::SearchResult, ArchiveError> {
+    ask(archive, Tenants::one(tenant), QueryText::Sql(query.into(), Default::default()))
 }
 
 #[test]
@@ -52,10 +52,10 @@ fn terms_find_decoded_arguments_and_the_second_user_of_an_event() {
         let position = Some(Position { stream: "events/eu".into(), sequence });
         let raw = RawEvent { source: SourceKind::Syslog, received_ms: NOW_MS, position, bytes: line.into() };
         let event = events::normalise::normalise(&raw).unwrap();
-        archive.take(
+        archive.append(
             "events/eu",
             sequence,
-            Some(archive::Entry { tenant: "acme".into(), source: raw.source, event }),
+            Some(archive::ArchiveEntry { tenant: "acme".into(), source: raw.source, event }),
             NOW_MS,
         );
     }
@@ -72,7 +72,7 @@ fn terms_find_the_newest_events_in_files_and_open_ones() {
     let archive = filled(folder.path(), 300);
     // The last fifty events are not in a file yet.
     for sequence in 300..350 {
-        archive.take("events/eu", sequence, Some(event("acme", sequence)), NOW_MS);
+        archive.append("events/eu", sequence, Some(event("acme", sequence)), NOW_MS);
     }
     let found = text(&archive, "user:U7");
     let expected: Vec<u64> = (0..350).rev().filter(|n| n % 10 == 7).collect();
@@ -104,7 +104,7 @@ fn a_histogram_counts_the_events_that_its_terms_find() {
         }
         assert_eq!(counts.len() > 1, query != "user:nobody");
         let row = |(start_ms, count)| serde_json::json!({"start_ms": start_ms, "count": count});
-        let answer = ask(&archive, Tenants::one("acme"), Ask::Histogram(query.into(), INTERVAL_MS)).unwrap();
+        let answer = ask(&archive, Tenants::one("acme"), QueryText::Histogram(query.into(), INTERVAL_MS)).unwrap();
         assert_eq!(answer.rows, counts.into_iter().map(row).collect::<Vec<_>>(), "{query}");
     }
 }
@@ -151,11 +151,11 @@ fn no_trick_of_sql_reaches_another_tenant() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 50);
     for sequence in 50..60 {
-        archive.take("events/eu", sequence, Some(event("globex", sequence)), NOW_MS);
+        archive.append("events/eu", sequence, Some(event("globex", sequence)), NOW_MS);
     }
-    archive.roll().unwrap();
+    archive.flush_to_disk().unwrap();
     for sequence in 60..70 {
-        archive.take("events/eu", sequence, Some(event("globex", sequence)), NOW_MS);
+        archive.append("events/eu", sequence, Some(event("globex", sequence)), NOW_MS);
     }
     let path = archive.files().iter().find(|file| file.partition.tenant.as_ref() == "globex").unwrap().path.clone();
     let path = path.display();
@@ -209,10 +209,10 @@ fn no_trick_of_sql_reaches_another_tenant() {
         "nonsense".into(),
     ] {
         let answer = sql(&archive, "acme", &query);
-        assert!(matches!(answer, Err(ArchiveError::Question(_))), "{query}: {answer:?}");
+        assert!(matches!(answer, Err(ArchiveError::InvalidQuery(_))), "{query}: {answer:?}");
     }
     assert_eq!(
-        ask(&archive, Tenants::All, Ask::Sql("SELECT count(*) AS n FROM events".into(), Default::default()))
+        ask(&archive, Tenants::All, QueryText::Sql("SELECT count(*) AS n FROM events".into(), Default::default()))
             .unwrap()
             .rows[0]["n"],
         70
@@ -223,23 +223,31 @@ fn no_trick_of_sql_reaches_another_tenant() {
 fn the_audit_log_is_found_by_those_only_who_may_read_it() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 10);
-    archive.take("audit/eu-0", 0, Some(leaf("acme", 0)), NOW_MS);
-    archive.take("audit/eu-0", 1, Some(leaf("globex", 1)), NOW_MS);
-    let found = |audit: &Tenants, ask: Ask| {
-        let question =
-            Question { tenants: Tenants::All, audit: audit.clone().into(), span: Span::ALL, ask, rows_max: 100 };
-        let answer = run(&archive, &question, Limits::default(), &Arc::new(Progress::default())).unwrap();
+    archive.append("audit/eu-0", 0, Some(leaf("acme", 0)), NOW_MS);
+    archive.append("audit/eu-0", 1, Some(leaf("globex", 1)), NOW_MS);
+    let found = |audit: &Tenants, ask: QueryText| {
+        let question = SearchQuery {
+            tenants: Tenants::All,
+            audit: audit.clone().into(),
+            span: Span::ALL,
+            text: ask,
+            rows_max: 100,
+        };
+        let answer = run(&archive, &question, SearchLimits::default(), &Arc::new(SearchProgress::default())).unwrap();
         let audit = answer.rows.iter().filter(|row| row["source"] == "audit");
         (answer.rows.len(), audit.map(|row| row["tenant"].as_str().unwrap().to_owned()).collect::<Vec<_>>())
     };
     let asks = ["SELECT * FROM events", "SELECT * FROM events WHERE source = 'audit' OR 1 = 1 ORDER BY tenant"];
-    let asks = asks.map(|sql| Ask::Sql(sql.into(), Default::default())).into_iter().chain([Ask::Text(String::new())]);
+    let asks = asks
+        .map(|sql| QueryText::Sql(sql.into(), Default::default()))
+        .into_iter()
+        .chain([QueryText::Text(String::new())]);
     for ask in asks.collect::<Vec<_>>() {
         for _ in ["open", "in files"] {
             assert_eq!(found(&Tenants::Only([].into()), ask.clone()), (10, Vec::new()));
             assert_eq!(found(&Tenants::one("globex"), ask.clone()), (11, vec!["globex".into()]));
             assert_eq!(found(&Tenants::All, ask.clone()).0, 12);
-            archive.roll().unwrap();
+            archive.flush_to_disk().unwrap();
         }
     }
 }
@@ -248,17 +256,18 @@ fn the_audit_log_is_found_by_those_only_who_may_read_it() {
 fn who_works_on_incidents_meets_entries_that_name_no_record() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 10);
-    archive.take("audit/eu-0", 0, Some(leaf_of("acme", 0, "login.failed", "credentials")), NOW_MS);
-    archive.take("audit/eu-0", 1, Some(leaf_of("acme", 1, "record.view", "tenants/acme/records/7")), NOW_MS);
-    archive.take("audit/eu-0", 2, Some(leaf_of("acme", 2, "session.refused", "tables/t/records/7")), NOW_MS);
-    let audit = Audit { whole: Tenants::none(), plain: Tenants::one("acme") };
+    archive.append("audit/eu-0", 0, Some(audit_entry_for("acme", 0, "login.failed", "credentials")), NOW_MS);
+    archive.append("audit/eu-0", 1, Some(audit_entry_for("acme", 1, "record.view", "tenants/acme/records/7")), NOW_MS);
+    archive.append("audit/eu-0", 2, Some(audit_entry_for("acme", 2, "session.refused", "tables/t/records/7")), NOW_MS);
+    let audit = AuditScope { full: Tenants::none(), without_records: Tenants::one("acme") };
     for _ in ["open", "in files"] {
-        let ask = Ask::Text("user:ann".into());
-        let question = Question { tenants: Tenants::All, audit: audit.clone(), span: Span::ALL, ask, rows_max: 100 };
-        let answer = run(&archive, &question, Limits::default(), &Arc::new(Progress::default())).unwrap();
+        let ask = QueryText::Text("user:ann".into());
+        let question =
+            SearchQuery { tenants: Tenants::All, audit: audit.clone(), span: Span::ALL, text: ask, rows_max: 100 };
+        let answer = run(&archive, &question, SearchLimits::default(), &Arc::new(SearchProgress::default())).unwrap();
         let operations: Vec<&str> = answer.rows.iter().map(|row| row["operation"].as_str().unwrap()).collect();
         assert_eq!(operations, ["login.failed"]);
-        archive.roll().unwrap();
+        archive.flush_to_disk().unwrap();
     }
 }
 
@@ -266,7 +275,8 @@ fn who_works_on_incidents_meets_entries_that_name_no_record() {
 fn an_answer_says_what_may_be_wrong_with_the_question() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 10);
-    let notes = |query: &str| ask(&archive, Tenants::one("acme"), Ask::Text(query.into())).unwrap().notes.join(" ");
+    let notes =
+        |query: &str| ask(&archive, Tenants::one("acme"), QueryText::Text(query.into())).unwrap().notes.join(" ");
     for (query, hint) in [
         ("usr:u1", "did you mean user"),
         ("user:u1 or not usr:u2", "did you mean user"),
@@ -288,12 +298,13 @@ fn a_file_that_cannot_be_opened_is_told_but_is_not_called_broken() {
     let aside = folder.path().join("aside");
     std::fs::rename(&path, &aside).unwrap();
     std::os::unix::fs::symlink(&path, &path).unwrap();
-    let progress = Arc::new(Progress::default());
-    let ask = Ask::Text(String::new());
-    let question = Question { tenants: Tenants::All, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 100 };
-    assert!(run(&archive, &question, Limits::default(), &progress).unwrap().rows.is_empty());
-    assert_eq!(progress.skipped().len(), 1, "{:?}", progress.skipped());
-    assert!(archive.broken().is_empty());
+    let progress = Arc::new(SearchProgress::default());
+    let ask = QueryText::Text(String::new());
+    let question =
+        SearchQuery { tenants: Tenants::All, audit: Tenants::All.into(), span: Span::ALL, text: ask, rows_max: 100 };
+    assert!(run(&archive, &question, SearchLimits::default(), &progress).unwrap().rows.is_empty());
+    assert_eq!(progress.skipped_files().len(), 1, "{:?}", progress.skipped_files());
+    assert!(archive.broken_files().is_empty());
     std::fs::remove_file(&path).unwrap();
     std::fs::rename(&aside, &path).unwrap();
     assert_eq!(text(&archive, "").len(), 20);
@@ -315,13 +326,13 @@ fn an_answer_is_bounded_in_bytes_over_all_the_hours_it_is_found_in() {
         entry.event = events::normalise::normalise(&raw).unwrap();
         entry.event.time_ms = NOW_MS + sequence % 20 * 3_600_000;
         entry.event.received_ms = entry.event.time_ms;
-        archive.take("events/eu", sequence, Some(entry), NOW_MS);
+        archive.append("events/eu", sequence, Some(entry), NOW_MS);
     }
-    archive.roll().unwrap();
-    let answer = ask(&archive, Tenants::one("acme"), Ask::Text(String::new())).unwrap();
+    archive.flush_to_disk().unwrap();
+    let answer = ask(&archive, Tenants::one("acme"), QueryText::Text(String::new())).unwrap();
     let size_bytes = serde_json::to_string(&answer.rows).unwrap().len();
     assert!(answer.truncated && answer.rows.len() < 300);
-    assert!(size_bytes < archive::question::ANSWER_BYTES_MAX + 500_000, "{size_bytes}");
+    assert!(size_bytes < archive::query::RESULT_BYTES_MAX + 500_000, "{size_bytes}");
 }
 
 #[test]
@@ -336,55 +347,69 @@ fn a_file_of_another_tenants_folder_is_refused() {
     let archive = LocalArchive::open(folder.path()).unwrap();
     let answer = sql(&archive, "globex", "SELECT * FROM events").unwrap();
     assert!(answer.rows.is_empty());
-    assert!(archive.broken().contains_key(&moved), "{:?}", archive.broken());
+    assert!(archive.broken_files().contains_key(&moved), "{:?}", archive.broken_files());
 }
 
 #[test]
 fn memory_time_and_rows_are_bounded() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 3000);
-    let ask = |query: &str, limits: Limits, rows_max: usize| {
-        let ask = Ask::Sql(query.into(), Default::default());
-        let question =
-            Question { tenants: Tenants::one("acme"), audit: Tenants::All.into(), span: Span::ALL, ask, rows_max };
-        run(&archive, &question, limits, &Arc::new(Progress::default()))
+    let ask = |query: &str, limits: SearchLimits, rows_max: usize| {
+        let ask = QueryText::Sql(query.into(), Default::default());
+        let question = SearchQuery {
+            tenants: Tenants::one("acme"),
+            audit: Tenants::All.into(),
+            span: Span::ALL,
+            text: ask,
+            rows_max,
+        };
+        run(&archive, &question, limits, &Arc::new(SearchProgress::default()))
     };
-    let small = Limits { memory_bytes: 64 << 10, ..Limits::default() };
-    assert!(matches!(ask("SELECT raw, count(*) FROM events GROUP BY raw", small, 10), Err(ArchiveError::Memory(_))));
-    assert!(matches!(ask("SELECT * FROM events ORDER BY raw", small, 3000), Err(ArchiveError::Memory(_))));
-    let short = Limits { time: Duration::ZERO, ..Limits::default() };
+    let small = SearchLimits { memory_bytes: 64 << 10, ..SearchLimits::default() };
+    assert!(matches!(
+        ask("SELECT raw, count(*) FROM events GROUP BY raw", small, 10),
+        Err(ArchiveError::OutOfMemory(_))
+    ));
+    assert!(matches!(ask("SELECT * FROM events ORDER BY raw", small, 3000), Err(ArchiveError::OutOfMemory(_))));
+    let short = SearchLimits { time: Duration::ZERO, ..SearchLimits::default() };
     assert!(matches!(ask("SELECT count(*) FROM events", short, 10), Err(ArchiveError::Timeout)));
-    let answer = ask("SELECT sequence FROM events", Limits::default(), 10).unwrap();
+    let answer = ask("SELECT sequence FROM events", SearchLimits::default(), 10).unwrap();
     assert_eq!((answer.rows.len(), answer.truncated), (10, true));
-    let fault = ask("SELECT 1 FROM events WHERE 1 / (sequence - sequence) = 1", Limits::default(), 10);
-    assert!(matches!(fault, Err(ArchiveError::Question(_))), "{fault:?}");
-    assert!(archive.broken().is_empty(), "a query error must not mark the file as broken");
+    let fault = ask("SELECT 1 FROM events WHERE 1 / (sequence - sequence) = 1", SearchLimits::default(), 10);
+    assert!(matches!(fault, Err(ArchiveError::InvalidQuery(_))), "{fault:?}");
+    assert!(archive.broken_files().is_empty(), "a query error must not mark the file as broken");
 }
 
 #[test]
 fn a_cancelled_search_ends() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 300);
-    let progress = Arc::new(Progress::default());
+    let progress = Arc::new(SearchProgress::default());
     progress.cancel();
-    let ask = Ask::Sql("SELECT count(*) FROM events".into(), Default::default());
-    let question = Question { tenants: Tenants::All, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 1 };
-    assert!(matches!(run(&archive, &question, Limits::default(), &progress), Err(ArchiveError::Cancelled)));
+    let ask = QueryText::Sql("SELECT count(*) FROM events".into(), Default::default());
+    let question =
+        SearchQuery { tenants: Tenants::All, audit: Tenants::All.into(), span: Span::ALL, text: ask, rows_max: 1 };
+    assert!(matches!(run(&archive, &question, SearchLimits::default(), &progress), Err(ArchiveError::Cancelled)));
 }
 
 #[test]
 fn an_address_that_never_was_is_answered_by_statistics_and_bloom_filters() {
     let folder = tempfile::tempdir().unwrap();
     let archive = filled(folder.path(), 3000);
-    let progress = Arc::new(Progress::default());
+    let progress = Arc::new(SearchProgress::default());
     let conditions =
         ["src_address IN ('10.0.0.77', '10.0.0.78')", "time < '2001-01-01' AND lower(host) = 'a'", "class_uid = 1"];
-    let queries =
-        conditions.map(|condition| Ask::Sql(format!("SELECT * FROM events WHERE {condition}"), Default::default()));
-    for ask in queries.into_iter().chain([Ask::Text("address:10.0.0.77".into())]) {
-        let question =
-            Question { tenants: Tenants::All, audit: Tenants::All.into(), span: Span::ALL, ask, rows_max: 100 };
-        assert!(run(&archive, &question, Limits::default(), &progress).unwrap().rows.is_empty());
+    let queries = conditions
+        .map(|condition| QueryText::Sql(format!("SELECT * FROM events WHERE {condition}"), Default::default()));
+    for ask in queries.into_iter().chain([QueryText::Text("address:10.0.0.77".into())]) {
+        let question = SearchQuery {
+            tenants: Tenants::All,
+            audit: Tenants::All.into(),
+            span: Span::ALL,
+            text: ask,
+            rows_max: 100,
+        };
+        assert!(run(&archive, &question, SearchLimits::default(), &progress).unwrap().rows.is_empty());
         assert_eq!(progress.rows_read.load(std::sync::atomic::Ordering::Relaxed), 0, "{question:?}");
     }
 }

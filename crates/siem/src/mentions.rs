@@ -7,8 +7,8 @@ use crate::incidents::cache::{incidents, stored_alerts};
 use crate::ingest::event_log::Taken;
 use crate::search::{Search, saved};
 use api::ApiResult;
-use archive::merge::Merge;
-use archive::question::Progress;
+use archive::merge::EventMerger;
+use archive::query::SearchProgress;
 use archive::{Archive, Span, Tenants};
 use machine::control::follow_up::{Fingerprints, Remains};
 use machine::control::platform::{BLOCKS, SEARCHES};
@@ -45,7 +45,7 @@ pub(crate) async fn in_events(
             let archive = worker.archive();
             let tenant = owner.name.clone();
             let person = person.clone();
-            let taken = archive.next(&format!("events/{}", node.region.name));
+            let taken = archive.next_sequence(&format!("events/{}", node.region.name));
             let read = node.world.background.spawn_blocking(move || in_archive(&archive, &tenant, &person, from));
             let (times, next) = read.await.ok()??;
             (times, next.or(Some(IN_LOG | taken)))
@@ -62,7 +62,7 @@ pub(crate) async fn in_events(
     let policy = worker.map(|worker| worker.policy(node)).transpose().ok()?;
     let days = policy
         .as_ref()
-        .and_then(|policy| policy.tenants.get(owner.name.as_str()))
+        .and_then(|policy| policy.days_by_tenant.get(owner.name.as_str()))
         .map_or(0, |days| u64::from(*days) + 1);
     let is_held = policy.is_some_and(|policy| policy.holds.iter().any(|hold| *hold.tenant == owner.name));
     let kept_ms = node.control().retention.time_ms(Kept::Events).max(days * DAY_MS);
@@ -86,12 +86,12 @@ pub(crate) async fn in_events(
 fn in_archive(archive: &Archive, tenant: &str, person: &Fingerprints, from_ms: u64) -> Option<(Vec<u64>, Option<u64>)> {
     let span = Span { from_ms, ..Span::ALL };
     let audit = Tenants::none().into();
-    let progress = Progress::default();
+    let progress = SearchProgress::default();
     let mut times = Vec::new();
     let until = Instant::now() + PAGE_TIME;
     let mut last_ms = from_ms;
     let mut next = None;
-    for event in Merge::new(archive.snapshot(&Tenants::one(tenant), span), span, &audit, &progress) {
+    for event in EventMerger::new(archive.snapshot(&Tenants::one(tenant), span), span, &audit, &progress) {
         if Instant::now() >= until && event.time_ms > last_ms {
             next = Some(event.time_ms);
             break;
@@ -99,8 +99,8 @@ fn in_archive(archive: &Archive, tenant: &str, person: &Fingerprints, from_ms: u
         last_ms = event.time_ms;
         times.extend(terms::in_document(person, &event.raw.bytes).then_some(event.raw.received_ms));
     }
-    progress.report(archive);
-    (progress.skipped().is_empty() && progress.end().is_ok()).then_some((times, next))
+    progress.report_broken(archive);
+    (progress.skipped_files().is_empty() && progress.check().is_ok()).then_some((times, next))
 }
 
 pub(crate) fn in_alerts(node: &Node, owner: &Tenant, person: &Fingerprints) -> ApiResult<Vec<Remains>> {

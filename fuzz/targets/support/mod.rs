@@ -1,6 +1,6 @@
 //! An archive with a few events.
 
-use archive::{Entry, LocalArchive};
+use archive::{ArchiveEntry, LocalArchive};
 use events::normalise::normalise;
 use events::{Position, RawEvent, SourceKind};
 
@@ -16,13 +16,13 @@ pub fn archive(tenants: &[(&str, &str)]) -> LocalArchive {
     let archive = LocalArchive::open(&folder).expect("an archive opens in an empty folder");
     for ((tenant, word), of_all) in tenants.iter().zip(0_u64..) {
         for sequence in of_all * EVENTS..(of_all + 1) * EVENTS {
-            archive.take("events/eu", sequence, Some(event(tenant, word, sequence)), NOW_MS);
+            archive.append("events/eu", sequence, Some(event(tenant, word, sequence)), NOW_MS);
         }
     }
     archive
 }
 
-fn event(tenant: &str, word: &str, sequence: u64) -> Entry {
+fn event(tenant: &str, word: &str, sequence: u64) -> ArchiveEntry {
     let time_ms = NOW_MS + sequence * 1_000;
     let line = serde_json::json!({
         "time": time_ms, "class_uid": 3002, "activity_id": 1, "severity_id": sequence % 5,
@@ -32,5 +32,9 @@ fn event(tenant: &str, word: &str, sequence: u64) -> Entry {
     let position = Some(Position { stream: "events/eu".into(), sequence });
     let bytes = line.to_string().into();
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: time_ms, position, bytes };
-    Entry { tenant: tenant.into(), source: raw.source, event: normalise(&raw).expect("the sample event is valid") }
+    ArchiveEntry {
+        tenant: tenant.into(),
+        source: raw.source,
+        event: normalise(&raw).expect("the sample event is valid"),
+    }
 }

@@ -1,9 +1,9 @@
 //! Reads a Parquet table row by row as text, with one batch in memory at a time.
 
-use super::cell::{self, Bytes, Kind};
+use super::cell::{self, BinaryFormat, ColumnKind};
 use super::scales::Scales;
 use crate::ArchiveError;
-use crate::read::guarded;
+use crate::read::guard_decoder;
 use arrow_array::RecordBatch;
 use arrow_schema::DataType;
 use parquet::arrow::arrow_reader::{
@@ -20,22 +20,22 @@ use std::sync::Arc;
 /// The number of rows that are decoded at once.
 const BATCH_ROWS: usize = 256;
 
-pub struct Table {
+pub struct TableReader {
     name: String,
     reader: ParquetRecordBatchReaderBuilder<File>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Row {
+pub struct TableRow {
     /// The number of the row, from 1.
     pub number: u64,
     /// The values of the chosen columns.
     pub cells: Vec<Option<String>>,
     /// The indexes of the binary cells that should be text, but are not valid UTF-8.
-    pub garbled: Vec<usize>,
+    pub invalid_utf8: Vec<usize>,
 }
 
-impl Table {
+impl TableReader {
     /// Opens a file.
     ///
     /// # Errors
@@ -45,25 +45,28 @@ impl Table {
         let file = File::open(path).map_err(|error| ArchiveError::Disk { path: name.clone(), error })?;
         // Use Parquet's own types, and ignore the Arrow schema that some writers embed, which has many more variants.
         let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-        let footer = guarded(&name, || footer(&file, options))?;
+        let footer = guard_decoder(&name, || read_footer(&file, options))?;
         let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, footer);
         Ok(Self { name, reader })
     }
 
-    pub fn names(&self) -> Vec<String> {
+    pub fn column_names(&self) -> Vec<String> {
         self.reader.schema().fields().iter().map(|field| field.name().clone()).collect()
     }
 
-    pub fn kinds(&self) -> Vec<Kind> {
+    pub fn column_kinds(&self) -> Vec<ColumnKind> {
         // Parquet has no type for durations: only the embedded Arrow schema tells them from numbers.
         let entries = self.reader.metadata().file_metadata().key_value_metadata();
-        let embedded = guarded(&self.name, || parquet_to_arrow_schema(self.reader.parquet_schema(), entries)).ok();
-        let duration = |at: usize| {
-            let kind = Kind::of(embedded.as_ref()?.fields().get(at)?.data_type());
-            matches!(kind, Kind::Duration { .. }).then_some(kind)
+        let embedded =
+            guard_decoder(&self.name, || parquet_to_arrow_schema(self.reader.parquet_schema(), entries)).ok();
+        let duration = |index: usize| {
+            let kind = ColumnKind::from_data_type(embedded.as_ref()?.fields().get(index)?.data_type());
+            matches!(kind, ColumnKind::Duration { .. }).then_some(kind)
         };
         let fields = self.reader.schema().fields().iter().enumerate();
-        fields.map(|(at, field)| duration(at).unwrap_or_else(|| Kind::of(field.data_type()))).collect()
+        fields
+            .map(|(index, field)| duration(index).unwrap_or_else(|| ColumnKind::from_data_type(field.data_type())))
+            .collect()
     }
 
     /// Whether the footer has a [flag](super::Writer::flag).
@@ -80,52 +83,52 @@ impl Table {
     ///
     /// # Errors
     /// [`ArchiveError::Broken`] if a chosen column has a type that cannot be formatted as text.
-    pub fn rows(self, chosen: &[usize], is_text: impl Fn(usize) -> bool) -> Result<Rows, ArchiveError> {
+    pub fn rows(self, selected: &[usize], is_text: impl Fn(usize) -> bool) -> Result<Rows, ArchiveError> {
         let schema = self.reader.schema().clone();
         let columns = self.reader.parquet_schema();
-        let mut bytes = Vec::new();
+        let mut binary_formats = Vec::new();
         let mut scales = Vec::new();
         let entries = self.reader.metadata().file_metadata().key_value_metadata();
-        for (index, field) in schema.fields().iter().enumerate().filter(|(index, _)| chosen.contains(index)) {
-            if !cell::is_known(field.data_type()) {
+        for (index, field) in schema.fields().iter().enumerate().filter(|(index, _)| selected.contains(index)) {
+            if !cell::is_supported(field.data_type()) {
                 let reason = format!("the column '{}' has the type {}", field.name(), field.data_type());
                 return Err(ArchiveError::Broken { path: self.name, reason });
             }
-            let entry = entries.into_iter().flatten().find(|entry| entry.key == Scales::key(field.name()));
+            let entry = entries.into_iter().flatten().find(|entry| entry.key == Scales::footer_key(field.name()));
             let entry = entry.filter(|_| matches!(field.data_type(), DataType::Decimal128(..)));
             scales.push(entry.and_then(|entry| entry.value.as_deref()).map(Scales::parse).unwrap_or_default());
             let logical_type = columns.root_schema().get_fields()[index].get_basic_info().logical_type_ref();
-            bytes.push(match logical_type {
-                Some(LogicalType::Uuid) => Bytes::Uuid,
-                _ if is_text(index) => Bytes::Text,
-                _ => Bytes::Any,
+            binary_formats.push(match logical_type {
+                Some(LogicalType::Uuid) => BinaryFormat::Uuid,
+                _ if is_text(index) => BinaryFormat::Text,
+                _ => BinaryFormat::Base64,
             });
         }
-        let mask = ProjectionMask::roots(columns, chosen.iter().copied());
+        let mask = ProjectionMask::roots(columns, selected.iter().copied());
         let reader = self.reader.with_projection(mask).with_batch_size(BATCH_ROWS);
-        let reader = guarded(&self.name, || reader.build())?;
-        Ok(Rows { name: self.name, reader, bytes, scales, batch: None, index: 0, number: 0 })
+        let reader = guard_decoder(&self.name, || reader.build())?;
+        Ok(Rows { name: self.name, reader, binary_formats, scales, batch: None, index: 0, number: 0 })
     }
 }
 
 /// Reads the footer, with the number of rows that its row groups have. Some programs write a wrong total, and the
 /// library reads nothing if that is 0.
-fn footer(file: &File, options: ArrowReaderOptions) -> Result<ArrowReaderMetadata, ParquetError> {
+fn read_footer(file: &File, options: ArrowReaderOptions) -> Result<ArrowReaderMetadata, ParquetError> {
     let footer = ArrowReaderMetadata::load(file, options.clone())?;
-    let about = footer.metadata().file_metadata();
+    let metadata = footer.metadata().file_metadata();
     let groups = footer.metadata().row_groups();
     let rows = groups.iter().fold(0_i64, |rows, group| rows.saturating_add(group.num_rows()));
-    if rows == about.num_rows() {
+    if rows == metadata.num_rows() {
         return Ok(footer);
     }
-    let about = FileMetaData::new(about.version(), rows, None, None, about.schema_descr_ptr(), None);
-    ArrowReaderMetadata::try_new(Arc::new(ParquetMetaData::new(about, groups.to_vec())), options)
+    let metadata = FileMetaData::new(metadata.version(), rows, None, None, metadata.schema_descr_ptr(), None);
+    ArrowReaderMetadata::try_new(Arc::new(ParquetMetaData::new(metadata, groups.to_vec())), options)
 }
 
 pub struct Rows {
     name: String,
     reader: ParquetRecordBatchReader,
-    bytes: Vec<Bytes>,
+    binary_formats: Vec<BinaryFormat>,
     scales: Vec<Scales>,
     batch: Option<RecordBatch>,
     /// The index of the next row in the batch.
@@ -134,24 +137,25 @@ pub struct Rows {
 }
 
 impl Iterator for Rows {
-    type Item = Result<Row, ArchiveError>;
+    type Item = Result<TableRow, ArchiveError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         while self.batch.as_ref().is_none_or(|batch| self.index >= batch.num_rows()) {
-            match guarded(&self.name, || self.reader.next().transpose()) {
+            match guard_decoder(&self.name, || self.reader.next().transpose()) {
                 Ok(batch) => (self.batch, self.index) = (Some(batch?), 0),
                 Err(error) => return Some(Err(error)),
             }
         }
         let batch = self.batch.as_ref()?;
         let mut cells = Vec::new();
-        let mut garbled = Vec::new();
-        for ((column, bytes), scales) in batch.columns().iter().zip(&self.bytes).zip(&mut self.scales) {
-            garbled.extend(cell::is_garbled(column, self.index, *bytes).then_some(cells.len()));
-            cells.push(scales.restore(cell::text(column, self.index, *bytes)));
+        let mut invalid_utf8 = Vec::new();
+        for ((column, binary_format), scales) in batch.columns().iter().zip(&self.binary_formats).zip(&mut self.scales)
+        {
+            invalid_utf8.extend(cell::is_invalid_utf8(column, self.index, *binary_format).then_some(cells.len()));
+            cells.push(scales.restore(cell::to_text(column, self.index, *binary_format)));
         }
         self.index += 1;
         self.number += 1;
-        Some(Ok(Row { number: self.number, cells, garbled }))
+        Some(Ok(TableRow { number: self.number, cells, invalid_utf8 }))
     }
 }

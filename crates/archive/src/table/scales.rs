@@ -13,7 +13,7 @@ pub(super) struct Scales(VecDeque<(usize, u64)>);
 
 impl Scales {
     /// Returns the name of a column's entry in the footer.
-    pub(super) fn key(column: &str) -> String {
+    pub(super) fn footer_key(column: &str) -> String {
         format!("holdfast.scales.{column}")
     }
 
@@ -28,7 +28,7 @@ impl Scales {
     }
 
     /// Returns the entry in the footer; `None` if no zeros need to be kept.
-    pub(super) fn text(&self) -> Result<Option<String>, &'static str> {
+    pub(super) fn to_footer_value(&self) -> Result<Option<String>, &'static str> {
         if self.0.len() > RUNS_MAX {
             return Err("the trailing zeros of a decimal field vary too often for Parquet: export CSV or NDJSON");
         }
@@ -63,7 +63,7 @@ impl Scales {
             self.0.pop_front();
         }
         let number = number?;
-        let (whole, fraction) = number.split_once('.').unwrap_or((number.as_str(), ""));
-        Some(if fraction.len() < scale { format!("{whole}.{fraction:0<scale$}") } else { number })
+        let (integer, fraction) = number.split_once('.').unwrap_or((number.as_str(), ""));
+        Some(if fraction.len() < scale { format!("{integer}.{fraction:0<scale$}") } else { number })
     }
 }

@@ -24,7 +24,7 @@ const GROUP_BYTES: usize = 32 << 20;
 const PRECISION: u8 = 38;
 
 /// The values of a column that are not encoded yet.
-enum Column {
+enum ColumnBuilder {
     Bool(BooleanBuilder),
     Int(Int64Builder),
     Float(Float64Builder),
@@ -36,7 +36,7 @@ enum Column {
     Text(StringBuilder),
 }
 
-impl Column {
+impl ColumnBuilder {
     fn new(kind: FieldKind) -> Self {
         match kind {
             FieldKind::Bool => Self::Bool(BooleanBuilder::new()),
@@ -74,22 +74,22 @@ impl Column {
             (Self::Bytes(column), Value::Bytes(bytes)) => column.append_value(bytes),
             (Self::Bytes(column), _) => column.append_null(),
             (Self::Bool(column), value) => {
-                column.append_option(if let Value::Bool(it) = value { Some(*it) } else { None })
+                column.append_option(if let Value::Bool(inner) = value { Some(*inner) } else { None })
             }
             (Self::Int(column), value) => {
-                column.append_option(if let Value::Int(it) = value { Some(*it) } else { None })
+                column.append_option(if let Value::Int(inner) = value { Some(*inner) } else { None })
             }
             (Self::Float(column), value) => {
-                column.append_option(if let Value::Float(it) = value { Some(*it) } else { None });
+                column.append_option(if let Value::Float(inner) = value { Some(*inner) } else { None });
             }
             (Self::Time(column), value) => {
-                column.append_option(if let Value::Time(it) = value { Some(*it) } else { None })
+                column.append_option(if let Value::Time(inner) = value { Some(*inner) } else { None })
             }
             (Self::Date(column), value) => {
-                column.append_option(if let Value::Date(it) = value { Some(*it) } else { None })
+                column.append_option(if let Value::Date(inner) = value { Some(*inner) } else { None })
             }
             (Self::Decimal(column, scales), value) => {
-                let number = if let Value::Decimal(it) = value { Some(*it) } else { None };
+                let number = if let Value::Decimal(inner) = value { Some(*inner) } else { None };
                 column.append_option(number.map(|number| number.sort_key()));
                 scales.push(number.map(|number| number.to_string()).as_deref());
             }
@@ -115,29 +115,30 @@ fn decimal_type() -> DataType {
 }
 
 /// Writes a table, with one row group in memory at a time.
-pub struct Writer<W: Write + Send> {
+pub struct TableWriter<W: Write + Send> {
     writer: ArrowWriter<W>,
     schema: SchemaRef,
-    columns: Vec<Column>,
+    columns: Vec<ColumnBuilder>,
     rows: usize,
 }
 
-impl<W: Write + Send> Writer<W> {
+impl<W: Write + Send> TableWriter<W> {
     /// Starts a table with these columns.
     ///
     /// # Errors
     /// Fails if `out` does.
     pub fn new(out: W, fields: &[(&str, FieldKind)]) -> Result<Self, ParquetError> {
-        let columns: Vec<Column> = fields.iter().map(|(_, kind)| Column::new(*kind)).collect();
-        let named = fields.iter().zip(&columns).map(|((name, _), column)| Field::new(*name, column.data_type(), true));
-        let schema = Arc::new(Schema::new(named.collect::<Vec<_>>()));
+        let columns: Vec<ColumnBuilder> = fields.iter().map(|(_, kind)| ColumnBuilder::new(*kind)).collect();
+        let arrow_fields =
+            fields.iter().zip(&columns).map(|((name, _), column)| Field::new(*name, column.data_type(), true));
+        let schema = Arc::new(Schema::new(arrow_fields.collect::<Vec<_>>()));
         let properties = WriterProperties::builder().set_compression(Compression::ZSTD(ZstdLevel::default())).build();
         let writer = ArrowWriter::try_new(out, Arc::clone(&schema), Some(properties))?;
         Ok(Self { writer, schema, columns, rows: 0 })
     }
 
     /// Adds a flag to the footer, which other programs ignore.
-    pub fn flag(&mut self, name: String) {
+    pub fn add_flag(&mut self, name: String) {
         self.writer.append_key_value_metadata(KeyValue::new(name, String::new()));
     }
 
@@ -152,7 +153,7 @@ impl<W: Write + Send> Writer<W> {
     }
 
     fn encode(&mut self) -> Result<(), ParquetError> {
-        let columns = self.columns.iter_mut().map(Column::finish).collect();
+        let columns = self.columns.iter_mut().map(ColumnBuilder::finish).collect();
         self.writer.write(&RecordBatch::try_new(Arc::clone(&self.schema), columns)?)?;
         self.rows = 0;
         if self.writer.in_progress_size() >= GROUP_BYTES { self.writer.flush() } else { Ok(()) }
@@ -165,10 +166,10 @@ impl<W: Write + Send> Writer<W> {
     pub fn finish(mut self) -> Result<W, ParquetError> {
         self.encode()?;
         for (field, column) in self.schema.fields().iter().zip(&self.columns) {
-            if let Column::Decimal(_, scales) = column
-                && let Some(text) = scales.text().map_err(|reason| ParquetError::General(reason.into()))?
+            if let ColumnBuilder::Decimal(_, scales) = column
+                && let Some(text) = scales.to_footer_value().map_err(|reason| ParquetError::General(reason.into()))?
             {
-                self.writer.append_key_value_metadata(KeyValue::new(Scales::key(field.name()), text));
+                self.writer.append_key_value_metadata(KeyValue::new(Scales::footer_key(field.name()), text));
             }
         }
         self.writer.into_inner()

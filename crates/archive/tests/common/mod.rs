@@ -3,7 +3,7 @@
 // Each test file uses only some of these functions.
 #![allow(dead_code)]
 
-use archive::{Entry, LocalArchive};
+use archive::{ArchiveEntry, LocalArchive};
 use events::normalise::normalise;
 use events::{Position, RawEvent, SourceKind};
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::path::Path;
 pub const NOW_MS: u64 = 1_795_467_600_000;
 
 /// Creates an event. There is one a second, from ten users, ten addresses and five severities.
-pub fn event(tenant: &str, sequence: u64) -> Entry {
+pub fn event(tenant: &str, sequence: u64) -> ArchiveEntry {
     let time_ms = NOW_MS + sequence * 1000;
     let line = serde_json::json!({
         "time": time_ms, "class_uid": 3002, "activity_id": 1, "severity_id": sequence % 5,
@@ -23,16 +23,16 @@ pub fn event(tenant: &str, sequence: u64) -> Entry {
     let position = Some(Position { stream: "events/eu".into(), sequence });
     let bytes = line.to_string().into();
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: time_ms + 10, position, bytes };
-    Entry { tenant: tenant.into(), source: raw.source, event: normalise(&raw).unwrap() }
+    ArchiveEntry { tenant: tenant.into(), source: raw.source, event: normalise(&raw).unwrap() }
 }
 
 /// Creates an audit log entry.
-pub fn leaf(tenant: &str, sequence: u64) -> Entry {
-    leaf_of(tenant, sequence, "record.view", &format!("records/{sequence}"))
+pub fn audit_entry(tenant: &str, sequence: u64) -> ArchiveEntry {
+    audit_entry_for(tenant, sequence, "record.view", &format!("records/{sequence}"))
 }
 
 /// Creates an audit log entry about an action on a resource.
-pub fn leaf_of(tenant: &str, sequence: u64, action: &str, resource: &str) -> Entry {
+pub fn audit_entry_for(tenant: &str, sequence: u64, action: &str, resource: &str) -> ArchiveEntry {
     let time_ms = NOW_MS + sequence * 1000;
     let line = serde_json::json!({
         "time_ms": time_ms, "region": "eu", "node": "eu-1", "group": 0, "tenant": tenant, "user": "ann",
@@ -40,15 +40,15 @@ pub fn leaf_of(tenant: &str, sequence: u64, action: &str, resource: &str) -> Ent
     });
     let position = Some(Position { stream: "audit/eu-0".into(), sequence });
     let raw = RawEvent { source: SourceKind::Audit, received_ms: time_ms, position, bytes: line.to_string().into() };
-    Entry { tenant: tenant.into(), source: raw.source, event: normalise(&raw).unwrap() }
+    ArchiveEntry { tenant: tenant.into(), source: raw.source, event: normalise(&raw).unwrap() }
 }
 
 /// Creates an archive with `count` events of acme in files.
-pub fn filled(root: &Path, count: u64) -> LocalArchive {
+pub fn archive_with_events(root: &Path, count: u64) -> LocalArchive {
     let archive = LocalArchive::open(root).unwrap();
     for sequence in 0..count {
-        archive.take("events/eu", sequence, Some(event("acme", sequence)), NOW_MS);
+        archive.append("events/eu", sequence, Some(event("acme", sequence)), NOW_MS);
     }
-    archive.roll().unwrap();
+    archive.flush_to_disk().unwrap();
     archive
 }

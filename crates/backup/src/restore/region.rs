@@ -14,7 +14,7 @@ use crate::schedule::part::{CONTROL, part_name};
 use crate::{Chain, time};
 use anyhow::{Context as _, ensure};
 use archive::LocalArchive;
-use archive::transfer::Import;
+use archive::transfer::ArchiveImport;
 use identity::SessionKey;
 use identity::token::KeyId;
 use machine::backups::rebuild;
@@ -187,7 +187,7 @@ fn same_region(now: &Cluster, then: &Cluster, name: &str) -> anyhow::Result<Regi
         .with_context(|| format!("region {name} was backed up with another id; correct cluster.toml"))
 }
 
-/// Imports the archive of events. `Import::take` returns whether a chunk was the last one.
+/// Imports the archive of events. `ArchiveImport::receive` returns whether a chunk was the last one.
 fn fill_archive(
     source: &Source,
     chain: &Chain,
@@ -195,18 +195,18 @@ fn fill_archive(
     progress: Progress<'_>,
 ) -> anyhow::Result<()> {
     let Some(segment) = &chain.archive else { return Ok(()) };
-    let mut import = Import::new(Arc::clone(archive));
+    let mut import = ArchiveImport::new(Arc::clone(archive));
     let mut last = None::<Vec<u8>>;
     // The last chunk commits the import, so it is held back until the segment has proved to be the signed one.
     let read = source.read(source.open(segment), progress, |batch| {
         let mut chunks = batch.writes().filter_map(|(.., chunk)| chunk.value());
-        chunks.try_for_each(|chunk| match last.replace(chunk.to_vec()).map(|before| import.take(&before)) {
+        chunks.try_for_each(|chunk| match last.replace(chunk.to_vec()).map(|before| import.receive(&before)) {
             Some(Ok(true)) => Err(crate::invalid("unexpected data after the end of the archive")),
             taken => taken.transpose().map(drop),
         })
     });
     read.map_err(|error| source.catalog.broken(chain.links[0].number, error.into()))?;
-    ensure!(import.take(&last.unwrap_or_default())?, "{}: the archive is truncated", segment.file);
+    ensure!(import.receive(&last.unwrap_or_default())?, "{}: the archive is truncated", segment.file);
     Ok(())
 }
 

@@ -97,4 +97,4 @@ impl recordings::repair::Backups for SecondCopy {
 
 /// Exports this node's local archive of events if a full backup needs it, because the region has no shared one. Fails
 /// with `WouldBlock` while the events are only on other nodes.
-pub type Events = Arc<dyn Fn() -> std::io::Result<Option<archive::transfer::Export>> + Send + Sync>;
+pub type Events = Arc<dyn Fn() -> std::io::Result<Option<archive::transfer::ArchiveExport>> + Send + Sync>;

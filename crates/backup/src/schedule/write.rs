@@ -17,7 +17,7 @@ use crate::blob::file::Tag;
 use crate::manifest::{Manifest, Part, State, VERSION};
 use crate::segment::Segment;
 use crate::{Catalog, Store};
-use archive::transfer::Export;
+use archive::transfer::ArchiveExport;
 use futures::future::{join, try_join_all};
 use machine::compat::since;
 use machine::keys;
@@ -102,7 +102,7 @@ type States = BTreeMap<GroupId, (State, BTreeSet<PartitionId>)>;
 /// The snapshots that this node writes itself.
 struct Local {
     sources: Vec<Source>,
-    archive: Option<Export>,
+    archive: Option<ArchiveExport>,
 }
 
 impl BackupWriter {

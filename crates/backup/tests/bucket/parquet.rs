@@ -3,8 +3,8 @@
 use crate::COMPLIANCE;
 use crate::proxy::Proxy;
 use crate::server::SERVER;
-use archive::export::{self, Row};
-use archive::row::Entry;
+use archive::export::{self, ExportRow};
+use archive::row::ArchiveEntry;
 use events::{RawEvent, SourceKind};
 use pipeline::sink::parquet::Parquet;
 use pipeline::sink::{Bulk as _, Refused};
@@ -32,13 +32,14 @@ async fn the_sink_uploads_into_a_locked_bucket_with_a_session_token() {
     };
     let bytes = r#"{"time":1795467600000,"user":{"name":"Ann"}}"#.into();
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: 1_795_467_600_000, position: None, bytes };
-    let entry = Entry { tenant: "acme".into(), source: raw.source, event: events::normalise::normalise(&raw).unwrap() };
-    let rows = Arc::new(vec![Row { entry, line: None }]);
+    let entry =
+        ArchiveEntry { tenant: "acme".into(), source: raw.source, event: events::normalise::normalise(&raw).unwrap() };
+    let rows = Arc::new(vec![ExportRow { entry, line: None }]);
 
     let refused = sink("another token").put(&[], Arc::clone(&rows)).await;
     assert!(matches!(&refused, Err(Refused::Later(why)) if why.contains("InvalidToken")), "{refused:?}");
     sink(key.token.as_ref().unwrap()).put(&[], Arc::clone(&rows)).await.unwrap();
-    let expected = export::objects(&rows, false).unwrap().remove(0);
+    let expected = export::encode_files(&rows, false).unwrap().remove(0);
     let stored = SERVER.s3(&format!("GET /lake/events/{}", expected.path.replace('=', "%3D")), b"");
     assert_eq!((stored.header("x-amz-object-lock-mode"), &stored.body[..]), (Some("COMPLIANCE"), &expected.bytes[..]));
 }

@@ -6,7 +6,7 @@ use crate::host::root_key::files_of;
 use crate::terminal::show::{self, cells, now_ms, parse_span};
 use anyhow::{Context as _, Result, bail, ensure};
 use archive::LocalArchive;
-use archive::check::Report;
+use archive::check::ArchiveCheckReport;
 use clap::{Args, Subcommand};
 use detection::packs::PACKS_FILE;
 use indicatif::ProgressBar;
@@ -241,7 +241,7 @@ fn check(data: &Path, json: bool) -> Result<()> {
     let blobs = data.join("recordings");
     ensure!(own.is_dir() || blobs.is_dir(), "{}: there is no archive here", data.display());
     let bar = ProgressBar::new_spinner();
-    let mut report = Report::default();
+    let mut report = ArchiveCheckReport::default();
     let show = |files: u64| {
         bar.set_message(format!("{files} files"));
         bar.tick();

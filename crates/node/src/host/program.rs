@@ -107,7 +107,7 @@ struct SearchProgram {
 
 impl SearchProgram {
     async fn compare(&mut self, release: &RegisterEntry) -> Result<(), String> {
-        let Some(path) = archive::searcher::program() else { return Ok(()) };
+        let Some(path) = archive::searcher::find_binary() else { return Ok(()) };
         let unread = |error: std::io::Error| format!("holdfast-search cannot be read: {}", error.kind());
         let found = path.metadata().map_err(unread)?;
         let file = Some((found.ino(), found.ctime(), found.ctime_nsec()));

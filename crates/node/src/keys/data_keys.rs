@@ -100,7 +100,7 @@ async fn encrypt_all(
     let same = Arc::clone(engine);
     let tables = blocking(move || same.unencrypted_tables()).await??;
     let files = match archive.cloned() {
-        Some(archive) => blocking(move || archive.plain_files()).await?,
+        Some(archive) => blocking(move || archive.unencrypted_files()).await?,
         None => Vec::new(),
     };
     let sizes = tables.iter().map(|table| table.size_bytes).chain(files.iter().map(|file| file.size_bytes));

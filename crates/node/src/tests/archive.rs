@@ -3,9 +3,9 @@
 use super::fixture::{BEGIN_MS, Virtual, account, bootstrap, start_of, until};
 use crate::Topics;
 use crate::start::{Running, Start};
-use archive::merge::Merge;
-use archive::question::Progress;
-use archive::{Entry, LocalArchive, Snapshot, Span, Tenants};
+use archive::merge::EventMerger;
+use archive::query::SearchProgress;
+use archive::{ArchiveEntry, LocalArchive, Snapshot, Span, Tenants};
 use blobs::BlobName;
 use blobs::files::{Files, MemoryFiles};
 use detection::normalise::normalise;
@@ -118,14 +118,17 @@ impl Region {
         let worker = self.worker(index);
         let mut files = Vec::new();
         assert!(self.topics(index).search.read_latest(worker).await);
-        let Snapshot { files: stored, open } = worker.catalog.archive.snapshot(&Tenants::one("acme"), Span::ALL);
+        let Snapshot { files: stored, buffered: open } =
+            worker.catalog.archive.snapshot(&Tenants::one("acme"), Span::ALL);
         for file in stored {
             files.extend(worker.catalog.load(&file).await.unwrap());
         }
         let audit = Tenants::none().into();
-        let progress = Progress::default();
-        let mut all =
-            Vec::from_iter(Merge::new(Snapshot { files, open }, Span::ALL, &audit, &progress).map(|one| one.order().2));
+        let progress = SearchProgress::default();
+        let mut all = Vec::from_iter(
+            EventMerger::new(Snapshot { files, buffered: open }, Span::ALL, &audit, &progress)
+                .map(|one| one.sort_key().2),
+        );
         all.sort_unstable();
         all
     }
@@ -144,10 +147,10 @@ impl Region {
         for file in files {
             for sequence in file.clone() {
                 let raw = RawEvent { position: Some(Position { stream: STREAM.into(), sequence }), ..event(BEGIN_MS) };
-                let entry = Entry { tenant: "acme".into(), source: raw.source, event: normalise(&raw).unwrap() };
-                archive.take(STREAM, sequence, Some(entry), 0);
+                let entry = ArchiveEntry { tenant: "acme".into(), source: raw.source, event: normalise(&raw).unwrap() };
+                archive.append(STREAM, sequence, Some(entry), 0);
             }
-            archive.roll().unwrap();
+            archive.flush_to_disk().unwrap();
         }
         archive
     }
@@ -263,6 +266,6 @@ async fn events_wait_in_the_log_while_held_ones_fill_the_archive() {
     sleep(MINUTE).await;
     region.ingest(0, [BEGIN_MS]).await;
     sleep(MINUTE).await;
-    assert_eq!((region.worker(0).first_unwritten(STREAM), region.worker(0).archive().next(STREAM)), (1, 1));
+    assert_eq!((region.worker(0).first_unwritten(STREAM), region.worker(0).archive().next_sequence(STREAM)), (1, 1));
     assert_eq!(region.sequences(0).await, [0, 1]);
 }

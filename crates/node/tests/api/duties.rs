@@ -352,7 +352,7 @@ async fn the_agreement_and_a_legal_hold_reach_the_archive_and_dead_letters() {
     assert_eq!(letters.cutoff_ms("acme"), 0);
     put(&alice, "platform", ("safeguard", "retention"), "").await;
     put(&alice, "acme", ("agreement", "dpa"), "purposes=work categories=contact regions=eu event_retention=5d").await;
-    assert_eq!(archive.policy(&alice.node).unwrap().tenants["acme"], 5);
+    assert_eq!(archive.policy(&alice.node).unwrap().days_by_tenant["acme"], 5);
     assert_eq!((alice.node.now_ms() - letters.cutoff_ms("acme")) / DAY_MS, 5);
     ok(&alice.of("carol"), "PATCH /v1/retention", json!({"holds": [{"tenant": "acme", "reason": "file 7"}]})).await;
     assert_eq!(&*archive.policy(&alice.node).unwrap().holds[0].tenant, "acme");

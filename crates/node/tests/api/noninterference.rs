@@ -93,7 +93,7 @@ fn hidden_data_changes_no_response_of_any_route() {
     assert!(has_seen(&pairs, "rita", "GET /tables/{table}/changes", "images_missing"));
     assert!(has_seen(&pairs, "rita", "POST /tables/{table}/lookup", "updated_ms"));
     assert!(has_seen(&pairs, "anton", "POST /tables/{table}/records", "generated"));
-    assert!(archive::searcher::program().is_some(), "holdfast-search is not built; ./dev test builds it");
+    assert!(archive::searcher::find_binary().is_some(), "holdfast-search is not built; ./dev test builds it");
     assert!(has_seen(&pairs, "rita", "POST /sql", "rows"));
     assert!(has_seen(&pairs, "rita", "POST /sql", "ordinal_position"));
 }

@@ -12,8 +12,8 @@ use super::stream::{gather, until_stop};
 use crate::record::Record;
 use crate::sink::{Refused, Roll, Sink};
 use crate::transform::Refusal;
-use archive::Entry;
-use archive::export::{self, Row};
+use archive::ArchiveEntry;
+use archive::export::{self, ExportRow};
 use events::RejectReason;
 use events::normalise::with_owner;
 use std::pin::pin;
@@ -69,7 +69,7 @@ pub(super) struct BulkDelivery {
 #[derive(Default)]
 struct Collected {
     records: Vec<Record>,
-    rows: Vec<Row>,
+    rows: Vec<ExportRow>,
     refused: Vec<(Record, Refusal)>,
     left_out: u64,
     count: usize,
@@ -129,23 +129,23 @@ impl BulkDelivery {
     }
 
     /// Converts a record into a row. Returns `None` if the sink does not want it.
-    fn row(&self, record: &Record) -> Result<Option<Row>, Refusal> {
+    fn row(&self, record: &Record) -> Result<Option<ExportRow>, Refusal> {
         let notification = record.to_notification(&self.platform);
         if !self.sink.wants(&notification) {
             return Ok(None);
         }
         // The tenant's name becomes the name of a folder.
-        if !export::is_name(&notification.tenant) {
+        if !export::is_exportable_tenant(&notification.tenant) {
             return Err(RejectReason::BadField { field: "metadata.tenant_uid".to_owned() }.into());
         }
         let event = with_owner(record.event()?.1, record.owner());
         let line = (!record.raw.is_empty()).then(|| record.raw.clone());
-        let entry = Entry { tenant: notification.tenant.into(), source: record.source, event };
-        Ok(Some(Row { entry, line }))
+        let entry = ArchiveEntry { tenant: notification.tenant.into(), source: record.source, event };
+        Ok(Some(ExportRow { entry, line }))
     }
 
     /// Removes and returns the records of tenants that the sink does not admit now.
-    fn take_refused(&self, records: &mut Vec<Record>, rows: &mut Arc<Vec<Row>>) -> Vec<(Record, Refusal)> {
+    fn take_refused(&self, records: &mut Vec<Record>, rows: &mut Arc<Vec<ExportRow>>) -> Vec<(Record, Refusal)> {
         let rows = Arc::make_mut(rows);
         let mut refused = Vec::new();
         for (record, row) in std::mem::take(records).into_iter().zip(std::mem::take(rows)) {

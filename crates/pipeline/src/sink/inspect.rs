@@ -1,7 +1,7 @@
 //! Masks card, bank account and social insurance numbers in the forms that sinks take. Pure.
 
 use super::Notification;
-use archive::export::Row;
+use archive::export::ExportRow;
 use events::source::text;
 use model::sensitive::Masker;
 use serde_json::Value;
@@ -25,7 +25,7 @@ pub fn notification(notification: &mut Notification, inspection: &mut Masker) ->
 }
 
 /// Masks the fields and the line of an event. Returns whether anything was masked.
-pub fn row(row: &mut Row, inspection: &mut Masker) -> bool {
+pub fn row(row: &mut ExportRow, inspection: &mut Masker) -> bool {
     if inspection.is_disabled() {
         return false;
     }

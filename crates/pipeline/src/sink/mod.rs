@@ -17,7 +17,7 @@ pub mod webhook;
 
 pub use config::SinkConfig;
 
-use archive::export::Row;
+use archive::export::ExportRow;
 use async_trait::async_trait;
 use detection::Severity;
 use serde::{Deserialize, Serialize};
@@ -155,7 +155,7 @@ pub trait Bulk: Send + Sync {
     ///
     /// # Errors
     /// The sink cannot take the events now, or never will. In the second case they become dead letters.
-    async fn put(&self, owners: &[String], rows: Arc<Vec<Row>>) -> Result<(), Refused>;
+    async fn put(&self, owners: &[String], rows: Arc<Vec<ExportRow>>) -> Result<(), Refused>;
 }
 
 /// A filter for notifications. A notification must match all fields.

@@ -2,7 +2,7 @@
 
 use super::scalar::{Kernel, overloads};
 use crate::tables::{self, Node};
-use archive::question::Limits;
+use archive::query::SearchLimits;
 use bigdecimal::BigDecimal;
 use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
 use datafusion::logical_expr::Expr;
@@ -209,7 +209,7 @@ fn all_that_is_offered_agrees_with_postgresql() {
             query,
             query.time_zone.parse().unwrap(),
             node,
-            crate::session::builder(Limits::default()).unwrap(),
+            crate::session::builder(SearchLimits::default()).unwrap(),
         );
         let mut note = |expr: &Expr| {
             Kernel::called(expr).inspect(|(called, _)| calls.retain(|one| !std::ptr::eq(*one, *called)));

@@ -13,7 +13,7 @@ mod tests;
 use crate::session;
 use crate::sql::{self, catalog};
 use archive::ArchiveError;
-use archive::question::Limits;
+use archive::query::SearchLimits;
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::common::Result;
 use datafusion::execution::SessionStateBuilder;
@@ -25,7 +25,7 @@ pub use scan::Node;
 /// Runs a query. Blocks the thread until it is done; the caller limits the time.
 pub fn run(query: &Query, node: &Arc<dyn Node>) -> Result<QueryOutput, QueryError> {
     let zone = query.time_zone.parse::<Tz>().map_err(|_| QueryError::TimeZone)?;
-    let limits = Limits { memory_bytes: query.memory_bytes, time: query.timeout };
+    let limits = SearchLimits { memory_bytes: query.memory_bytes, time: query.timeout };
     let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(|_| QueryError::Memory)?;
     let session = session::builder(limits).map_err(|_| QueryError::Memory)?;
     let answer = runtime.block_on(async {
@@ -41,7 +41,7 @@ pub fn run(query: &Query, node: &Arc<dyn Node>) -> Result<QueryOutput, QueryErro
         Ok(QueryOutput { records_per_row, ..answer })
     });
     answer.map_err(|error| match session::map_error(error, limits) {
-        ArchiveError::Memory(_) => QueryError::Memory,
+        ArchiveError::OutOfMemory(_) => QueryError::Memory,
         other => QueryError::Sql(other.to_string()),
     })
 }

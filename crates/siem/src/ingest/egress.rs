@@ -3,7 +3,7 @@
 //! Refused events become dead letters, and refused notifications are kept as rejected, so other tenants do not wait. A
 //! page always goes out, because it may be about this very refusal: without the recipient's right, it has no content.
 
-use archive::export::Row;
+use archive::export::ExportRow;
 use async_trait::async_trait;
 use machine::control::Control;
 use machine::control::transfer::SECURITY_EVENTS;
@@ -146,7 +146,7 @@ impl Bulk for CheckedSink {
     fn roll(&self) -> Roll {
         self.sink.bulk().map(|bulk| bulk.roll()).unwrap_or_default()
     }
-    async fn put(&self, owners: &[String], mut rows: Arc<Vec<Row>>) -> Result<(), Refused> {
+    async fn put(&self, owners: &[String], mut rows: Arc<Vec<ExportRow>>) -> Result<(), Refused> {
         let node = self.node().await;
         let (Some(node), Some(bulk)) = (node, self.sink.bulk()) else { return Err(Refused::Later(NOT_RUNNING.into())) };
         let control = node.control();

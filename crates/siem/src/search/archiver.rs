@@ -6,9 +6,9 @@ use super::{Search, keepers, local, logs, takeover, writer};
 use crate::config::ArchiveConfig;
 use crate::rules::snapshot::Forecasts;
 use anyhow::Context;
-use archive::forecast::Bounds;
-use archive::job::Jobs;
-use archive::transfer::Export;
+use archive::forecast::ForecastLimits;
+use archive::job::SearchJobs;
+use archive::transfer::ArchiveExport;
 use archive::{LocalArchive, Span};
 use detection::rules::RuleSet;
 use encryption::FileCipher;
@@ -57,7 +57,7 @@ impl Search {
             catalog: Arc::new(Catalog::new(Blobs { recordings, folder, runtime })),
             local: local.map(Arc::new).into(),
             takeover: Arc::default(),
-            jobs: Jobs::default(),
+            jobs: SearchJobs::default(),
             starts: Semaphore::new(STARTS_MAX),
             reading: Default::default(),
             config: config.clone(),
@@ -73,7 +73,7 @@ impl Search {
 
     /// Returns this node's own archive if a full backup needs it, because the region has taken none over. Fails with
     /// `WouldBlock` while a full backup of this node would lack events.
-    pub fn export(&self) -> io::Result<Option<Export>> {
+    pub fn export(&self) -> io::Result<Option<ArchiveExport>> {
         let Some(worker) = self.archive() else { return Ok(None) };
         if recordings::archive::Head::read(&*self.node.home().machine.read_space())?
             .is_some_and(|head| head.has_inherited())
@@ -102,7 +102,7 @@ fn open_local(node: &Node, folders: &Folders<'_>) -> anyhow::Result<Option<Local
     }
     let local = LocalArchive::open_with(&root, folders.encryption).context("the local archive cannot be opened")?;
     for (stream, first) in logs::purged(node, &local.checkpoint().next) {
-        local.note_gap(&stream, first, node.world.clock.wall_ms());
+        local.record_gap(&stream, first, node.world.clock.wall_ms());
     }
     Ok(Some(local))
 }
@@ -115,7 +115,8 @@ pub(crate) async fn forecast(search: &Search, rules: Arc<RuleSet>) -> Forecasts 
     let archive = worker.archive();
     let to_ms = search.node.world.clock.wall_ms();
     let span = Span { from_ms: to_ms.saturating_sub(FORECAST_MS), to_ms };
-    let report = tokio::task::spawn_blocking(move || archive::forecast::run(&archive, &rules, span, Bounds::default()));
+    let report =
+        tokio::task::spawn_blocking(move || archive::forecast::run(&archive, &rules, span, ForecastLimits::default()));
     report.await.map(|report| report.forecast()).unwrap_or_default()
 }
 
@@ -140,7 +141,7 @@ async fn follow_region(node: &Node, worker: &ArchiveWorker) {
             metric("files", files.len() as u64);
             metric("rows", files.iter().map(|file| file.name.rows).sum());
             metric("bytes", archive.size_bytes());
-            metric("open", archive.open_rows() as u64);
+            metric("open", archive.buffered_rows() as u64);
             metric("broken", worker.broken(node).len() as u64);
         }
         tokio::time::sleep(node.world.until_beat(REFRESH_INTERVAL)).await;

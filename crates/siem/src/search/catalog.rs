@@ -3,7 +3,7 @@
 //! Invariant: after a refresh, the files and positions in memory are those of exactly one commit.
 
 use archive::archive::Checkpoint;
-use archive::blob::{Blob, Store};
+use archive::blob::{Blob, BlobSource};
 use archive::layout::{FileName, Partition};
 use archive::{Archive, FileEntry, NewFile};
 use blobs::{BlobName, Id};
@@ -106,14 +106,14 @@ impl Catalog {
         let Content { tenant, hour, stray, rows, decoded_bytes } = content;
         // The time of its writing orders the files of an hour, as an epoch does.
         let name = FileName { epoch: Label(id).written_ms() / 1_000, rows, stray, hash: id.to_string() };
-        let blob = (Blob { id: id.0, key, size_bytes: size }, Arc::clone(&self.blobs) as Arc<dyn Store>);
-        FileEntry::of_blob(Partition { tenant: tenant.into(), hour }, name, decoded_bytes, blob)
+        let blob = (Blob { id: id.0, key, size_bytes: size }, Arc::clone(&self.blobs) as Arc<dyn BlobSource>);
+        FileEntry::from_blob(Partition { tenant: tenant.into(), hour }, name, decoded_bytes, blob)
     }
 
     /// Returns a file with its bytes in memory, or `None` if it is lost and its loss was accepted.
     pub async fn load(&self, file: &FileEntry) -> io::Result<Option<Arc<FileEntry>>> {
         let blob = blob_of(file);
-        Ok(self.blobs.fetch(blob, 0..blob.size_bytes).await?.map(|bytes| file.loaded(bytes)))
+        Ok(self.blobs.fetch(blob, 0..blob.size_bytes).await?.map(|bytes| file.with_bytes(bytes)))
     }
 
     /// Stores files, and returns the rows that have yet to be committed. After an error none of them is kept.
@@ -169,7 +169,7 @@ impl Blobs {
     }
 }
 
-impl Store for Blobs {
+impl BlobSource for Blobs {
     fn path(&self, blob: &Blob) -> Option<PathBuf> {
         Some(self.folder.as_ref()?.join(BlobName::in_archive(Id(blob.id)).path()))
     }

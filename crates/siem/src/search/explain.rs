@@ -7,8 +7,8 @@ use crate::types::{EventExplanation, FieldMatch, RuleMatch};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
-use archive::merge::Merge;
-use archive::question::Progress;
+use archive::merge::EventMerger;
+use archive::query::SearchProgress;
 use archive::{Archive, ArchiveError, Span, Tenants};
 use detection::normalise::normalise_for;
 use detection::report::{NodeExplanation, RuleExplanation, explain_all};
@@ -58,16 +58,16 @@ impl Search {
 
 /// Returns an event with its tenant, if the archive yields it within [`FIND_WITHIN`] and the session may see it.
 fn find(archive: &Archive, scope: &Scope, span: Span, wanted: &EventSummary) -> ApiResult<Option<(Arc<str>, Event)>> {
-    let progress = Progress::default();
-    progress.limit(FIND_WITHIN);
-    let events = Merge::new(archive.snapshot(&scope.tenants, span), span, &scope.audit, &progress);
-    let found = events.take_while(|_| progress.end().is_ok()).find_map(|arrived| {
+    let progress = SearchProgress::default();
+    progress.set_timeout(FIND_WITHIN);
+    let events = EventMerger::new(archive.snapshot(&scope.tenants, span), span, &scope.audit, &progress);
+    let found = events.take_while(|_| progress.check().is_ok()).find_map(|arrived| {
         let event = normalise_for(&arrived.raw, arrived.owner()).ok().filter(|event| event.id == wanted.id)?;
         // Audit log entries need more than the permission to search: `scope.audit` says which the session may read.
-        let is_visible = arrived.raw.source != SourceKind::Audit || scope.audit.has(&arrived.tenant, &event);
+        let is_visible = arrived.raw.source != SourceKind::Audit || scope.audit.allows(&arrived.tenant, &event);
         is_visible.then_some((arrived.tenant, event))
     });
-    match progress.end() {
+    match progress.check() {
         Err(error @ ArchiveError::Unavailable(_)) if found.is_none() => Err(unreachable_file(&error)),
         _ => Ok(found),
     }

@@ -7,9 +7,9 @@ use crate::types::{EventHunt, JobView};
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
-use archive::hunt::{self, Found, Hunt};
-use archive::job::Outcome;
-use archive::question::{Limits, Progress};
+use archive::hunt::{self, Hunt, HuntResult};
+use archive::job::JobOutcome;
+use archive::query::{SearchLimits, SearchProgress};
 use archive::{Span, Tenants};
 use detection::engine::DetectorOptions;
 use detection::rules::{RuleSet, load_texts_with};
@@ -43,13 +43,14 @@ impl Search {
         let archive = self.worker()?.archive();
         let notes = scope.notes(&hunt.audit).into_iter().chain(gaps);
         let name = scope.name.clone();
-        let work = move |progress: &Arc<Progress>| match hunt::run(&archive, hunt, Limits::default(), progress) {
-            Ok(found) => {
-                let notes = notes.chain(empty_result_note(&name, span, !found.alerts.is_empty())).collect();
-                Outcome::Alerts(Arc::new(Found { notes, ..found }))
-            }
-            Err(error) => Outcome::Failed(Arc::new(error)),
-        };
+        let work =
+            move |progress: &Arc<SearchProgress>| match hunt::run(&archive, hunt, SearchLimits::default(), progress) {
+                Ok(found) => {
+                    let notes = notes.chain(empty_result_note(&name, span, !found.alerts.is_empty())).collect();
+                    JobOutcome::Alerts(Arc::new(HuntResult { notes, ..found }))
+                }
+                Err(error) => JobOutcome::Failed(Arc::new(error)),
+            };
         let id = self.begin_job(&who.session, "hunt", scope, (summary, None), work)?;
         self.first_rows(&gate, who, id, request.wait_ms).await
     }
@@ -87,7 +88,15 @@ impl Search {
         };
         let only = request.only.iter().map(id).collect::<ApiResult<_>>()?;
         let known_ms = self.node.world.clock.wall_ms();
-        Ok(Hunt { tenants: scope.tenants.clone(), audit, span, rules, only, options, known_ms })
+        Ok(Hunt {
+            tenants: scope.tenants.clone(),
+            audit,
+            span,
+            rules,
+            rule_ids: only,
+            options,
+            complete_until_ms: known_ms,
+        })
     }
 }
 

@@ -7,9 +7,9 @@ use crate::types::{ArchiveTenant, ArchiveView, EventSearch, JobList, JobState, J
 use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Who;
-use archive::job::{About, Job, Outcome};
-use archive::layout::day_text;
-use archive::question::{self, Ask, Limits, Progress, Question};
+use archive::job::{JobInfo, JobOutcome, SearchJob};
+use archive::layout::format_day;
+use archive::query::{self, QueryText, SearchLimits, SearchProgress, SearchQuery};
 use archive::searcher::{self, Searcher};
 use archive::{ArchiveError, Span, Tenants};
 use identity::{Action, Session};
@@ -55,39 +55,44 @@ impl Search {
         let scope = self.scope(who, request.tenant.as_deref()).await?;
         let span = self.span(request.from_ms, request.to_ms)?;
         let rows_max = request.limit.unwrap_or(ROWS_DEFAULT);
-        if !(1..=question::ROWS_MAX).contains(&rows_max) {
-            return Err(Problem::invalid("limit", format!("1 to {}", question::ROWS_MAX)));
+        if !(1..=query::ROWS_MAX).contains(&rows_max) {
+            return Err(Problem::invalid("limit", format!("1 to {}", query::ROWS_MAX)));
         }
         if request.dialect.is_some() && request.sql.is_none() {
             return Err(Problem::invalid("dialect", "only with sql"));
         }
         let dialect = self.node.dialect(request.dialect);
         let (at, ask) = match (request.query, request.sql, request.interval_ms) {
-            (Some(query), None, None) => ("query", Ask::Text(query)),
-            (Some(query), None, Some(interval_ms)) => ("query", Ask::Histogram(query, interval_ms)),
-            (None, Some(sql), None) => ("sql", Ask::Sql(sql, dialect)),
+            (Some(query), None, None) => ("query", QueryText::Text(query)),
+            (Some(query), None, Some(interval_ms)) => ("query", QueryText::Histogram(query, interval_ms)),
+            (None, Some(sql), None) => ("sql", QueryText::Sql(sql, dialect)),
             _ => return Err(Problem::invalid("query", "either query or sql")),
         };
         let searcher = self.searcher(at, &ask).await?;
-        let (Ask::Text(text) | Ask::Sql(text, _) | Ask::Histogram(text, _)) = &ask;
+        let (QueryText::Text(text) | QueryText::Sql(text, _) | QueryText::Histogram(text, _)) = &ask;
         let text = text.clone();
-        let dialect = matches!(ask, Ask::Sql(..)).then_some(dialect);
+        let dialect = matches!(ask, QueryText::Sql(..)).then_some(dialect);
         let gaps = self.gaps_in(span).await?;
         let details = serde_json::json!({at: text, "from_ms": span.from_ms, "to_ms": span.to_ms});
         self.audit_search(who, audit::Action::EventsSearch, (scope.name.as_str(), &scope.tenants), (&details, span))
             .await?;
         let archive = self.worker()?.archive();
         let notes = scope.notes(&scope.audit).into_iter().chain(gaps);
-        let question = Question { tenants: scope.tenants.clone(), audit: scope.audit.clone(), span, ask, rows_max };
+        let question =
+            SearchQuery { tenants: scope.tenants.clone(), audit: scope.audit.clone(), span, text: ask, rows_max };
         let name = scope.name.clone();
-        let work = move |progress: &Arc<Progress>| match searcher.run(&archive, &question, Limits::default(), progress)
-        {
+        let work = move |progress: &Arc<SearchProgress>| match searcher.run(
+            &archive,
+            &question,
+            SearchLimits::default(),
+            progress,
+        ) {
             Ok(mut response) => {
                 response.notes.extend(notes);
                 response.notes.extend(empty_result_note(&name, span, !response.rows.is_empty()));
-                Outcome::Rows(Arc::new(response))
+                JobOutcome::Rows(Arc::new(response))
             }
-            Err(error) => Outcome::Failed(Arc::new(error)),
+            Err(error) => JobOutcome::Failed(Arc::new(error)),
         };
         let id = self.begin_job(&who.session, "search", scope, (text, dialect), work)?;
         self.first_rows(&gate, who, id, request.wait_ms).await
@@ -100,12 +105,12 @@ impl Search {
         let owner = owner(&who.session);
         let manages = capability.check_tenant(Action::ClusterManage, TenantId::PLATFORM).is_ok();
         let jobs = self.worker()?.jobs.list(if manages { None } else { Some(&owner) });
-        let view = |(id, job): &(u128, Arc<Job>)| {
+        let view = |(id, job): &(u128, Arc<SearchJob>)| {
             let view = view(*id, job, 0, 0);
             // The reason of a failure may quote an event.
-            let is_released = job.about.owner == owner && self.is_released(&who.session, *id);
+            let is_released = job.info.owner == owner && self.is_released(&who.session, *id);
             let view = if is_released { view } else { JobView { problem: None, ..view } };
-            if job.about.owner == owner { view } else { JobView { question: String::new(), ..view } }
+            if job.info.owner == owner { view } else { JobView { question: String::new(), ..view } }
         };
         Ok(JobList { jobs: jobs.iter().map(view).collect() })
     }
@@ -122,11 +127,11 @@ impl Search {
     pub async fn cancel_event_job(&self, who: &Who, id: u128) -> ApiResult<()> {
         let capability = self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let job = self.worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
-        if job.about.owner != owner(&who.session) {
+        if job.info.owner != owner(&who.session) {
             capability
                 .check_tenant(Action::ClusterManage, TenantId::PLATFORM)
                 .map_err(|_| Problem::not_found("job"))?;
-            let tenant = self.node.tenant_name(job.about.by);
+            let tenant = self.node.tenant_name(job.info.owner_tenant);
             let draft = self.node.draft(who, audit::Action::EventsCancel);
             let draft = AuditDraft {
                 tenant: tenant.or(draft.tenant.clone()),
@@ -161,11 +166,11 @@ impl Search {
             if !is_platform && **name != *own {
                 continue;
             }
-            let day = day_text(file.partition.hour / 24);
+            let day = format_day(file.partition.hour / 24);
             let entry = tenants.entry(Arc::clone(name)).or_insert_with(|| ArchiveTenant {
                 tenant: name.to_string(),
                 first_day: day.clone(),
-                retention_days: policy.tenants.get(name).copied().unwrap_or(policy.days),
+                retention_days: policy.days_by_tenant.get(name).copied().unwrap_or(policy.default_days),
                 holds: holds(name),
                 ..ArchiveTenant::default()
             });
@@ -185,7 +190,7 @@ impl Search {
             region: self.node.region.name.clone(),
             tenants: tenants.into_values().collect(),
             // Totals of all tenants are shown to the platform only.
-            open_rows: if is_platform { archive.open_rows() as u64 } else { 0 },
+            open_rows: if is_platform { archive.buffered_rows() as u64 } else { 0 },
             size_bytes: if is_platform { archive.size_bytes() } else { 0 },
             size_bytes_max: if is_platform { policy.size_bytes_max } else { 0 },
             broken: broken
@@ -246,7 +251,7 @@ impl Search {
         let own = self.node.tenant_name(who.session.tenant());
         let tenants = self.worker()?.archive().tenants(span).into_iter();
         let others: Vec<Arc<str>> =
-            tenants.filter(|tenant| own.as_deref() != Some(&**tenant) && searched.has(tenant)).collect();
+            tenants.filter(|tenant| own.as_deref() != Some(&**tenant) && searched.contains(tenant)).collect();
         if others.len() > TENANTS_MAX {
             let detail = format!("more than {TENANTS_MAX} tenants have events in this span: narrow it, or name one");
             return Err(Problem::invalid("tenant", detail));
@@ -264,18 +269,19 @@ impl Search {
     }
 
     /// Starts the search process and lets it parse the query. `field` names the request's field, for errors.
-    async fn searcher(&self, at: &'static str, ask: &Ask) -> ApiResult<Searcher> {
+    async fn searcher(&self, at: &'static str, ask: &QueryText) -> ApiResult<Searcher> {
         let _permit = self.worker()?.starts.acquire().await.map_err(|error| internal("semaphore closed", &error))?;
-        let Some(program) = searcher::program() else {
+        let Some(program) = searcher::find_binary() else {
             let detail = "the program holdfast-search is not installed beside this node's holdfast";
             return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
         };
         let ask = ask.clone();
-        let started = tokio::task::spawn_blocking(move || Searcher::start(&program, &ask, Limits::default())).await;
+        let started =
+            tokio::task::spawn_blocking(move || Searcher::start(&program, &ask, SearchLimits::default())).await;
         let started = started.map_err(|error| internal("a search was not started", &error))?;
         started.map_err(|error| match error {
-            ArchiveError::Question(why) => Problem::invalid(at, why),
-            ArchiveError::Memory(_) => Problem::invalid(at, error.to_string()),
+            ArchiveError::InvalidQuery(why) => Problem::invalid(at, why),
+            ArchiveError::OutOfMemory(_) => Problem::invalid(at, error.to_string()),
             other => internal("a search was not started", &other),
         })
     }
@@ -287,18 +293,26 @@ impl Search {
         kind: &'static str,
         scope: Scope,
         (question, dialect): (String, Option<Dialect>),
-        work: impl FnOnce(&Arc<Progress>) -> Outcome + Send + 'static,
+        work: impl FnOnce(&Arc<SearchProgress>) -> JobOutcome + Send + 'static,
     ) -> ApiResult<u128> {
         let mut bytes = [0; 16];
         self.node.world.entropy.fill(&mut bytes);
         let id = u128::from_be_bytes(bytes);
         let began_ms = self.node.world.clock.wall_ms();
         let tenant = scope.name.clone();
-        let about = About { owner: owner(session), by: session.tenant(), kind, tenant, question, dialect, began_ms };
+        let about = JobInfo {
+            owner: owner(session),
+            owner_tenant: session.tenant(),
+            kind,
+            searched_tenants: tenant,
+            query: question,
+            dialect,
+            started_ms: began_ms,
+        };
         let clock = Arc::clone(&self.node.world.clock);
         let jobs = &self.worker()?.jobs;
         let mut scopes = self.scopes.lock();
-        let begun = jobs.begin(id, about, move || clock.wall_ms(), work);
+        let begun = jobs.start(id, about, move || clock.wall_ms(), work);
         begun.map_err(|_| Problem::TooMany { retry_after: RETRY_AFTER })?;
         scopes.retain(|id, _| jobs.get(*id).is_some());
         scopes.insert(id, scope);
@@ -315,10 +329,10 @@ impl Search {
     ) -> ApiResult<JobView> {
         let job = self.worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
         let wait = Duration::from_millis(wait_ms.unwrap_or(WAIT_MS_DEFAULT).min(WAIT_MS_MAX));
-        let _ = tokio::time::timeout(wait, job.ended()).await;
+        let _ = tokio::time::timeout(wait, job.wait()).await;
         gate.confirm().await?;
         self.check_released(who, id).await?;
-        if let Some(Outcome::Failed(error)) = job.outcome()
+        if let Some(JobOutcome::Failed(error)) = job.outcome()
             && matches!(*error, ArchiveError::Unavailable(_))
         {
             return Err(unreachable_file(&error));
@@ -326,10 +340,10 @@ impl Search {
         Ok(view(id, &job, 0, FIRST_ROWS))
     }
 
-    async fn own_job(&self, who: &Who, id: u128) -> ApiResult<Arc<Job>> {
+    async fn own_job(&self, who: &Who, id: u128) -> ApiResult<Arc<SearchJob>> {
         self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let job = self.worker()?.jobs.get(id);
-        let job = job.filter(|job| job.about.owner == owner(&who.session)).ok_or(Problem::not_found("job"))?;
+        let job = job.filter(|job| job.info.owner == owner(&who.session)).ok_or(Problem::not_found("job"))?;
         self.check_released(who, id).await?;
         Ok(job)
     }
@@ -363,24 +377,24 @@ fn owner(session: &Session) -> String {
     format!("{}/{}", account.tenant, account.id)
 }
 
-fn view(id: u128, job: &Job, after: usize, limit: usize) -> JobView {
+fn view(id: u128, job: &SearchJob, after: usize, limit: usize) -> JobView {
     let progress = &job.progress;
     let number = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     let mut view = JobView {
         id: format!("{id:032x}"),
-        kind: job.about.kind.into(),
+        kind: job.info.kind.into(),
         state: JobState::Running,
-        tenant: job.about.tenant.clone(),
-        question: job.about.question.clone(),
-        dialect: job.about.dialect,
-        began_ms: job.about.began_ms,
+        tenant: job.info.searched_tenants.clone(),
+        question: job.info.query.clone(),
+        dialect: job.info.dialect,
+        began_ms: job.info.started_ms,
         // Files with late events are read more than once.
         files_done: number(&progress.files_done).min(number(&progress.files_total)),
         files_total: number(&progress.files_total),
         rows_read: number(&progress.rows_read),
         rows_matched: number(&progress.rows_matched),
         problem: None,
-        broken: progress.skipped().into_iter().map(|(path, reason)| (relative_path(&path), reason)).collect(),
+        broken: progress.skipped_files().into_iter().map(|(path, reason)| (relative_path(&path), reason)).collect(),
         columns: Vec::new(),
         rows: Vec::new(),
         next: None,
@@ -390,7 +404,7 @@ fn view(id: u128, job: &Job, after: usize, limit: usize) -> JobView {
     let mut total = 0;
     match job.outcome() {
         None => {}
-        Some(Outcome::Rows(response)) => {
+        Some(JobOutcome::Rows(response)) => {
             view.state = JobState::Done;
             view.columns.clone_from(&response.columns);
             view.truncated = response.truncated;
@@ -398,7 +412,7 @@ fn view(id: u128, job: &Job, after: usize, limit: usize) -> JobView {
             view.rows = response.rows.iter().skip(after).take(limit).cloned().collect();
             total = response.rows.len();
         }
-        Some(Outcome::Alerts(found)) => {
+        Some(JobOutcome::Alerts(found)) => {
             view.state = JobState::Done;
             view.truncated = found.truncated;
             view.notes.clone_from(&found.notes);
@@ -406,7 +420,7 @@ fn view(id: u128, job: &Job, after: usize, limit: usize) -> JobView {
             view.rows = found.alerts.iter().skip(after).take(limit).map(json).collect();
             total = found.alerts.len();
         }
-        Some(Outcome::Failed(error)) => {
+        Some(JobOutcome::Failed(error)) => {
             let is_cancelled = matches!(*error, ArchiveError::Cancelled);
             view.state = if is_cancelled { JobState::Cancelled } else { JobState::Failed };
             view.problem = Some(error_text(&error));

@@ -5,7 +5,7 @@ use super::logs::Reader;
 use super::worker::{ArchiveWorker, COMPACT_MS_MAX, RETRY, blocking};
 use super::{Search, policy};
 use archive::LocalArchive;
-use archive::question::Limits;
+use archive::query::SearchLimits;
 use replica::Node;
 use std::sync::Arc;
 
@@ -22,13 +22,13 @@ pub(super) async fn run(search: &Search, worker: &ArchiveWorker) {
             maintained_ms = now_ms;
             maintain(node, worker, &local).await;
             let policy = worker.local_policy(node, &local);
-            is_stuck = local.is_stuck(&policy, now_ms);
+            is_stuck = local.is_blocked_by_holds(&policy, now_ms);
             is_recorded = is_stuck && (is_recorded || policy::record_stuck(node, local.size_bytes(), &policy).await);
         }
         let full = Arc::clone(&local);
         if is_stuck
-            || local.is_due(now_ms, worker.pace.interval_ms)
-                && !worker.note_write(node, blocking(move || full.roll().map(drop)).await)
+            || local.is_flush_due(now_ms, worker.pace.interval_ms)
+                && !worker.note_write(node, blocking(move || full.flush_to_disk().map(drop)).await)
         {
             reader.pause(RETRY).await;
         } else {
@@ -37,7 +37,7 @@ pub(super) async fn run(search: &Search, worker: &ArchiveWorker) {
     }
     drop(reader);
     // Running searches may still read the files.
-    tokio::time::sleep(Limits::default().time).await;
+    tokio::time::sleep(SearchLimits::default().time).await;
     if let Err(error) = blocking(move || LocalArchive::delete_leftovers(&root)).await {
         tracing::warn!(%error, "the folders of this node's former archive are deleted at the next start");
     }
@@ -45,7 +45,7 @@ pub(super) async fn run(search: &Search, worker: &ArchiveWorker) {
 
 /// Removes expired events, and merges files.
 async fn maintain(node: &Node, worker: &ArchiveWorker, local: &Arc<LocalArchive>) {
-    let leaving = |now_ms| local.leaving(&worker.local_policy(node, local), now_ms);
+    let leaving = |now_ms| local.plan_removals(&worker.local_policy(node, local), now_ms);
     // This node may not know of a new legal hold yet, so it confirms its control plane before it removes anything.
     if !leaving(node.world.clock.wall_ms()).is_empty()
         && let Some(now_ms) = node.confirmed_now().await

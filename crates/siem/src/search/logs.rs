@@ -10,7 +10,7 @@ use crate::ingest::streams::{self, Turn};
 use api::ApiResult;
 use archive::archive::Positions;
 use archive::row::PLATFORM;
-use archive::{Archive, Entry, Span};
+use archive::{Archive, ArchiveEntry, Span};
 use detection::SourceKind;
 use detection::normalise::normalise_for;
 use futures::future::join_all;
@@ -66,10 +66,10 @@ impl Reader {
         names.rotate_left(self.round);
         let read = move || {
             let read = |stream: &String| {
-                let from = archive.next(stream);
+                let from = archive.next_sequence(stream);
                 take(&node, &archive, (stream, from), follower.turn(addresses.as_deref(), stream, from))
             };
-            names.iter().take_while(|_| !archive.is_full()).map(read).sum()
+            names.iter().take_while(|_| !archive.is_buffer_full()).map(read).sum()
         };
         aside(read).await.unwrap_or(0)
     }
@@ -88,13 +88,13 @@ fn take(node: &Node, archive: &Archive, (stream, from): (&str, u64), Turn { even
     let control = node.control();
     // The log has removed events that this archive never got.
     if let Some((sequence, first)) = events.first().filter(|(sequence, _)| *sequence > from) {
-        archive.note_gap(stream, *sequence, first.as_ref().map_or(now_ms, |first| first.raw.received_ms));
+        archive.record_gap(stream, *sequence, first.as_ref().map_or(now_ms, |first| first.raw.received_ms));
     }
     for (sequence, taken) in events {
         match taken {
             Some(taken) => ingest(|name| control.tenant(name).is_some(), archive, stream, sequence, taken, now_ms),
             // The reader of the stream has already logged the error.
-            None => archive.take(stream, sequence, None, now_ms),
+            None => archive.append(stream, sequence, None, now_ms),
         }
     }
     count
@@ -103,15 +103,15 @@ fn take(node: &Node, archive: &Archive, (stream, from): (&str, u64), Turn { even
 fn ingest(is_known: impl Fn(&str) -> bool, archive: &Archive, stream: &str, sequence: u64, taken: Taken, now_ms: u64) {
     let source = taken.raw.source;
     if source == SourceKind::Audit {
-        return archive.take_audit(stream, sequence, &taken.raw, is_known, now_ms);
+        return archive.append_audit(stream, sequence, &taken.raw, is_known, now_ms);
     }
     let entry = normalise_for(&taken.raw, taken.owner()).ok().map(|event| {
         // The endpoint that received an event knows its tenant.
-        let name = taken.tenant.filter(|name| archive::layout::is_tenant(name));
-        Entry { tenant: name.as_deref().unwrap_or(PLATFORM).into(), source, event }
+        let name = taken.tenant.filter(|name| archive::layout::is_valid_tenant_name(name));
+        ArchiveEntry { tenant: name.as_deref().unwrap_or(PLATFORM).into(), source, event }
     });
     // The detector reads the same events and counts those that cannot be parsed.
-    archive.take(stream, sequence, entry, now_ms);
+    archive.append(stream, sequence, entry, now_ms);
 }
 
 /// Returns the streams on this node that have lost events at or after these positions, each with the first that is left.
@@ -166,13 +166,13 @@ impl Search {
             None => streams::head(node, &stream),
         };
         let _reading = worker.reading.lock().await;
-        while archive.next(&stream) < end {
-            if archive.is_full() {
+        while archive.next_sequence(&stream) < end {
+            if archive.is_buffer_full() {
                 tokio::time::sleep(POLL).await;
                 worker.catalog.refresh().await.ok()?;
                 continue;
             }
-            let from = archive.next(&stream);
+            let from = archive.next_sequence(&stream);
             let turn = streams::fetch(node, self.addresses.as_deref(), &stream, (from, false), end).await.ok()?;
             let node = Arc::clone(node);
             let archive = Arc::clone(&archive);

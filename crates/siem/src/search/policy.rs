@@ -2,7 +2,7 @@
 
 use crate::config::{ArchiveConfig, LegalHold};
 use archive::Span;
-use archive::retain::{Hold, Policy, Removed, Why};
+use archive::retention::{Hold, Removal, RemovalReason, RetentionPolicy};
 use archive::row::PLATFORM;
 use machine::draft::AuditDraft;
 use model::duration::DAY_MS;
@@ -36,7 +36,7 @@ pub(super) fn of_region(
 }
 
 /// Returns the policy of these settings. Unknown tenants count as continuity class 0.
-pub(super) fn of(node: &Node, config: &ArchiveConfig) -> Policy {
+pub(super) fn of(node: &Node, config: &ArchiveConfig) -> RetentionPolicy {
     let days = |class: u8| config.retention_days[usize::from(class.min(3))];
     let control = node.control();
     let agreed = |tenant: &Tenant| u32::try_from(control.event_retention_ms(tenant.id)? / DAY_MS).ok();
@@ -45,13 +45,13 @@ pub(super) fn of(node: &Node, config: &ArchiveConfig) -> Policy {
     let hold = |hold: &LegalHold| Hold { tenant: hold.tenant.as_str().into(), span: hold.span().unwrap_or(Span::ALL) };
     let held = control.retention.holds.keys().filter_map(|tenant| node.tenant_name(*tenant));
     let held = held.map(|tenant| Hold { tenant: tenant.into(), span: Span::ALL });
-    Policy {
-        days: days(0),
-        tenants: control.tenants.values().map(|tenant| (tenant.name.as_str().into(), kept(tenant))).collect(),
+    RetentionPolicy {
+        default_days: days(0),
+        days_by_tenant: control.tenants.values().map(|tenant| (tenant.name.as_str().into(), kept(tenant))).collect(),
         erased: erased.map(|tenant| tenant.name.as_str().into()).collect(),
         holds: config.holds.iter().map(hold).chain(held).collect(),
         size_bytes_max: config.max_bytes,
-        moved_before_ms: 0,
+        offloaded_before_ms: 0,
     }
 }
 
@@ -61,7 +61,7 @@ pub(super) fn draft(node: &Node, action: audit::Action, resource: String) -> Aud
 }
 
 /// Logs and records that an archive is full. Returns `false` if the audit log entry cannot be written.
-pub(super) async fn record_stuck(node: &Node, size_bytes: u64, policy: &Policy) -> bool {
+pub(super) async fn record_stuck(node: &Node, size_bytes: u64, policy: &RetentionPolicy) -> bool {
     tracing::error!(
         "the archive is full of events under legal hold: it takes nothing more until its size limit is raised"
     );
@@ -71,8 +71,12 @@ pub(super) async fn record_stuck(node: &Node, size_bytes: u64, policy: &Policy) 
 }
 
 /// Writes the audit log entry of a removal. Returns `false` if it cannot be written: the events must stay then.
-pub(super) async fn record_removal(node: &Node, removed: &Removed) -> bool {
-    let action = if removed.why == Why::Full { audit::Action::ArchiveEvict } else { audit::Action::ArchiveExpire };
+pub(super) async fn record_removal(node: &Node, removed: &Removal) -> bool {
+    let action = if removed.reason == RemovalReason::DiskLimit {
+        audit::Action::ArchiveEvict
+    } else {
+        audit::Action::ArchiveExpire
+    };
     let old = serde_json::json!({"rows": removed.rows, "bytes": removed.size_bytes, "node": node.local.name});
     let resource = format!("archive/{}/days/{}", removed.tenant, removed.day);
     let values = Some((Some(old.to_string()), None));
@@ -82,7 +86,7 @@ pub(super) async fn record_removal(node: &Node, removed: &Removed) -> bool {
         tracing::warn!(%problem, "expired events stay in the archive: their removal cannot be recorded");
         return false;
     }
-    if removed.why == Why::Full {
+    if removed.reason == RemovalReason::DiskLimit {
         tracing::warn!(tenant = %removed.tenant, day = removed.day, "the archive is full: events are removed before they expire");
     }
     true

@@ -3,7 +3,7 @@
 use api::ApiResult;
 use api::problem::Problem;
 use api::types::Who;
-use archive::{Archive, Audit, Span, Tenants};
+use archive::{Archive, AuditScope, Span, Tenants};
 use identity::{Action, Session};
 use model::TenantId;
 use replica::Node;
@@ -19,7 +19,7 @@ pub(super) const ALL: &str = "*";
 pub(super) struct Scope {
     pub(super) tenants: Tenants,
     /// The audit log entries that the session may read.
-    pub(super) audit: Audit,
+    pub(super) audit: AuditScope,
     /// The name of the searched tenant, or [`ALL`].
     pub(super) name: String,
     /// The number of strict tenants that a search of all leaves out.
@@ -45,8 +45,8 @@ impl Scope {
         // A query cannot leave out tables or fields, so a limited auditor finds no entries about records.
         let whole = if reads_all_tables(node, &who.session) { named } else { Tenants::none() };
         // Sessions that handle incidents may see the audit log entries of their own tenant that do not name records.
-        let plain = if tenants.has(&own_name) { Tenants::one(&own_name) } else { Tenants::none() };
-        Ok(Self { tenants, audit: Audit { whole, plain }, name: name.to_owned(), left_out })
+        let plain = if tenants.contains(&own_name) { Tenants::one(&own_name) } else { Tenants::none() };
+        Ok(Self { tenants, audit: AuditScope { full: whole, without_records: plain }, name: name.to_owned(), left_out })
     }
 
     /// Returns whether a session may see all of these events now.
@@ -62,11 +62,11 @@ impl Scope {
             Tenants::All => control.tenants.values().all(|tenant| is_open(tenant.name.as_str())),
             Tenants::Only(names) => names.iter().all(|name| is_open(name)),
         };
-        has_tenants && (self.audit.whole == Tenants::none() || reads_all_tables(node, session))
+        has_tenants && (self.audit.full == Tenants::none() || reads_all_tables(node, session))
     }
 
     /// Returns the notes about events that a job leaves out, if it reads these audit logs.
-    pub(super) fn notes(&self, audit: &Audit) -> Vec<String> {
+    pub(super) fn notes(&self, audit: &AuditScope) -> Vec<String> {
         let count = self.left_out;
         let remedy = Admission::REMEDY;
         let strict = format!("the events of tenants in strict mode were left out ({count}): {remedy}");
@@ -102,13 +102,13 @@ fn admitting(node: &Node, admission: &Admission, archive: Option<&Archive>) -> T
 }
 
 /// Returns a note about excluded audit log entries, whether or not there are any, so that it reveals nothing.
-fn exclusion_note(tenants: &Tenants, audit: &Audit) -> Option<String> {
+fn exclusion_note(tenants: &Tenants, audit: &AuditScope) -> Option<String> {
     // The cases: all is visible; one's own tenant is searched; another one is; all tenants are.
-    let what = if audit.whole == Tenants::All || audit.whole == *tenants {
+    let what = if audit.full == Tenants::All || audit.full == *tenants {
         return None;
-    } else if audit.plain == *tenants {
+    } else if audit.without_records == *tenants {
         "entries of the audit log that name records"
-    } else if audit.plain == Tenants::none() {
+    } else if audit.without_records == Tenants::none() {
         "entries of the tenant's audit log"
     } else {
         "entries of other tenants' audit logs, and those of one's own that name records,"

@@ -71,7 +71,7 @@ pub(super) fn register(calls: &mut Calls, search: &Arc<Search>) {
         let worker = search.archive()?;
         worker.takeover.lock().await.take_if(|takeover| takeover.local.files.is_empty())?;
         let local = worker.local.lock().take()?;
-        let result = blocking(move || local.give_up()).await;
+        let result = blocking(move || local.retire()).await;
         result
             .inspect_err(|error| tracing::warn!(%error, "this node hands its archive over again at its next start"))
             .ok()
@@ -98,8 +98,8 @@ async fn step(node: &Node, worker: &ArchiveWorker, epoch: u64) -> io::Result<Opt
     let policy = policy::of(node, &worker.shared_config(node)?);
     takeover.local.files.retain(|file| !policy.is_erased(&file.partition.tenant));
     if takeover.local.files.is_empty() {
-        let events = takeover.verified;
-        let damaged_files = takeover.broken;
+        let events = takeover.verified_events;
+        let damaged_files = takeover.broken_files;
         let own = takeover.local.checkpoint.clone();
         return Ok(Some(Step::Done(Summary {
             next: own.next,
@@ -108,14 +108,16 @@ async fn step(node: &Node, worker: &ArchiveWorker, epoch: u64) -> io::Result<Opt
             damaged_files,
         })));
     }
-    let unread = Vec::from_iter(catalog.archive.files().into_iter().filter(|file| takeover.is_new(file)));
+    let unread = Vec::from_iter(catalog.archive.files().into_iter().filter(|file| takeover.needs_indexing(file)));
     for file in unread {
         if Instant::now() >= until {
             return Ok(Some(Step::Lacking(Vec::new())));
         }
         if let Some(loaded) = catalog.load(&file).await? {
-            guard = blocking(move || guard.as_mut().map(|takeover| takeover.note(&loaded)).transpose().map(|_| guard))
-                .await?;
+            guard = blocking(move || {
+                guard.as_mut().map(|takeover| takeover.index_file(&loaded)).transpose().map(|_| guard)
+            })
+            .await?;
         }
     }
     let lacking = blocking(move || guard.as_mut().map_or(Ok(Vec::new()), Takeover::step)).await?;

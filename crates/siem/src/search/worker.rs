@@ -3,8 +3,8 @@
 use super::catalog::{Catalog, id_of};
 use super::policy;
 use crate::config::ArchiveConfig;
-use archive::job::Jobs;
-use archive::retain::Policy;
+use archive::job::SearchJobs;
+use archive::retention::RetentionPolicy;
 use archive::takeover::Takeover;
 use archive::{Archive, LocalArchive};
 use model::TenantId;
@@ -46,7 +46,7 @@ pub struct ArchiveWorker {
     pub(super) local: Mutex<Option<Arc<LocalArchive>>>,
     pub(super) takeover: Arc<tokio::sync::Mutex<Option<Takeover>>>,
     /// The running searches and hunts.
-    pub jobs: Jobs,
+    pub jobs: SearchJobs,
     /// Acquired while a search process is started. A query is being parsed then and does not count as a job yet.
     pub starts: Semaphore,
     /// Held while a search reads the latest events, so that the next one finds them.
@@ -80,11 +80,11 @@ impl ArchiveWorker {
 
     /// Returns the files that searches leave out, each with the reason.
     pub fn broken(&self, node: &Node) -> BTreeMap<PathBuf, String> {
-        let mut broken = self.archive().broken();
+        let mut broken = self.archive().broken_files();
         let control = node.control();
         let files = self.catalog.archive.files().into_iter();
         let lost = files.filter(|file| control.is_given_up(TenantId::PLATFORM, id_of(file).0));
-        broken.extend(lost.map(|file| (file.path.clone(), archive::blob::GIVEN_UP.into())));
+        broken.extend(lost.map(|file| (file.path.clone(), archive::blob::LOSS_ACCEPTED.into())));
         broken
     }
 
@@ -117,32 +117,36 @@ impl ArchiveWorker {
         Ok(policy::of_region(node, &self.config, stored.into_values().flatten()))
     }
 
-    pub(super) fn shared_policy(&self, node: &Node) -> io::Result<Policy> {
+    pub(super) fn shared_policy(&self, node: &Node) -> io::Result<RetentionPolicy> {
         let config = self.shared_config(node)?;
         let moved_before_ms = self.catalog.head().map_or(0, |head| head.moved_before_ms);
-        Ok(self.with_room(&self.catalog.archive, &config, Policy { moved_before_ms, ..policy::of(node, &config) }))
+        Ok(self.with_room(
+            &self.catalog.archive,
+            &config,
+            RetentionPolicy { offloaded_before_ms: moved_before_ms, ..policy::of(node, &config) },
+        ))
     }
 
-    pub(super) fn local_policy(&self, node: &Node, local: &Archive) -> Policy {
+    pub(super) fn local_policy(&self, node: &Node, local: &Archive) -> RetentionPolicy {
         self.with_room(local, &self.config, policy::of(node, &self.config))
     }
 
-    fn with_room(&self, archive: &Archive, config: &ArchiveConfig, policy: Policy) -> Policy {
+    fn with_room(&self, archive: &Archive, config: &ArchiveConfig, policy: RetentionPolicy) -> RetentionPolicy {
         let data = self.data.as_ref().filter(|_| config.holds_may_exceed);
-        Policy {
+        RetentionPolicy {
             size_bytes_max: data.map_or(policy.size_bytes_max, |data| archive.limit_with_holds(&policy, data)),
             ..policy
         }
     }
 
     /// Returns the retention policy of the archive that this node searches.
-    pub fn policy(&self, node: &Node) -> io::Result<Policy> {
+    pub fn policy(&self, node: &Node) -> io::Result<RetentionPolicy> {
         self.local().map_or_else(|| self.shared_policy(node), |local| Ok(self.local_policy(node, &local)))
     }
 
     /// Returns whether less than a tenth of `max_bytes` is left, so that events may go before they expire.
     pub fn is_nearly_full(&self, node: &Node) -> bool {
-        let is_near = |policy: Policy| {
+        let is_near = |policy: RetentionPolicy| {
             self.archive().counted_bytes(&policy).saturating_add(self.config.max_bytes / 10) > policy.size_bytes_max
         };
         self.policy(node).is_ok_and(is_near)

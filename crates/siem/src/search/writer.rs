@@ -15,7 +15,7 @@ use crate::config::ArchiveConfig;
 use crate::defects;
 use archive::FileEntry;
 use archive::archive::{Flush, Positions, covers};
-use archive::retain::Policy;
+use archive::retention::RetentionPolicy;
 use async_trait::async_trait;
 use futures::future::join_all;
 use machine::command::Row;
@@ -128,7 +128,7 @@ struct Writer<'a> {
     reader: Reader,
     lease: LeaseHandle,
     /// The policy of the last maintenance.
-    policy: Arc<Policy>,
+    policy: Arc<RetentionPolicy>,
     /// The nodes that have archives of their own.
     handing_over: Vec<NodeId>,
     /// Whether the archive is full of events under legal hold. Nothing is written then, and that is audited once.
@@ -159,7 +159,7 @@ impl Writer<'_> {
                 self.maintain(&survey).await?;
                 due = Instant::now() + if is_starting { RETRY } else { Duration::from_millis(interval_ms) };
             }
-            if self.is_stuck || archive.is_due(node.world.clock.wall_ms(), interval_ms) && !self.flush().await? {
+            if self.is_stuck || archive.is_flush_due(node.world.clock.wall_ms(), interval_ms) && !self.flush().await? {
                 self.reader.pause(RETRY).await;
             } else if let Some(from) = self.handing_over.last().copied() {
                 self.reader.read_once(archive).await;
@@ -263,7 +263,7 @@ impl Writer<'_> {
         let node = self.node;
         let archive = &self.worker.catalog.archive;
         match node.call(from, &HandOver(self.head().epoch)).await {
-            Ok(Step::Behind(next)) if next.iter().any(|(stream, next)| archive.next(stream) < *next) => {
+            Ok(Step::Behind(next)) if next.iter().any(|(stream, next)| archive.next_sequence(stream) < *next) => {
                 self.reader.read(archive).await;
             }
             Ok(Step::Behind(_)) if !self.flush().await? => self.reader.pause(RETRY).await,

@@ -1,8 +1,8 @@
 //! Compares each region's archive with the logs that it was read from.
 
 use crate::world::World;
-use archive::merge::Merge;
-use archive::question::Progress;
+use archive::merge::EventMerger;
+use archive::query::SearchProgress;
 use archive::{Snapshot, Span, Tenants};
 use node::Topics;
 use siem::ingest::streams;
@@ -61,15 +61,15 @@ async fn read(topics: &Topics) -> Result<Archived, String> {
         files.extend(loaded);
     }
     let audit = Tenants::All.into();
-    let progress = Progress::default();
+    let progress = SearchProgress::default();
     let mut archived = Archived::new();
-    for event in Merge::new(Snapshot { files, open: Vec::new() }, Span::ALL, &audit, &progress) {
-        let (_, stream, sequence) = event.order();
+    for event in EventMerger::new(Snapshot { files, buffered: Vec::new() }, Span::ALL, &audit, &progress) {
+        let (_, stream, sequence) = event.sort_key();
         if archived.insert((stream.to_owned(), sequence), event.raw.received_ms).is_some() {
             return Err(format!("has {stream} {sequence} twice"));
         }
     }
-    progress.skipped().pop_first().map_or(Ok(archived), |(file, why)| Err(format!("cannot read {file}: {why}")))
+    progress.skipped_files().pop_first().map_or(Ok(archived), |(file, why)| Err(format!("cannot read {file}: {why}")))
 }
 
 /// Only the events of an erased tenant may be missing.

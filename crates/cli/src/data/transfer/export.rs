@@ -79,7 +79,7 @@ pub(super) enum Format {
 pub(super) enum Writer<W: Write + Send> {
     Csv { out: W, names: Vec<String>, is_guarded: bool },
     Ndjson(W),
-    Parquet(table::Writer<W>),
+    Parquet(table::TableWriter<W>),
 }
 
 impl Export {
@@ -199,8 +199,11 @@ impl<W: Write + Send> Writer<W> {
             Format::Parquet => {
                 let columns = fields.iter().map(|field| (field.name.as_str(), field.kind));
                 let columns: Vec<_> = std::iter::once((key_column(fields), FieldKind::Text)).chain(columns).collect();
-                let mut out = table::Writer::new(out, &columns)?;
-                fields.iter().filter(|field| keeps_nulls(field)).for_each(|field| out.flag(nulls_flag(&field.name)));
+                let mut out = table::TableWriter::new(out, &columns)?;
+                fields
+                    .iter()
+                    .filter(|field| keeps_nulls(field))
+                    .for_each(|field| out.add_flag(nulls_flag(&field.name)));
                 Self::Parquet(out)
             }
         })

@@ -1,7 +1,7 @@
 //! Finds the format and the encoding of an imported file by its content, and opens it for each pass.
 
 use anyhow::{Result, bail, ensure};
-use archive::table::Table;
+use archive::table::TableReader;
 use indicatif::ProgressBar;
 use sheets::{FileEncoding, workbook};
 use std::fs::File;
@@ -43,7 +43,7 @@ enum Form {
 
 pub(super) enum Opened {
     Text(Box<dyn Read + Send>),
-    Parquet(Table),
+    Parquet(TableReader),
     /// The rows of a sheet, from its header on.
     Workbook(Box<dyn Iterator<Item = Result<workbook::WorkbookRow>>>),
 }
@@ -83,7 +83,7 @@ impl Input {
             Form::Text { is_packed, encoding } => {
                 Opened::Text(encoding.decode(unpacked(bar.wrap_read(File::open(&self.path)?), *is_packed)))
             }
-            Form::Parquet => Opened::Parquet(Table::open(&self.path)?),
+            Form::Parquet => Opened::Parquet(TableReader::open(&self.path)?),
             Form::Workbook { rows, .. } => {
                 let file = rows.reopen()?;
                 bar.set_length(file.metadata()?.len());

@@ -8,7 +8,7 @@ use super::texts::is_suspect;
 use super::widths::Outline;
 use crate::terminal::show::plain;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use archive::table::{Kind, Table};
+use archive::table::{ColumnKind, TableReader};
 use indicatif::ProgressBar;
 use model::FieldKind;
 use serde::Deserializer as _;
@@ -177,14 +177,14 @@ impl<'a> Layout<'a> {
         }
     }
 
-    fn parquet(self, table: Table, bar: ProgressBar) -> Result<Lines<'a>> {
-        let (columns, left_out) = self.columns(&table.names())?;
-        let kinds = table.kinds();
+    fn parquet(self, table: TableReader, bar: ProgressBar) -> Result<Lines<'a>> {
+        let (columns, left_out) = self.columns(&table.column_names())?;
+        let kinds = table.column_kinds();
         bar.set_length(table.row_count());
         let named = fields_of(&columns);
         let has_nulls =
             |(name, column): (&String, &Column)| table.has_flag(&nulls_flag(name)) || self.has_old_nulls(*column);
-        let nulls: Vec<bool> = table.names().iter().zip(&columns).map(has_nulls).collect();
+        let nulls: Vec<bool> = table.column_names().iter().zip(&columns).map(has_nulls).collect();
         let is_read = |at: &usize| matches!(columns[*at], Column::Key | Column::Field(_));
         let chosen: Vec<usize> = (0..columns.len()).filter(is_read).collect();
         let rows = table.rows(&chosen, |at| self.kind(columns[at]) != FieldKind::Bytes)?.map(move |row| {
@@ -197,11 +197,11 @@ impl<'a> Layout<'a> {
                 let cell = match (text, kinds[*at]) {
                     (None, _) if nulls[*at] && column != Column::Key => Cell::Json(Json::Null),
                     (None, _) => Cell::Empty,
-                    _ if row.garbled.contains(&place) => Cell::Broken("the bytes are not UTF-8".into()),
-                    (Some(text), Kind::Number) => Cell::Number(text),
-                    (Some(text), Kind::Float { bits }) => Cell::float(text, (1_u64 << bits) as f64, kind),
-                    (Some(count), Kind::Duration { digits }) => Cell::Duration { count, digits },
-                    (Some(text), Kind::Time) if kind == FieldKind::Time && text.parse::<i64>().is_ok() => {
+                    _ if row.invalid_utf8.contains(&place) => Cell::Broken("the bytes are not UTF-8".into()),
+                    (Some(text), ColumnKind::Number) => Cell::Number(text),
+                    (Some(text), ColumnKind::Float { bits }) => Cell::float(text, (1_u64 << bits) as f64, kind),
+                    (Some(count), ColumnKind::Duration { digits }) => Cell::Duration { count, digits },
+                    (Some(text), ColumnKind::Time) if kind == FieldKind::Time && text.parse::<i64>().is_ok() => {
                         Cell::Json(text.into())
                     }
                     (Some(text), _) => Cell::Exact(text),

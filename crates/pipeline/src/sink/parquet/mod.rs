@@ -9,7 +9,7 @@ pub use store::BucketConfig;
 
 use super::{Bulk, Notification, Refused, Roll, Sink, Wants};
 use crate::resource::{Invalid, OpenError};
-use archive::export::{self, Row};
+use archive::export::{self, ExportRow};
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -157,9 +157,9 @@ impl Bulk for Parquet {
     fn roll(&self) -> Roll {
         self.roll
     }
-    async fn put(&self, _owners: &[String], rows: Arc<Vec<Row>>) -> Result<(), Refused> {
+    async fn put(&self, _owners: &[String], rows: Arc<Vec<ExportRow>>) -> Result<(), Refused> {
         let with_lines = self.raw;
-        let encoded = tokio::task::spawn_blocking(move || export::objects(&rows, with_lines));
+        let encoded = tokio::task::spawn_blocking(move || export::encode_files(&rows, with_lines));
         let objects = match encoded.await {
             Ok(Ok(objects)) => objects,
             Ok(Err(error)) => return Err(Refused::Never(error.to_string())),

@@ -6,7 +6,7 @@
 use super::super::{Refused, http};
 use crate::resource::{self, Invalid, OpenError, secret};
 use crate::tls::ClientTls;
-use archive::export::Object;
+use archive::export::ExportFile;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -138,7 +138,7 @@ pub(super) fn folder(path: &Path) -> Result<Store, OpenError> {
 impl Store {
     /// Writes a file, which is durable when this returns. Errors of a store are temporary, because operators can
     /// correct them.
-    pub(super) async fn put(&self, object: Object) -> Result<(), Refused> {
+    pub(super) async fn put(&self, object: ExportFile) -> Result<(), Refused> {
         match self {
             Self::Bucket(bucket) => bucket.put(object).await,
             Self::Folder(root) => {
@@ -152,7 +152,7 @@ impl Store {
 }
 
 impl Bucket {
-    async fn put(&self, Object { path, bytes }: Object) -> Result<(), Refused> {
+    async fn put(&self, ExportFile { path, bytes }: ExportFile) -> Result<(), Refused> {
         let signed = Bytes::clone(&bytes);
         let digest = tokio::task::spawn_blocking(move || keyring::mac::sha256(&signed));
         let digest = digest.await.map_err(|error| Refused::Later(error.to_string()))?;
@@ -198,7 +198,7 @@ fn is_about_checksums(why: &str) -> bool {
 
 /// Writes a file and creates missing folders. After a crash the file is complete, or exists only under its temporary
 /// name.
-fn write(root: &Path, object: &Object) -> io::Result<()> {
+fn write(root: &Path, object: &ExportFile) -> io::Result<()> {
     let path = root.join(&object.path);
     let folder = path.parent().unwrap_or(root);
     std::fs::create_dir_all(folder)?;

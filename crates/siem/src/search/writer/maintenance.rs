@@ -54,11 +54,14 @@ impl Writer<'_> {
         }
         self.read_policy()?;
         // This node may not know of a new legal hold yet, so it confirms its control plane before it removes anything.
-        if knows_settings && !archive.leaving(&self.policy, now_ms).is_empty() && node.confirmed_now().await.is_some() {
+        if knows_settings
+            && !archive.plan_removals(&self.policy, now_ms).is_empty()
+            && node.confirmed_now().await.is_some()
+        {
             self.read_policy()?;
             self.remove_expired(now_ms).await?;
         }
-        self.is_stuck = archive.is_stuck(&self.policy, now_ms);
+        self.is_stuck = archive.is_blocked_by_holds(&self.policy, now_ms);
         self.is_stuck_recorded = self.is_stuck
             && (self.is_stuck_recorded || policy::record_stuck(node, archive.size_bytes(), &self.policy).await);
         self.merge_small(now_ms).await?;
@@ -89,7 +92,7 @@ impl Writer<'_> {
     }
 
     async fn remove_expired(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
-        for removed in self.worker.catalog.archive.leaving(&self.policy, now_ms) {
+        for removed in self.worker.catalog.archive.plan_removals(&self.policy, now_ms) {
             if !policy::record_removal(self.node, &removed).await {
                 break;
             }
@@ -103,9 +106,11 @@ impl Writer<'_> {
     async fn merge_small(&mut self, now_ms: u64) -> Result<(), LeaseLost> {
         let until = Instant::now() + Duration::from_millis(COMPACT_MS_MAX);
         let ended_ms =
-            if self.worker.pace.merges_at_once { u64::MAX } else { now_ms.saturating_sub(compact::SETTLED_MS) };
-        for mut files in self.worker.catalog.archive.mergeable(compact::SIZE, ended_ms) {
-            while let Some(picked) = compact::pick(&mut files, compact::SIZE).filter(|_| Instant::now() < until) {
+            if self.worker.pace.merges_at_once { u64::MAX } else { now_ms.saturating_sub(compact::SETTLE_MS) };
+        for mut files in self.worker.catalog.archive.merge_candidates(compact::MERGE_LIMITS, ended_ms) {
+            while let Some(picked) =
+                compact::pick_files(&mut files, compact::MERGE_LIMITS).filter(|_| Instant::now() < until)
+            {
                 match self.merge(picked).await {
                     Ok(Some((merged, old))) => self.commit(self.head(), &merged, &old).await?,
                     Ok(None) => {}

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 /// The buffered events, and the position in each stream after them.
 #[derive(Debug, Default)]
-pub(crate) struct Open {
-    entries: Vec<Entry>,
+pub(crate) struct EventBuffer {
+    entries: Vec<BufferedEvent>,
     pub(crate) size_bytes: usize,
     /// The owners of the entries.
     pub(crate) tenants: BTreeSet<Arc<str>>,
     /// The time at which the oldest buffered event arrived.
-    pub(crate) since_ms: Option<u64>,
+    pub(crate) oldest_ms: Option<u64>,
     /// The next sequence of each stream.
     pub(crate) next: BTreeMap<String, u64>,
     /// For each stream that lost events: the sequence at which it resumed, and the time of that event.
@@ -22,16 +22,16 @@ pub(crate) struct Open {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct BufferedEvent {
     position: Position,
-    taken_ms: u64,
+    appended_ms: u64,
     row: Arc<Row>,
 }
 
 /// The sorted events of each file to write, by tenant and hour, and by whether they came over a day late (strays).
-pub(crate) type Sorted = BTreeMap<(Partition, bool), Vec<Arc<Row>>>;
+pub(crate) type RowsByFile = BTreeMap<(Partition, bool), Vec<Arc<Row>>>;
 
-impl Open {
+impl EventBuffer {
     pub(crate) const fn len(&self) -> usize {
         self.entries.len()
     }
@@ -54,12 +54,12 @@ impl Open {
         let Some(row) = row else { return };
         let last = self.entries.last().map(|last| &last.position.stream).filter(|last| ***last == *stream);
         let position = Position { stream: last.cloned().unwrap_or_else(|| stream.into()), sequence };
-        self.add(Entry { position, taken_ms: now_ms, row: Arc::new(row) });
+        self.add(BufferedEvent { position, appended_ms: now_ms, row: Arc::new(row) });
     }
 
-    fn add(&mut self, entry: Entry) {
+    fn add(&mut self, entry: BufferedEvent) {
         self.size_bytes += entry.row.size_bytes();
-        self.since_ms.get_or_insert(entry.taken_ms);
+        self.oldest_ms.get_or_insert(entry.appended_ms);
         self.tenants.insert(Arc::clone(&entry.row.tenant));
         self.entries.push(entry);
     }
@@ -67,14 +67,14 @@ impl Open {
     /// Drops the events and gaps before the committed positions.
     pub(crate) fn drop_before(&mut self, committed: &BTreeMap<String, u64>) {
         for (stream, next) in committed {
-            let own = self.next.entry(stream.clone()).or_default();
-            *own = (*own).max(*next);
+            let position = self.next.entry(stream.clone()).or_default();
+            *position = (*position).max(*next);
         }
-        let first_open = |stream: &str| committed.get(stream).copied().unwrap_or(0);
-        self.gaps.retain(|stream, (sequence, _)| *sequence > first_open(stream));
-        (self.size_bytes, self.since_ms, self.tenants) = Default::default();
+        let first_uncommitted = |stream: &str| committed.get(stream).copied().unwrap_or(0);
+        self.gaps.retain(|stream, (sequence, _)| *sequence > first_uncommitted(stream));
+        (self.size_bytes, self.oldest_ms, self.tenants) = Default::default();
         for entry in std::mem::take(&mut self.entries) {
-            if entry.position.sequence >= first_open(&entry.position.stream) {
+            if entry.position.sequence >= first_uncommitted(&entry.position.stream) {
                 self.add(entry);
             }
         }
@@ -82,15 +82,15 @@ impl Open {
 }
 
 /// Groups events by file and sorts them by time, stream and sequence. An event that was read twice is kept once.
-pub(crate) fn sorted(entries: &[Arc<Row>]) -> Sorted {
-    let mut sorted = Sorted::new();
-    for entry in entries {
-        let key = Partition::of(&entry.tenant, entry.time_ms, entry.received_ms);
-        sorted.entry(key).or_default().push(Arc::clone(entry));
+pub(crate) fn group_by_file(rows: &[Arc<Row>]) -> RowsByFile {
+    let mut by_file = RowsByFile::new();
+    for row in rows {
+        let key = Partition::for_event(&row.tenant, row.time_ms, row.received_ms);
+        by_file.entry(key).or_default().push(Arc::clone(row));
     }
-    for entries in sorted.values_mut() {
-        entries.sort_by(|one, other| one.order().cmp(&other.order()));
-        entries.dedup_by(|one, other| one.position.is_some() && one.order() == other.order());
+    for rows in by_file.values_mut() {
+        rows.sort_by(|left, right| left.sort_key().cmp(&right.sort_key()));
+        rows.dedup_by(|left, right| left.position.is_some() && left.sort_key() == right.sort_key());
     }
-    sorted
+    by_file
 }

@@ -10,24 +10,24 @@ use std::sync::Arc;
 const BROKEN_MAX: usize = 1000;
 
 #[derive(Debug, Default)]
-pub(crate) struct Damages(Mutex<BTreeMap<PathBuf, String>>);
+pub(crate) struct BrokenFiles(Mutex<BTreeMap<PathBuf, String>>);
 
-impl Damages {
+impl BrokenFiles {
     pub(crate) fn report(&self, path: &Path, reason: &str) {
-        let mut all = self.0.lock();
-        if all.len() < BROKEN_MAX {
-            all.entry(path.to_owned()).or_insert_with(|| reason.into());
+        let mut reasons = self.0.lock();
+        if reasons.len() < BROKEN_MAX {
+            reasons.entry(path.to_owned()).or_insert_with(|| reason.into());
         }
     }
 
     /// Forgets the files that no longer exist, and returns the others with their reasons.
-    pub(crate) fn among(&self, files: impl FnOnce() -> Vec<Arc<FileEntry>>) -> BTreeMap<PathBuf, String> {
+    pub(crate) fn prune_and_list(&self, files: impl FnOnce() -> Vec<Arc<FileEntry>>) -> BTreeMap<PathBuf, String> {
         if self.0.lock().is_empty() {
             return BTreeMap::new();
         }
         let files = files();
-        let mut all = self.0.lock();
-        *all = files.iter().filter_map(|file| all.remove_entry(&file.path)).collect();
-        all.clone()
+        let mut reasons = self.0.lock();
+        *reasons = files.iter().filter_map(|file| reasons.remove_entry(&file.path)).collect();
+        reasons.clone()
     }
 }

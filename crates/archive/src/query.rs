@@ -2,7 +2,7 @@
 
 use crate::ArchiveError;
 use crate::archive::{Archive, Tenants};
-use crate::audit::Audit;
+use crate::audit::AuditScope;
 use crate::layout::Span;
 use model::sql::Dialect;
 use parking_lot::Mutex;
@@ -15,18 +15,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The size of a query, in bytes.
-pub const QUESTION_BYTES_MAX: usize = 16 * 1024;
+pub const QUERY_BYTES_MAX: usize = 16 * 1024;
 /// The number of rows in a result.
 pub const ROWS_MAX: usize = 10_000;
 /// The size of a result's rows as JSON, in bytes.
-pub const ANSWER_BYTES_MAX: usize = 16 << 20;
+pub const RESULT_BYTES_MAX: usize = 16 << 20;
 /// The number of skipped files that a result names, for broken and for unreadable ones each. There may be more.
 const SKIPPED_MAX: usize = 100;
 
 /// The text of a query, and its language.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Ask {
+pub enum QueryText {
     /// Terms such as `user:ann severity_id>=3 "session opened"`. The result has the newest matching events.
     Text(String),
     /// One SELECT over the table `events`.
@@ -37,27 +37,28 @@ pub enum Ask {
 
 /// A search query and its scope.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Question {
+pub struct SearchQuery {
     /// The tenants whose events are searched.
     pub tenants: Tenants,
     /// The audit log entries that may be read too.
-    pub audit: Audit,
+    pub audit: AuditScope,
     /// The span of event time.
     pub span: Span,
-    pub ask: Ask,
+    #[serde(rename = "ask")]
+    pub text: QueryText,
     /// The limit of rows in the result, up to [`ROWS_MAX`].
     pub rows_max: usize,
 }
 
 /// The limits of one search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Limits {
+pub struct SearchLimits {
     /// Memory for sorting, grouping and joining, in bytes. Nothing is spilled to the disk.
     pub memory_bytes: usize,
     pub time: Duration,
 }
 
-impl Default for Limits {
+impl Default for SearchLimits {
     fn default() -> Self {
         Self { memory_bytes: 256 << 20, time: Duration::from_secs(15 * 60) }
     }
@@ -65,14 +66,14 @@ impl Default for Limits {
 
 /// The result of a search.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Answer {
+pub struct SearchResult {
     /// The columns, in order.
     pub columns: Vec<String>,
     /// The rows as objects, without the columns that have no value.
     pub rows: Vec<Value>,
     /// Whether more rows matched than the limits allow.
     pub truncated: bool,
-    /// The size of the rows as JSON, in bytes: up to [`ANSWER_BYTES_MAX`] plus one row.
+    /// The size of the rows as JSON, in bytes: up to [`RESULT_BYTES_MAX`] plus one row.
     pub size_bytes: usize,
     /// Hints at likely mistakes in the query.
     pub notes: Vec<String>,
@@ -80,7 +81,7 @@ pub struct Answer {
 
 /// The progress of a search or hunt, shared with those who wait for it.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct SearchProgress {
     /// The number of files to read.
     pub files_total: AtomicU64,
     pub files_done: AtomicU64,
@@ -90,24 +91,24 @@ pub struct Progress {
     cancelled: AtomicBool,
     deadline: OnceLock<Instant>,
     /// The reason why a file could not be reached.
-    outage: OnceLock<String>,
+    fetch_error: OnceLock<String>,
     /// Damaged files by path, with the reason.
     broken: Mutex<BTreeMap<String, String>>,
     /// Files that an I/O error kept from being read; they may be intact.
-    unread: Mutex<BTreeMap<String, String>>,
+    unreadable: Mutex<BTreeMap<String, String>>,
 }
 
-impl Progress {
+impl SearchProgress {
     /// Sets the time after which the work must end. Only the first call counts.
-    pub fn limit(&self, time: Duration) {
-        self.deadline.get_or_init(|| Instant::now() + time);
+    pub fn set_timeout(&self, timeout: Duration) {
+        self.deadline.get_or_init(|| Instant::now() + timeout);
     }
     /// Fails if the work was cancelled, is out of time, or could not reach a file. Workers call it between batches.
-    pub fn end(&self) -> Result<(), ArchiveError> {
+    pub fn check(&self) -> Result<(), ArchiveError> {
         if self.is_cancelled() {
             return Err(ArchiveError::Cancelled);
         }
-        if let Some(reason) = self.outage.get() {
+        if let Some(reason) = self.fetch_error.get() {
             return Err(ArchiveError::Unavailable(reason.clone()));
         }
         let is_expired = self.deadline.get().is_some_and(|deadline| Instant::now() >= *deadline);
@@ -120,11 +121,11 @@ impl Progress {
         self.cancelled.load(Ordering::Relaxed)
     }
     /// Records a file that was skipped.
-    pub fn skip(&self, error: &ArchiveError) {
+    pub fn record_skipped(&self, error: &ArchiveError) {
         let (skipped, path, reason) = match error {
             ArchiveError::Broken { path, reason } => (&self.broken, path, reason.clone()),
-            ArchiveError::Disk { path, error } => (&self.unread, path, error.to_string()),
-            ArchiveError::Unavailable(reason) => return drop(self.outage.set(reason.clone())),
+            ArchiveError::Disk { path, error } => (&self.unreadable, path, error.to_string()),
+            ArchiveError::Unavailable(reason) => return drop(self.fetch_error.set(reason.clone())),
             _ => return,
         };
         let mut skipped = skipped.lock();
@@ -133,28 +134,30 @@ impl Progress {
         }
     }
     /// Returns the skipped files with the reasons. If there are any, the result may lack events.
-    pub fn skipped(&self) -> BTreeMap<String, String> {
+    pub fn skipped_files(&self) -> BTreeMap<String, String> {
         let mut skipped = self.broken.lock().clone();
-        skipped.extend(self.unread.lock().clone());
+        skipped.extend(self.unreadable.lock().clone());
         skipped
     }
     /// Returns the broken files and those that could not be read this time, separately.
-    pub(crate) fn skipped_apart(&self) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
-        (self.broken.lock().clone(), self.unread.lock().clone())
+    pub(crate) fn broken_and_unreadable(&self) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
+        (self.broken.lock().clone(), self.unreadable.lock().clone())
     }
     /// Replaces the skipped files by those that the search process reports.
-    pub(crate) fn set_skipped(&self, broken: BTreeMap<String, String>, unread: BTreeMap<String, String>) {
+    pub(crate) fn set_skipped(&self, broken: BTreeMap<String, String>, unreadable: BTreeMap<String, String>) {
         *self.broken.lock() = broken;
-        *self.unread.lock() = unread;
+        *self.unreadable.lock() = unreadable;
     }
     /// Reports the broken files to the archive, which remembers them. Files whose loss was accepted are left out, since
     /// a copy may reappear.
-    pub fn report(&self, archive: &Archive) {
-        for (path, reason) in self.broken.lock().iter().filter(|(_, reason)| !reason.ends_with(crate::blob::GIVEN_UP)) {
+    pub fn report_broken(&self, archive: &Archive) {
+        for (path, reason) in
+            self.broken.lock().iter().filter(|(_, reason)| !reason.ends_with(crate::blob::LOSS_ACCEPTED))
+        {
             archive.report_broken(path, reason);
         }
     }
-    pub fn count(counter: &AtomicU64, count: usize) {
+    pub fn increment(counter: &AtomicU64, count: usize) {
         counter.fetch_add(count as u64, Ordering::Relaxed);
     }
 }
