@@ -3,11 +3,11 @@
 
 use libfuzzer_sys::fuzz_target;
 use pipeline::topology::Topology;
-use pipeline::topology::graph::{Format, draw};
+use pipeline::topology::graph::{DiagramFormat, draw};
 
 fuzz_target!(|text: &str| {
     let (topology, findings) = Topology::read("fuzz.toml", text, ".".into());
     if findings.is_empty() {
-        draw(&topology, Format::Mermaid);
+        draw(&topology, DiagramFormat::Mermaid);
     }
 });

@@ -4,7 +4,7 @@
 use events::SourceKind;
 use libfuzzer_sys::fuzz_target;
 use pipeline::record::Record;
-use pipeline::transform::{Outputs, Transform, TransformConfig};
+use pipeline::transform::{Transform, TransformConfig, TransformOutput};
 use std::path::Path;
 use std::sync::LazyLock;
 
@@ -44,10 +44,10 @@ fuzz_target!(|bytes: &[u8]| {
         let record = Record { source, received_ms: 1_795_467_600_000, position: None, tenant: None, raw, fields: None };
         let mut records = vec![record];
         for transform in chain {
-            let mut out = Outputs::default();
+            let mut out = TransformOutput::default();
             let count = records.len();
             records.drain(..).for_each(|record| transform.apply(record, &mut out));
-            assert_eq!(out.passed.len() + out.refused.len(), count);
+            assert_eq!(out.passed.len() + out.rejected.len(), count);
             records.extend(out.passed.into_iter().map(|(_, record)| record));
         }
     }

@@ -225,7 +225,7 @@ impl Telemetry {
     }
 
     fn check(&self) -> Result<(), String> {
-        if let Some(problem) = self.otlp_tls.problems() {
+        if let Some(problem) = self.otlp_tls.validate() {
             return Err(format!("telemetry.otlp_tls: {}", problem.advice));
         }
         if self.otlp_authorization.is_some() && self.leaves_machine() && !self.has_tls() {
@@ -490,7 +490,7 @@ impl Config {
         if let Some(storage) = &mut self.object_storage {
             storage.bucket.resolve(folder);
         }
-        self.telemetry.otlp_tls.resolve(folder);
+        self.telemetry.otlp_tls.resolve_paths(folder);
         for path in self.metrics.token.iter_mut().chain(&mut self.telemetry.otlp_authorization) {
             *path = folder.join(&*path);
         }

@@ -21,7 +21,7 @@ use iam::access::Workflow;
 use iam::accounts::Accounts;
 use iam::audit::Auditor;
 use pipeline::sink::Sink;
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use recordings::Recordings;
 use recordings::feed::Feed;
 use replica::Node;
@@ -55,7 +55,7 @@ pub struct Settings {
     /// The detection rules, updated when they change.
     pub rules: watch::Receiver<RuleSnapshot>,
     /// The list that locates addresses, if one is configured.
-    pub addresses: Option<Arc<Addresses>>,
+    pub addresses: Option<Arc<CountryLookup>>,
     /// The sinks that notifications are sent to, until a pipeline starts.
     pub sinks: Vec<Arc<dyn Sink>>,
     /// The destination of the region's backups, if there is one.

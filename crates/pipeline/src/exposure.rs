@@ -2,30 +2,30 @@
 //!
 //! A listener must authenticate its clients, and a sink must authenticate itself. Pure: no name is resolved.
 
-use crate::resource::{Invalid, Resource};
+use crate::resource::{Resource, SettingError};
 use crate::sink::SinkConfig;
 use crate::sink::webhook::WebhookConfig;
 use crate::source::SourceConfig;
-use crate::tls::{Role, ServerTls};
+use crate::tls::{CertificateRole, ServerTls};
 use crate::topology::Topology;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-const CLIENT_CA: &str = "tls = { certificate = \"…\", key = \"…\", client_ca = \"…\" }";
-const CLIENT_CERTIFICATE: &str = "tls = { certificate = \"…\", key = \"…\" }";
+const CLIENT_CA_EXAMPLE: &str = "tls = { certificate = \"…\", key = \"…\", client_ca = \"…\" }";
+const CLIENT_CERTIFICATE_EXAMPLE: &str = "tls = { certificate = \"…\", key = \"…\" }";
 
 /// Returns the exposures of a topology, each as its key and the remedy.
-pub fn of_topology(topology: &Topology) -> Vec<String> {
+pub fn check_topology(topology: &Topology) -> Vec<String> {
     let sources = topology.sources.iter();
-    let sources = sources.filter_map(|one| Some(format!("sources.{}.{}", one.name, of_source(&one.config)?)));
+    let sources = sources.filter_map(|entry| Some(format!("sources.{}.{}", entry.name, check_source(&entry.config)?)));
     let sinks = topology.sinks.iter();
-    let sinks = sinks.filter_map(|one| Some(format!("sinks.{}.{}", one.name, of_sink(one.config.as_ref()?)?)));
+    let sinks = sinks.filter_map(|entry| Some(format!("sinks.{}.{}", entry.name, check_sink(entry.config.as_ref()?)?)));
     sources.chain(sinks).collect()
 }
 
 /// Returns the certificate files that a topology names, each with its configuration key and its role.
-pub fn certificates(topology: &Topology) -> Vec<(String, Role, &Path)> {
-    let mut all = Vec::new();
+pub fn certificates(topology: &Topology) -> Vec<(String, CertificateRole, &Path)> {
+    let mut files = Vec::new();
     for source in &topology.sources {
         let tls = match &source.config {
             SourceConfig::Syslog(syslog) => syslog.tls.as_ref(),
@@ -34,8 +34,12 @@ pub fn certificates(topology: &Topology) -> Vec<(String, Role, &Path)> {
             SourceConfig::File(_) | SourceConfig::BadgeCsv(_) => None,
         };
         let (Some(tls), name) = (tls, &source.name) else { continue };
-        all.push((format!("sources.{name}"), Role::Listener, tls.certificate.as_path()));
-        all.extend(tls.client_ca.as_deref().map(|path| (format!("sources.{name}.client_ca"), Role::Authority, path)));
+        files.push((format!("sources.{name}"), CertificateRole::Listener, tls.certificate.as_path()));
+        files.extend(
+            tls.client_ca
+                .as_deref()
+                .map(|path| (format!("sources.{name}.client_ca"), CertificateRole::Authority, path)),
+        );
     }
     for sink in &topology.sinks {
         let tls = match &sink.config {
@@ -46,71 +50,77 @@ pub fn certificates(topology: &Topology) -> Vec<(String, Role, &Path)> {
             Some(SinkConfig::Smtp(_) | SinkConfig::Directory(_)) | None => None,
         };
         let (Some(tls), name) = (tls, &sink.name) else { continue };
-        all.extend(tls.certificate.as_deref().map(|path| (format!("sinks.{name}"), Role::Client, path)));
-        all.extend(tls.ca.as_deref().map(|path| (format!("sinks.{name}.ca"), Role::Authority, path)));
+        files.extend(tls.certificate.as_deref().map(|path| (format!("sinks.{name}"), CertificateRole::Client, path)));
+        files.extend(tls.ca.as_deref().map(|path| (format!("sinks.{name}.ca"), CertificateRole::Authority, path)));
     }
-    all
+    files
 }
 
 /// Returns the setting that exposes a source, if one does.
-pub fn of_source(config: &SourceConfig) -> Option<Invalid> {
-    let verifies = |tls: &Option<ServerTls>| tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
+pub fn check_source(config: &SourceConfig) -> Option<SettingError> {
+    let verifies_clients = |tls: &Option<ServerTls>| tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
     let (is_protected, remedy) = match config {
-        SourceConfig::Syslog(syslog) => (verifies(&syslog.tls), format!("mode = \"tls\" and {CLIENT_CA}")),
-        SourceConfig::Otlp(otlp) => (verifies(&otlp.tls), CLIENT_CA.to_owned()),
+        SourceConfig::Syslog(syslog) => {
+            (verifies_clients(&syslog.tls), format!("mode = \"tls\" and {CLIENT_CA_EXAMPLE}"))
+        }
+        SourceConfig::Otlp(otlp) => (verifies_clients(&otlp.tls), CLIENT_CA_EXAMPLE.to_owned()),
         SourceConfig::Http(http) => (
-            verifies(&http.tls) || (http.tls.is_some() && http.token.is_some()),
-            format!("{CLIENT_CA} (or `token` in place of `client_ca`)"),
+            verifies_clients(&http.tls) || (http.tls.is_some() && http.token.is_some()),
+            format!("{CLIENT_CA_EXAMPLE} (or `token` in place of `client_ca`)"),
         ),
         SourceConfig::File(_) | SourceConfig::BadgeCsv(_) => return None,
     };
-    let reachable = |resource: Resource| match resource {
+    let public_address = |resource: Resource| match resource {
         Resource::Tcp(address) | Resource::Udp(address) => (!is_local(address)).then_some(address),
         Resource::Folder(_) => None,
     };
-    let address = config.resources().into_iter().find_map(reachable).filter(|_| !is_protected)?;
-    Some(Invalid::new("tls", format!("anybody can send events to {address}: write {remedy}, or listen on 127.0.0.1")))
+    let address = config.resources().into_iter().find_map(public_address).filter(|_| !is_protected)?;
+    Some(SettingError::new(
+        "tls",
+        format!("anybody can send events to {address}: write {remedy}, or listen on 127.0.0.1"),
+    ))
 }
 
 /// Returns the setting that exposes a sink, if one does.
-pub fn of_sink(config: &SinkConfig) -> Option<Invalid> {
+pub fn check_sink(config: &SinkConfig) -> Option<SettingError> {
     match config {
         SinkConfig::Syslog(syslog) if !is_local_host(&syslog.host) => {
-            let lacks = match &syslog.tls {
+            let missing = match &syslog.tls {
                 None => "TLS",
                 Some(tls) if tls.certificate.is_none() => "a client certificate",
                 Some(_) => return None,
             };
-            let advice = format!("lines go to {} without {lacks}: write {CLIENT_CERTIFICATE}", syslog.host);
-            Some(Invalid::new("tls", advice))
+            let advice = format!("lines go to {} without {missing}: write {CLIENT_CERTIFICATE_EXAMPLE}", syslog.host);
+            Some(SettingError::new("tls", advice))
         }
         // The other types refuse plain text to other machines in any mode.
         SinkConfig::Smtp(smtp) if !is_local_host(&smtp.host) && smtp.username.is_none() => {
             let advice = format!("mail goes to {} without a login: name `username` and `password`", smtp.host);
-            Some(Invalid::new("username", advice))
+            Some(SettingError::new("username", advice))
         }
         SinkConfig::Otlp(otlp) if !is_local_url(&otlp.url) => {
-            let advice = format!("records are sent without credentials: name a file, or write {CLIENT_CERTIFICATE}");
+            let advice =
+                format!("records are sent without credentials: name a file, or write {CLIENT_CERTIFICATE_EXAMPLE}");
             let is_anonymous = otlp.authorization.is_none() && otlp.tls.certificate.is_none();
-            is_anonymous.then(|| Invalid::new("authorization", advice))
+            is_anonymous.then(|| SettingError::new("authorization", advice))
         }
         SinkConfig::Syslog(_) | SinkConfig::Smtp(_) | SinkConfig::Otlp(_) => None,
-        SinkConfig::Webhook(webhook) => of_webhook(webhook),
+        SinkConfig::Webhook(webhook) => check_webhook(webhook),
         // Requests to buckets are always signed.
         SinkConfig::Parquet(_) | SinkConfig::Directory(_) => None,
     }
 }
 
-fn of_webhook(webhook: &WebhookConfig) -> Option<Invalid> {
+fn check_webhook(webhook: &WebhookConfig) -> Option<SettingError> {
     // A proxy resolves the address, so that even `localhost` may be another machine.
-    let stays_here = webhook.proxy.is_none() && is_local_url(&webhook.url);
-    if !stays_here && !webhook.has_credentials() {
+    let is_local_target = webhook.proxy.is_none() && is_local_url(&webhook.url);
+    if !is_local_target && !webhook.has_credentials() {
         let advice = "requests are sent without credentials: name `secret`, or keep a secret address in `url_file`";
-        return Some(Invalid::new("url", advice));
+        return Some(SettingError::new("url", advice));
     }
     let proxy = webhook.proxy.as_deref().filter(|_| webhook.proxy_login.is_some())?;
     let is_protected = is_local_url(proxy) || reqwest::Url::parse(proxy).is_ok_and(|url| url.scheme() == "https");
-    (!is_protected).then(|| Invalid::new("proxy", "the proxy's login is sent in the clear: write https"))
+    (!is_protected).then(|| SettingError::new("proxy", "the proxy's login is sent in the clear: write https"))
 }
 
 /// Returns whether only this machine can reach an address.
@@ -133,10 +143,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_beyond_loopback_needs_tls_and_authenticated_clients() {
-        let is_exposed = |kind: &str, more: &str| {
-            let config: SourceConfig = toml::from_str(&format!("type = '{kind}'\n{more}")).unwrap();
-            of_source(&config).is_some()
+    fn public_listener_requires_tls_and_client_authentication() {
+        let is_exposed = |kind: &str, settings: &str| {
+            let config: SourceConfig = toml::from_str(&format!("type = '{kind}'\n{settings}")).unwrap();
+            check_source(&config).is_some()
         };
         let tls = "tls = { certificate = 'c', key = 'k' }";
         let mutual = "tls = { certificate = 'c', key = 'k', client_ca = 'a' }";
@@ -151,28 +161,31 @@ mod tests {
     }
 
     #[test]
-    fn a_sink_to_another_machine_needs_tls_and_credentials() {
-        let key = |kind: &str, more: &str| {
-            let config: SinkConfig = toml::from_str(&format!("type = '{kind}'\n{more}")).unwrap();
-            of_sink(&config).map(|invalid| invalid.field)
+    fn remote_sink_requires_tls_and_credentials() {
+        let exposed_key = |kind: &str, settings: &str| {
+            let config: SinkConfig = toml::from_str(&format!("type = '{kind}'\n{settings}")).unwrap();
+            check_sink(&config).map(|error| error.field)
         };
         let syslog = "host = 'logs.example'\nport = 6514";
         let smtp = "host = 'mail.example'\nport = 465\nfrom = 'a@b.c'";
-        assert_eq!(key("syslog", syslog), Some("tls"));
-        assert_eq!(key("syslog", &format!("{syslog}\ntls = {{ ca = 'a' }}")), Some("tls"));
-        assert_eq!(key("syslog", &format!("{syslog}\ntls = {{ certificate = 'c', key = 'k' }}")), None);
-        assert_eq!(key("syslog", "host = 'localhost'\nport = 601"), None);
-        assert_eq!(key("smtp", smtp), Some("username"));
-        assert_eq!(key("smtp", &format!("{smtp}\nusername = 'u'\npassword = 'p'")), None);
-        assert_eq!(key("otlp", "url = 'https://127.0.0.1.example/v1/logs'"), Some("authorization"));
-        assert_eq!(key("otlp", "url = 'https://collector.example/v1/logs'\nauthorization = 't'"), None);
-        assert_eq!(key("otlp", "url = 'http://[::1]:4318/v1/logs'"), None);
-        assert_eq!(key("smtp", &format!("{smtp}\nusername = 'u'\ntoken = 't'")), None);
+        assert_eq!(exposed_key("syslog", syslog), Some("tls"));
+        assert_eq!(exposed_key("syslog", &format!("{syslog}\ntls = {{ ca = 'a' }}")), Some("tls"));
+        assert_eq!(exposed_key("syslog", &format!("{syslog}\ntls = {{ certificate = 'c', key = 'k' }}")), None);
+        assert_eq!(exposed_key("syslog", "host = 'localhost'\nport = 601"), None);
+        assert_eq!(exposed_key("smtp", smtp), Some("username"));
+        assert_eq!(exposed_key("smtp", &format!("{smtp}\nusername = 'u'\npassword = 'p'")), None);
+        assert_eq!(exposed_key("otlp", "url = 'https://127.0.0.1.example/v1/logs'"), Some("authorization"));
+        assert_eq!(exposed_key("otlp", "url = 'https://collector.example/v1/logs'\nauthorization = 't'"), None);
+        assert_eq!(exposed_key("otlp", "url = 'http://[::1]:4318/v1/logs'"), None);
+        assert_eq!(exposed_key("smtp", &format!("{smtp}\nusername = 'u'\ntoken = 't'")), None);
         let proxy = "proxy = 'http://proxy.example:3128'";
-        assert_eq!(key("webhook", "url = 'https://soc.example'\nsecret = 's'"), None);
-        assert_eq!(key("webhook", "format = 'slack'\nurl = 'https://chat.example/T/B/X'"), Some("url"));
-        assert_eq!(key("webhook", &format!("format = 'slack'\nurl = 'https://localhost'\n{proxy}")), Some("url"));
-        assert_eq!(key("webhook", &format!("format = 'slack'\nurl_file = 'u'\n{proxy}")), None);
-        assert_eq!(key("webhook", &format!("url_file = 'u'\n{proxy}\nproxy_login = 'l'")), Some("proxy"));
+        assert_eq!(exposed_key("webhook", "url = 'https://soc.example'\nsecret = 's'"), None);
+        assert_eq!(exposed_key("webhook", "format = 'slack'\nurl = 'https://chat.example/T/B/X'"), Some("url"));
+        assert_eq!(
+            exposed_key("webhook", &format!("format = 'slack'\nurl = 'https://localhost'\n{proxy}")),
+            Some("url")
+        );
+        assert_eq!(exposed_key("webhook", &format!("format = 'slack'\nurl_file = 'u'\n{proxy}")), None);
+        assert_eq!(exposed_key("webhook", &format!("url_file = 'u'\n{proxy}\nproxy_login = 'l'")), Some("proxy"));
     }
 }

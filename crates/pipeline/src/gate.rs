@@ -2,8 +2,8 @@
 //!
 //! A closed gate loses nothing that was acknowledged: a source stops listening, and a sink returns temporary errors.
 
-use crate::sink::{Notification, Refused, Sink};
-use crate::source::{Batch, Context, Counters, Source, SourceConfig};
+use crate::sink::{Notification, Sink, SinkError};
+use crate::source::{Source, SourceBatch, SourceConfig, SourceContext, SourceCounters};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use std::io;
@@ -13,48 +13,48 @@ use tokio::sync::{mpsc, watch};
 
 /// Whether exposed listeners and sinks may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Passage {
+pub enum ExposureGateState {
     /// The node does not know yet whether its cluster is in strict mode. Exposed sources and sinks wait.
     Undecided,
     Open,
     Closed,
 }
 
-/// A [`Passage`] that all clones share.
+/// A [`ExposureGateState`] that all clones share.
 #[derive(Clone, Debug)]
-pub struct Gate(watch::Sender<Passage>);
+pub struct Gate(watch::Sender<ExposureGateState>);
 
 impl Gate {
-    pub fn new(passage: Passage) -> Self {
-        Self(watch::Sender::new(passage))
+    pub fn new(state: ExposureGateState) -> Self {
+        Self(watch::Sender::new(state))
     }
 
-    pub fn passage(&self) -> Passage {
+    pub fn state(&self) -> ExposureGateState {
         *self.0.borrow()
     }
 
-    pub fn set(&self, passage: Passage) {
-        self.0.send_replace(passage);
+    pub fn set(&self, state: ExposureGateState) {
+        self.0.send_replace(state);
     }
 
     /// Waits until the gate is in this state.
-    pub async fn until(&self, passage: Passage) {
-        let _ = self.0.subscribe().wait_for(|now| *now == passage).await;
+    pub async fn wait_for(&self, state: ExposureGateState) {
+        let _ = self.0.subscribe().wait_for(|current| *current == state).await;
     }
 
     /// Waits for the decision, and returns whether the gate is open.
-    async fn admits(&self) -> bool {
-        let _ = self.0.subscribe().wait_for(|now| *now != Passage::Undecided).await;
-        self.passage() == Passage::Open
+    async fn is_open_once_decided(&self) -> bool {
+        let _ = self.0.subscribe().wait_for(|current| *current != ExposureGateState::Undecided).await;
+        self.state() == ExposureGateState::Open
     }
 
     /// Returns a sink that delivers only while the gate is open.
-    pub fn guard(&self, sink: Arc<dyn Sink>) -> Arc<dyn Sink> {
+    pub fn wrap_sink(&self, sink: Arc<dyn Sink>) -> Arc<dyn Sink> {
         Arc::new(GatedSink { sink, gate: self.clone() })
     }
 }
 
-/// A sink behind a gate. It offers no [`Sink::bulk`], because no sink that has it can be exposed.
+/// A sink behind a gate. It offers no [`Sink::as_bulk`], because no sink that has it can be exposed.
 struct GatedSink {
     sink: Arc<dyn Sink>,
     gate: Gate,
@@ -65,32 +65,36 @@ impl Sink for GatedSink {
     fn name(&self) -> &str {
         self.sink.name()
     }
-    fn wants(&self, notification: &Notification) -> bool {
-        self.sink.wants(notification)
+    fn accepts(&self, notification: &Notification) -> bool {
+        self.sink.accepts(notification)
     }
     fn can_page(&self) -> bool {
         self.sink.can_page()
     }
-    fn admit(&self, tenant: &str) -> Result<(), String> {
-        self.sink.admit(tenant)
+    fn check_tenant(&self, tenant: &str) -> Result<(), String> {
+        self.sink.check_tenant(tenant)
     }
-    async fn test(&self, page: &Notification) -> Result<(), Refused> {
-        if self.gate.admits().await {
-            self.sink.test(page).await
+    async fn send_test_page(&self, page: &Notification) -> Result<(), SinkError> {
+        if self.gate.is_open_once_decided().await {
+            self.sink.send_test_page(page).await
         } else {
-            Err(Refused::Later("strict mode refuses this sink".into()))
+            Err(SinkError::Temporary("strict mode refuses this sink".into()))
         }
     }
 
-    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
-        self.deliver_for(&[], notifications).await
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
+        self.deliver_with_owners(&[], notifications).await
     }
-    async fn deliver_for(&self, owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
-        if self.gate.admits().await {
-            return self.sink.deliver_for(owners, notifications).await;
+    async fn deliver_with_owners(
+        &self,
+        owners: &[String],
+        notifications: &[Notification],
+    ) -> (usize, Result<(), SinkError>) {
+        if self.gate.is_open_once_decided().await {
+            return self.sink.deliver_with_owners(owners, notifications).await;
         }
-        let why = "strict mode refuses this sink without TLS and authentication: see `holdfast check-config`";
-        (0, Err(Refused::Later(why.into())))
+        let reason = "strict mode refuses this sink without TLS and authentication: see `holdfast check-config`";
+        (0, Err(SinkError::Temporary(reason.into())))
     }
 }
 
@@ -101,27 +105,27 @@ pub(crate) struct GatedSource {
     /// The name, the settings and the environment with which the source is opened again.
     pub(crate) name: Arc<str>,
     pub(crate) config: SourceConfig,
-    pub(crate) ctx: Context,
+    pub(crate) ctx: SourceContext,
 }
 
 impl Source for GatedSource {
-    fn counters(&self) -> Arc<Counters> {
+    fn counters(&self) -> Arc<SourceCounters> {
         self.source.counters()
     }
     fn addresses(&self) -> Vec<SocketAddr> {
         self.source.addresses()
     }
-    fn run(self: Box<Self>, out: mpsc::Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
+    fn run(self: Box<Self>, out: mpsc::Sender<SourceBatch>) -> BoxFuture<'static, io::Result<()>> {
         let Self { mut source, gate, name, config, ctx } = *self;
         Box::pin(async move {
             loop {
                 // Dropping the source, or its future, closes its sockets and connections.
-                if gate.admits().await {
+                if gate.is_open_once_decided().await {
                     let running = source.run(out.clone());
                     tokio::select! {
                         biased;
-                        () = gate.until(Passage::Closed) => {}
-                        ended = running => return ended,
+                        () = gate.wait_for(ExposureGateState::Closed) => {}
+                        result = running => return result,
                     }
                 } else {
                     drop(source);
@@ -129,7 +133,7 @@ impl Source for GatedSource {
                 tokio::select! {
                     biased;
                     () = out.closed() => return Ok(()),
-                    () = gate.until(Passage::Open) => {}
+                    () = gate.wait_for(ExposureGateState::Open) => {}
                 }
                 source = config.open(&name, &ctx).await.map_err(io::Error::other)?;
             }
@@ -144,9 +148,9 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpStream;
 
-    struct Stopped;
+    struct FrozenClock;
 
-    impl model::time::Clock for Stopped {
+    impl model::time::Clock for FrozenClock {
         fn wall_ms(&self) -> u64 {
             0
         }
@@ -155,60 +159,60 @@ mod tests {
         }
     }
 
-    struct Takes;
+    struct AcceptingSink;
 
     #[async_trait]
-    impl Sink for Takes {
+    impl Sink for AcceptingSink {
         fn name(&self) -> &str {
             "takes"
         }
-        fn wants(&self, _: &Notification) -> bool {
+        fn accepts(&self, _: &Notification) -> bool {
             true
         }
-        async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+        async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
             (notifications.len(), Ok(()))
         }
     }
 
     #[tokio::test]
-    async fn a_sink_waits_for_the_decision_and_refuses_only_for_now() {
-        let gate = Gate::new(Passage::Undecided);
-        let sink = gate.guard(Arc::new(Takes));
+    async fn gated_sink_waits_then_fails_temporarily() {
+        let gate = Gate::new(ExposureGateState::Undecided);
+        let sink = gate.wrap_sink(Arc::new(AcceptingSink));
         assert_eq!(sink.deliver(&[]).now_or_never(), None);
-        gate.set(Passage::Closed);
-        assert!(matches!(sink.deliver(&[]).await, (0, Err(Refused::Later(_)))));
-        gate.set(Passage::Open);
+        gate.set(ExposureGateState::Closed);
+        assert!(matches!(sink.deliver(&[]).await, (0, Err(SinkError::Temporary(_)))));
+        gate.set(ExposureGateState::Open);
         assert_eq!(sink.deliver(&[]).await, (0, Ok(())));
     }
 
     #[tokio::test]
-    async fn a_source_closes_its_connections_with_the_gate_and_listens_again_when_it_opens() {
-        let at = |address: &str| -> SourceConfig {
+    async fn gated_source_closes_and_reopens_with_gate() {
+        let config_at = |address: &str| -> SourceConfig {
             toml::from_str(&format!("type = 'syslog'\nmode = 'tcp'\naddress = '{address}'")).unwrap()
         };
         let files = encryption::FileCipher::plain();
-        let ctx = Context {
-            clock: Arc::new(Stopped),
+        let ctx = SourceContext {
+            clock: Arc::new(FrozenClock),
             folder: ".".into(),
             files,
             counters: Arc::default(),
-            closing: Default::default(),
+            shutdown: Default::default(),
         };
-        let source = at("127.0.0.1:0").open("lines", &ctx).await.unwrap();
+        let source = config_at("127.0.0.1:0").open("lines", &ctx).await.unwrap();
         let address = source.addresses()[0];
-        let gate = Gate::new(Passage::Open);
-        let config = at(&address.to_string());
+        let gate = Gate::new(ExposureGateState::Open);
+        let config = config_at(&address.to_string());
         let gated = Box::new(GatedSource { source, gate: gate.clone(), name: "lines".into(), config, ctx });
         let (out, mut batches) = crate::source::channel();
         let task = tokio::spawn(gated.run(out));
         for _ in 0..2 {
-            gate.set(Passage::Open);
+            gate.set(ExposureGateState::Open);
             // Lets the source open its socket.
             tokio::task::yield_now().await;
             let mut sender = TcpStream::connect(address).await.unwrap();
             sender.write_all(b"a line\n").await.unwrap();
             assert_eq!(&batches.recv().await.unwrap().events[0].bytes[..], b"a line");
-            gate.set(Passage::Closed);
+            gate.set(ExposureGateState::Closed);
             assert!(matches!(sender.read(&mut [0]).await, Ok(0) | Err(_)));
             assert!(std::net::TcpListener::bind(address).is_ok(), "the source has released its port");
             assert!(!task.is_finished());

@@ -9,33 +9,33 @@ use std::path::PathBuf;
 
 /// The result of reading one version of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
+pub struct LoadStatus {
     /// The hash of the content; empty if the file cannot be read.
     pub version: String,
     /// The reason why this version is not in use.
-    pub fault: Option<String>,
+    pub error: Option<String>,
 }
 
-impl Verdict {
-    pub fn version_of(content: &[u8]) -> String {
+impl LoadStatus {
+    pub fn hash_content(content: &[u8]) -> String {
         blake3::hash(content).to_hex()[..32].to_owned()
     }
 }
 
 /// A folder of encrypted copies, each under the hash of its name.
 #[derive(Clone)]
-pub struct LastGood {
+pub struct LastGoodStore {
     folder: PathBuf,
     files: FileCipher,
 }
 
-impl LastGood {
+impl LastGoodStore {
     pub fn new(folder: PathBuf, files: FileCipher) -> Self {
         Self { folder, files }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.join(Verdict::version_of(name.as_bytes()))
+        self.folder.join(LoadStatus::hash_content(name.as_bytes()))
     }
 
     pub fn read(&self, name: &str) -> Option<Vec<u8>> {
@@ -45,12 +45,12 @@ impl LastGood {
         let content = unsealed.inspect_err(|error| tracing::warn!(name, %error, "cannot read last good copy")).ok()?;
         // Unsealing removed nothing, so the copy is plaintext from before the node had a key. Saving encrypts it.
         if self.files.key().is_some() && content.len() == stored_bytes {
-            self.keep(name, content.clone());
+            self.save(name, content.clone());
         }
         Some(content)
     }
 
-    pub fn keep(&self, name: &str, content: Vec<u8>) {
+    pub fn save(&self, name: &str, content: Vec<u8>) {
         if let Err(error) = self.write(name, content) {
             tracing::warn!(name, %error, "cannot write last good copy");
         }
@@ -60,19 +60,19 @@ impl LastGood {
     fn write(&self, name: &str, content: Vec<u8>) -> io::Result<()> {
         std::fs::create_dir_all(&self.folder)?;
         let path = self.path(name);
-        let new = path.with_extension("new");
-        let mut file = File::create(&new)?;
+        let temporary = path.with_extension("new");
+        let mut file = File::create(&temporary)?;
         file.write_all(&self.files.seal(content))?;
         file.sync_all()?;
-        std::fs::rename(&new, path)?;
+        std::fs::rename(&temporary, path)?;
         File::open(&self.folder)?.sync_all()
     }
 
     /// Deletes all other copies. One that cannot be deleted stays until the next time.
     pub fn retain(&self, names: &[String]) {
-        let kept: Vec<PathBuf> = names.iter().map(|name| self.path(name)).collect();
-        let all = std::fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
-        for path in all.filter(|path| !kept.contains(path)) {
+        let retained: Vec<PathBuf> = names.iter().map(|name| self.path(name)).collect();
+        let paths = std::fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        for path in paths.filter(|path| !retained.contains(path)) {
             let _ = std::fs::remove_file(path);
         }
     }

@@ -8,12 +8,10 @@
 //! silently.
 
 pub mod buffer;
-pub mod cases;
-pub mod dead;
+pub mod dead_letter;
 pub mod exposure;
 pub mod gate;
 pub mod last_good;
-mod moment;
 pub mod outbound;
 pub mod plan;
 pub mod record;
@@ -22,6 +20,8 @@ pub mod runtime;
 pub mod sink;
 pub mod source;
 pub mod switch;
+pub mod test_cases;
+mod time_parser;
 pub mod tls;
 pub mod topology;
 pub mod transform;

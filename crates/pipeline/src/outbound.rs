@@ -3,12 +3,12 @@
 //! The outbox (`siem::incidents::outbox`) calls these sinks directly, without the queues of [`crate::runtime`]. The
 //! transforms between `alerts` or `incidents` and a sink run both in `accepts` and in `deliver`.
 
-use crate::plan::{Entry, Plan, PlanError};
-use crate::record::{Record, nested};
+use crate::plan::{EntryPoint, Plan, PlanError};
+use crate::record::{Record, nest_fields};
 use crate::resource::OpenError;
 use crate::runtime::Sinks;
-use crate::sink::{Notification, Refused, Sink, Topic};
-use crate::topology::parts::{ALERTS, INCIDENTS, Topology};
+use crate::sink::{Notification, Sink, SinkError, Topic};
+use crate::topology::types::{ALERTS, INCIDENTS, Topology};
 use async_trait::async_trait;
 use events::SourceKind;
 use events::event::Fields;
@@ -33,12 +33,12 @@ pub fn open_sinks(topology: &Topology, clock: &Arc<dyn Clock>) -> Result<Sinks, 
 ///
 /// # Errors
 /// A transform cannot be opened.
-pub fn outbound(topology: &Topology, sinks: &Sinks) -> Result<Vec<Arc<dyn Sink>>, PlanError> {
+pub fn notification_sinks(topology: &Topology, sinks: &Sinks) -> Result<Vec<Arc<dyn Sink>>, PlanError> {
     let plan = Arc::new(Plan::new(topology)?);
-    let reached = |source| plan.reached_from(source);
-    let alerts = reached(ALERTS);
-    let incidents = reached(INCIDENTS);
-    let reachable = sinks.iter().filter(|(name, _)| alerts.contains(name) || incidents.contains(name));
+    let sinks_from = |source| plan.reachable_sinks(source);
+    let alert_sinks = sinks_from(ALERTS);
+    let incident_sinks = sinks_from(INCIDENTS);
+    let reachable = sinks.iter().filter(|(name, _)| alert_sinks.contains(name) || incident_sinks.contains(name));
     Ok(reachable
         .map(|(name, sink)| {
             let wrapped = TransformedSink { name: Arc::clone(name), sink: Arc::clone(sink), plan: Arc::clone(&plan) };
@@ -63,14 +63,14 @@ impl TransformedSink {
             Topic::Incident | Topic::Page | Topic::Ticket | Topic::Access => INCIDENTS,
             Topic::Event => return None,
         };
-        let before = record(notification);
-        let processed = self.plan.run(&Entry::From(source.into()), vec![before.clone()])?;
+        let before = to_record(notification);
+        let output = self.plan.run(&EntryPoint::After(source.into()), vec![before.clone()])?;
         // Even if several paths lead to the sink, it receives the notification once.
-        let after = processed.arrived.into_iter().find(|(name, _)| *name == self.name)?.1.into_iter().next()?;
+        let after = output.by_sink.into_iter().find(|(name, _)| *name == self.name)?.1.into_iter().next()?;
         if after == before {
             return Some(notification.clone());
         }
-        let mut body = nested(after.fields());
+        let mut body = nest_fields(after.fields());
         body.remove("topic");
         let subject = after.text("subject").map_or_else(String::new, str::to_owned);
         Some(Notification { body: Value::Object(body).to_string(), subject, ..notification.clone() })
@@ -78,24 +78,31 @@ impl TransformedSink {
 }
 
 /// Converts a notification into a record, so that conditions see the fields of its body and its own properties.
-fn record(item: &Notification) -> Record {
+fn to_record(notification: &Notification) -> Record {
     let mut fields = Fields::new();
-    if let Ok(Value::Object(body)) = serde_json::from_str(&item.body) {
+    if let Ok(Value::Object(body)) = serde_json::from_str(&notification.body) {
         // Conditions cannot see parts that are nested too deeply or too large. The notification is delivered anyway.
         events::normalise::flatten(&body, &mut fields);
     }
-    let topic = serde_json::to_value(item.topic).unwrap_or_default();
-    let severity = item.severity.name();
+    let topic = serde_json::to_value(notification.topic).unwrap_or_default();
+    let severity = notification.severity.name();
     fields.extend([
         ("topic".to_owned(), topic),
-        ("tenant".to_owned(), item.tenant.as_str().into()),
+        ("tenant".to_owned(), notification.tenant.as_str().into()),
         ("severity".to_owned(), severity.into()),
-        ("severity_id".to_owned(), (item.severity as u64 + 1).into()),
-        ("subject".to_owned(), item.subject.as_str().into()),
+        ("severity_id".to_owned(), (notification.severity as u64 + 1).into()),
+        ("subject".to_owned(), notification.subject.as_str().into()),
     ]);
     let source = SourceKind::Ndjson;
-    let received_ms = item.at_ms;
-    Record { source, received_ms, position: None, tenant: None, raw: item.body.clone().into(), fields: Some(fields) }
+    let received_ms = notification.at_ms;
+    Record {
+        source,
+        received_ms,
+        position: None,
+        tenant: None,
+        raw: notification.body.clone().into(),
+        fields: Some(fields),
+    }
 }
 
 #[async_trait]
@@ -103,25 +110,26 @@ impl Sink for TransformedSink {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notification: &Notification) -> bool {
-        self.sink.wants(notification) && self.transform(notification).is_some()
+    fn accepts(&self, notification: &Notification) -> bool {
+        self.sink.accepts(notification) && self.transform(notification).is_some()
     }
     fn can_page(&self) -> bool {
         self.sink.can_page()
     }
-    async fn test(&self, page: &Notification) -> Result<(), Refused> {
-        self.sink.test(page).await
+    async fn send_test_page(&self, page: &Notification) -> Result<(), SinkError> {
+        self.sink.send_test_page(page).await
     }
 
-    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
         // After a reload, the transforms may filter out a notification that the outbox has already queued. The original
         // must not be sent instead, because it is not redacted.
         let transformed: Vec<Notification> = notifications.iter().map_while(|item| self.transform(item)).collect();
-        let (taken, outcome) = if transformed.is_empty() { (0, Ok(())) } else { self.sink.deliver(&transformed).await };
-        if outcome.is_ok() && taken == transformed.len() && taken < notifications.len() {
-            return (taken, Err(Refused::Never("filtered out after the topology or a list changed".into())));
+        let (accepted, outcome) =
+            if transformed.is_empty() { (0, Ok(())) } else { self.sink.deliver(&transformed).await };
+        if outcome.is_ok() && accepted == transformed.len() && accepted < notifications.len() {
+            return (accepted, Err(SinkError::Permanent("filtered out after the topology or a list changed".into())));
         }
-        (taken, outcome)
+        (accepted, outcome)
     }
 }
 
@@ -131,22 +139,22 @@ mod tests {
     use detection::Severity;
     use parking_lot::Mutex;
 
-    struct Told(Mutex<Vec<Notification>>);
+    struct RecordingSink(Mutex<Vec<Notification>>);
     #[async_trait]
-    impl Sink for Told {
+    impl Sink for RecordingSink {
         fn name(&self) -> &str {
             "pager"
         }
-        fn wants(&self, notice: &Notification) -> bool {
-            notice.tenant != "nobody"
+        fn accepts(&self, notification: &Notification) -> bool {
+            notification.tenant != "nobody"
         }
-        async fn deliver(&self, notices: &[Notification]) -> (usize, Result<(), Refused>) {
-            self.0.lock().extend(notices.iter().cloned());
-            (notices.len(), Ok(()))
+        async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
+            self.0.lock().extend(notifications.iter().cloned());
+            (notifications.len(), Ok(()))
         }
     }
 
-    fn notice(topic: Topic, severity: Severity) -> Notification {
+    fn sample_notification(topic: Topic, severity: Severity) -> Notification {
         Notification {
             key: "k".into(),
             topic,
@@ -160,7 +168,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_stands_between_alerts_and_a_sink_is_done_on_the_way() {
+    async fn transforms_apply_to_alerts_before_delivery() {
         let text = "
             [transforms.grave]
             type = 'filter'
@@ -176,19 +184,22 @@ mod tests {
             inputs = ['clean', 'incidents']";
         let (topology, findings) = Topology::read("t", text, ".".into());
         assert!(findings.is_empty(), "{findings:?}");
-        let told = Arc::new(Told(Mutex::default()));
-        let sinks = Sinks::from([("pager".into(), Arc::clone(&told) as Arc<dyn Sink>)]);
-        let all = outbound(&topology, &sinks).unwrap();
-        let pager = &all[0];
-        assert!(!pager.wants(&notice(Topic::Alert, Severity::Low)));
-        assert!(!pager.wants(&Notification { tenant: "nobody".into(), ..notice(Topic::Page, Severity::Low) }));
-        let page = notice(Topic::Page, Severity::Low);
-        let alert = notice(Topic::Alert, Severity::High);
-        assert!(pager.wants(&page) && pager.wants(&alert));
+        let received = Arc::new(RecordingSink(Mutex::default()));
+        let sinks = Sinks::from([("pager".into(), Arc::clone(&received) as Arc<dyn Sink>)]);
+        let wrapped = notification_sinks(&topology, &sinks).unwrap();
+        let pager = &wrapped[0];
+        assert!(!pager.accepts(&sample_notification(Topic::Alert, Severity::Low)));
+        assert!(
+            !pager
+                .accepts(&Notification { tenant: "nobody".into(), ..sample_notification(Topic::Page, Severity::Low) })
+        );
+        let page = sample_notification(Topic::Page, Severity::Low);
+        let alert = sample_notification(Topic::Alert, Severity::High);
+        assert!(pager.accepts(&page) && pager.accepts(&alert));
         assert_eq!(pager.deliver(&[page.clone(), alert]).await, (2, Ok(())));
-        let told = told.0.lock();
-        assert_eq!(told[0], page);
-        assert_eq!(told[1].subject, "login by [redacted]");
-        assert!(!told[1].body.contains("ann@") && told[1].body.contains(r#""title":"t""#));
+        let received = received.0.lock();
+        assert_eq!(received[0], page);
+        assert_eq!(received[1].subject, "login by [redacted]");
+        assert!(!received[1].body.contains("ann@") && received[1].body.contains(r#""title":"t""#));
     }
 }

@@ -4,10 +4,10 @@
 
 mod view;
 
-pub(crate) use view::labelled;
+pub(crate) use view::event_fields;
 
 use crate::sink::{Notification, Topic};
-use crate::source::sender;
+use crate::source::sender_address;
 use crate::transform::schema::CLASSES;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -85,14 +85,14 @@ impl Record {
 
     /// Returns the address of the sender, if the stream's name contains it.
     pub(crate) fn sender(&self) -> Option<&str> {
-        self.position.as_ref().and_then(|position| sender(&position.stream))
+        self.position.as_ref().and_then(|position| sender_address(&position.stream))
     }
 
     /// Returns the event id: a hash of stream and position or, without a position, of the content.
     pub fn id(&self) -> EventId {
         match &self.fields {
-            Some(fields) if self.position.is_none() => self.parsed(fields).id(),
-            _ => self.raw_event(self.source, self.raw.clone()).id(),
+            Some(fields) if self.position.is_none() => self.to_parsed_event(fields).id(),
+            _ => self.to_raw_event(self.source, self.raw.clone()).id(),
         }
     }
 
@@ -101,7 +101,7 @@ impl Record {
         // Unparsed events are normalised here, because the notification needs a tenant and a severity.
         let fields = match &self.fields {
             Some(fields) => Cow::Borrowed(fields),
-            None => Cow::Owned(self.event().map(|(_, event, _)| event.fields).unwrap_or_default()),
+            None => Cow::Owned(self.to_event().map(|(_, event, _)| event.fields).unwrap_or_default()),
         };
         let number = |field: &str| fields.get(field).and_then(Value::as_u64);
         let severity = match number("severity_id") {
@@ -123,7 +123,7 @@ impl Record {
         let subject = self.text("message").unwrap_or(&line).chars().take(SUBJECT_CHARACTERS_MAX);
         let subject = subject.map(|character| if character.is_control() { ' ' } else { character }).collect();
         let body = match &self.fields {
-            Some(fields) => ocsf(fields),
+            Some(fields) => to_ocsf(fields),
             None => Map::from_iter([("raw_data".to_owned(), Value::from(line.as_ref()))]),
         };
         Notification {
@@ -149,7 +149,7 @@ fn value_bytes(value: &Value) -> usize {
 }
 
 /// Fields that are lists in OCSF but may be single objects in events.
-const LISTS: [&str; 1] = ["resources"];
+const LIST_FIELDS: [&str; 1] = ["resources"];
 
 /// Fields that rules read in every event, each with the OCSF classes that define it.
 const CLASS_FIELDS: [(&str, &[u32]); 7] = [
@@ -163,10 +163,10 @@ const CLASS_FIELDS: [(&str, &[u32]); 7] = [
 ];
 
 /// Nests fields as OCSF does. Moves fields of [`CLASS_FIELDS`] that the event's class does not define to `unmapped`.
-fn ocsf(fields: &Fields) -> Map<String, Value> {
-    let mut body = nested(fields);
+fn to_ocsf(fields: &Fields) -> Map<String, Value> {
+    let mut body = nest_fields(fields);
     let Some(class) = body.get("class_uid").and_then(Value::as_u64) else { return body };
-    let is_known = CLASSES.iter().any(|known| u64::from(known.uid) == class);
+    let is_known = CLASSES.iter().any(|schema| u64::from(schema.uid) == class);
     for (name, classes) in CLASS_FIELDS {
         let is_defined = classes.iter().any(|uid| u64::from(*uid) == class);
         // A field stays if the class defines it and it is not a plain string, which is the log source's own name and
@@ -181,16 +181,16 @@ fn ocsf(fields: &Fields) -> Map<String, Value> {
             unmapped.insert(name.to_owned(), value);
         }
     }
-    for list in LISTS {
-        if let Some(one @ Value::Object(_)) = body.get_mut(list) {
-            *one = Value::Array(vec![one.take()]);
+    for list in LIST_FIELDS {
+        if let Some(object @ Value::Object(_)) = body.get_mut(list) {
+            *object = Value::Array(vec![object.take()]);
         }
     }
     body
 }
 
 /// Converts dotted names into nested objects. If a name is both a value and a prefix of others, the others stay dotted.
-pub fn nested(fields: &Fields) -> Map<String, Value> {
+pub fn nest_fields(fields: &Fields) -> Map<String, Value> {
     let mut root = Map::new();
     for (name, value) in fields {
         if !insert_nested(&mut root, name, value) {
@@ -220,7 +220,7 @@ fn insert_nested(object: &mut Map<String, Value>, name: &str, value: &Value) -> 
 /// The stored form of a record in buffers and dead letters. Unknown fields are ignored, so that later versions can add
 /// some.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Stored {
+pub struct StoredRecord {
     source: SourceKind,
     received_ms: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -243,7 +243,7 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-impl From<&Record> for Stored {
+impl From<&Record> for StoredRecord {
     fn from(record: &Record) -> Self {
         let text = std::str::from_utf8(&record.raw).ok();
         Self {
@@ -261,15 +261,15 @@ impl From<&Record> for Stored {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the record's bytes are not base64")]
-pub struct NotBase64;
+pub struct InvalidBase64Error;
 
-impl TryFrom<Stored> for Record {
-    type Error = NotBase64;
-    fn try_from(stored: Stored) -> Result<Self, NotBase64> {
-        let Stored { source, received_ms, stream, sequence, tenant, text, base64, fields } = stored;
+impl TryFrom<StoredRecord> for Record {
+    type Error = InvalidBase64Error;
+    fn try_from(stored: StoredRecord) -> Result<Self, InvalidBase64Error> {
+        let StoredRecord { source, received_ms, stream, sequence, tenant, text, base64, fields } = stored;
         let raw = match (text, base64) {
             (Some(text), _) => text.into(),
-            (None, Some(encoded)) => BASE64.decode(encoded).map_err(|_| NotBase64)?.into(),
+            (None, Some(encoded)) => BASE64.decode(encoded).map_err(|_| InvalidBase64Error)?.into(),
             (None, None) => Bytes::new(),
         };
         let position = stream.map(|stream| Position { stream, sequence });
@@ -288,15 +288,15 @@ mod tests {
     }
 
     #[test]
-    fn dotted_names_nest_and_a_clash_loses_nothing() {
+    fn dotted_names_nest_without_losing_conflicts() {
         let flat = fields(&[("a", json!(1)), ("a.b", json!(2)), ("c.d.e", json!(3)), ("c.f", json!(4))]);
-        let object = Value::Object(nested(&flat));
+        let object = Value::Object(nest_fields(&flat));
         assert_eq!(object, json!({"a": 1, "a.b": 2, "c": {"d": {"e": 3}, "f": 4}}));
     }
 
     #[test]
-    fn what_was_made_of_an_event_reaches_detection_under_the_same_names() {
-        let made = fields(&[
+    fn parsed_fields_reach_detection_unchanged() {
+        let parsed = fields(&[
             ("class_uid", json!(3002)),
             ("logsource.product", json!("vpn")),
             ("logsource.service", json!(["login", "auth"])),
@@ -306,9 +306,9 @@ mod tests {
         let position = Some(Position { stream: "s".into(), sequence: 7 });
         let raw = b"line".as_slice().into();
         let record =
-            Record { source: SourceKind::Syslog, received_ms: 5, position, tenant: None, raw, fields: Some(made) };
+            Record { source: SourceKind::Syslog, received_ms: 5, position, tenant: None, raw, fields: Some(parsed) };
         let id = record.id();
-        let event = record.event().unwrap().1;
+        let event = record.to_event().unwrap().1;
         assert_eq!(event.raw, "line");
         assert_eq!((event.id, event.class_uid, event.time_ms), (id, 3002, 1_795_467_600_000));
         assert_eq!(event.text("user.name"), Some("ann"));
@@ -317,18 +317,18 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_stored_record_comes_back(raw: Vec<u8>, parsed: bool, sequence: Option<u64>) {
+        fn stored_record_round_trips(raw: Vec<u8>, parsed: bool, sequence: Option<u64>) {
             let position = sequence.map(|sequence| Position { stream: "s/é".into(), sequence });
             let fields = parsed.then(|| fields(&[("a.b", json!([1, "x", null]))]));
             let record = Record { source: SourceKind::Syslog, received_ms: 1, position, tenant: None, raw: raw.into(), fields };
-            let text = serde_json::to_string(&Stored::from(&record)).unwrap();
-            let back: Record = serde_json::from_str::<Stored>(&text).unwrap().try_into().unwrap();
-            prop_assert_eq!(back, record);
+            let text = serde_json::to_string(&StoredRecord::from(&record)).unwrap();
+            let decoded: Record = serde_json::from_str::<StoredRecord>(&text).unwrap().try_into().unwrap();
+            prop_assert_eq!(decoded, record);
         }
         #[test]
-        fn every_name_is_nested_without_a_panic(names in proptest::collection::btree_set("[a.]{0,6}", 0..12)) {
+        fn nesting_arbitrary_names_never_panics(names in proptest::collection::btree_set("[a.]{0,6}", 0..12)) {
             let flat: Fields = names.into_iter().map(|name| (name, json!(1))).collect();
-            prop_assert!(nested(&flat).len() <= flat.len());
+            prop_assert!(nest_fields(&flat).len() <= flat.len());
         }
     }
 }

@@ -19,13 +19,13 @@ pub enum Resource {
 
 impl Resource {
     /// Returns whether two components cannot use both resources at once. Port 0 means any free port and never clashes.
-    pub fn clashes(&self, other: &Self) -> bool {
-        let same = |a: &SocketAddr, b: &SocketAddr| {
+    pub fn conflicts_with(&self, other: &Self) -> bool {
+        let same_port = |a: &SocketAddr, b: &SocketAddr| {
             let overlap = a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified();
             a.port() != 0 && a.port() == b.port() && overlap
         };
         match (self, other) {
-            (Self::Tcp(a), Self::Tcp(b)) | (Self::Udp(a), Self::Udp(b)) => same(a, b),
+            (Self::Tcp(a), Self::Tcp(b)) | (Self::Udp(a), Self::Udp(b)) => same_port(a, b),
             (Self::Folder(a), Self::Folder(b)) => a == b,
             _ => false,
         }
@@ -45,14 +45,14 @@ impl fmt::Display for Resource {
 /// An invalid setting, with advice on how to correct it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {advice}")]
-pub struct Invalid {
+pub struct SettingError {
     /// The key in the topology file.
     pub field: &'static str,
     /// The error and how to correct it.
     pub advice: String,
 }
 
-impl Invalid {
+impl SettingError {
     pub fn new(field: &'static str, advice: impl Into<String>) -> Self {
         Self { field, advice: advice.into() }
     }
@@ -63,7 +63,7 @@ impl Invalid {
 pub enum OpenError {
     /// A setting is invalid.
     #[error(transparent)]
-    Invalid(#[from] Invalid),
+    Setting(#[from] SettingError),
     /// The address cannot be listened on.
     #[error("cannot listen on {address}: {error}")]
     Bind { address: SocketAddr, error: std::io::Error },
@@ -79,21 +79,21 @@ pub enum OpenError {
 pub const SECRET_SIZE_BYTES_MAX: u64 = 4 * 1024;
 
 /// Reads a secret from a file and trims surrounding white space.
-pub fn secret(path: &Path) -> Result<String, OpenError> {
-    let file = |error| OpenError::File { path: path.to_owned(), error };
-    let size = std::fs::metadata(path).map_err(file)?.len();
+pub fn read_secret(path: &Path) -> Result<String, OpenError> {
+    let file_error = |error| OpenError::File { path: path.to_owned(), error };
+    let size = std::fs::metadata(path).map_err(file_error)?.len();
     if size > SECRET_SIZE_BYTES_MAX {
-        return Err(file(std::io::Error::other(format!("a secret has at most {SECRET_SIZE_BYTES_MAX} bytes"))));
+        return Err(file_error(std::io::Error::other(format!("a secret has at most {SECRET_SIZE_BYTES_MAX} bytes"))));
     }
-    let text = std::fs::read_to_string(path).map_err(file)?;
+    let text = std::fs::read_to_string(path).map_err(file_error)?;
     match text.trim() {
-        "" => Err(file(std::io::Error::other("the secret is empty"))),
+        "" => Err(file_error(std::io::Error::other("the secret is empty"))),
         secret => Ok(secret.to_owned()),
     }
 }
 
 /// Makes a relative path absolute, based on `folder`.
-pub fn resolve(path: &mut PathBuf, folder: &Path) {
+pub fn resolve_path(path: &mut PathBuf, folder: &Path) {
     if path.is_relative() {
         *path = folder.join(&path);
     }
@@ -104,11 +104,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_port_is_claimed_once_on_overlapping_addresses() {
+    fn same_port_conflicts_on_overlapping_addresses() {
         let tcp = |text: &str| Resource::Tcp(text.parse().unwrap());
-        assert!(tcp("0.0.0.0:514").clashes(&tcp("127.0.0.1:514")));
-        assert!(!tcp("127.0.0.2:514").clashes(&tcp("127.0.0.1:514")));
-        assert!(!tcp("127.0.0.1:0").clashes(&tcp("127.0.0.1:0")));
-        assert!(!tcp("127.0.0.1:514").clashes(&Resource::Udp("127.0.0.1:514".parse().unwrap())));
+        assert!(tcp("0.0.0.0:514").conflicts_with(&tcp("127.0.0.1:514")));
+        assert!(!tcp("127.0.0.2:514").conflicts_with(&tcp("127.0.0.1:514")));
+        assert!(!tcp("127.0.0.1:0").conflicts_with(&tcp("127.0.0.1:0")));
+        assert!(!tcp("127.0.0.1:514").conflicts_with(&Resource::Udp("127.0.0.1:514".parse().unwrap())));
     }
 }

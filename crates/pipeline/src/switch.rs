@@ -1,7 +1,7 @@
 //! Sinks that are replaced while tasks deliver to them. A delivery that has begun ends at the old sink, and its retry
 //! goes to the new one, so nothing is interrupted.
 
-use crate::sink::{Bulk, Notification, Refused, Roll, Sink};
+use crate::sink::{BatchLimits, BulkSink, Notification, Sink, SinkError};
 use archive::export::ExportRow;
 use async_trait::async_trait;
 use parking_lot::RwLock;
@@ -9,12 +9,12 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The current sink of one name.
-pub(crate) struct Switch {
+pub(crate) struct SwappableSink {
     name: String,
     sink: RwLock<Arc<dyn Sink>>,
 }
 
-impl Switch {
+impl SwappableSink {
     pub(crate) fn new(sink: Arc<dyn Sink>) -> Arc<Self> {
         Arc::new(Self { name: sink.name().to_owned(), sink: RwLock::new(sink) })
     }
@@ -29,77 +29,84 @@ impl Switch {
 }
 
 #[async_trait]
-impl Sink for Switch {
+impl Sink for SwappableSink {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notification: &Notification) -> bool {
-        self.current().wants(notification)
+    fn accepts(&self, notification: &Notification) -> bool {
+        self.current().accepts(notification)
     }
     fn can_page(&self) -> bool {
         self.current().can_page()
     }
-    fn admit(&self, tenant: &str) -> Result<(), String> {
-        self.current().admit(tenant)
+    fn check_tenant(&self, tenant: &str) -> Result<(), String> {
+        self.current().check_tenant(tenant)
     }
-    async fn test(&self, page: &Notification) -> Result<(), Refused> {
-        self.current().test(page).await
+    async fn send_test_page(&self, page: &Notification) -> Result<(), SinkError> {
+        self.current().send_test_page(page).await
     }
 
-    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
-        self.deliver_for(&[], notifications).await
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
+        self.deliver_with_owners(&[], notifications).await
     }
-    async fn deliver_for(&self, owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+    async fn deliver_with_owners(
+        &self,
+        owners: &[String],
+        notifications: &[Notification],
+    ) -> (usize, Result<(), SinkError>) {
         let sink = self.current();
-        sink.deliver_for(owners, notifications).await
+        sink.deliver_with_owners(owners, notifications).await
     }
-    fn bulk(&self) -> Option<&dyn Bulk> {
-        self.current().bulk().map(|_| self as &dyn Bulk)
+    fn as_bulk(&self) -> Option<&dyn BulkSink> {
+        self.current().as_bulk().map(|_| self as &dyn BulkSink)
     }
 }
 
 #[async_trait]
-impl Bulk for Switch {
-    fn roll(&self) -> Roll {
-        self.current().bulk().map(|bulk| bulk.roll()).unwrap_or_default()
+impl BulkSink for SwappableSink {
+    fn limits(&self) -> BatchLimits {
+        self.current().as_bulk().map(|bulk| bulk.limits()).unwrap_or_default()
     }
-    async fn put(&self, owners: &[String], rows: Arc<Vec<ExportRow>>) -> Result<(), Refused> {
+    async fn put(&self, owners: &[String], rows: Arc<Vec<ExportRow>>) -> Result<(), SinkError> {
         let sink = self.current();
-        sink.bulk().ok_or_else(|| Refused::Later("the sink's type has changed".into()))?.put(owners, rows).await
+        sink.as_bulk()
+            .ok_or_else(|| SinkError::Temporary("the sink's type has changed".into()))?
+            .put(owners, rows)
+            .await
     }
 }
 
 /// The sinks for alerts and incidents, which all clones share.
 #[derive(Clone)]
-pub struct Outlets {
-    switches: Arc<RwLock<Vec<Arc<Switch>>>>,
+pub struct NotificationSinks {
+    sinks: Arc<RwLock<Vec<Arc<SwappableSink>>>>,
     replaced: watch::Sender<()>,
 }
 
-impl Outlets {
+impl NotificationSinks {
     pub fn new(sinks: Vec<Arc<dyn Sink>>) -> Self {
-        let switches = Arc::new(RwLock::new(sinks.into_iter().map(Switch::new).collect()));
-        Self { switches, replaced: watch::Sender::new(()) }
+        let current = Arc::new(RwLock::new(sinks.into_iter().map(SwappableSink::new).collect()));
+        Self { sinks: current, replaced: watch::Sender::new(()) }
     }
 
     /// Returns the sinks. Each follows later replacements under its name.
     pub fn current(&self) -> Vec<Arc<dyn Sink>> {
-        self.switches.read().iter().map(|switch| Arc::clone(switch) as Arc<dyn Sink>).collect()
+        self.sinks.read().iter().map(|swappable| Arc::clone(swappable) as Arc<dyn Sink>).collect()
     }
 
     pub fn replace(&self, sinks: Vec<Arc<dyn Sink>>) {
-        let mut switches = self.switches.write();
-        let before = std::mem::take(&mut *switches);
+        let mut current = self.sinks.write();
+        let previous = std::mem::take(&mut *current);
         for sink in sinks {
-            match before.iter().find(|switch| switch.name == sink.name()) {
-                Some(switch) => {
-                    switch.set(sink);
-                    switches.push(Arc::clone(switch));
+            match previous.iter().find(|swappable| swappable.name == sink.name()) {
+                Some(swappable) => {
+                    swappable.set(sink);
+                    current.push(Arc::clone(swappable));
                 }
-                None => switches.push(Switch::new(sink)),
+                None => current.push(SwappableSink::new(sink)),
             }
         }
-        drop(switches);
+        drop(current);
         self.replaced.send_replace(());
     }
 

@@ -3,7 +3,7 @@
 //! Detection parses events later and on other nodes, when the sender can no longer be notified.
 
 use crate::record::Record;
-use crate::transform::Refusal;
+use crate::transform::DeadLetterReason;
 use events::normalise::MissingParts;
 use events::{Event, RawEvent, SourceKind};
 
@@ -12,24 +12,24 @@ use events::{Event, RawEvent, SourceKind};
 ///
 /// # Errors
 /// The reason why detection will never accept the event.
-pub(crate) fn validate(record: &Record) -> Result<(RawEvent, MissingParts), Refusal> {
-    validate_and_show(record, |_| {})
+pub(crate) fn validate(record: &Record) -> Result<(RawEvent, MissingParts), DeadLetterReason> {
+    validate_and_observe(record, |_| {})
 }
 
-/// Like [`validate`], and passes the normalised event to `show`, or `None` if it is refused.
-pub(crate) fn validate_and_show(
+/// Like [`validate`], and passes the normalised event to `observe`, or `None` if it is refused.
+pub(crate) fn validate_and_observe(
     record: &Record,
-    show: impl FnOnce(Option<&Event>),
-) -> Result<(RawEvent, MissingParts), Refusal> {
-    let read = record.event();
-    show(read.as_ref().ok().map(|(_, event, _)| event));
-    let (raw, _, unread) = read?;
+    observe: impl FnOnce(Option<&Event>),
+) -> Result<(RawEvent, MissingParts), DeadLetterReason> {
+    let result = record.to_event();
+    observe(result.as_ref().ok().map(|(_, event, _)| event));
+    let (raw, _, unread) = result?;
     Ok((raw, unread))
 }
 
 /// Returns the name of the source that received a record, from that of its stream: `NODE.SOURCE@…` or
 /// `request:SOURCE@…`. Audit log entries and replayed dead letters have none.
-pub(crate) fn source_of(record: &Record) -> Option<&str> {
+pub(crate) fn source_name(record: &Record) -> Option<&str> {
     let position = record.position.as_ref().filter(|_| record.source != SourceKind::Audit)?;
     let (name, _) = position.stream.split_once('@')?;
     name.rsplit(['.', ':']).next()
@@ -47,27 +47,27 @@ mod tests {
         Record::from(RawEvent { source, received_ms: 1_795_467_600_000, position: None, bytes: raw })
     }
 
-    fn refusal(source: SourceKind, raw: &str) -> Option<&'static str> {
-        validate(&record(source, raw)).err().map(|refusal| refusal.label())
+    fn rejection_code(source: SourceKind, raw: &str) -> Option<&'static str> {
+        validate(&record(source, raw)).err().map(|reason| reason.label())
     }
 
     #[test]
-    fn what_detection_cannot_read_is_refused_with_its_reason() {
+    fn unreadable_event_is_rejected_with_reason() {
         for (source, raw, label) in [
             (SourceKind::Syslog, " ", "empty"),
             (SourceKind::Ndjson, "not json", "not_json"),
             (SourceKind::Ndjson, "[1]", "not_an_object"),
             (SourceKind::Otlp, r#"{"attributes":1}"#, "bad_field"),
         ] {
-            assert_eq!(refusal(source, raw), Some(label), "{raw}");
+            assert_eq!(rejection_code(source, raw), Some(label), "{raw}");
         }
-        assert_eq!(refusal(SourceKind::Syslog, "<13>Jun 15 04:06:19 h cron[2]: done"), None);
-        assert_eq!(refusal(SourceKind::Ndjson, r#"{"time":"soon"}"#), None);
+        assert_eq!(rejection_code(SourceKind::Syslog, "<13>Jun 15 04:06:19 h cron[2]: done"), None);
+        assert_eq!(rejection_code(SourceKind::Ndjson, r#"{"time":"soon"}"#), None);
     }
 
     #[test]
-    fn a_line_that_names_no_host_is_of_the_one_that_sent_it() {
-        let of = |stream: &str, line: &str| {
+    fn missing_host_defaults_to_sender_address() {
+        let host_and_missing_time = |stream: &str, line: &str| {
             let position = Some(events::Position { stream: stream.into(), sequence: 7 });
             let bytes = line.to_owned().into();
             let raw = RawEvent { source: SourceKind::Syslog, received_ms: 1_781_489_104_000, position, bytes };
@@ -77,41 +77,47 @@ mod tests {
             (event.text("device.hostname").map(str::to_owned), unread.time)
         };
         let host = |name: &str| Some(name.to_owned());
-        assert_eq!(of("eu-1.udp@5/192.0.2.7", "<14>up"), (host("192.0.2.7"), true));
-        assert_eq!(of("eu-1.udp@5/2001:db8::7#0a", "<38>Jun 15 02:04:59 sshd[1]: x"), (host("2001:db8::7"), false));
-        assert_eq!(of("eu-1.udp@5/192.0.2.7", "<38>Jun 15 02:04:59 h sshd[1]: x"), (host("h"), false));
-        assert_eq!(of("eu-1.file@5/1", "<14>up"), (None, true));
+        assert_eq!(host_and_missing_time("eu-1.udp@5/192.0.2.7", "<14>up"), (host("192.0.2.7"), true));
+        assert_eq!(
+            host_and_missing_time("eu-1.udp@5/2001:db8::7#0a", "<38>Jun 15 02:04:59 sshd[1]: x"),
+            (host("2001:db8::7"), false)
+        );
+        assert_eq!(
+            host_and_missing_time("eu-1.udp@5/192.0.2.7", "<38>Jun 15 02:04:59 h sshd[1]: x"),
+            (host("h"), false)
+        );
+        assert_eq!(host_and_missing_time("eu-1.file@5/1", "<14>up"), (None, true));
     }
 
     #[test]
-    fn the_source_of_a_record_is_named_by_its_stream() {
+    fn source_name_comes_from_stream() {
         for stream in ["eu-1.pbx@5/192.0.2.7#parse.rest", "eu-1.pbx@5/2001:db8::7", "request:pbx@0a1b"] {
             let position = Some(events::Position { stream: stream.into(), sequence: 7 });
-            assert_eq!(source_of(&Record { position, ..record(SourceKind::Syslog, "x") }), Some("pbx"), "{stream}");
+            assert_eq!(source_name(&Record { position, ..record(SourceKind::Syslog, "x") }), Some("pbx"), "{stream}");
         }
-        assert_eq!(source_of(&record(SourceKind::Syslog, "x")), None);
+        assert_eq!(source_name(&record(SourceKind::Syslog, "x")), None);
     }
 
     // Invariant (tenants): No source can attribute events to another tenant.
     #[test]
-    fn nobody_speaks_in_another_tenants_name() {
-        let named = json!({"metadata": {"tenant_uid": "72f988bf"}}).to_string();
+    fn event_cannot_claim_another_tenant() {
+        let claiming = json!({"metadata": {"tenant_uid": "72f988bf"}}).to_string();
         for (owner, tenant) in [
             (EventOwner::NoTenant, None),
             (EventOwner::Tenant("acme"), Some("acme")),
             (EventOwner::Tenant("72f988bf"), Some("72f988bf")),
         ] {
-            let record = Record { tenant: tenant.map(Into::into), ..record(SourceKind::Ndjson, &named) };
+            let record = Record { tenant: tenant.map(Into::into), ..record(SourceKind::Ndjson, &claiming) };
             let event = normalise_for(&validate(&record).unwrap().0, owner).unwrap();
             assert_eq!(event.text("metadata.tenant_uid"), tenant);
             // It belongs to the product that wrote the event.
-            let kept = (tenant != Some("72f988bf")).then_some("72f988bf");
-            assert_eq!(event.text("unmapped.metadata.tenant_uid"), kept);
+            let unmapped = (tenant != Some("72f988bf")).then_some("72f988bf");
+            assert_eq!(event.text("unmapped.metadata.tenant_uid"), unmapped);
         }
     }
 
     #[test]
-    fn an_event_that_a_transform_made_too_large_is_refused() {
+    fn oversized_transformed_event_is_rejected() {
         let text = "x".repeat(4 * events::event::RAW_SIZE_BYTES_MAX);
         let mut record = Record::from(RawEvent {
             source: SourceKind::Syslog,

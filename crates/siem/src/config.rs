@@ -48,7 +48,7 @@ impl Default for DetectionConfig {
             blocks: BlocksConfig::default(),
             addresses: None,
             pipeline: None,
-            dead_letters_bytes_max: pipeline::dead::BYTES_MAX,
+            dead_letters_bytes_max: pipeline::dead_letter::BYTES_MAX,
             syslog_udp: None,
             syslog_tcp: None,
             file: None,

@@ -3,7 +3,7 @@
 use crate::random::Random;
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use pipeline::sink::{Notification, Refused, Sink, Topic};
+use pipeline::sink::{Notification, Sink, SinkError, Topic};
 use std::collections::BTreeMap;
 
 /// The share of deliveries that fail temporarily. Half of them still accept their first notification.
@@ -50,16 +50,16 @@ impl Sink for ExternalSink {
     fn name(&self) -> &str {
         "outside"
     }
-    fn wants(&self, notification: &Notification) -> bool {
+    fn accepts(&self, notification: &Notification) -> bool {
         matches!(notification.topic, Topic::Alert | Topic::Incident)
     }
-    async fn deliver(&self, batch: &[Notification]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, batch: &[Notification]) -> (usize, Result<(), SinkError>) {
         let (is_refused, takes_one) = {
             let mut random = self.random.lock();
             (random.percent(REFUSED_PERCENT), random.percent(50))
         };
         let taken = if is_refused { usize::from(takes_one).min(batch.len()) } else { batch.len() };
         batch[..taken].iter().for_each(|notification| self.record(notification));
-        (taken, if is_refused { Err(Refused::Later("busy".into())) } else { Ok(()) })
+        (taken, if is_refused { Err(SinkError::Temporary("busy".into())) } else { Ok(()) })
     }
 }

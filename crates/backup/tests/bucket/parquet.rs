@@ -6,8 +6,8 @@ use crate::server::SERVER;
 use archive::export::{self, ExportRow};
 use archive::row::ArchiveEntry;
 use events::{RawEvent, SourceKind};
-use pipeline::sink::parquet::Parquet;
-use pipeline::sink::{Bulk as _, Refused};
+use pipeline::sink::parquet::ParquetSink;
+use pipeline::sink::{BulkSink as _, SinkError};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ async fn the_sink_uploads_into_a_locked_bucket_with_a_session_token() {
             "key_secret": file("secret", &key.secret_key),
             "session_token": file("token", token),
         }});
-        Parquet::open("lake", &serde_json::from_value(config).unwrap()).unwrap()
+        ParquetSink::open("lake", &serde_json::from_value(config).unwrap()).unwrap()
     };
     let bytes = r#"{"time":1795467600000,"user":{"name":"Ann"}}"#.into();
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: 1_795_467_600_000, position: None, bytes };
@@ -37,7 +37,7 @@ async fn the_sink_uploads_into_a_locked_bucket_with_a_session_token() {
     let rows = Arc::new(vec![ExportRow { entry, line: None }]);
 
     let refused = sink("another token").put(&[], Arc::clone(&rows)).await;
-    assert!(matches!(&refused, Err(Refused::Later(why)) if why.contains("InvalidToken")), "{refused:?}");
+    assert!(matches!(&refused, Err(SinkError::Temporary(why)) if why.contains("InvalidToken")), "{refused:?}");
     sink(key.token.as_ref().unwrap()).put(&[], Arc::clone(&rows)).await.unwrap();
     let expected = export::encode_files(&rows, false).unwrap().remove(0);
     let stored = SERVER.s3(&format!("GET /lake/events/{}", expected.path.replace('=', "%3D")), b"");

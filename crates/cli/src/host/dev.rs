@@ -26,7 +26,7 @@ use node::host::{self, telemetry};
 use node::types::{SettingsChange, SettingsFiles};
 use papers::Shell;
 use people::{AGENT, ANALYST, AUDITOR, NEIGHBOUR, USER, codes, new_user, own_password};
-use pipeline::gate::{Gate, Passage};
+use pipeline::gate::{ExposureGateState, Gate};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -116,7 +116,7 @@ pub fn run(dev: &Dev) -> anyhow::Result<()> {
     let runtimes = super::background::Runtimes::start()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
-        let gate = Gate::new(Passage::Undecided);
+        let gate = Gate::new(ExposureGateState::Undecided);
         telemetry::start(&config.telemetry, &config.node, &gate)?;
         let secrets = folder.join("bootstrap.toml");
         let flags =

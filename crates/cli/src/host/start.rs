@@ -5,7 +5,7 @@ use node::config::Config;
 use node::host::data_folder::{self, StartFlags};
 use node::host::prepared::Prepared;
 use node::host::{self, diverged, leaving, telemetry};
-use pipeline::gate::{Gate, Passage};
+use pipeline::gate::{ExposureGateState, Gate};
 use std::path::{Path, PathBuf};
 
 /// The exit status of a node that was removed or has diverged (`EX_CONFIG`). The systemd unit does not restart it.
@@ -100,7 +100,7 @@ pub fn run(config: &Path, flags: StartFlags<'_>, adjust: impl FnOnce(&mut Prepar
     let runtimes = super::background::Runtimes::start()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
-        let gate = Gate::new(Passage::Undecided);
+        let gate = Gate::new(ExposureGateState::Undecided);
         let tracer = telemetry::start(&config.telemetry, &config.node, &gate)?;
         let running = async {
             if leaving::resume(&config, &cluster).await? {

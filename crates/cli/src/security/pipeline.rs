@@ -5,12 +5,12 @@ use crate::terminal::prompt::Confirmation;
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use model::time::Clock;
-use pipeline::cases::{self, Case};
-use pipeline::dead::{self, DeadLetter, LetterId, Wanted};
+use pipeline::dead_letter::{self, DeadLetter, LetterFilter, LetterId};
 use pipeline::record::Record;
 use pipeline::runtime::dead_letters_folder;
+use pipeline::test_cases::{self, TopologyTest};
 use pipeline::topology::graph::{self, draw};
-use pipeline::topology::{Finding, Topology};
+use pipeline::topology::{Topology, TopologyFinding};
 use pipeline::transform::exchange::survey;
 use replica::world::SystemClock;
 use serde_json::json;
@@ -130,9 +130,9 @@ pub fn run(command: &Command) -> Result<()> {
         Command::Check { file, without_secrets, json } => check(file, !without_secrets, *json),
         Command::Graph { file, format } => {
             let format = match format {
-                Format::Text => graph::Format::Text,
-                Format::Mermaid => graph::Format::Mermaid,
-                Format::Dot => graph::Format::Dot,
+                Format::Text => graph::DiagramFormat::Text,
+                Format::Mermaid => graph::DiagramFormat::Mermaid,
+                Format::Dot => graph::DiagramFormat::Dot,
             };
             print!("{}", draw(&read_valid(file)?, format));
             Ok(())
@@ -143,7 +143,7 @@ pub fn run(command: &Command) -> Result<()> {
     }
 }
 
-fn read(file: &Path) -> Result<(Topology, Vec<Finding>)> {
+fn read(file: &Path) -> Result<(Topology, Vec<TopologyFinding>)> {
     let name = file.display().to_string();
     let text = std::fs::read_to_string(file).with_context(|| name.clone())?;
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -157,7 +157,7 @@ fn read_valid(file: &Path) -> Result<Topology> {
     Ok(topology)
 }
 
-fn fail_on_findings(findings: &[Finding]) -> Result<()> {
+fn fail_on_findings(findings: &[TopologyFinding]) -> Result<()> {
     for finding in findings {
         eprintln!("{finding}");
     }
@@ -168,7 +168,7 @@ fn check(file: &Path, check_secrets: bool, as_json: bool) -> Result<()> {
     let (topology, mut findings) = read(file)?;
     if check_secrets && findings.is_empty() {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-        findings = topology.look(&file.display().to_string(), &clock);
+        findings = topology.check_secrets(&file.display().to_string(), &clock);
     }
     let sources = topology.sources.len();
     let transforms = topology.transforms.len();
@@ -186,11 +186,11 @@ fn check(file: &Path, check_secrets: bool, as_json: bool) -> Result<()> {
 
 fn test(file: &Path, as_json: bool) -> Result<()> {
     let topology = read_valid(file)?;
-    let mut tests: Vec<(String, Vec<Case>)> = vec![(file.display().to_string(), topology.tests.clone())];
+    let mut tests: Vec<(String, Vec<TopologyTest>)> = vec![(file.display().to_string(), topology.tests.clone())];
     for path in test_files(file)? {
         let name = path.display().to_string();
         let text = std::fs::read_to_string(&path).with_context(|| name.clone())?;
-        let (cases, findings) = cases::read(&name, &text);
+        let (cases, findings) = test_cases::read(&name, &text);
         fail_on_findings(&findings)?;
         tests.push((name, cases));
     }
@@ -198,7 +198,7 @@ fn test(file: &Path, as_json: bool) -> Result<()> {
     let mut failed = 0;
     let mut reports = Vec::new();
     for (name, cases) in &tests {
-        let report = cases::run(&topology, cases)?;
+        let report = test_cases::run(&topology, cases)?;
         passed += report.passed;
         failed += report.failed;
         if !as_json {
@@ -264,14 +264,14 @@ fn dead_letters(command: &DeadLettersCommand) -> Result<()> {
         }
         DeadLettersCommand::Replay { chosen } => {
             let letters = chosen.find(false)?;
-            let count = dead::replay(&chosen.folder(), &files_of(&chosen.data)?, &letters, &caller())?;
+            let count = dead_letter::replay(&chosen.folder(), &files_of(&chosen.data)?, &letters, &caller())?;
             println!("{count} are replayed; {} are samples and stay", letters.len() - count);
             Ok(())
         }
         DeadLettersCommand::Delete { chosen, confirmation } => {
             let ids: Vec<LetterId> = chosen.find(false)?.into_iter().map(|(id, _)| id).collect();
             confirmation.ask(&format!("Delete {} dead letters", ids.len()))?;
-            dead::drop_letters(&chosen.folder(), &files_of(&chosen.data)?, &ids, &caller())?;
+            dead_letter::drop_letters(&chosen.folder(), &files_of(&chosen.data)?, &ids, &caller())?;
             println!("{} dropped", ids.len());
             Ok(())
         }
@@ -302,7 +302,7 @@ impl Chosen {
     /// Leaves a note that these letters were read; the node writes it to the audit log.
     fn audit_read(&self, letters: &[(LetterId, DeadLetter)]) -> Result<()> {
         let folder = self.folder();
-        dead::show(&folder, &files_of(&self.data)?, letters, &caller())
+        dead_letter::record_view(&folder, &files_of(&self.data)?, letters, &caller())
             .with_context(|| format!("{}: cannot record the read for the audit log", folder.display()))
     }
 
@@ -314,7 +314,7 @@ impl Chosen {
         }
         let folder = self.folder();
         let (mut letters, unreadable) =
-            dead::list(&folder, &files_of(&self.data)?).with_context(|| folder.display().to_string())?;
+            dead_letter::list(&folder, &files_of(&self.data)?).with_context(|| folder.display().to_string())?;
         if unreadable > 0 {
             eprintln!("holdfast: {unreadable} lines cannot be read");
         }
@@ -322,8 +322,8 @@ impl Chosen {
             bail!("there is no dead letter {missing}");
         }
         let ids = Some(self.ids.iter().copied().collect()).filter(|_| !self.ids.is_empty());
-        let wanted = Wanted { ids, component: self.component.clone(), code: self.reason.clone() };
-        letters.retain(|letter| wanted.has(letter));
+        let wanted = LetterFilter { ids, component: self.component.clone(), code: self.reason.clone() };
+        letters.retain(|letter| wanted.matches(letter));
         Ok(letters)
     }
 }
@@ -338,15 +338,16 @@ fn describe(file: &Path, exchange: Option<&Path>, prints_events: bool) -> Result
     };
     let topology = exchange.map(read).transpose()?;
     let now_ms = model::time::Clock::wall_ms(&replica::world::SystemClock::new());
-    let events =
-        survey::read(&read(file)?, topology.as_deref(), now_ms).map_err(anyhow::Error::msg).context("--exchange")?;
+    let events = survey::parse_sample(&read(file)?, topology.as_deref(), now_ms)
+        .map_err(anyhow::Error::msg)
+        .context("--exchange")?;
     if prints_events {
         events.iter().for_each(|event| println!("{}", json!(event)));
         return Ok(());
     }
-    survey::summary(&events).iter().for_each(|line| println!("# {}", crate::terminal::show::plain(line)));
+    survey::summarise(&events).iter().for_each(|line| println!("# {}", crate::terminal::show::plain(line)));
     if exchange.is_none() {
-        println!("\n{}", survey::propose(&events));
+        println!("\n{}", survey::propose_config(&events));
     }
     Ok(())
 }

@@ -63,7 +63,7 @@ pub async fn store(node: &Node, sinks: &[Arc<dyn Sink>], all: Vec<Notification>)
             continue;
         }
         let sent = Notification { to: node.email_addresses(&notice.to), ..notice.clone() };
-        if sinks.iter().any(|sink| sink.wants(&sent)) {
+        if sinks.iter().any(|sink| sink.accepts(&sent)) {
             let draft = draft(node, audit::Action::AccessNotification, notice.key.clone());
             let draft = AuditDraft { tenant: Some(notice.tenant.clone()), user: None, ..draft };
             node.keep_json(platform::NOTICES, notice.key.clone(), Condition::BeAbsent, &notice, draft).await?;

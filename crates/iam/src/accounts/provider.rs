@@ -135,7 +135,7 @@ impl Provider {
                 secure_url(uri).context("redirect_uris")?;
             }
         }
-        let secret = config.client_secret.as_deref().map(pipeline::resource::secret).transpose();
+        let secret = config.client_secret.as_deref().map(pipeline::resource::read_secret).transpose();
         let tls = ClientTls { ca: config.ca.clone(), ..ClientTls::default() }.load().context("ca")?;
         let http = reqwest::Client::builder().tls_backend_preconfigured(tls).no_proxy().timeout(CALL_TIMEOUT);
         let proxy = open_proxy(config.proxy.as_deref(), config.proxy_login.as_deref(), &config.issuer)?;

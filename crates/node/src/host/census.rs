@@ -125,7 +125,7 @@ mod tests {
     use blobs::format::Sealer;
     use encryption::FileCipher;
     use encryption::testing::file_cipher;
-    use pipeline::buffer::{Buffer, BufferConfig, Sync, WhenFull};
+    use pipeline::buffer::{Buffer, BufferConfig, OverflowPolicy, SyncPolicy};
 
     fn write(data: &Path, name: &str, bytes: &[u8]) {
         let path = data.join(name);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     fn journal(folder: &Path, files: &FileCipher) {
-        let config = BufferConfig { max_bytes: 1 << 20, when_full: WhenFull::Block, sync: Sync::System };
+        let config = BufferConfig { max_bytes: 1 << 20, when_full: OverflowPolicy::Block, sync: SyncPolicy::System };
         Buffer::open_with(folder, config, files).unwrap().append(&[b"a read".to_vec()]).unwrap();
     }
 

@@ -5,8 +5,8 @@
 use crate::config::{Config, Sockets};
 use machine::draft::AuditDraft;
 use model::TenantId;
-use pipeline::exposure::{is_local, of_topology};
-use pipeline::gate::{Gate, Passage};
+use pipeline::exposure::{check_topology, is_local};
+use pipeline::gate::{ExposureGateState, Gate};
 use pipeline::topology::Topology;
 use replica::Node;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub(crate) fn find(config: &Config, sockets: Sockets, topology: &Topology) -> Ve
     }
     let detection = &config.detection;
     if detection.pipeline.is_some() {
-        found.extend(of_topology(topology));
+        found.extend(check_topology(topology));
     }
     // The topology that is built from these keys has other names for them.
     for (key, address) in [("syslog_udp", detection.syslog_udp), ("syslog_tcp", detection.syslog_tcp)] {
@@ -83,7 +83,7 @@ pub(crate) async fn run(node: Arc<Node>, gate: Gate, exposures: Vec<String>) {
 async fn operate(node: &Node, gate: &Gate, exposures: &[String]) {
     if exposures.is_empty() {
         // Nothing follows strict mode from here on, so an exposure that a reload brings must wait for a new decision.
-        gate.set(Passage::Undecided);
+        gate.set(ExposureGateState::Undecided);
         return;
     }
     let mut changes = node.control.machine.changes();
@@ -91,9 +91,9 @@ async fn operate(node: &Node, gate: &Gate, exposures: &[String]) {
     let _ = node.confirmed_now().await;
     loop {
         let passage = passage(node);
-        if passage != gate.passage() {
+        if passage != gate.state() {
             gate.set(passage);
-            for exposure in exposures.iter().filter(|_| passage == Passage::Closed) {
+            for exposure in exposures.iter().filter(|_| passage == ExposureGateState::Closed) {
                 tracing::error!("strict mode refuses {exposure}");
             }
         }
@@ -103,13 +103,13 @@ async fn operate(node: &Node, gate: &Gate, exposures: &[String]) {
     }
 }
 
-fn passage(node: &Node) -> Passage {
+fn passage(node: &Node) -> ExposureGateState {
     let control = node.control();
     match control.is_strict(TenantId::PLATFORM) {
-        true => Passage::Closed,
+        true => ExposureGateState::Closed,
         // The cluster is set up once it has a session key. A new strict cluster is strict before that.
-        false if control.keys.is_empty() => Passage::Undecided,
-        false => Passage::Open,
+        false if control.keys.is_empty() => ExposureGateState::Undecided,
+        false => ExposureGateState::Open,
     }
 }
 
@@ -122,7 +122,7 @@ async fn publish(node: &Node, exposures: &[String]) {
 
 /// Writes one audit log entry, once the exposures are in use.
 async fn record_use(node: &Node, gate: &Gate, exposures: &[String]) {
-    gate.until(Passage::Open).await;
+    gate.wait_for(ExposureGateState::Open).await;
     let draft = AuditDraft {
         tenant: Some("platform".into()),
         resource: Some(format!("nodes/{}/exposures", node.local.name)),

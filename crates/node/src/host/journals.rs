@@ -4,7 +4,7 @@
 use encryption::FileCipher;
 use futures::future::BoxFuture;
 use model::GroupId;
-use pipeline::buffer::{Buffer, BufferConfig, Next, Sync, WhenFull};
+use pipeline::buffer::{Buffer, BufferConfig, BufferItem, OverflowPolicy, SyncPolicy};
 use replica::audit_log::journal::{Journal, Journals};
 use std::io;
 use std::path::PathBuf;
@@ -21,9 +21,9 @@ pub struct DiskJournals {
 
 impl Journals for DiskJournals {
     fn open(&self, group: GroupId) -> io::Result<Box<dyn Journal>> {
-        let config = BufferConfig { max_bytes: BYTES_MAX, when_full: WhenFull::Block, sync: Sync::System };
+        let config = BufferConfig { max_bytes: BYTES_MAX, when_full: OverflowPolicy::Block, sync: SyncPolicy::System };
         let buffer = Buffer::open_with(&self.folder.join(group.get().to_string()), config, &self.files)?;
-        let removed = buffer.next_sequence() - buffer.waiting();
+        let removed = buffer.next_sequence() - buffer.unconfirmed_count();
         Ok(Box::new(DiskJournal { buffer, removed }))
     }
 }
@@ -40,9 +40,9 @@ impl Journal for DiskJournal {
         let mut records = Vec::new();
         loop {
             match self.buffer.read()? {
-                Next::Nothing => return Ok(records),
-                Next::Record { bytes, .. } => records.push(bytes),
-                Next::Damaged { bytes, records } => {
+                BufferItem::End => return Ok(records),
+                BufferItem::Record { bytes, .. } => records.push(bytes),
+                BufferItem::Damaged { bytes, records } => {
                     tracing::error!(bytes, records, "the audit log entries of some reads were damaged on the disk");
                 }
             }
@@ -54,7 +54,7 @@ impl Journal for DiskJournal {
     }
 
     fn sync(&mut self) -> BoxFuture<'static, io::Result<()>> {
-        let tail = self.buffer.tail();
+        let tail = self.buffer.clone_tail_file();
         Box::pin(async { tokio::task::spawn_blocking(|| tail?.sync_data()).await? })
     }
 

@@ -56,7 +56,7 @@ fn configured(sockets: Sockets, topology: &Topology) -> Vec<Configured> {
     all.extend(sockets.s3.map(|address| own("s3", (Protocol::Tcp, address))));
     all.extend(sockets.postgres.map(|address| own("postgres", (Protocol::Tcp, address))));
     for source in &topology.sources {
-        let is_exposed = pipeline::exposure::of_source(&source.config).is_some();
+        let is_exposed = pipeline::exposure::check_source(&source.config).is_some();
         for resource in source.config.resources() {
             let socket = match resource {
                 Resource::Tcp(address) => (Protocol::Tcp, address),

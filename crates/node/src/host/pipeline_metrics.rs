@@ -1,6 +1,6 @@
 //! The metrics of the event pipeline, in Prometheus format. They are read from the pipeline's counters on each request.
 
-use pipeline::runtime::{Monitor, Status};
+use pipeline::runtime::{PipelineMonitor, PipelineSnapshot};
 use pipeline::source::GAUGES as GAUGES_OF_SOURCES;
 use prometheus::{CounterVec, Encoder, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 use siem::ingest::Ingestion;
@@ -27,18 +27,18 @@ const GAUGES: [(&str, &str, &str); 3] = [
 
 /// The metrics of a running pipeline. There are few time series, because the configuration defines the components.
 pub struct PipelineMetrics {
-    monitor: Monitor,
+    monitor: PipelineMonitor,
     ingestion: Arc<Ingestion>,
 }
 
 impl PipelineMetrics {
-    pub fn new(monitor: Monitor, ingestion: Arc<Ingestion>) -> Self {
+    pub fn new(monitor: PipelineMonitor, ingestion: Arc<Ingestion>) -> Self {
         Self { monitor, ingestion }
     }
 
     /// Returns the components with a task that ended unexpectedly.
     pub fn down(&self) -> Vec<Arc<str>> {
-        self.monitor.down()
+        self.monitor.failed_components()
     }
 
     /// Returns the current metrics in text format.
@@ -86,11 +86,11 @@ impl Families {
         Self { registry, counters, gauges, sources, sources_now, dead_letters, refused_files }
     }
 
-    fn render(self, status: Status, refused_files: usize) -> String {
-        let Status { components, sources, dead_letters_bytes, dead_letters_files_lost } = status;
+    fn render(self, status: PipelineSnapshot, refused_files: usize) -> String {
+        let PipelineSnapshot { components, sources, dead_letters_bytes, dead_letters_files_lost } = status;
         self.refused_files.set(refused_files as i64);
         for (component, counts) in &components {
-            for (what, value) in counts.named() {
+            for (what, value) in counts.to_pairs() {
                 if let Some((_, factor, counter)) = self.counters.iter().find(|(name, ..)| *name == what) {
                     counter.with_label_values(&[&**component]).inc_by(value as f64 * factor);
                 } else if let Some((_, gauge)) = self.gauges.iter().find(|(name, _)| *name == what) {

@@ -273,7 +273,7 @@ fn listens(config: &Config, cluster: &Cluster, topology: &Topology) -> anyhow::R
     all.extend(s3.into_iter().chain(postgres).map(Resource::Tcp));
     all.extend(topology.sources.iter().flat_map(|source| source.config.resources()));
     for (index, one) in all.iter().enumerate() {
-        if let Some(other) = all[..index].iter().find(|other| one.clashes(other)) {
+        if let Some(other) = all[..index].iter().find(|other| one.conflicts_with(other)) {
             bail!("the listen addresses {one} and {other} conflict: change one of them");
         }
     }

@@ -30,7 +30,7 @@ use model::cluster::Cluster;
 use model::entropy::Entropy;
 use model::time::Clock;
 use pipeline::gate::Gate;
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use replica::auth::confirmation::Confirmation;
 use replica::world::{SystemClock, SystemEntropy, World};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -139,7 +139,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     let world =
         World { clock, entropy, engine, background, detection, link: Arc::clone(&link) as Arc<dyn transport::Link> };
     let (rules_sender, rules) = watch::channel(std::mem::take(&mut prepared.rules));
-    let addresses = Arc::<Addresses>::default();
+    let addresses = Arc::<CountryLookup>::default();
     let clock = Arc::clone(&world.clock);
     let start = start_parameters(&mut prepared, &known, world, &addresses, rules, &files, blobs);
     let (stop, stopped) = watch::channel(false);
@@ -395,7 +395,7 @@ fn start_parameters(
     prepared: &mut Prepared,
     known: &KnownTopology,
     world: World,
-    addresses: &Arc<Addresses>,
+    addresses: &Arc<CountryLookup>,
     rules: watch::Receiver<RuleSnapshot>,
     files: &FileCipher,
     blobs: Arc<dyn blobs::files::Files>,

@@ -2,7 +2,7 @@
 
 use crate::config::Metrics;
 use anyhow::{Context as _, ensure};
-use pipeline::gate::{Gate, Passage};
+use pipeline::gate::{ExposureGateState, Gate};
 use pipeline::source::http::TOKEN_SIZE_BYTES_MIN;
 
 pub(crate) const UNAUTHORIZED: &str = "401 Unauthorized";
@@ -22,7 +22,7 @@ pub(crate) enum Scrapers {
 /// Reads the token, if one is configured, and returns its hash.
 pub(crate) fn read_token(config: &Metrics) -> anyhow::Result<Option<blake3::Hash>> {
     let Some(path) = &config.token else { return Ok(None) };
-    let token = pipeline::resource::secret(path).context("metrics.token")?;
+    let token = pipeline::resource::read_secret(path).context("metrics.token")?;
     ensure!(
         token.len() >= TOKEN_SIZE_BYTES_MIN,
         "metrics.token: {} holds {} bytes: write at least {TOKEN_SIZE_BYTES_MIN}",
@@ -41,10 +41,14 @@ impl Scrapers {
             // Hashes are compared in constant time.
             Self::Bearers(token) if bearer(head) == Some(*token) => None,
             Self::Bearers(_) => Some((UNAUTHORIZED, "send the token of metrics.token as `Authorization: Bearer …`")),
-            Self::Exposed(gate) => match gate.passage() {
-                Passage::Open => None,
-                Passage::Undecided => Some((UNAVAILABLE, "this node does not know yet whether its cluster is strict")),
-                Passage::Closed => Some((FORBIDDEN, "strict mode refuses /metrics without a token: set metrics.token")),
+            Self::Exposed(gate) => match gate.state() {
+                ExposureGateState::Open => None,
+                ExposureGateState::Undecided => {
+                    Some((UNAVAILABLE, "this node does not know yet whether its cluster is strict"))
+                }
+                ExposureGateState::Closed => {
+                    Some((FORBIDDEN, "strict mode refuses /metrics without a token: set metrics.token"))
+                }
             },
         }
     }
@@ -82,7 +86,7 @@ mod tests {
     #[test]
     fn exposed_metrics_are_served_only_through_an_open_gate() {
         let through = |passage| status(&Scrapers::Exposed(Gate::new(passage)), "Accept: */*", true);
-        let all = [Passage::Open, Passage::Undecided, Passage::Closed];
+        let all = [ExposureGateState::Open, ExposureGateState::Undecided, ExposureGateState::Closed];
         assert_eq!(all.map(through), [None, Some(UNAVAILABLE), Some(FORBIDDEN)]);
     }
 }

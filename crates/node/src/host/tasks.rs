@@ -3,7 +3,7 @@
 
 use controls::deadlines::reminders;
 use iam::access::notifications;
-use pipeline::switch::Outlets;
+use pipeline::switch::NotificationSinks;
 use replica::Node;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub async fn compare_past(node: &Node) {
 }
 
 /// Stores the notifications about access and deadlines that the current sinks want. Runs until the node stops.
-pub(crate) async fn notify(node: Arc<Node>, sinks: Outlets) {
+pub(crate) async fn notify(node: Arc<Node>, sinks: NotificationSinks) {
     let mut changes = sinks.changes();
     loop {
         let notifying = async {

@@ -11,7 +11,7 @@ use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{self, Sampler, SdkTracerProvider, SpanData};
-use pipeline::gate::{Gate, Passage};
+use pipeline::gate::{ExposureGateState, Gate};
 use pipeline::tls::ClientTls;
 use std::path::Path;
 use std::sync::OnceLock;
@@ -100,7 +100,7 @@ fn client_tls(files: &ClientTls) -> anyhow::Result<ClientTlsConfig> {
 }
 
 fn authorization(path: &Path) -> anyhow::Result<MetadataMap> {
-    let value = HeaderValue::from_str(&pipeline::resource::secret(path)?);
+    let value = HeaderValue::from_str(&pipeline::resource::read_secret(path)?);
     let mut value = value.context("the file holds characters that no header may have")?;
     value.set_sensitive(true);
     Ok(MetadataMap::from_headers(HeaderMap::from_iter([(AUTHORIZATION, value)])))
@@ -115,7 +115,7 @@ struct GatedExporter {
 
 impl trace::SpanExporter for GatedExporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        if self.gate.passage() != Passage::Open {
+        if self.gate.state() != ExposureGateState::Open {
             return Ok(());
         }
         trace::SpanExporter::export(&self.exporter, batch).await
@@ -127,7 +127,7 @@ impl trace::SpanExporter for GatedExporter {
 }
 
 fn provider(endpoint: &str, config: &Telemetry, node: &str, gate: &Gate) -> anyhow::Result<SdkTracerProvider> {
-    let gate = if config.is_exposed() { gate.clone() } else { Gate::new(Passage::Open) };
+    let gate = if config.is_exposed() { gate.clone() } else { Gate::new(ExposureGateState::Open) };
     let exporter = GatedExporter { exporter: exporter(endpoint, config)?, gate };
     let resource = Resource::builder()
         .with_service_name("holdfast")

@@ -3,7 +3,7 @@
 use super::finding::Findings;
 use crate::types::StatusLevel::{Critical, Unknown, Warning};
 use parking_lot::Mutex;
-use pipeline::runtime::{Counts, Monitor};
+use pipeline::runtime::{ComponentCounts, PipelineMonitor};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ const REPORTED: Duration = Duration::from_secs(3_600);
 
 /// Tracks a pipeline's counters over time, because they have no timestamps themselves.
 pub(super) struct Flow {
-    monitor: Monitor,
+    monitor: PipelineMonitor,
     dead_letters: PathBuf,
     components: Mutex<BTreeMap<Arc<str>, Course>>,
     /// The size of the dead letters' files, and the number of letters in them.
@@ -29,7 +29,7 @@ pub(super) struct Flow {
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Course {
-    counts: Counts,
+    counts: ComponentCounts,
     /// The time of the first retry since the component last finished with an event.
     refuses_since: Option<Instant>,
     /// The time of the last drop, and the number of events that are reported with it.
@@ -37,8 +37,8 @@ pub(super) struct Course {
 }
 
 impl Course {
-    fn advance(self, counts: Counts) -> Self {
-        let done = |counts: Counts| counts.sent + counts.left_out + counts.dead_lettered;
+    fn advance(self, counts: ComponentCounts) -> Self {
+        let done = |counts: ComponentCounts| counts.sent + counts.left_out + counts.dead_lettered;
         let refuses_since = match done(counts) == done(self.counts) && counts.buffered_events > 0 {
             true => self.refuses_since.or_else(|| (counts.retries > self.counts.retries).then(Instant::now)),
             false => None,
@@ -68,7 +68,7 @@ impl Course {
 }
 
 impl Flow {
-    pub(super) fn new(monitor: Monitor, dead_letters: PathBuf) -> Self {
+    pub(super) fn new(monitor: PipelineMonitor, dead_letters: PathBuf) -> Self {
         Self { monitor, dead_letters, components: Mutex::default(), letters: Mutex::default() }
     }
 
@@ -90,7 +90,7 @@ impl Flow {
         let mut known = self.letters.lock();
         let count = match *known {
             Some((known_bytes, count)) if known_bytes == size_bytes => count,
-            _ => pipeline::dead::count(&self.dead_letters)?,
+            _ => pipeline::dead_letter::count(&self.dead_letters)?,
         };
         *known = Some((size_bytes, count));
         Ok(count)
@@ -128,16 +128,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_refusal_is_critical_after_a_minute_and_ends_with_a_delivery_and_a_drop_is_told_for_an_hour() {
-        let waiting = Counts { running: 1, buffered_events: 5, ..Counts::default() };
+        let waiting = ComponentCounts { running: 1, buffered_events: 5, ..ComponentCounts::default() };
         let course = Course::default().advance(waiting);
-        let refused = Counts { retries: 1, ..waiting };
+        let refused = ComponentCounts { retries: 1, ..waiting };
         assert_eq!(levels(course), [], "buffering without retries is no refusal");
         let course = course.advance(refused);
         assert_eq!(levels(course), [Warning]);
         tokio::time::advance(REFUSING_MAX).await;
         assert_eq!(levels(course.advance(refused)), [Critical]);
 
-        let delivered = Counts { sent: 1, dropped: 3, ..refused };
+        let delivered = ComponentCounts { sent: 1, dropped: 3, ..refused };
         let course = course.advance(delivered).advance(delivered);
         assert_eq!((levels(course), course.dropped.unwrap().1), (vec![Warning], 3));
         tokio::time::advance(REPORTED).await;

@@ -5,7 +5,7 @@
 use super::Examiner;
 use super::pipeline::Flow;
 use crate::types::{StatusFinding, StatusLevel};
-use pipeline::runtime::Monitor;
+use pipeline::runtime::PipelineMonitor;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ type Conditions = BTreeMap<[String; 2], StatusLevel>;
 
 impl Examiner {
     /// Returns the task that runs until the node stops. The pipeline is checked from now on.
-    pub(crate) fn watch(self: Arc<Self>, monitor: Monitor, dead_letters: PathBuf) -> impl Future<Output = ()> {
+    pub(crate) fn watch(self: Arc<Self>, monitor: PipelineMonitor, dead_letters: PathBuf) -> impl Future<Output = ()> {
         let flow = Arc::clone(self.pipeline.get_or_init(|| Arc::new(Flow::new(monitor, dead_letters))));
         async move {
             let node = &self.node;

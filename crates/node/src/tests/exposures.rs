@@ -9,7 +9,7 @@ use identity::strict::StrictChange;
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::TenantId;
-use pipeline::gate::{Gate, Passage};
+use pipeline::gate::{ExposureGateState, Gate};
 use replica::Node;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ fn strict_state() -> FirstState {
 
 /// Starts the task of a node with one exposure, and returns its gate.
 fn expose(node: &Arc<Node>) -> Gate {
-    let gate = Gate::new(Passage::Undecided);
+    let gate = Gate::new(ExposureGateState::Undecided);
     tokio::spawn(exposure::run(Arc::clone(node), gate.clone(), vec![EXPOSURE.to_owned()]));
     gate
 }
@@ -40,13 +40,13 @@ async fn a_new_strict_cluster_is_strict_before_it_has_an_account() {
     tokio::spawn(set_up_strict(Arc::clone(node), Arc::clone(&fixture.topics.topology), strict_state()));
     let mut changes = node.control.machine.changes();
     while node.control().keys.is_empty() {
-        assert_ne!(gate.passage(), Passage::Open);
+        assert_ne!(gate.state(), ExposureGateState::Open);
         changes.changed().await.unwrap();
     }
     let control = node.control();
     assert!(control.is_strict(TenantId::PLATFORM));
     assert!(control.effective_account(control.user("ada").unwrap().id, fixture.now_ms()).unwrap().must_change);
-    fixture.until(|_| gate.passage() == Passage::Closed).await;
+    fixture.until(|_| gate.state() == ExposureGateState::Closed).await;
     fixture.stop().await;
 }
 
@@ -66,20 +66,20 @@ async fn an_exposure_is_known_in_all_regions_and_its_gate_follows_the_switch() {
     let here = machines.node(1);
     let there = machines.node(2);
     let gate = expose(there);
-    let is_at = async |passage: Passage| {
-        until("the gate follows", async || (gate.passage() == passage).then_some(())).await;
+    let is_at = async |passage: ExposureGateState| {
+        until("the gate follows", async || (gate.state() == passage).then_some(())).await;
     };
-    is_at(Passage::Open).await;
+    is_at(ExposureGateState::Open).await;
     let listed = until("the exposure is published", async || here.exposures().ok().filter(|all| !all.is_empty())).await;
     assert_eq!(listed, [("n2".to_owned(), EXPOSURE.to_owned())]);
 
     switch(here, StrictChange::Enable).await;
-    is_at(Passage::Closed).await;
+    is_at(ExposureGateState::Closed).await;
     let stuck = machines.topics(1).overview.whole_status().await.unwrap().stuck;
     assert!(stuck.iter().any(|one| one.what == "node n2" && one.why.ends_with(EXPOSURE)));
     machines.write(2, "acme", "the store still works").await;
 
     switch(here, StrictChange::Disable).await;
-    is_at(Passage::Open).await;
+    is_at(ExposureGateState::Open).await;
     machines.stop().await;
 }

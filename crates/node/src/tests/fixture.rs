@@ -21,7 +21,7 @@ use model::entropy::Entropy;
 use model::time::Clock;
 use model::{NodeId, TenantId, UserId, Value};
 use pipeline::sink::Sink;
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
 use replica::audit_log::journal::MemoryJournals;
 use replica::world::World;
@@ -88,7 +88,7 @@ impl Entropy for Counted {
 pub(crate) struct FixtureOptions {
     pub(crate) rules: Arc<RuleSet>,
     pub(crate) limits: RolloutLimits,
-    pub(crate) addresses: Option<Arc<Addresses>>,
+    pub(crate) addresses: Option<Arc<CountryLookup>>,
     pub(crate) sinks: Vec<Arc<dyn Sink>>,
     /// The first account. Without one the cluster is not set up.
     pub(crate) first: Option<Account>,

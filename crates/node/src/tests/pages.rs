@@ -6,7 +6,7 @@ use detection::Severity;
 use machine::control::platform;
 use machine::keys;
 use model::TenantId;
-use pipeline::sink::{Notification, Refused, Sink, Topic};
+use pipeline::sink::{Notification, Sink, SinkError, Topic};
 use siem::incidents::outbox::rejected::{RejectedNotification, letters};
 use siem::types::{ChosenNotices, ClockKind, IncidentAction, StartClock};
 use std::sync::Arc;
@@ -43,8 +43,8 @@ fn is_for(notice: &Notification, who: &str) -> bool {
     notice.to.iter().any(|to| to.starts_with(who))
 }
 
-fn full(notice: &Notification) -> Result<(), Refused> {
-    if is_for(notice, "ann") { Err(Refused::Aside("452 mailbox full".into())) } else { Ok(()) }
+fn full(notice: &Notification) -> Result<(), SinkError> {
+    if is_for(notice, "ann") { Err(SinkError::TemporaryForItem("452 mailbox full".into())) } else { Ok(()) }
 }
 
 // Invariant (incidents): An acknowledgement stops pages that wait.
@@ -69,7 +69,7 @@ async fn a_full_mailbox_keeps_nobody_else_waiting_and_an_acknowledgement_stops_w
 async fn calls_wait_for_nothing_else_that_is_told() {
     let mail = Scripted::new("mail", |notice| match notice.topic {
         Topic::Page => Ok(()),
-        _ => Err(Refused::Later("busy".into())),
+        _ => Err(SinkError::Temporary("busy".into())),
     });
     let fixture = Fixture::start(sinks(&[&mail])).await;
     fixture.policy(&policy("low", "\"person:ann\"", "")).await;
@@ -109,7 +109,7 @@ async fn a_first_policy_calls_once_about_many_incidents_and_names_whom_it_calls(
 #[tokio::test(start_paused = true)]
 async fn a_refused_call_is_kept_stands_in_the_timeline_and_is_told_again_when_somebody_says_so() {
     let mail = Scripted::new("mail", |notice| match notice.topic {
-        Topic::Page => Err(Refused::Never("550 no such user".into())),
+        Topic::Page => Err(SinkError::Permanent("550 no such user".into())),
         _ => Ok(()),
     });
     let fixture = Fixture::start(sinks(&[&mail])).await;
@@ -149,14 +149,14 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
             let mut batch = Batch::default();
             batch.put(keys::DATA, key.clone(), b"?".as_slice());
             disk.write(batch).unwrap();
-            Err(Refused::Never("550 no such user".into()))
+            Err(SinkError::Permanent("550 no such user".into()))
         }
         _ => Ok(()),
     });
     fixture.happens(1, "mallory", Severity::High).await;
     let waiting = || fixture.node.home().machine.task_rows("sink/mail/calls", b"w").unwrap();
     until("the page is in the stored queue", async || (waiting().len() == 1).then_some(())).await;
-    mail.answers(|_| Err(Refused::Never("550 no such user".into())));
+    mail.answers(|_| Err(SinkError::Permanent("550 no such user".into())));
     let mut batch = Batch::default();
     batch.delete(keys::DATA, broken);
     space.write(batch).unwrap();
@@ -168,7 +168,7 @@ async fn what_was_refused_and_cannot_be_kept_yet_is_not_only_in_memory() {
 
 #[tokio::test(start_paused = true)]
 async fn what_was_refused_can_be_dropped() {
-    let hook = Scripted::new("hook", |_| Err(Refused::Never("answer 400".into())));
+    let hook = Scripted::new("hook", |_| Err(SinkError::Permanent("answer 400".into())));
     let fixture = Fixture::start(sinks(&[&hook])).await;
     fixture.happens(1, "mallory", Severity::High).await;
     // One notification is about the alert, the other about its new incident.

@@ -9,7 +9,7 @@ use detection::{Alert, EventId, EventSummary, IncidentId, RuleReference, Semanti
 use http::StatusCode;
 use machine::command::Command;
 use parking_lot::Mutex;
-use pipeline::sink::{Refused, SinkConfig, Topic};
+use pipeline::sink::{SinkConfig, SinkError, Topic};
 use serde_json::{Value, json};
 use siem::detection::record::alert_transaction;
 use siem::types::{ClockKind, IncidentAction, IncidentStatus, Merge, SetStatus, Split, StartClock, StopClock, Undo};
@@ -163,7 +163,7 @@ async fn last_of(sink: &Scripted, id: IncidentId) -> Value {
 #[tokio::test(start_paused = true)]
 async fn a_late_retry_does_not_revive_a_merged_incident_but_an_undo_does() {
     let sink = Scripted::new("hook", |one| match one.body.contains(r#""news":"opened""#) {
-        true => Err(Refused::Aside("busy".into())),
+        true => Err(SinkError::TemporaryForItem("busy".into())),
         false => Ok(()),
     });
     let fixture = Fixture::start(vec![sink.clone()]).await;

@@ -7,7 +7,7 @@ use machine::command::Command;
 use machine::draft::AuditDraft;
 use machine::keys;
 use model::TenantId;
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use siem::detection::segments::SEGMENT;
 use siem::detection::shard::{task_of, would_raise};
 use siem::ingest::streams::TURN;
@@ -274,7 +274,7 @@ async fn who_logs_in_from_two_countries_or_is_at_a_door_in_another_is_noticed() 
     std::fs::write(&list, "network,country\n198.51.100.0/24,DE\n203.0.113.0/24,\"F\"\"R\"\n").unwrap();
     let furniture = FixtureOptions {
         rules: rules_of(include_str!("../../../../cluster/rules/presence.yml")),
-        addresses: Some(Arc::new(Addresses::open(list.path()).unwrap())),
+        addresses: Some(Arc::new(CountryLookup::open(list.path()).unwrap())),
         ..FixtureOptions::default()
     };
     let fixture = Fixture::with_options(furniture).await;

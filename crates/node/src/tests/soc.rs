@@ -11,13 +11,13 @@ use machine::control::platform;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use parking_lot::Mutex;
-use pipeline::sink::{Notification, Refused, Sink, Topic};
+use pipeline::sink::{Notification, Sink, SinkError, Topic};
 use replica::Node;
 use siem::types::{ApplyPolicy, IncidentAction, IncidentView};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-type ApiResult = Result<(), Refused>;
+type ApiResult = Result<(), SinkError>;
 
 type Script = Box<dyn FnMut(&Notification) -> ApiResult + Send>;
 
@@ -60,7 +60,7 @@ impl Sink for Scripted {
     fn name(&self) -> &str {
         self.name
     }
-    fn wants(&self, _: &Notification) -> bool {
+    fn accepts(&self, _: &Notification) -> bool {
         true
     }
     fn can_page(&self) -> bool {

@@ -6,7 +6,7 @@ use api::ApiResult;
 use api::problem::Problem;
 use api::types::{Etag, Precondition};
 use detection::Severity;
-use pipeline::sink::{Refused, Sink, Topic};
+use pipeline::sink::{Sink, SinkError, Topic};
 use siem::incidents::outbox::rejected::letters;
 use siem::types::{ChangeTicket, ChosenNotices, NewTicket, TicketSync, TicketView};
 use std::sync::Arc;
@@ -58,7 +58,7 @@ async fn two_changes_at_once_are_told_together_and_only_one_was_made_to_what_bot
 #[tokio::test(start_paused = true)]
 async fn a_sink_that_never_answers_does_not_hide_behind_one_that_did() {
     let jira = Scripted::new("jira", |_| Ok(()));
-    let silent = Scripted::new("silent", |_| Err(pipeline::sink::Refused::Later("nothing is heard".into())));
+    let silent = Scripted::new("silent", |_| Err(pipeline::sink::SinkError::Temporary("nothing is heard".into())));
     let fixture = Fixture::start([&jira, &silent].map(|sink| Arc::clone(sink) as Arc<dyn Sink>).into()).await;
     let id = fixture.ticket().await.id;
     let seen = async || fixture.topics.incidents.ticket(&fixture.who, &id).await.unwrap();
@@ -76,8 +76,8 @@ async fn a_revision_that_is_taken_late_does_not_take_the_letter_of_a_newer_one_w
     let jira = Scripted::new("jira", |_| Ok(()));
     let fixture = Fixture::start(vec![Arc::clone(&jira) as Arc<dyn Sink>]).await;
     jira.answers(|notice| match notice.topic {
-        Topic::Ticket if notice.key.contains("/1-") => Err(Refused::Later("busy".into())),
-        Topic::Ticket => Err(Refused::Never("no such field".into())),
+        Topic::Ticket if notice.key.contains("/1-") => Err(SinkError::Temporary("busy".into())),
+        Topic::Ticket => Err(SinkError::Permanent("no such field".into())),
         _ => Ok(()),
     });
     let id = fixture.ticket().await.id;

@@ -4,7 +4,7 @@ use crate::fixture::Client;
 use crate::incidents::raise;
 use detection::{RawEvent, Severity, SourceKind};
 use http::StatusCode;
-use pipeline::dead::{BYTES_MAX, DeadLetter, DeadLetters};
+use pipeline::dead_letter::{BYTES_MAX, DeadLetter, DeadLetterStore};
 use serde_json::json;
 use std::time::Duration;
 
@@ -77,10 +77,10 @@ async fn dead_letters_are_chosen_or_all_are_and_never_by_saying_nothing() {
     let client = Client::start("carol").await;
     let raw = RawEvent { source: SourceKind::Ndjson, received_ms: 1, position: None, bytes: "{broken".into() };
     let letter = |component: &str| {
-        DeadLetter::of_reject(1, &component.into(), detection::normalise::normalise(&raw).unwrap_err())
+        DeadLetter::from_reject(1, &component.into(), detection::normalise::normalise(&raw).unwrap_err())
     };
     let folder = pipeline::runtime::dead_letters_folder(&siem::ingest::topology::folder(&client.data));
-    let mut letters = DeadLetters::open(&folder, &encryption::FileCipher::plain(), BYTES_MAX).unwrap();
+    let mut letters = DeadLetterStore::open(&folder, &encryption::FileCipher::plain(), BYTES_MAX).unwrap();
     letters.append(&["fields", "fields", "fields", "syslog"].map(letter)).unwrap();
     // These letters hold only samples, so a replay cannot resend them, and counts the selected ones in `stay`.
     for (body, status, chosen) in [

@@ -8,7 +8,7 @@ use crate::transfers::{deliveries, export, instructed, put};
 use identity::{Action, Grant, Role};
 use machine::inventory::Place;
 use model::duration::DAY_MS;
-use pipeline::runtime::Witness;
+use pipeline::runtime::DeadLetterHooks;
 use recordings::objects::{NewObject, Precondition};
 use serde_json::Value::Null;
 use serde_json::{Value, json};

@@ -216,7 +216,7 @@ impl Client {
         let config = Default::default();
         let data = folder.path().to_owned();
         topics.open_archive(&Default::default(), None, Default::default()).await.unwrap();
-        let gate = pipeline::gate::Gate::new(pipeline::gate::Passage::Open);
+        let gate = pipeline::gate::Gate::new(pipeline::gate::ExposureGateState::Open);
         let intake = Intake::load(&config, (&data, &files), Arc::default(), &clock, &gate).unwrap();
         let pipeline = intake.start(&topics.ingestion, &topics.incidents.sinks).await.unwrap();
         let router = router(&topics, &[]);

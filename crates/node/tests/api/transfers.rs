@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use machine::control::{ControlCommand, ControlOutcome};
 use machine::draft::AuditDraft;
 use model::register::{EntryContent, Evidence, RegisterChange};
-use pipeline::sink::{Notification, Refused, Sink, Topic};
+use pipeline::sink::{Notification, Sink, SinkError, Topic};
 use serde_json::{Value, json};
 use siem::ingest::egress::Egress;
 use std::sync::{Arc, Mutex};
@@ -148,13 +148,13 @@ impl Sink for Pager {
     fn name(&self) -> &str {
         "pager"
     }
-    fn wants(&self, _: &Notification) -> bool {
+    fn accepts(&self, _: &Notification) -> bool {
         true
     }
     fn can_page(&self) -> bool {
         true
     }
-    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
         self.0.lock().unwrap().extend_from_slice(notifications);
         (notifications.len(), Ok(()))
     }
@@ -180,7 +180,10 @@ async fn a_sink_gets_masked_events_of_the_tenants_that_allow_it_and_every_page()
 
     let batch = [(Topic::Alert, "platform"), (Topic::Page, "acme"), (Topic::Alert, "acme"), (Topic::Alert, "platform")];
     let (taken, outcome) = sink.deliver(&batch.map(|(topic, tenant)| notification(topic, tenant))).await;
-    assert!(taken == 2 && matches!(&outcome, Err(Refused::Never(why)) if why.contains("not named")), "{outcome:?}");
+    assert!(
+        taken == 2 && matches!(&outcome, Err(SinkError::Permanent(why)) if why.contains("not named")),
+        "{outcome:?}"
+    );
     let told = pager.0.lock().unwrap().clone();
     assert!(told[0].body.contains("paid with [masked card]"), "{told:?}");
     assert_eq!((told[1].tenant.as_str(), told[1].body.as_str()), ("platform", r#"{"incident":"7"}"#));
@@ -194,9 +197,9 @@ async fn a_sink_gets_masked_events_of_the_tenants_that_allow_it_and_every_page()
         assert_eq!(list["entries"][0]["event"]["resource"], "sinks/pager", "{list}");
     }
 
-    assert!(unnamed.admit("platform").is_ok() && unnamed.admit("acme").is_err());
+    assert!(unnamed.check_tenant("platform").is_ok() && unnamed.check_tenant("acme").is_err());
     put(&alice, "platform", ("safeguard", "recipients"), "").await;
-    assert!(unnamed.admit("platform").is_err() && sink.admit("platform").is_ok());
+    assert!(unnamed.check_tenant("platform").is_err() && sink.check_tenant("platform").is_ok());
 }
 
 #[tokio::test(start_paused = true)]
@@ -208,7 +211,10 @@ async fn an_event_that_does_not_name_its_tenant_counts_as_the_tenants() {
     let egress = Egress::default();
     let sink = egress.check(Arc::clone(&pager) as Arc<dyn Sink>, Some("soc".into()));
     egress.open(&carol.node);
-    assert_eq!(sink.deliver_for(&["acme".into()], &[notification(Topic::Event, "platform")]).await, (1, Ok(())));
+    assert_eq!(
+        sink.deliver_with_owners(&["acme".into()], &[notification(Topic::Event, "platform")]).await,
+        (1, Ok(()))
+    );
     assert_eq!(pager.0.lock().unwrap()[0].tenant, "platform");
     carol.node.flush_ledger().await.unwrap();
     let logged = deliveries(&carol, "").await;

@@ -37,7 +37,7 @@ pub(super) fn write(out: &mut Vec<u8>, sequence: u64, content: &[u8], key: Optio
 
 /// A record found in a segment.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found<'a> {
+pub(super) struct RecordFrame<'a> {
     /// Its byte range in the segment, including the header.
     pub(super) start: usize,
     pub(super) end: usize,
@@ -47,48 +47,48 @@ pub(super) struct Found<'a> {
     bytes: &'a [u8],
 }
 
-impl Found<'_> {
+impl RecordFrame<'_> {
     /// Returns the content, or `None` if it is sealed and does not open with this key.
     pub(super) fn content(&self, key: Option<&RecordCipher>) -> Option<Vec<u8>> {
         if self.is_sealed { key?.open(self.sequence, self.bytes).ok() } else { Some(self.bytes.to_vec()) }
     }
 }
 
-/// Returns the next valid record at or after offset `from` with a sequence number less than `below`. Skipped bytes are
+/// Returns the next valid record at or after offset `from` with a sequence number less than `sequence_end`. Skipped bytes are
 /// damaged.
-pub(super) fn next(segment: &[u8], from: usize, below: u64) -> Option<Found<'_>> {
-    let mut at = from;
+pub(super) fn find_next(segment: &[u8], from: usize, sequence_end: u64) -> Option<RecordFrame<'_>> {
+    let mut offset = from;
     loop {
-        let rest = segment.get(at..)?;
-        at += memchr::memmem::find(rest, &MARKER)?;
+        let rest = segment.get(offset..)?;
+        offset += memchr::memmem::find(rest, &MARKER)?;
         // An impossible sequence number means that these bytes are part of another record's content.
-        if let Some(found) = decode_at(segment, at).filter(|found| found.sequence < below) {
-            return Some(found);
+        if let Some(frame) = decode_at(segment, offset).filter(|frame| frame.sequence < sequence_end) {
+            return Some(frame);
         }
-        at += 1;
+        offset += 1;
     }
 }
 
 /// Returns whether a segment that begins with these bytes is encrypted; `None` if they have no whole record. Plaintext
 /// records never follow sealed ones, so the first record tells.
 pub fn is_sealed(segment: &[u8]) -> Option<bool> {
-    next(segment, MAGIC.len(), u64::MAX).map(|found| found.is_sealed)
+    find_next(segment, MAGIC.len(), u64::MAX).map(|frame| frame.is_sealed)
 }
 
 /// Decodes the record at offset `start`. Returns `None` if it is incomplete or a checksum is wrong.
-fn decode_at(segment: &[u8], start: usize) -> Option<Found<'_>> {
-    let head = segment.get(start..start + HEADER_BYTES)?;
-    let u32_at = |from: usize| u32::from_le_bytes(head[from..from + 4].try_into().expect("slice has 4 bytes"));
-    if crc32c::crc32c(&head[..HEADER_BYTES - 4]) != u32_at(HEADER_BYTES - 4) {
+fn decode_at(segment: &[u8], start: usize) -> Option<RecordFrame<'_>> {
+    let header = segment.get(start..start + HEADER_BYTES)?;
+    let u32_at = |from: usize| u32::from_le_bytes(header[from..from + 4].try_into().expect("slice has 4 bytes"));
+    if crc32c::crc32c(&header[..HEADER_BYTES - 4]) != u32_at(HEADER_BYTES - 4) {
         return None;
     }
     let length = (u32_at(4) & !SEALED) as usize;
-    let sequence = u64::from_le_bytes(head[8..16].try_into().expect("slice has 8 bytes"));
-    let begin = start + HEADER_BYTES;
+    let sequence = u64::from_le_bytes(header[8..16].try_into().expect("slice has 8 bytes"));
+    let content_start = start + HEADER_BYTES;
     let end = start + HEADER_BYTES + length;
-    let bytes = segment.get(begin..end).filter(|_| length <= STORED_BYTES_MAX)?;
+    let bytes = segment.get(content_start..end).filter(|_| length <= STORED_BYTES_MAX)?;
     let is_sealed = u32_at(4) & SEALED != 0;
-    (crc32c::crc32c(bytes) == u32_at(16)).then_some(Found { start, end, sequence, is_sealed, bytes })
+    (crc32c::crc32c(bytes) == u32_at(16)).then_some(RecordFrame { start, end, sequence, is_sealed, bytes })
 }
 
 /// The fuzzing entry point: writes a segment, damages some bytes, and checks that every undamaged record is found.
@@ -111,15 +111,15 @@ pub fn fuzz(records: &[&[u8]], damage: &[(u16, u8)]) {
             *byte ^= mask;
         }
     }
-    let mut at = 0;
-    let mut found = Vec::new();
-    while let Some(record) = next(&segment, at, records.len() as u64) {
-        assert!(record.start >= at && record.end > record.start, "the offset advances");
-        at = record.end;
-        found.push(record.start..record.end);
+    let mut position = 0;
+    let mut found_ranges = Vec::new();
+    while let Some(record) = find_next(&segment, position, records.len() as u64) {
+        assert!(record.start >= position && record.end > record.start, "the offset advances");
+        position = record.end;
+        found_ranges.push(record.start..record.end);
     }
     let mut intact = ranges.into_iter().filter(|range| segment[range.clone()] == original[range.clone()]);
-    assert!(intact.all(|range| found.contains(&range)), "intact records are found");
+    assert!(intact.all(|range| found_ranges.contains(&range)), "intact records are found");
 }
 
 #[cfg(test)]
@@ -127,26 +127,26 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn all(segment: &[u8], key: Option<&RecordCipher>) -> Vec<(u64, Vec<u8>)> {
-        let mut at = 0;
-        let mut found = Vec::new();
-        while let Some(record) = next(segment, at, u64::MAX) {
-            assert!(record.end > at, "the offset advances");
-            at = record.end;
-            found.extend(record.content(key).map(|content| (record.sequence, content)));
+    fn read_all(segment: &[u8], key: Option<&RecordCipher>) -> Vec<(u64, Vec<u8>)> {
+        let mut offset = 0;
+        let mut records = Vec::new();
+        while let Some(record) = find_next(segment, offset, u64::MAX) {
+            assert!(record.end > offset, "the offset advances");
+            offset = record.end;
+            records.extend(record.content(key).map(|content| (record.sequence, content)));
         }
-        found
+        records
     }
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
-            let _ = all(&bytes, None);
+            let _ = read_all(&bytes, None);
         }
         #[test]
-        fn a_damaged_record_costs_no_other(
+        fn damaged_record_does_not_affect_others(
             records in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 1..12),
-            at: proptest::sample::Index, with in 1..=255_u8, is_encrypted: bool,
+            damage_index: proptest::sample::Index, mask in 1..=255_u8, is_encrypted: bool,
         ) {
             let key = encryption::testing::file_cipher(1).record_cipher("x").filter(|_| is_encrypted);
             let mut segment = Vec::new();
@@ -155,11 +155,11 @@ mod tests {
                 write(&mut segment, sequence as u64, bytes, key.as_ref());
                 ends.push(segment.len());
             }
-            let place = at.index(segment.len());
-            segment[place] ^= with;
-            let damaged = ends.iter().position(|end| place < *end).unwrap();
-            let expect: Vec<(u64, Vec<u8>)> = (0..).zip(records).filter(|(n, _)| *n != damaged as u64).collect();
-            prop_assert_eq!(all(&segment, key.as_ref()), expect);
+            let offset = damage_index.index(segment.len());
+            segment[offset] ^= mask;
+            let damaged = ends.iter().position(|end| offset < *end).unwrap();
+            let expected: Vec<(u64, Vec<u8>)> = (0..).zip(records).filter(|(n, _)| *n != damaged as u64).collect();
+            prop_assert_eq!(read_all(&segment, key.as_ref()), expected);
         }
     }
 }

@@ -25,9 +25,9 @@ pub const BYTES_MIN: u64 = 1024 * 1024;
 /// The maximum size of a segment, in bytes.
 const SEGMENT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The minimum number of segments in a full buffer. Space is freed one segment at a time.
-const SEGMENTS: u64 = 8;
+const SEGMENTS_MIN: u64 = 8;
 /// The file that holds the confirmed position.
-const CURSOR: &str = "cursor";
+const CURSOR_FILE: &str = "cursor";
 
 /// The settings of a component's disk buffer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,15 +36,15 @@ pub struct BufferConfig {
     /// The maximum size on disk, in bytes.
     pub max_bytes: u64,
     #[serde(default)]
-    pub when_full: WhenFull,
+    pub when_full: OverflowPolicy,
     #[serde(default)]
-    pub sync: Sync,
+    pub sync: SyncPolicy,
 }
 
 /// The behaviour of a full buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum WhenFull {
+pub enum OverflowPolicy {
     /// Producers wait, and so do their peers.
     #[default]
     Block,
@@ -55,7 +55,7 @@ pub enum WhenFull {
 /// Whether a write is synced to disk before it is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Sync {
+pub enum SyncPolicy {
     /// Each batch is synced before it is acknowledged.
     #[default]
     Batch,
@@ -65,7 +65,7 @@ pub enum Sync {
 
 /// The reason why nothing was appended.
 #[derive(Debug, thiserror::Error)]
-pub enum NotAppended {
+pub enum AppendError {
     /// There is no room until records are confirmed.
     #[error("the buffer is full")]
     Full,
@@ -74,14 +74,14 @@ pub enum NotAppended {
     TooLarge,
     /// An I/O error.
     #[error(transparent)]
-    Disk(#[from] io::Error),
+    Io(#[from] io::Error),
 }
 
 /// The next item in a buffer.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Next {
+pub enum BufferItem {
     /// There are no more records.
-    Nothing,
+    End,
     Record {
         /// The sequence number, for [`Buffer::confirm`].
         sequence: u64,
@@ -121,12 +121,12 @@ pub struct Buffer {
 #[derive(Debug, Default)]
 struct ReadState {
     /// The segment whose content is in `bytes`, identified by its first record.
-    first: Option<u64>,
+    segment_start: Option<u64>,
     key: Option<RecordCipher>,
     bytes: Vec<u8>,
-    at: usize,
+    offset: usize,
     /// The sequence number of the next record, unless it is damaged.
-    expected: u64,
+    expected_sequence: u64,
 }
 
 impl Buffer {
@@ -164,10 +164,10 @@ impl Buffer {
         };
         let tail_key = segments.back().and_then(|last| last.key(folder, files));
         let max_bytes = config.max_bytes.max(BYTES_MIN);
-        let segment_bytes_max = (max_bytes / SEGMENTS).min(SEGMENT_BYTES_MAX);
+        let segment_bytes_max = (max_bytes / SEGMENTS_MIN).min(SEGMENT_BYTES_MAX);
         let config = BufferConfig { max_bytes, ..config };
-        let oldest = segments.front().map_or(next_sequence, |segment| segment.first);
-        let reader = ReadState { expected: confirmed.max(oldest), ..ReadState::default() };
+        let oldest = segments.front().map_or(next_sequence, |segment| segment.first_sequence);
+        let reader = ReadState { expected_sequence: confirmed.max(oldest), ..ReadState::default() };
         let mut buffer = Self {
             folder: folder.to_owned(),
             config,
@@ -201,7 +201,7 @@ impl Buffer {
     }
 
     /// Returns the number of unconfirmed records.
-    pub fn waiting(&self) -> u64 {
+    pub fn unconfirmed_count(&self) -> u64 {
         self.next_sequence - self.confirmed.min(self.next_sequence)
     }
 
@@ -211,9 +211,9 @@ impl Buffer {
     /// # Errors
     /// There is no room for the first record, or it is too large, or an I/O error. After an I/O error, some
     /// records may have been written; they are read twice if the caller appends them again.
-    pub fn append(&mut self, records: &[Vec<u8>]) -> Result<usize, NotAppended> {
+    pub fn append(&mut self, records: &[Vec<u8>]) -> Result<usize, AppendError> {
         let mut appended = 0;
-        let mut refused = None;
+        let mut rejection = None;
         // `framed` collects `pending` encoded records for one write. It is written before the segments change.
         let mut framed = Vec::new();
         let mut pending = 0;
@@ -221,14 +221,14 @@ impl Buffer {
             let overhead = self.tail_key.as_ref().map_or(0, |_| RecordCipher::OVERHEAD_BYTES);
             let size = (frame::HEADER_BYTES + bytes.len() + overhead) as u64;
             if bytes.len() > RECORD_BYTES_MAX || size + frame::MAGIC.len() as u64 > self.config.max_bytes {
-                refused = Some(NotAppended::TooLarge);
+                rejection = Some(AppendError::TooLarge);
                 break;
             }
             // The record would exceed the limit of the whole buffer.
             if self.size_bytes() + framed.len() as u64 + size > self.config.max_bytes {
-                self.write(&mut framed, &mut pending)?;
+                self.write_pending(&mut framed, &mut pending)?;
                 if !self.make_room(size)? {
-                    refused = Some(NotAppended::Full);
+                    rejection = Some(AppendError::Full);
                     break;
                 }
             }
@@ -236,35 +236,35 @@ impl Buffer {
             let tail_bytes = self.segments.back().expect("a buffer always has a segment").size_bytes;
             let has_records = tail_bytes + framed.len() as u64 > frame::MAGIC.len() as u64;
             if has_records && tail_bytes + framed.len() as u64 + size > self.segment_bytes_max {
-                self.write(&mut framed, &mut pending)?;
-                self.roll()?;
+                self.write_pending(&mut framed, &mut pending)?;
+                self.roll_segment()?;
             }
             frame::write(&mut framed, self.next_sequence, bytes, self.tail_key.as_ref());
             self.next_sequence += 1;
             pending += 1;
             appended += 1;
         }
-        self.write(&mut framed, &mut pending)?;
-        match (appended, refused) {
-            (0, Some(refused)) => Err(refused),
+        self.write_pending(&mut framed, &mut pending)?;
+        match (appended, rejection) {
+            (0, Some(rejection)) => Err(rejection),
             (appended, _) => Ok(appended),
         }
     }
 
     /// Returns the only file that may have records that are not synced, so that another thread can sync it.
-    pub fn tail(&self) -> io::Result<File> {
+    pub fn clone_tail_file(&self) -> io::Result<File> {
         self.tail.try_clone()
     }
 
     /// Writes the `pending` records in `framed` to the last segment, and resets both.
-    fn write(&mut self, framed: &mut Vec<u8>, pending: &mut u64) -> io::Result<()> {
+    fn write_pending(&mut self, framed: &mut Vec<u8>, pending: &mut u64) -> io::Result<()> {
         if framed.is_empty() {
             return Ok(());
         }
         let last = self.segments.back_mut().expect("a buffer always has a segment");
         let written = self.tail.write_all(framed).and_then(|()| match self.config.sync {
-            Sync::Batch => self.tail.sync_data(),
-            Sync::System => Ok(()),
+            SyncPolicy::Batch => self.tail.sync_data(),
+            SyncPolicy::System => Ok(()),
         });
         if let Err(error) = written {
             // Removes a partly written record, which would count as damage.
@@ -288,13 +288,13 @@ impl Buffer {
 
     /// Ends the last segment, so that it is deleted as soon as its records are confirmed.
     pub fn close_segment(&mut self) -> io::Result<()> {
-        self.roll()?;
+        self.roll_segment()?;
         self.delete_confirmed()
     }
 
     /// Starts a new segment, unless the last one is still empty.
-    fn roll(&mut self) -> io::Result<()> {
-        if self.segments.back().is_some_and(|last| last.first == self.next_sequence) {
+    fn roll_segment(&mut self) -> io::Result<()> {
+        if self.segments.back().is_some_and(|last| last.first_sequence == self.next_sequence) {
             return Ok(());
         }
         self.tail.sync_data()?;
@@ -309,73 +309,73 @@ impl Buffer {
     ///
     /// # Errors
     /// An I/O error. The next call retries the same position.
-    pub fn read(&mut self) -> io::Result<Next> {
+    pub fn read(&mut self) -> io::Result<BufferItem> {
         loop {
-            let Some(index) = self.segment_to_read() else { return Ok(Next::Nothing) };
+            let Some(index) = self.segment_to_read() else { return Ok(BufferItem::End) };
             let is_last = index + 1 == self.segments.len();
-            let first = self.segments[index].first;
+            let first_sequence = self.segments[index].first_sequence;
             let size_bytes = self.segments[index].size_bytes;
-            if self.reader.first != Some(first) {
-                self.reader.first = Some(first);
-                self.reader.at = frame::MAGIC.len();
+            if self.reader.segment_start != Some(first_sequence) {
+                self.reader.segment_start = Some(first_sequence);
+                self.reader.offset = frame::MAGIC.len();
                 self.reader.key = self.segments[index].key(&self.folder, &self.files);
                 self.reader.bytes.clear();
             }
             if (self.reader.bytes.len() as u64) < size_bytes {
                 self.segments[index].read_rest(&self.folder, &mut self.reader.bytes)?;
             }
-            let end = self.segments.get(index + 1).map_or(self.next_sequence, |next| next.first);
-            let at = self.reader.at;
-            let expected = self.reader.expected;
+            let end = self.segments.get(index + 1).map_or(self.next_sequence, |next| next.first_sequence);
+            let offset = self.reader.offset;
+            let expected = self.reader.expected_sequence;
             // Finds the next intact record with a number below `end`, the first number after this segment.
-            match frame::next(&self.reader.bytes, at, end) {
-                Some(found) if found.sequence < expected => {
+            match frame::find_next(&self.reader.bytes, offset, end) {
+                Some(record) if record.sequence < expected => {
                     // Already confirmed.
-                    self.reader.at = found.end;
+                    self.reader.offset = record.end;
                 }
                 // Records or bytes before it are damaged. The record itself is read in the next round or call.
-                Some(found) if found.sequence > expected || found.start > at => {
-                    let records = found.sequence - expected;
-                    let bytes = (found.start - at) as u64;
-                    self.reader.at = found.start;
-                    self.reader.expected = found.sequence;
+                Some(record) if record.sequence > expected || record.start > offset => {
+                    let records = record.sequence - expected;
+                    let bytes = (record.start - offset) as u64;
+                    self.reader.offset = record.start;
+                    self.reader.expected_sequence = record.sequence;
                     // Without missing records, the damage is in confirmed ones only and is not reported.
                     if records > 0 {
-                        return Ok(Next::Damaged { bytes, records });
+                        return Ok(BufferItem::Damaged { bytes, records });
                     }
                 }
                 // The expected record. It counts as damaged if it cannot be decrypted.
-                Some(found) => {
-                    let sequence = found.sequence;
-                    let size = (found.end - found.start) as u64;
-                    let content = found.content(self.reader.key.as_ref());
-                    self.reader.at = found.end;
-                    self.reader.expected = sequence + 1;
+                Some(record) => {
+                    let sequence = record.sequence;
+                    let size = (record.end - record.start) as u64;
+                    let content = record.content(self.reader.key.as_ref());
+                    self.reader.offset = record.end;
+                    self.reader.expected_sequence = sequence + 1;
                     return Ok(match content {
-                        Some(bytes) => Next::Record { sequence, bytes },
-                        None => Next::Damaged { bytes: size, records: 1 },
+                        Some(bytes) => BufferItem::Record { sequence, bytes },
+                        None => BufferItem::Damaged { bytes: size, records: 1 },
                     });
                 }
                 // The records at the end of this segment are missing.
                 None if expected < end => {
-                    let bytes = (self.reader.bytes.len().saturating_sub(at)) as u64;
-                    self.reader.at = self.reader.bytes.len();
-                    self.reader.expected = end;
-                    return Ok(Next::Damaged { bytes, records: end - expected });
+                    let bytes = (self.reader.bytes.len().saturating_sub(offset)) as u64;
+                    self.reader.offset = self.reader.bytes.len();
+                    self.reader.expected_sequence = end;
+                    return Ok(BufferItem::Damaged { bytes, records: end - expected });
                 }
-                None if is_last => return Ok(Next::Nothing),
-                None => self.reader.first = None,
+                None if is_last => return Ok(BufferItem::End),
+                None => self.reader.segment_start = None,
             }
         }
     }
 
     /// Returns the index of the segment that contains the next record.
     fn segment_to_read(&self) -> Option<usize> {
-        let expected = self.reader.expected;
+        let expected = self.reader.expected_sequence;
         if expected >= self.next_sequence {
             return None;
         }
-        Some(self.segments.iter().rposition(|segment| segment.first <= expected).unwrap_or(0))
+        Some(self.segments.iter().rposition(|segment| segment.first_sequence <= expected).unwrap_or(0))
     }
 
     /// Confirms all records up to and including `sequence`, so that they are not read again.
@@ -393,19 +393,19 @@ impl Buffer {
 
     /// Returns the position before which everything has been read, including skipped damage, for use with
     /// [`Self::confirm`].
-    pub fn read_until(&self) -> u64 {
-        self.reader.expected
+    pub fn read_position(&self) -> u64 {
+        self.reader.expected_sequence
     }
 
     /// Moves the read position back to the first unconfirmed record.
     pub fn rewind(&mut self) {
-        let oldest = self.segments.front().map_or(self.next_sequence, |segment| segment.first);
-        self.reader = ReadState { expected: self.confirmed.max(oldest), ..ReadState::default() };
+        let oldest = self.segments.front().map_or(self.next_sequence, |segment| segment.first_sequence);
+        self.reader = ReadState { expected_sequence: self.confirmed.max(oldest), ..ReadState::default() };
     }
 
     /// Deletes segments whose records are all confirmed, except the last segment.
     fn delete_confirmed(&mut self) -> io::Result<()> {
-        while self.segments.get(1).is_some_and(|next| next.first <= self.confirmed) {
+        while self.segments.get(1).is_some_and(|next| next.first_sequence <= self.confirmed) {
             let segment = &self.segments[0];
             segment.delete(&self.folder)?;
             self.segments.pop_front();
@@ -415,14 +415,15 @@ impl Buffer {
 }
 
 fn read_cursor(folder: &Path) -> io::Result<u64> {
-    let bytes = match std::fs::read(folder.join(CURSOR)) {
+    let bytes = match std::fs::read(folder.join(CURSOR_FILE)) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         Err(error) => return Err(error),
     };
     let text = std::str::from_utf8(&bytes).unwrap_or_default();
-    let confirmed = text.trim_end().split_once(' ').and_then(|(number, check)| {
-        let is_valid = u32::from_str_radix(check, 16).is_ok_and(|check| check == crc32c::crc32c(number.as_bytes()));
+    let confirmed = text.trim_end().split_once(' ').and_then(|(number, checksum)| {
+        let is_valid =
+            u32::from_str_radix(checksum, 16).is_ok_and(|checksum| checksum == crc32c::crc32c(number.as_bytes()));
         number.parse().ok().filter(|_| is_valid)
     });
     // If the cursor is damaged, all remaining records are read again: receivers can detect duplicates by key, but not a
@@ -435,7 +436,7 @@ fn write_cursor(folder: &Path, confirmed: u64) -> io::Result<()> {
     let text = format!("{number} {:08x}\n", crc32c::crc32c(number.as_bytes()));
     // Not synced, and not replaced by renaming, for which ext4 starts a write to the disk: after a power failure an
     // older or torn cursor only causes confirmed records to be read again.
-    let mut file = std::fs::File::options().write(true).create(true).truncate(false).open(folder.join(CURSOR))?;
+    let mut file = std::fs::File::options().write(true).create(true).truncate(false).open(folder.join(CURSOR_FILE))?;
     file.write_all(text.as_bytes())?;
     if file.metadata()?.len() > text.len() as u64 { file.set_len(text.len() as u64) } else { Ok(()) }
 }

@@ -11,7 +11,7 @@ const EXTENSION: &str = "segment";
 #[derive(Debug)]
 pub(super) struct Segment {
     /// The sequence number of its first record.
-    pub(super) first: u64,
+    pub(super) first_sequence: u64,
     pub(super) size_bytes: u64,
 }
 
@@ -24,28 +24,28 @@ impl Segment {
             let path = entry.path();
             let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
             let is_segment = path.extension().is_some_and(|extension| extension == EXTENSION) && name.len() == 16;
-            if let Some(first) = u64::from_str_radix(name, 16).ok().filter(|_| is_segment) {
-                segments.push(Self { first, size_bytes: entry.metadata()?.len() });
+            if let Some(first_sequence) = u64::from_str_radix(name, 16).ok().filter(|_| is_segment) {
+                segments.push(Self { first_sequence, size_bytes: entry.metadata()?.len() });
             }
         }
-        segments.sort_by_key(|segment| segment.first);
+        segments.sort_by_key(|segment| segment.first_sequence);
         Ok(segments)
     }
 
     /// Creates a segment. Its directory entry is synced to disk when this returns.
-    pub(super) fn create(folder: &Path, first: u64) -> io::Result<(Self, File)> {
-        let segment = Self { first, size_bytes: frame::MAGIC.len() as u64 };
+    pub(super) fn create(folder: &Path, first_sequence: u64) -> io::Result<(Self, File)> {
+        let segment = Self { first_sequence, size_bytes: frame::MAGIC.len() as u64 };
         let mut file = OpenOptions::new().create(true).write(true).truncate(true).open(segment.path(folder))?;
         file.write_all(&frame::MAGIC)?;
         file.sync_all()?;
         File::open(folder)?.sync_all()?;
-        Ok((segment, open_append(&segment_path(folder, first))?))
+        Ok((segment, open_append(&segment_path(folder, first_sequence))?))
     }
 
     /// Returns the key for the segment's records, if they are encrypted.
     pub(super) fn key(&self, folder: &Path, files: &FileCipher) -> Option<RecordCipher> {
         let name = folder.file_name().unwrap_or_default().to_string_lossy();
-        files.record_cipher(&format!("buffer {name} {}", self.first))
+        files.record_cipher(&format!("buffer {name} {}", self.first_sequence))
     }
 
     /// Encrypts a segment that was written in plaintext. Its records keep their sequence numbers.
@@ -53,15 +53,15 @@ impl Segment {
         let mut bytes = Vec::new();
         self.read_rest(folder, &mut bytes)?;
         // Plaintext records never follow sealed ones, so checking the first record is enough.
-        if frame::next(&bytes, frame::MAGIC.len(), u64::MAX).is_none_or(|found| found.is_sealed) {
+        if frame::find_next(&bytes, frame::MAGIC.len(), u64::MAX).is_none_or(|record| record.is_sealed) {
             return Ok(());
         }
         let mut encrypted = frame::MAGIC.to_vec();
-        let mut at = frame::MAGIC.len();
-        while let Some(found) = frame::next(&bytes, at, u64::MAX) {
-            at = found.end;
-            if let Some(content) = found.content(Some(key)) {
-                frame::write(&mut encrypted, found.sequence, &content, Some(key));
+        let mut offset = frame::MAGIC.len();
+        while let Some(record) = frame::find_next(&bytes, offset, u64::MAX) {
+            offset = record.end;
+            if let Some(content) = record.content(Some(key)) {
+                frame::write(&mut encrypted, record.sequence, &content, Some(key));
             }
         }
         let path = self.path(folder).with_extension("new");
@@ -82,22 +82,22 @@ impl Segment {
     pub(super) fn truncate_torn_end(&mut self, folder: &Path) -> io::Result<(u64, u64)> {
         let mut bytes = Vec::new();
         self.read_rest(folder, &mut bytes)?;
-        // `next` and `end` follow the record with the highest number; `frame::next` skips damaged bytes.
-        let mut next = self.first;
+        // `next_sequence` and `end` follow the record with the highest number; `frame::find_next` skips damaged bytes.
+        let mut next_sequence = self.first_sequence;
         let mut end = frame::MAGIC.len();
-        let mut at = frame::MAGIC.len();
+        let mut offset = frame::MAGIC.len();
         // An upper bound for sequence numbers: a segment cannot contain more records than fit into its bytes.
-        let below = self.first.saturating_add((bytes.len() / frame::HEADER_BYTES) as u64 + 1);
-        while let Some(found) = frame::next(&bytes, at, below) {
-            at = found.end;
-            if found.sequence >= next {
-                next = found.sequence + 1;
-                end = found.end;
+        let sequence_end = self.first_sequence.saturating_add((bytes.len() / frame::HEADER_BYTES) as u64 + 1);
+        while let Some(record) = frame::find_next(&bytes, offset, sequence_end) {
+            offset = record.end;
+            if record.sequence >= next_sequence {
+                next_sequence = record.sequence + 1;
+                end = record.end;
             }
         }
-        let torn = bytes.len().saturating_sub(end) as u64;
+        let torn_bytes = bytes.len().saturating_sub(end) as u64;
         // A file that is shorter than its leading `MAGIC` was torn while it was created.
-        if torn > 0 || bytes.len() < frame::MAGIC.len() {
+        if torn_bytes > 0 || bytes.len() < frame::MAGIC.len() {
             let mut file = OpenOptions::new().write(true).open(self.path(folder))?;
             file.set_len(end as u64)?;
             if bytes.len() < frame::MAGIC.len() {
@@ -106,7 +106,7 @@ impl Segment {
             file.sync_all()?;
         }
         self.size_bytes = end as u64;
-        Ok((next, torn))
+        Ok((next_sequence, torn_bytes))
     }
 
     /// Reads the rest of the file into `bytes`, which has the bytes read so far.
@@ -124,12 +124,12 @@ impl Segment {
     }
 
     fn path(&self, folder: &Path) -> PathBuf {
-        segment_path(folder, self.first)
+        segment_path(folder, self.first_sequence)
     }
 }
 
-fn segment_path(folder: &Path, first: u64) -> PathBuf {
-    folder.join(format!("{first:016x}.{EXTENSION}"))
+fn segment_path(folder: &Path, first_sequence: u64) -> PathBuf {
+    folder.join(format!("{first_sequence:016x}.{EXTENSION}"))
 }
 
 fn open_append(path: &Path) -> io::Result<File> {

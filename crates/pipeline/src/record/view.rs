@@ -12,32 +12,33 @@ use serde_json::{Map, Value};
 use std::borrow::Cow;
 
 /// The parts of a log source, each of which is a field under this name or under `logsource.NAME`.
-const LABELS: [&str; 3] = ["product", "category", "service"];
+const LOGSOURCE_PARTS: [&str; 3] = ["product", "category", "service"];
 /// Fields of the original are merged in until the event has this many. The rest is room for those that normalising
 /// adds.
-const ADDED_MAX: usize = FIELDS_MAX - 40;
+const MERGED_FIELDS_MAX: usize = FIELDS_MAX - 40;
 
 impl Record {
     /// Returns the fields that rules will see, with the log source as `logsource.*`. For an event that detection
     /// rejects they are the record's own fields.
     pub fn view(&self) -> Cow<'_, Fields> {
-        let own = self.fields();
-        let is_classified = own.get("class_uid").is_some_and(|class| class != 0) || own.contains_key(PARSER_FIELD);
-        if is_classified && own.contains_key("type_uid") {
-            return Cow::Borrowed(own);
+        let fields = self.fields();
+        let is_classified =
+            fields.get("class_uid").is_some_and(|class| class != 0) || fields.contains_key(PARSER_FIELD);
+        if is_classified && fields.contains_key("type_uid") {
+            return Cow::Borrowed(fields);
         }
-        self.event().map_or(Cow::Borrowed(own), |(_, event, unread)| Cow::Owned(labelled(event, unread)))
+        self.to_event().map_or(Cow::Borrowed(fields), |(_, event, unread)| Cow::Owned(event_fields(event, unread)))
     }
 
     /// Replaces the record's fields with its view.
-    pub fn adopt_view(&mut self) {
+    pub fn materialise_view(&mut self) {
         self.fields = Some(self.view().into_owned());
     }
 
     /// Returns the record's own fields to be changed. An unparsed record gets its view first, so that nothing is lost.
     pub fn fields_mut(&mut self) -> &mut Fields {
         if self.fields.is_none() {
-            self.adopt_view();
+            self.materialise_view();
         }
         self.fields.get_or_insert_default()
     }
@@ -46,36 +47,36 @@ impl Record {
     ///
     /// # Errors
     /// The reason why detection rejects the event.
-    pub fn event(&self) -> Result<(RawEvent, Event, MissingParts), RejectReason> {
-        let Some(own) = &self.fields else { return self.received() };
-        let parsed = normalise(self.parsed(own))?;
-        if own.contains_key("class_uid") {
+    pub fn to_event(&self) -> Result<(RawEvent, Event, MissingParts), RejectReason> {
+        let Some(fields) = &self.fields else { return self.normalise_raw() };
+        let parsed = normalise(self.to_parsed_event(fields))?;
+        if fields.contains_key("class_uid") {
             return Ok(parsed);
         }
         // A `parse` transform must not hide fields that detection would have found in the original, so they are merged
         // in.
-        let Ok((_, original, unread)) = self.received() else { return Ok(parsed) };
-        let mut added = labelled(original, unread);
+        let Ok((_, original, unread)) = self.normalise_raw() else { return Ok(parsed) };
+        let mut added = event_fields(original, unread);
         if parsed.1.is_understood() {
             added.retain(|name, _| name == HOST_FIELD && !parsed.1.fields.contains_key(name));
         }
         if !parsed.2.time {
             added.remove("time");
         }
-        for label in LABELS.into_iter().filter(|label| own.contains_key(*label)) {
-            added.remove(&format!("logsource.{label}"));
+        for part in LOGSOURCE_PARTS.into_iter().filter(|part| fields.contains_key(*part)) {
+            added.remove(&format!("logsource.{part}"));
         }
-        added.retain(|name, _| !own.contains_key(name));
+        added.retain(|name, _| !fields.contains_key(name));
         if added.is_empty() {
             return Ok(parsed);
         }
-        let room = ADDED_MAX.saturating_sub(own.len());
-        normalise(self.parsed(&own.clone().into_iter().chain(added.into_iter().take(room)).collect()))
+        let room = MERGED_FIELDS_MAX.saturating_sub(fields.len());
+        normalise(self.to_parsed_event(&fields.clone().into_iter().chain(added.into_iter().take(room)).collect()))
     }
 
     /// Normalises the bytes that were received. If a syslog line names no host, the sender's address becomes the host.
-    fn received(&self) -> Result<(RawEvent, Event, MissingParts), RejectReason> {
-        let (raw, event, unread) = normalise(self.raw_event(self.source, self.raw.clone()))?;
+    fn normalise_raw(&self) -> Result<(RawEvent, Event, MissingParts), RejectReason> {
+        let (raw, event, unread) = normalise(self.to_raw_event(self.source, self.raw.clone()))?;
         match self.sender().filter(|_| raw.source == SourceKind::Syslog && !event.fields.contains_key(HOST_FIELD)) {
             Some(sender) => normalise(raw.with_sender(sender)),
             None => Ok((raw, event, unread)),
@@ -83,17 +84,17 @@ impl Record {
     }
 
     /// Returns fields as detection gets them: as JSON, with the original unless it was redacted.
-    pub(super) fn parsed(&self, fields: &Fields) -> RawEvent {
+    pub(super) fn to_parsed_event(&self, fields: &Fields) -> RawEvent {
         let mut object: Map<String, Value> = fields.clone().into_iter().collect();
         // A sender must not be able to forge the original line with a field of that name.
         object.remove(ORIGINAL_MEMBER);
         if !self.raw.is_empty() {
             object.insert(ORIGINAL_MEMBER.to_owned(), text::decode_line(&self.raw).into());
         }
-        self.raw_event(SourceKind::Parsed, Value::Object(object).to_string().into())
+        self.to_raw_event(SourceKind::Parsed, Value::Object(object).to_string().into())
     }
 
-    pub(super) fn raw_event(&self, source: SourceKind, bytes: bytes::Bytes) -> RawEvent {
+    pub(super) fn to_raw_event(&self, source: SourceKind, bytes: bytes::Bytes) -> RawEvent {
         RawEvent { source, received_ms: self.received_ms, position: self.position.clone(), bytes }
     }
 }
@@ -104,7 +105,7 @@ fn normalise(raw: RawEvent) -> Result<(RawEvent, Event, MissingParts), RejectRea
 }
 
 /// Returns an event's fields such that normalising them gives the event again: with its log source and its time.
-pub(crate) fn labelled(event: Event, unread: MissingParts) -> Fields {
+pub(crate) fn event_fields(event: Event, unread: MissingParts) -> Fields {
     let Event { mut fields, logsource: source, time_ms, received_ms, .. } = event;
     if unread.time && fields.get("time").is_some_and(|time| time == time_ms) {
         fields.remove("time");
@@ -112,13 +113,13 @@ pub(crate) fn labelled(event: Event, unread: MissingParts) -> Fields {
         fields.insert("time".into(), time_ms.into());
     }
     // One value is a string, several are a list. Services are always a list.
-    let mut label = |name: &str, texts: Vec<&str>| match texts[..] {
+    let mut insert_logsource = |name: &str, texts: Vec<&str>| match texts[..] {
         [] => {}
-        [one] if name != "service" => drop(fields.insert(format!("logsource.{name}"), one.into())),
+        [single] if name != "service" => drop(fields.insert(format!("logsource.{name}"), single.into())),
         _ => drop(fields.insert(format!("logsource.{name}"), texts.into())),
     };
-    label("product", source.product.iter().map(AsRef::as_ref).collect());
-    label("category", source.categories().collect());
-    label("service", source.services.iter().map(AsRef::as_ref).collect());
+    insert_logsource("product", source.product.iter().map(AsRef::as_ref).collect());
+    insert_logsource("category", source.categories().collect());
+    insert_logsource("service", source.services.iter().map(AsRef::as_ref).collect());
     fields
 }

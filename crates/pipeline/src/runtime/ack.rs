@@ -8,9 +8,9 @@ use tokio::sync::oneshot;
 /// A reference to a batch in the pipeline. When the last reference is dropped, the source learns whether the batch is
 /// durable.
 #[derive(Clone)]
-pub(super) struct BatchAck(Arc<State>);
+pub(super) struct BatchAck(Arc<AckState>);
 
-struct State {
+struct AckState {
     /// Notified on drop unless `lost` is set. The source then sees a closed channel instead.
     done: Mutex<Option<oneshot::Sender<()>>>,
     lost: AtomicBool,
@@ -19,7 +19,7 @@ struct State {
 impl BatchAck {
     /// Creates the first reference to a batch. The source waits for `done`.
     pub(super) fn new(done: Option<oneshot::Sender<()>>) -> Self {
-        Self(Arc::new(State { done: Mutex::new(done), lost: AtomicBool::new(false) }))
+        Self(Arc::new(AckState { done: Mutex::new(done), lost: AtomicBool::new(false) }))
     }
 
     /// Marks the batch as lost, because a branch will never be durable. The source must send it again.
@@ -28,7 +28,7 @@ impl BatchAck {
     }
 }
 
-impl Drop for State {
+impl Drop for AckState {
     fn drop(&mut self) {
         if !*self.lost.get_mut()
             && let Some(done) = self.done.get_mut().take()
@@ -40,10 +40,10 @@ impl Drop for State {
 }
 
 /// The part of a batch that goes to one sink. It counts as lost if it is dropped without [`Self::mark_durable`].
-pub(super) struct Branch(Option<BatchAck>);
+pub(super) struct BranchAck(Option<BatchAck>);
 
-impl Branch {
-    pub(super) fn of(ack: &BatchAck) -> Self {
+impl BranchAck {
+    pub(super) fn new(ack: &BatchAck) -> Self {
         Self(Some(ack.clone()))
     }
 
@@ -52,7 +52,7 @@ impl Branch {
     }
 }
 
-impl Drop for Branch {
+impl Drop for BranchAck {
     fn drop(&mut self) {
         if let Some(ack) = &self.0 {
             ack.mark_lost();
@@ -65,27 +65,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_done_when_every_branch_is_durable() {
+    fn batch_is_acknowledged_after_all_branches() {
         let (done, mut acked) = oneshot::channel();
         let ack = BatchAck::new(Some(done));
-        let one = Branch::of(&ack);
-        let other = Branch::of(&ack);
+        let first = BranchAck::new(&ack);
+        let second = BranchAck::new(&ack);
         drop(ack);
-        one.mark_durable();
+        first.mark_durable();
         assert_eq!(acked.try_recv(), Err(oneshot::error::TryRecvError::Empty));
-        other.mark_durable();
+        second.mark_durable();
         assert_eq!(acked.try_recv(), Ok(()));
     }
 
     #[test]
-    fn a_batch_of_which_a_branch_was_lost_is_never_done() {
+    fn lost_branch_prevents_acknowledgement() {
         let (done, mut acked) = oneshot::channel();
         let ack = BatchAck::new(Some(done));
-        let one = Branch::of(&ack);
-        let other = Branch::of(&ack);
+        let first = BranchAck::new(&ack);
+        let second = BranchAck::new(&ack);
         drop(ack);
-        drop(one);
-        other.mark_durable();
+        drop(first);
+        second.mark_durable();
         assert_eq!(acked.try_recv(), Err(oneshot::error::TryRecvError::Closed));
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct ComponentCounters {
     received: AtomicU64,
     sent: AtomicU64,
     left_out: AtomicU64,
@@ -15,7 +15,7 @@ pub struct Counters {
     dead_lettered: AtomicU64,
     untimed: AtomicU64,
     unread: AtomicU64,
-    /// The content of the queue in memory. [`Counts`] adds that of the disk buffer.
+    /// The content of the queue in memory. [`ComponentCounts`] adds that of the disk buffer.
     buffered_events: AtomicU64,
     buffered_bytes: AtomicU64,
     disk_events: AtomicU64,
@@ -23,13 +23,13 @@ pub struct Counters {
     waited_us: AtomicU64,
     retries: AtomicU64,
     /// The number of failed tasks that have not been restarted.
-    down: AtomicU64,
+    failed_tasks: AtomicU64,
     restarts: AtomicU64,
 }
 
 /// A snapshot of a component's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub struct Counts {
+pub struct ComponentCounts {
     pub received: u64,
     /// Events passed on.
     pub sent: u64,
@@ -57,49 +57,49 @@ pub struct Counts {
     pub restarts: u64,
 }
 
-impl Counters {
-    pub(super) fn receive(&self, count: u64) {
+impl ComponentCounters {
+    pub(super) fn add_received(&self, count: u64) {
         self.received.fetch_add(count, Ordering::Relaxed);
     }
-    pub(super) fn send(&self, count: u64) {
+    pub(super) fn add_sent(&self, count: u64) {
         self.sent.fetch_add(count, Ordering::Relaxed);
     }
-    pub(super) fn leave_out(&self, count: u64) {
+    pub(super) fn add_left_out(&self, count: u64) {
         self.left_out.fetch_add(count, Ordering::Relaxed);
     }
-    pub(super) fn drop_newest(&self, count: u64) {
+    pub(super) fn add_dropped(&self, count: u64) {
         self.dropped.fetch_add(count, Ordering::Relaxed);
     }
-    pub(super) fn dead_letter(&self, count: u64) {
+    pub(super) fn add_dead_lettered(&self, count: u64) {
         self.dead_lettered.fetch_add(count, Ordering::Relaxed);
     }
-    pub(super) fn count_unread(&self, untimed: u64, unread: u64) {
+    pub(super) fn add_unreadable(&self, untimed: u64, unread: u64) {
         self.untimed.fetch_add(untimed, Ordering::Relaxed);
         self.unread.fetch_add(unread, Ordering::Relaxed);
     }
-    pub(super) fn wait(&self, time: Duration) {
+    pub(super) fn add_wait_time(&self, time: Duration) {
         self.waited_us.fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
-    pub(super) fn retry(&self) {
+    pub(super) fn add_retry(&self) {
         self.retries.fetch_add(1, Ordering::Relaxed);
     }
     pub(super) fn task_failed(&self) {
-        self.down.fetch_add(1, Ordering::Relaxed);
+        self.failed_tasks.fetch_add(1, Ordering::Relaxed);
     }
     pub(super) fn task_restarted(&self) {
-        self.down.fetch_sub(1, Ordering::Relaxed);
+        self.failed_tasks.fetch_sub(1, Ordering::Relaxed);
         self.restarts.fetch_add(1, Ordering::Relaxed);
     }
     /// Forgets the failures and the disk buffer of tasks that were stopped.
     pub(super) fn tasks_stopped(&self) {
-        self.down.store(0, Ordering::Relaxed);
+        self.failed_tasks.store(0, Ordering::Relaxed);
         self.set_on_disk(0, 0);
     }
-    pub(super) fn hold(&self, events: u64, bytes: u64) {
+    pub(super) fn add_buffered(&self, events: u64, bytes: u64) {
         self.buffered_events.fetch_add(events, Ordering::Relaxed);
         self.buffered_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
-    pub(super) fn release(&self, events: u64, bytes: u64) {
+    pub(super) fn remove_buffered(&self, events: u64, bytes: u64) {
         self.buffered_events.fetch_sub(events, Ordering::Relaxed);
         self.buffered_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -108,9 +108,9 @@ impl Counters {
         self.disk_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    pub fn read(&self) -> Counts {
+    pub fn snapshot(&self) -> ComponentCounts {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        Counts {
+        ComponentCounts {
             received: load(&self.received),
             sent: load(&self.sent),
             left_out: load(&self.left_out),
@@ -122,15 +122,15 @@ impl Counters {
             buffered_bytes: load(&self.buffered_bytes) + load(&self.disk_bytes),
             waited_us: load(&self.waited_us),
             retries: load(&self.retries),
-            running: u64::from(load(&self.down) == 0),
+            running: u64::from(load(&self.failed_tasks) == 0),
             restarts: load(&self.restarts),
         }
     }
 }
 
-impl Counts {
+impl ComponentCounts {
     /// Returns all counters with their names.
-    pub fn named(&self) -> [(&'static str, u64); 13] {
+    pub fn to_pairs(&self) -> [(&'static str, u64); 13] {
         [
             ("received", self.received),
             ("sent", self.sent),
@@ -151,25 +151,25 @@ impl Counts {
 
 /// The counters of all components, by name.
 #[derive(Clone, Debug, Default)]
-pub struct ComponentCounters(Arc<RwLock<BTreeMap<Arc<str>, Arc<Counters>>>>);
+pub struct CounterRegistry(Arc<RwLock<BTreeMap<Arc<str>, Arc<ComponentCounters>>>>);
 
-impl ComponentCounters {
+impl CounterRegistry {
     /// Adds missing counters for these components, and removes those of all others.
-    pub(super) fn set_names(&self, names: BTreeSet<Arc<str>>) {
-        let mut all = self.0.write();
-        all.retain(|name, _| names.contains(name));
+    pub(super) fn set_components(&self, names: BTreeSet<Arc<str>>) {
+        let mut by_name = self.0.write();
+        by_name.retain(|name, _| names.contains(name));
         for name in names {
-            all.entry(name).or_default();
+            by_name.entry(name).or_default();
         }
     }
 
     /// Returns a component's counters. One that a reload has removed gets detached counters for its last batches.
-    pub(super) fn of(&self, name: &str) -> Arc<Counters> {
+    pub(super) fn get(&self, name: &str) -> Arc<ComponentCounters> {
         self.0.read().get(name).cloned().unwrap_or_default()
     }
 
     /// Returns a snapshot for every component.
-    pub fn read(&self) -> BTreeMap<Arc<str>, Counts> {
-        self.0.read().iter().map(|(name, counters)| (Arc::clone(name), counters.read())).collect()
+    pub fn snapshot(&self) -> BTreeMap<Arc<str>, ComponentCounts> {
+        self.0.read().iter().map(|(name, counters)| (Arc::clone(name), counters.snapshot())).collect()
     }
 }

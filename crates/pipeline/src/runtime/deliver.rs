@@ -1,15 +1,15 @@
 //! Delivery from a queue or disk buffer to a sink, in order. Temporary errors are retried with backoff; permanent ones
 //! lead to dead letters.
 
-use super::counters::Counters;
+use super::counters::ComponentCounters;
 use super::dead_letters::DeadLetterQueue;
-use super::disk::Disk;
+use super::disk::AsyncBuffer;
 use super::queue;
-use super::stream::{gather, until_stop};
+use super::stream::{coalesce, until_stop};
 use crate::record::Record;
-use crate::sink::{Notification, Refused, Sink};
-use crate::transform::Refusal;
-use crate::validate::{source_of, validate_and_show};
+use crate::sink::{Notification, Sink, SinkError};
+use crate::transform::DeadLetterReason;
+use crate::validate::{source_name, validate_and_observe};
 use async_trait::async_trait;
 use events::{Event, RawEvent};
 use std::pin::pin;
@@ -23,20 +23,20 @@ const RECORDS_MAX: usize = 512;
 /// The time that a built-in sink waits for more records. Each delivery to it writes an entry to a log.
 const LINGER: Duration = Duration::from_millis(50);
 /// The backoff after the first temporary error. It doubles with each further one.
-pub(super) const PAUSE_MIN: Duration = Duration::from_millis(200);
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
+pub(super) const BACKOFF_MIN: Duration = Duration::from_millis(200);
+pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// A built-in sink, such as the region's event log.
 #[async_trait]
-pub trait Inlet: Send + Sync + 'static {
+pub trait BuiltinSink: Send + Sync + 'static {
     /// Appends events of one tenant, all or none. They are durable when this returns.
     ///
     /// # Errors
     /// The sink cannot take the events now, or never will. In the second case they become dead letters.
-    async fn take(&self, tenant: &str, events: Vec<RawEvent>) -> Result<(), Refused>;
+    async fn append(&self, tenant: &str, events: Vec<RawEvent>) -> Result<(), SinkError>;
 
     /// Counts an event of a source as detection will see it. `None` stands for an event that became a dead letter.
-    fn count(&self, _tenant: Option<&str>, _source: &str, _event: Option<&Event>) {}
+    fn count_event(&self, _tenant: Option<&str>, _source: &str, _event: Option<&Event>) {}
 
     /// Returns whether the records of a telephone call are joined for this sink, unless the topology sets `join_calls`.
     fn joins_calls(&self) -> bool {
@@ -46,7 +46,7 @@ pub trait Inlet: Send + Sync + 'static {
 
 /// A built-in or external sink, with the tenant of events whose source has none.
 pub(super) enum Destination {
-    Builtin(Arc<dyn Inlet>, Arc<str>),
+    Builtin(Arc<dyn BuiltinSink>, Arc<str>),
     External(Arc<dyn Sink>, Arc<str>),
 }
 
@@ -57,46 +57,46 @@ enum Payload {
 }
 
 /// Records split by outcome and converted for the sink. Item `i` of `payload` is made from `records[i]`.
-struct Prepared {
+struct PreparedBatch {
     /// The records to deliver, in order.
     records: Vec<Record>,
     payload: Payload,
     /// The records that the sink will never take.
-    refused: Vec<(Record, Refusal)>,
+    rejected: Vec<(Record, DeadLetterReason)>,
     /// The number of records that the sink does not want.
-    left_out: u64,
+    filtered: u64,
     /// The number of records without a readable timestamp, and of those with another field that cannot be read.
-    untimed: u64,
-    unread: u64,
+    missing_time: u64,
+    unreadable_field: u64,
 }
 
 impl Destination {
-    fn prepare(&self, mut records: Vec<Record>) -> Prepared {
-        let mut kept = Vec::with_capacity(records.len());
-        let mut refused = Vec::new();
-        let mut left_out = 0;
-        let mut untimed = 0;
-        let mut unread = 0;
+    fn prepare(&self, mut records: Vec<Record>) -> PreparedBatch {
+        let mut accepted = Vec::with_capacity(records.len());
+        let mut rejected = Vec::new();
+        let mut filtered = 0;
+        let mut missing_time = 0;
+        let mut unreadable_field = 0;
         let payload = match self {
-            Self::Builtin(inlet, _) => {
+            Self::Builtin(builtin, _) => {
                 // Each delivery has one tenant. The sort is stable, so it keeps the order within each stream.
-                records.sort_by(|one, other| one.tenant.cmp(&other.tenant));
+                records.sort_by(|a, b| a.tenant.cmp(&b.tenant));
                 let mut events = Vec::with_capacity(records.len());
                 for record in records {
                     // Parses the event as detection will, while a failure can still become a dead letter.
-                    let validated = validate_and_show(&record, |event| {
-                        if let Some(source) = source_of(&record) {
-                            inlet.count(record.tenant.as_deref(), source, event);
+                    let validated = validate_and_observe(&record, |event| {
+                        if let Some(source) = source_name(&record) {
+                            builtin.count_event(record.tenant.as_deref(), source, event);
                         }
                     });
                     match validated {
-                        Ok((event, missing)) => {
-                            untimed += u64::from(missing.time);
-                            unread += u64::from(missing.field);
+                        Ok((event, unreadable)) => {
+                            missing_time += u64::from(unreadable.time);
+                            unreadable_field += u64::from(unreadable.field);
                             events.push(event);
-                            kept.push(record);
+                            accepted.push(record);
                         }
-                        Err(refusal) => refused.push((record, refusal)),
+                        Err(reason) => rejected.push((record, reason)),
                     }
                 }
                 Payload::Events(events)
@@ -105,40 +105,43 @@ impl Destination {
                 let mut notifications = Vec::with_capacity(records.len());
                 for record in records {
                     let notification = record.to_notification(tenant);
-                    if !sink.wants(&notification) {
-                        left_out += 1;
-                    } else if let Err(why) = sink.admit(record.tenant.as_deref().unwrap_or(&notification.tenant)) {
-                        refused.push((record, Refusal::Sink(why)));
+                    if !sink.accepts(&notification) {
+                        filtered += 1;
+                    } else if let Err(message) =
+                        sink.check_tenant(record.tenant.as_deref().unwrap_or(&notification.tenant))
+                    {
+                        rejected.push((record, DeadLetterReason::Sink(message)));
                     } else {
                         notifications.push(notification);
-                        kept.push(record);
+                        accepted.push(record);
                     }
                 }
                 Payload::Notifications(notifications)
             }
         };
-        Prepared { records: kept, payload, refused, left_out, untimed, unread }
+        PreparedBatch { records: accepted, payload, rejected, filtered, missing_time, unreadable_field }
     }
 
-    /// Delivers records from index `at` on. Returns how many were taken, how many were offered, and the error.
-    async fn deliver(&self, prepared: &Prepared, at: usize) -> (usize, usize, Result<(), Refused>) {
-        let end = prepared.records.len().min(at + RECORDS_MAX);
+    /// Delivers records from index `start` on. Returns how many were taken, how many were offered, and the error.
+    async fn deliver(&self, prepared: &PreparedBatch, start: usize) -> (usize, usize, Result<(), SinkError>) {
+        let end = prepared.records.len().min(start + RECORDS_MAX);
         match (self, &prepared.payload) {
-            (Self::Builtin(inlet, platform), Payload::Events(events)) => {
-                let tenant = &prepared.records[at].tenant;
-                let count = prepared.records[at..end].iter().take_while(|record| record.tenant == *tenant).count();
-                let tenant = tenant.as_ref().unwrap_or(platform);
-                match inlet.take(tenant, events[at..at + count].to_vec()).await {
+            (Self::Builtin(builtin, default_tenant), Payload::Events(events)) => {
+                let tenant = &prepared.records[start].tenant;
+                let count = prepared.records[start..end].iter().take_while(|record| record.tenant == *tenant).count();
+                let tenant = tenant.as_ref().unwrap_or(default_tenant);
+                match builtin.append(tenant, events[start..start + count].to_vec()).await {
                     Ok(()) => (count, count, Ok(())),
-                    Err(refused) => (0, count, Err(refused)),
+                    Err(error) => (0, count, Err(error)),
                 }
             }
             (Self::External(sink, _), Payload::Notifications(notifications)) => {
-                let named = prepared.records[at..end].iter().zip(&notifications[at..end]);
-                let owners: Vec<String> =
-                    named.map(|(record, one)| record.tenant.as_deref().unwrap_or(&one.tenant).into()).collect();
-                let (taken, result) = sink.deliver_for(&owners, &notifications[at..end]).await;
-                (taken.min(end - at), end - at, result)
+                let pairs = prepared.records[start..end].iter().zip(&notifications[start..end]);
+                let owners: Vec<String> = pairs
+                    .map(|(record, notification)| record.tenant.as_deref().unwrap_or(&notification.tenant).into())
+                    .collect();
+                let (accepted, result) = sink.deliver_with_owners(&owners, &notifications[start..end]).await;
+                (accepted.min(end - start), end - start, result)
             }
             _ => unreachable!("the payload was prepared for this destination"),
         }
@@ -146,18 +149,18 @@ impl Destination {
 }
 
 /// The worker of a sink that gets records as soon as they arrive.
-pub(super) struct Delivery {
+pub(super) struct ImmediateDelivery {
     pub(super) name: Arc<str>,
     pub(super) destination: Destination,
-    pub(super) counters: Arc<Counters>,
+    pub(super) counters: Arc<ComponentCounters>,
     pub(super) dead_letters: Arc<DeadLetterQueue>,
 }
 
-impl Delivery {
+impl ImmediateDelivery {
     /// Delivers from the queue in memory until it is closed. A batch is durable when the sink has taken it.
     pub(super) async fn drain_queue(&self, queue: &mut queue::Receiver) {
         let linger = if matches!(self.destination, Destination::Builtin(..)) { LINGER } else { Duration::ZERO };
-        let mut batches = pin!(gather(queue, linger, |records: &mut Vec<Record>, more| {
+        let mut batches = pin!(coalesce(queue, linger, |records: &mut Vec<Record>, more| {
             records.extend(more);
             records.len() >= RECORDS_MAX
         }));
@@ -168,59 +171,60 @@ impl Delivery {
     }
 
     /// Delivers from the disk buffer until the pipeline stops. The remaining records stay on disk.
-    pub(super) async fn drain_disk(&self, disk: &Arc<Disk>, stop: watch::Receiver<bool>) {
+    pub(super) async fn drain_disk(&self, disk: &Arc<AsyncBuffer>, stop: watch::Receiver<bool>) {
         let mut batches = pin!(until_stop(disk.batches(), stop));
-        while let Some((records, until)) = batches.next().await {
+        while let Some((records, position)) = batches.next().await {
             self.deliver_all(records).await;
-            disk.confirm(until).await;
+            disk.confirm(position).await;
         }
     }
 
     /// Returns when every record was delivered, dead-lettered or filtered out.
     async fn deliver_all(&self, records: Vec<Record>) {
         let mut prepared = self.destination.prepare(records);
-        self.counters.leave_out(prepared.left_out);
-        self.counters.count_unread(prepared.untimed, prepared.unread);
-        self.dead_letters.append_records(&self.name, &std::mem::take(&mut prepared.refused)).await;
-        let mut at = 0;
-        let mut pause = PAUSE_MIN;
-        while at < prepared.records.len() {
-            let (taken, offered, result) = self.destination.deliver(&prepared, at).await;
-            at += taken;
-            self.counters.send(taken as u64);
-            if taken > 0 {
-                pause = PAUSE_MIN;
+        self.counters.add_left_out(prepared.filtered);
+        self.counters.add_unreadable(prepared.missing_time, prepared.unreadable_field);
+        self.dead_letters.append_records(&self.name, &std::mem::take(&mut prepared.rejected)).await;
+        let mut start = 0;
+        let mut backoff = BACKOFF_MIN;
+        while start < prepared.records.len() {
+            let (accepted, offered, result) = self.destination.deliver(&prepared, start).await;
+            start += accepted;
+            self.counters.add_sent(accepted as u64);
+            if accepted > 0 {
+                backoff = BACKOFF_MIN;
             }
-            let (wait, why) = match result {
-                Ok(()) if taken > 0 => continue,
+            let (delay, reason) = match result {
+                Ok(()) if accepted > 0 => continue,
                 Ok(()) => (Duration::ZERO, "the sink accepted no records".to_owned()),
-                Err(Refused::Later(why)) => (Duration::ZERO, why),
-                Err(Refused::After(wait, why)) => (wait, why),
+                Err(SinkError::Temporary(reason)) => (Duration::ZERO, reason),
+                Err(SinkError::RetryAfter(delay, reason)) => (delay, reason),
                 // Retried only until the backoff is at its maximum, so that one record cannot block the others for
                 // ever.
-                Err(Refused::Aside(why)) if pause < PAUSE_MAX => (Duration::ZERO, why),
-                Err(Refused::Never(why) | Refused::Aside(why)) => {
+                Err(SinkError::TemporaryForItem(reason)) if backoff < BACKOFF_MAX => (Duration::ZERO, reason),
+                Err(SinkError::Permanent(reason) | SinkError::TemporaryForItem(reason)) => {
                     // A built-in sink takes all offered records or none, so all of them are refused.
                     let count = if matches!(self.destination, Destination::Builtin(..)) { offered } else { 1 };
-                    let end = (at + count).min(prepared.records.len());
-                    let dead = prepared.records[at..end].iter();
-                    let dead: Vec<_> = dead.map(|record| (record.clone(), Refusal::Sink(why.clone()))).collect();
-                    self.dead_letters.append_records(&self.name, &dead).await;
-                    at = end;
+                    let end = (start + count).min(prepared.records.len());
+                    let rejected = prepared.records[start..end].iter();
+                    let rejected: Vec<_> =
+                        rejected.map(|record| (record.clone(), DeadLetterReason::Sink(reason.clone()))).collect();
+                    self.dead_letters.append_records(&self.name, &rejected).await;
+                    start = end;
                     continue;
                 }
             };
-            self.counters.retry();
-            let wait = wait.max(pause);
-            tracing::warn!(sink = %self.name, why, waits_ms = wait.as_millis(), "delivery failed, retrying");
-            tokio::time::sleep(wait).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            self.counters.add_retry();
+            let delay = delay.max(backoff);
+            tracing::warn!(sink = %self.name, reason, waits_ms = delay.as_millis(), "delivery failed, retrying");
+            tokio::time::sleep(delay).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
         }
     }
 }
 
 /// Moves batches from a queue to a disk buffer. A batch is durable when it is written.
-pub(super) async fn to_disk(queue: &mut queue::Receiver, disk: &Arc<Disk>) {
+pub(super) async fn write_to_disk(queue: &mut queue::Receiver, disk: &Arc<AsyncBuffer>) {
     while let Some((records, receipt)) = queue.next().await {
         if disk.append(&records).await {
             receipt.mark_durable();

@@ -21,25 +21,28 @@ mod queue;
 mod stream;
 mod supervise;
 
-pub use background::Witness;
-pub use counters::{ComponentCounters, Counters, Counts};
-pub use deliver::Inlet;
-pub use host::{Host, NotStarted, Sinks, dead_letters_folder};
-pub use monitor::{Monitor, Status};
+pub use background::DeadLetterHooks;
+pub use counters::{ComponentCounters, ComponentCounts, CounterRegistry};
+pub use deliver::BuiltinSink;
+pub use host::{PipelineHost, PipelineStartError, Sinks, dead_letters_folder};
+pub use monitor::{PipelineMonitor, PipelineSnapshot};
 
 use crate::buffer::Buffer;
-use crate::dead::DeadLetters;
-use crate::last_good::LastGood;
+use crate::dead_letter::DeadLetterStore;
+use crate::last_good::LastGoodStore;
 use crate::plan::Plan;
-use crate::source::Parked;
-use crate::switch::Switch;
+use crate::source::ParkedSockets;
+use crate::switch::SwappableSink;
 use crate::topology::DETECTOR;
-use crate::topology::parts::{SinkEntry, SourceEntry, Topology};
-use crate::transform::exchange::Joiner;
-use components::{BUFFERS, LEFT_OVER, Opened, Outlet, RunningSink, RunningSource, Starter, finish};
+use crate::topology::types::{SinkEntry, SourceEntry, Topology};
+use crate::transform::exchange::CallJoiner;
+use components::{
+    BUFFERS_FOLDER, ComponentStarter, ORPHAN_BUFFER_CONFIG, OpenedSource, Outlet, RunningSink, RunningSource,
+    drain_tasks,
+};
 use dead_letters::DeadLetterQueue;
 use futures::future::join_all;
-use pump::{Routes, Shared};
+use pump::{PumpContext, Routes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -50,47 +53,47 @@ use tokio::time::Instant;
 /// The maximum time that a stop waits for queued events.
 pub const DRAIN_MAX: Duration = Duration::from_secs(5);
 /// The folder in which a stop saves the state of telephone calls that are still in progress.
-const CALLS: &str = "calls";
+const CALLS_FOLDER: &str = "calls";
 
 /// A running topology. Dropping it stops it immediately.
 pub struct Pipeline {
-    starter: Starter,
-    inlets: BTreeMap<Arc<str>, Arc<dyn Inlet>>,
+    starter: ComponentStarter,
+    builtin_sinks: BTreeMap<Arc<str>, Arc<dyn BuiltinSink>>,
     /// The names of the built-in sources that run.
-    own_sources: Vec<Arc<str>>,
-    version: Arc<Version>,
-    monitor: Monitor,
+    builtin_sources: Vec<Arc<str>>,
+    active: Arc<PreparedTopology>,
+    monitor: PipelineMonitor,
     /// The addresses that sources listen on, by source.
     addresses: BTreeMap<Arc<str>, Vec<SocketAddr>>,
     sources: BTreeMap<Arc<str>, RunningSource>,
     sinks: BTreeMap<Arc<str>, RunningSink>,
-    replays: JoinSet<()>,
+    replay_task: JoinSet<()>,
 }
 
 /// A topology with its plan and its open sinks.
-struct Version {
+struct PreparedTopology {
     topology: Topology,
     plan: Arc<Plan>,
     sinks: Sinks,
 }
 
-impl Version {
-    fn new(topology: &Topology, sinks: Sinks) -> Result<Arc<Self>, NotStarted> {
+impl PreparedTopology {
+    fn new(topology: &Topology, sinks: Sinks) -> Result<Arc<Self>, PipelineStartError> {
         Ok(Arc::new(Self { topology: topology.clone(), plan: Arc::new(Plan::new(topology)?), sinks }))
     }
 }
 
 /// Whether a source that cannot be opened fails the whole change, or is skipped.
 #[derive(Clone, Copy)]
-enum Closed {
-    Fails,
-    IsSkipped,
+enum OpenFailurePolicy {
+    Fail,
+    Skip,
 }
 
-impl Closed {
-    fn judge<T>(self, result: Result<T, NotStarted>) -> Result<Option<T>, NotStarted> {
+impl OpenFailurePolicy {
+    fn apply<T>(self, result: Result<T, PipelineStartError>) -> Result<Option<T>, PipelineStartError> {
         match (result, self) {
-            (Err(error), Self::IsSkipped) => {
+            (Err(error), Self::Skip) => {
                 tracing::error!(%error, "skipping a source that cannot be opened");
                 Ok(None)
             }
@@ -104,37 +107,60 @@ impl Pipeline {
     ///
     /// # Errors
     /// A component or folder cannot be opened. Then nothing runs.
-    pub async fn start(topology: &Topology, host: Host) -> Result<Self, NotStarted> {
-        let Host { clock, folder, files, node, tenant, inlets, own_sources, sinks, witness, gate, .. } = host;
-        let version = Version::new(topology, sinks)?;
-        let letters = dead_letters_folder(&folder);
-        let metrics = ComponentCounters::default();
-        let opened = DeadLetters::open(&letters, &files, host.dead_letters_bytes_max);
-        let opened = opened.map_err(|error| NotStarted::Disk { path: letters.clone(), error })?;
-        let dead_letters = Arc::new(DeadLetterQueue::new(opened, metrics.clone(), Arc::clone(&clock)));
-        let shared = Shared {
+    pub async fn start(topology: &Topology, host: PipelineHost) -> Result<Self, PipelineStartError> {
+        let PipelineHost {
+            clock,
+            folder,
+            files,
+            node,
+            default_tenant,
+            builtin_sinks,
+            builtin_sources,
+            sinks,
+            dead_letter_hooks,
+            gate,
+            ..
+        } = host;
+        let prepared = PreparedTopology::new(topology, sinks)?;
+        let letters_folder = dead_letters_folder(&folder);
+        let metrics = CounterRegistry::default();
+        let letter_store = DeadLetterStore::open(&letters_folder, &files, host.dead_letters_bytes_max);
+        let letter_store =
+            letter_store.map_err(|error| PipelineStartError::Disk { path: letters_folder.clone(), error })?;
+        let dead_letters = Arc::new(DeadLetterQueue::new(letter_store, metrics.clone(), Arc::clone(&clock)));
+        let pump_ctx = PumpContext {
             routes: Arc::default(),
             metrics: metrics.clone(),
             dead_letters: Arc::clone(&dead_letters),
-            calls: Arc::new(Joiner::load(&LastGood::new(folder.join(CALLS), files.clone()))),
+            call_joiner: Arc::new(CallJoiner::load(&LastGoodStore::new(folder.join(CALLS_FOLDER), files.clone()))),
         };
-        let replaying = background::poll_letters(shared.clone(), (letters, files.clone()), witness);
+        let replay_task =
+            background::poll_dead_letters(pump_ctx.clone(), (letters_folder, files.clone()), dead_letter_hooks);
         let mut pipeline = Self {
-            starter: Starter { clock, folder, files, node, tenant, gate, shared, parked: Parked::default() },
-            inlets,
-            own_sources: own_sources.keys().cloned().collect(),
-            version: Arc::clone(&version),
-            monitor: Monitor { metrics, dead_letters, sources: Arc::default() },
+            starter: ComponentStarter {
+                clock,
+                folder,
+                files,
+                node,
+                default_tenant,
+                gate,
+                pump_ctx,
+                parked: ParkedSockets::default(),
+            },
+            builtin_sinks,
+            builtin_sources: builtin_sources.keys().cloned().collect(),
+            active: Arc::clone(&prepared),
+            monitor: PipelineMonitor { metrics, dead_letters, sources: Arc::default() },
             addresses: BTreeMap::new(),
             sources: BTreeMap::new(),
             sinks: BTreeMap::new(),
-            replays: JoinSet::new(),
+            replay_task: JoinSet::new(),
         };
-        pipeline.apply(version, Closed::Fails).await?;
-        for (name, source) in own_sources {
-            pipeline.start_source(Opened { name, source, configured: None, token: None, closing: None })?;
+        pipeline.apply(prepared, OpenFailurePolicy::Fail).await?;
+        for (name, source) in builtin_sources {
+            pipeline.start_source(OpenedSource { name, source, configured: None, token_hash: None, shutdown: None })?;
         }
-        pipeline.replays.spawn(replaying);
+        pipeline.replay_task.spawn(replay_task);
         Ok(pipeline)
     }
 
@@ -143,25 +169,29 @@ impl Pipeline {
     ///
     /// # Errors
     /// A component cannot be opened. Then the old topology keeps running.
-    pub async fn reload(&mut self, topology: &Topology, sinks: Sinks) -> Result<(), NotStarted> {
-        self.change_to(Version::new(topology, sinks)?, Closed::Fails).await
+    pub async fn reload(&mut self, topology: &Topology, sinks: Sinks) -> Result<(), PipelineStartError> {
+        self.apply_or_roll_back(PreparedTopology::new(topology, sinks)?, OpenFailurePolicy::Fail).await
     }
 
     /// Like [`Self::reload`], but leaves out the sources that cannot be opened. The next reload tries them again.
-    pub async fn reload_partly(&mut self, topology: &Topology, sinks: Sinks) -> Result<(), NotStarted> {
-        self.change_to(Version::new(topology, sinks)?, Closed::IsSkipped).await
+    pub async fn reload_best_effort(&mut self, topology: &Topology, sinks: Sinks) -> Result<(), PipelineStartError> {
+        self.apply_or_roll_back(PreparedTopology::new(topology, sinks)?, OpenFailurePolicy::Skip).await
     }
 
-    async fn change_to(&mut self, version: Arc<Version>, closed: Closed) -> Result<(), NotStarted> {
-        let Err(error) = self.apply(version, closed).await else { return Ok(()) };
-        let before = Arc::clone(&self.version);
-        if let Err(error) = self.apply(before, Closed::IsSkipped).await {
+    async fn apply_or_roll_back(
+        &mut self,
+        prepared: Arc<PreparedTopology>,
+        on_failure: OpenFailurePolicy,
+    ) -> Result<(), PipelineStartError> {
+        let Err(error) = self.apply(prepared, on_failure).await else { return Ok(()) };
+        let previous = Arc::clone(&self.active);
+        if let Err(error) = self.apply(previous, OpenFailurePolicy::Skip).await {
             tracing::error!(%error, "cannot fully restore the previous topology");
         }
         Err(error)
     }
 
-    pub fn monitor(&self) -> Monitor {
+    pub fn monitor(&self) -> PipelineMonitor {
         self.monitor.clone()
     }
 
@@ -178,71 +208,76 @@ impl Pipeline {
     }
 
     /// Opens the sources again after [`Self::pause`].
-    pub async fn resume(&mut self) -> Result<(), NotStarted> {
+    pub async fn resume(&mut self) -> Result<(), PipelineStartError> {
         let paused = self.sources.iter().filter(|(_, source)| source.task.is_empty());
         self.stop_sources(paused.map(|(name, _)| Arc::clone(name)).collect(), Instant::now() + DRAIN_MAX).await;
-        self.change_to(Arc::clone(&self.version), Closed::Fails).await
+        self.apply_or_roll_back(Arc::clone(&self.active), OpenFailurePolicy::Fail).await
     }
 
     /// Returns the number of events in each disk buffer that no component uses any more. Blocks.
     pub fn abandoned_events(&self) -> std::io::Result<BTreeMap<String, u64>> {
-        let folder = self.starter.folder.join(BUFFERS);
-        let mut found = BTreeMap::new();
+        let folder = self.starter.folder.join(BUFFERS_FOLDER);
+        let mut counts = BTreeMap::new();
         for entry in folder.exists().then(|| std::fs::read_dir(&folder)).transpose()?.into_iter().flatten() {
             let name = entry?.file_name().to_string_lossy().into_owned();
             let tasks = self.sources.get(&*name).map(|source| &source.pumps);
             if !tasks.or_else(|| Some(&self.sinks.get(&*name)?.tasks)).is_some_and(|tasks| tasks.has_disk()) {
-                let buffer = Buffer::open_with(&folder.join(&name), LEFT_OVER, &self.starter.files)?;
-                found.insert(name, buffer.waiting());
+                let buffer = Buffer::open_with(&folder.join(&name), ORPHAN_BUFFER_CONFIG, &self.starter.files)?;
+                counts.insert(name, buffer.unconfirmed_count());
             }
         }
-        Ok(found)
+        Ok(counts)
     }
 
     /// Stops the sources, waits up to [`DRAIN_MAX`] for queued events, and stops the rest. Events that are not
     /// acknowledged by then stay on disk or are sent again by their source. Returns whether all queues were emptied.
     pub async fn stop(mut self) -> bool {
-        self.replays.shutdown().await;
+        self.replay_task.shutdown().await;
         let deadline = Instant::now() + DRAIN_MAX;
         let names = self.sources.keys().cloned().collect();
-        let has_pumped = self.stop_sources(names, deadline).await;
+        let sources_drained = self.stop_sources(names, deadline).await;
         // Closes the queues.
-        self.starter.shared.routes.store(None);
+        self.starter.pump_ctx.routes.store(None);
         let deliveries = std::mem::take(&mut self.sinks).into_values().map(|sink| sink.tasks).collect();
-        let has_delivered = finish(deliveries, deadline).await;
-        let Starter { folder, files, shared, .. } = self.starter;
-        let is_in_use = move |name: &str| self.version.plan.entry(&name.into()).is_some();
-        let save = move || shared.calls.save(&LastGood::new(folder.join(CALLS), files), is_in_use);
+        let sinks_drained = drain_tasks(deliveries, deadline).await;
+        let ComponentStarter { folder, files, pump_ctx, .. } = self.starter;
+        let is_in_use = move |name: &str| self.active.plan.entry_point(&name.into()).is_some();
+        let save = move || pump_ctx.call_joiner.save(&LastGoodStore::new(folder.join(CALLS_FOLDER), files), is_in_use);
         let _ = tokio::task::spawn_blocking(save).await;
-        has_delivered && has_pumped
+        sinks_drained && sources_drained
     }
 
     /// Starts and stops components to match the given topology. An error may leave that half done.
-    async fn apply(&mut self, version: Arc<Version>, closed: Closed) -> Result<(), NotStarted> {
-        let outlets = self.outlets(&version)?;
-        let opened = self.swap_sources(&version.topology.sources, closed).await?;
+    async fn apply(
+        &mut self,
+        prepared: Arc<PreparedTopology>,
+        on_failure: OpenFailurePolicy,
+    ) -> Result<(), PipelineStartError> {
+        let outlets = self.reachable_outlets(&prepared)?;
+        let opened = self.swap_sources(&prepared.topology.sources, on_failure).await?;
         // Every component gets counters. An output is named `component` or `component.output`.
-        let outputs = version.topology.outputs().map(|(name, _)| name.split('.').next().unwrap_or_default().into());
-        let names: BTreeSet<Arc<str>> = outputs.chain(version.plan.sinks().iter().cloned()).collect();
-        self.monitor.metrics.set_names(names);
-        self.swap_sinks(&version, outlets).await?;
+        let outputs = prepared.topology.outputs().map(|(name, _)| name.split('.').next().unwrap_or_default().into());
+        let names: BTreeSet<Arc<str>> = outputs.chain(prepared.plan.sinks().iter().cloned()).collect();
+        self.monitor.metrics.set_components(names);
+        self.swap_sinks(&prepared, outlets).await?;
         for source in opened {
-            closed.judge(self.start_source(source))?;
+            on_failure.apply(self.start_source(source))?;
         }
-        self.version = version;
+        self.active = prepared;
         Ok(())
     }
 
     /// Returns the sinks that events can reach.
-    fn outlets(&self, version: &Version) -> Result<Vec<(SinkEntry, Outlet)>, NotStarted> {
-        let from = version.topology.sources.iter().map(|source| &source.name).chain(&self.own_sources);
-        let reached: BTreeSet<Arc<str>> = from.flat_map(|source| version.plan.reached_from(source)).collect();
+    fn reachable_outlets(&self, prepared: &PreparedTopology) -> Result<Vec<(SinkEntry, Outlet)>, PipelineStartError> {
+        let source_names = prepared.topology.sources.iter().map(|source| &source.name).chain(&self.builtin_sources);
+        let reachable: BTreeSet<Arc<str>> =
+            source_names.flat_map(|source| prepared.plan.reachable_sinks(source)).collect();
         let mut outlets = Vec::new();
-        for entry in version.topology.sinks.iter().filter(|sink| reached.contains(&sink.name)) {
-            let outlet = match (self.inlets.get(&entry.name), version.sinks.get(&entry.name)) {
-                (Some(inlet), _) => Outlet::Builtin(Arc::clone(inlet)),
-                (None, Some(sink)) => Outlet::Switched(Switch::new(Arc::clone(sink))),
-                (None, None) => return Err(NotStarted::NoInlet { name: Arc::clone(&entry.name) }),
+        for entry in prepared.topology.sinks.iter().filter(|sink| reachable.contains(&sink.name)) {
+            let outlet = match (self.builtin_sinks.get(&entry.name), prepared.sinks.get(&entry.name)) {
+                (Some(builtin), _) => Outlet::Builtin(Arc::clone(builtin)),
+                (None, Some(sink)) => Outlet::External(SwappableSink::new(Arc::clone(sink))),
+                (None, None) => return Err(PipelineStartError::MissingSink { name: Arc::clone(&entry.name) }),
             };
             outlets.push((entry.clone(), outlet));
         }
@@ -251,49 +286,61 @@ impl Pipeline {
 
     /// Stops removed and changed sources, and opens the missing ones. New listeners are opened first if their ports
     /// allow it, so that a port that is in use fails the reload before anything has stopped.
-    async fn swap_sources(&mut self, wanted: &[SourceEntry], closed: Closed) -> Result<Vec<Opened>, NotStarted> {
+    async fn swap_sources(
+        &mut self,
+        desired: &[SourceEntry],
+        on_failure: OpenFailurePolicy,
+    ) -> Result<Vec<OpenedSource>, PipelineStartError> {
         let running: Vec<SourceEntry> = self.sources.values().filter_map(|source| source.entry.clone()).collect();
-        let taken: Vec<_> = running.iter().flat_map(|entry| entry.config.resources()).collect();
-        let mut kept = Vec::new();
-        for entry in wanted.iter().filter(|entry| is_among(entry, &running)) {
+        let in_use: Vec<_> = running.iter().flat_map(|entry| entry.config.resources()).collect();
+        let mut unchanged = Vec::new();
+        for entry in desired.iter().filter(|entry| is_unchanged_in(entry, &running)) {
             // A rollback must not stop a running source, so it ignores a changed token.
-            if matches!(closed, Closed::IsSkipped) || !self.has_new_token(entry)? {
-                kept.push(entry.clone());
+            if matches!(on_failure, OpenFailurePolicy::Skip) || !self.has_new_token(entry)? {
+                unchanged.push(entry.clone());
             }
         }
         let mut opened = Vec::new();
-        let mut later = Vec::new();
-        for entry in wanted {
-            if is_among(entry, &kept) {
+        let mut deferred = Vec::new();
+        for entry in desired {
+            if is_unchanged_in(entry, &unchanged) {
                 continue;
             }
-            let needs = entry.config.resources();
-            if !needs.is_empty() && !needs.iter().any(|need| taken.iter().any(|own| own.clashes(need))) {
+            let resources = entry.config.resources();
+            if !resources.is_empty()
+                && !resources.iter().any(|resource| in_use.iter().any(|used| used.conflicts_with(resource)))
+            {
                 let source = self.starter.open_source(entry).await;
-                opened.extend(closed.judge(source)?);
+                opened.extend(on_failure.apply(source)?);
             } else {
                 let checked = entry.config.check_secrets();
-                closed.judge(checked.map_err(|why| NotStarted::Component { name: Arc::clone(&entry.name), why }))?;
-                later.push(entry);
+                on_failure.apply(
+                    checked.map_err(|error| PipelineStartError::Component { name: Arc::clone(&entry.name), error }),
+                )?;
+                deferred.push(entry);
             }
         }
-        let gone = running.iter().filter(|old| !is_among(old, &kept)).map(|old| Arc::clone(&old.name)).collect();
-        self.stop_sources(gone, Instant::now() + DRAIN_MAX).await;
-        for entry in later {
+        let removed =
+            running.iter().filter(|old| !is_unchanged_in(old, &unchanged)).map(|old| Arc::clone(&old.name)).collect();
+        self.stop_sources(removed, Instant::now() + DRAIN_MAX).await;
+        for entry in deferred {
             let source = self.starter.open_source(entry).await;
-            opened.extend(closed.judge(source)?);
+            opened.extend(on_failure.apply(source)?);
         }
         self.starter.parked.clear();
         Ok(opened)
     }
 
     /// Returns whether the token in a running source's file is not the one in use.
-    fn has_new_token(&self, entry: &SourceEntry) -> Result<bool, NotStarted> {
-        let token = entry.config.token().map_err(|why| NotStarted::Component { name: Arc::clone(&entry.name), why })?;
-        Ok(self.sources.get(&entry.name).is_some_and(|source| source.token != token))
+    fn has_new_token(&self, entry: &SourceEntry) -> Result<bool, PipelineStartError> {
+        let token = entry
+            .config
+            .token_hash()
+            .map_err(|error| PipelineStartError::Component { name: Arc::clone(&entry.name), error })?;
+        Ok(self.sources.get(&entry.name).is_some_and(|source| source.token_hash != token))
     }
 
-    fn start_source(&mut self, opened: Opened) -> Result<(), NotStarted> {
+    fn start_source(&mut self, opened: OpenedSource) -> Result<(), PipelineStartError> {
         let name = Arc::clone(&opened.name);
         let addresses = opened.source.addresses();
         let counters = opened.source.counters();
@@ -311,44 +358,48 @@ impl Pipeline {
             self.monitor.sources.lock().remove(&name);
         }
         join_all(stopping.iter_mut().map(RunningSource::close)).await;
-        finish(stopping.into_iter().map(|source| source.pumps).collect(), deadline).await
+        drain_tasks(stopping.into_iter().map(|source| source.pumps).collect(), deadline).await
     }
 
     /// Puts the plan into use. The new queue of a sink fills while its old tasks finish.
-    async fn swap_sinks(&mut self, version: &Version, outlets: Vec<(SinkEntry, Outlet)>) -> Result<(), NotStarted> {
+    async fn swap_sinks(
+        &mut self,
+        prepared: &PreparedTopology,
+        outlets: Vec<(SinkEntry, Outlet)>,
+    ) -> Result<(), PipelineStartError> {
         let mut old = std::mem::take(&mut self.sinks);
         let mut queues = BTreeMap::new();
-        let mut waiting = Vec::new();
+        let mut to_start = Vec::new();
         for (SinkEntry { name, buffer, .. }, mut outlet) in outlets {
-            let is_kept = old.get(&name).is_some_and(|sink| sink.switch_to(&outlet, buffer.as_ref()));
-            if is_kept && let Some(sink) = old.remove(&name) {
+            let is_reused = old.get(&name).is_some_and(|sink| sink.try_switch_to(&outlet, buffer.as_ref()));
+            if is_reused && let Some(sink) = old.remove(&name) {
                 queues.insert(Arc::clone(&name), sink.queue.clone());
                 self.sinks.insert(name, sink);
             } else {
-                let queue = queue::queue(&self.monitor.metrics.of(&name));
+                let queue = queue::bounded(&self.monitor.metrics.get(&name));
                 queues.insert(Arc::clone(&name), queue.0.clone());
-                let earlier = old.get_mut(&name).map(|sink| sink.hand_over(&mut outlet)).unwrap_or_default();
-                waiting.push((name, outlet, queue, buffer, earlier));
+                let old_tasks = old.get_mut(&name).map(|sink| sink.hand_over(&mut outlet)).unwrap_or_default();
+                to_start.push((name, outlet, queue, buffer, old_tasks));
             }
         }
-        let sources = &version.topology.sources;
+        let sources = &prepared.topology.sources;
         let tenants = sources.iter().filter_map(|entry| Some((entry.name.clone(), entry.tenant.clone()?))).collect();
-        let plan = Arc::clone(&version.plan);
-        let detector = self.inlets.get(DETECTOR).cloned();
-        plan.attach(&self.starter.shared.calls);
-        let join_calls = version.topology.join_calls;
-        self.starter.shared.routes.store(Some(Arc::new(Routes { plan, queues, tenants, detector, join_calls })));
-        let ending = old.into_values().map(|sink| sink.tasks).collect();
-        finish(ending, Instant::now() + DRAIN_MAX).await;
+        let plan = Arc::clone(&prepared.plan);
+        let detector = self.builtin_sinks.get(DETECTOR).cloned();
+        plan.attach_joiner(&self.starter.pump_ctx.call_joiner);
+        let join_calls = prepared.topology.join_calls;
+        self.starter.pump_ctx.routes.store(Some(Arc::new(Routes { plan, queues, tenants, detector, join_calls })));
+        let stopping = old.into_values().map(|sink| sink.tasks).collect();
+        drain_tasks(stopping, Instant::now() + DRAIN_MAX).await;
         let mut result = Ok(());
-        for (name, outlet, queue, buffer, earlier) in waiting {
+        for (name, outlet, queue, buffer, old_tasks) in to_start {
             // The queue may have events already, so the sink starts even if its buffer does not open.
             let disk = self.starter.open_disk(&name, buffer.as_ref()).unwrap_or_else(|error| {
                 result = Err(error);
                 None
             });
             let mut sink = self.starter.start_sink(&name, outlet, queue, (buffer, disk));
-            sink.tasks.adopt(earlier);
+            sink.tasks.adopt(old_tasks);
             self.sinks.insert(name, sink);
         }
         result
@@ -356,6 +407,8 @@ impl Pipeline {
 }
 
 /// Returns whether `entries` has a source with the same name and settings.
-fn is_among(source: &SourceEntry, all: &[SourceEntry]) -> bool {
-    all.iter().any(|one| one.name == source.name && one.config == source.config && one.buffer == source.buffer)
+fn is_unchanged_in(source: &SourceEntry, entries: &[SourceEntry]) -> bool {
+    entries
+        .iter()
+        .any(|entry| entry.name == source.name && entry.config == source.config && entry.buffer == source.buffer)
 }

@@ -1,23 +1,23 @@
 //! Transfer of batches from a source through the plan to the queues of the sinks.
 //!
-//! A source has one task, [`direct`], or with a disk buffer two, [`to_disk`] and [`from_disk`]. A batch waits for room
+//! A source has one task, [`forward`], or with a disk buffer two, [`write_to_disk`] and [`forward_from_disk`]. A batch waits for room
 //! in every queue that it enters, which slows the source down.
 
-use super::ack::{BatchAck, Branch};
-use super::counters::ComponentCounters;
+use super::ack::{BatchAck, BranchAck};
+use super::counters::CounterRegistry;
 use super::dead_letters::DeadLetterQueue;
-use super::deliver::Inlet;
-use super::disk::Disk;
+use super::deliver::BuiltinSink;
+use super::disk::AsyncBuffer;
 use super::queue;
 use super::stream::until_stop;
-use crate::dead::DeadLetter;
-use crate::plan::{Entry, Plan, Processed};
+use crate::dead_letter::DeadLetter;
+use crate::plan::{EntryPoint, Plan, PlanOutput};
 use crate::record::Record;
-use crate::source::Batch;
+use crate::source::SourceBatch;
 use crate::topology::DETECTOR;
-use crate::transform::Refusal;
-use crate::transform::exchange::Joiner;
-use crate::validate::source_of;
+use crate::transform::DeadLetterReason;
+use crate::transform::exchange::CallJoiner;
+use crate::validate::source_name;
 use arc_swap::ArcSwapOption;
 use events::SourceKind;
 use events::{RawEvent, RejectedEvent};
@@ -30,16 +30,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 
 /// The delay before a lost batch is read from disk again.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state that the tasks of all sources share.
 #[derive(Clone)]
-pub(super) struct Shared {
+pub(super) struct PumpContext {
     /// `None` before the start and after the stop.
     pub(super) routes: Arc<ArcSwapOption<Routes>>,
-    pub(super) metrics: ComponentCounters,
+    pub(super) metrics: CounterRegistry,
     pub(super) dead_letters: Arc<DeadLetterQueue>,
-    pub(super) calls: Arc<Joiner>,
+    pub(super) call_joiner: Arc<CallJoiner>,
 }
 
 /// The parts that a reload replaces at once. A batch passes through either the old or the new ones.
@@ -48,7 +48,7 @@ pub(super) struct Routes {
     pub(super) queues: BTreeMap<Arc<str>, queue::Sender>,
     /// The tenant of each source that has one.
     pub(super) tenants: BTreeMap<Arc<str>, Arc<str>>,
-    pub(super) detector: Option<Arc<dyn Inlet>>,
+    pub(super) detector: Option<Arc<dyn BuiltinSink>>,
     pub(super) join_calls: Option<bool>,
 }
 
@@ -58,55 +58,55 @@ impl Routes {
     }
 
     /// Reports the dead letters of a source to detection, if the source feeds it.
-    fn count_dead(&self, source: &str, count: usize) {
-        let is_lost = count > 0 && self.plan.reached_from(source).iter().any(|sink| &**sink == DETECTOR);
-        if let Some(detector) = self.detector.as_ref().filter(|_| is_lost) {
+    fn count_dead_letters(&self, source: &str, count: usize) {
+        let affects_detection = count > 0 && self.plan.reachable_sinks(source).iter().any(|sink| &**sink == DETECTOR);
+        if let Some(detector) = self.detector.as_ref().filter(|_| affects_detection) {
             let tenant = self.tenants.get(source).map(|tenant| &**tenant);
-            (0..count).for_each(|_| detector.count(tenant, source, None));
+            (0..count).for_each(|_| detector.count_event(tenant, source, None));
         }
     }
 }
 
-impl Shared {
+impl PumpContext {
     /// Returns the entry point for replaying a component's records, or `None` if there is no such component.
-    pub(super) fn entry(&self, name: &Arc<str>) -> Option<Entry> {
-        self.routes.load_full()?.plan.entry(name)
+    pub(super) fn entry_point(&self, name: &Arc<str>) -> Option<EntryPoint> {
+        self.routes.load_full()?.plan.entry_point(name)
     }
 
     /// Passes records through the transforms (`plan`) to the queues, and writes refused ones as dead letters. `done` is
-    /// notified when every sink has marked its [`Branch`] as durable; a branch dropped before that loses the batch.
-    pub(super) async fn run(&self, entry: &Entry, records: Vec<Record>, done: Option<oneshot::Sender<()>>) {
+    /// notified when every sink has marked its [`BranchAck`] as durable; a branch dropped before that loses the batch.
+    pub(super) async fn process(&self, entry: &EntryPoint, records: Vec<Record>, done: Option<oneshot::Sender<()>>) {
         let ack = BatchAck::new(done);
         let routes = self.routes.load_full();
-        let processed = routes.as_ref().and_then(|routes| routes.plan.run(entry, records));
-        let (Some(routes), Some(processed)) = (routes, processed) else {
+        let output = routes.as_ref().and_then(|routes| routes.plan.run(entry, records));
+        let (Some(routes), Some(output)) = (routes, output) else {
             ack.mark_lost();
             return;
         };
-        let Processed { arrived, refused, counts } = processed;
+        let PlanOutput { by_sink, rejected, counts } = output;
         for (name, counts) in counts {
-            let counters = self.metrics.of(&name);
-            counters.receive(counts.received);
-            counters.send(counts.sent);
-            counters.leave_out(counts.left_out);
-            counters.count_unread(counts.untimed, counts.unread);
+            let counters = self.metrics.get(&name);
+            counters.add_received(counts.received);
+            counters.add_sent(counts.sent);
+            counters.add_left_out(counts.filtered);
+            counters.add_unreadable(counts.missing_time, counts.unreadable_field);
         }
-        if let Some(source) = refused.first().and_then(|(_, record, _)| source_of(record)) {
-            routes.count_dead(source, refused.len());
+        if let Some(source) = rejected.first().and_then(|(_, record, _)| source_name(record)) {
+            routes.count_dead_letters(source, rejected.len());
         }
-        let mut dead: BTreeMap<Arc<str>, Vec<(Record, Refusal)>> = BTreeMap::new();
-        for (component, record, refusal) in refused {
-            dead.entry(component).or_default().push((record, refusal));
+        let mut by_component: BTreeMap<Arc<str>, Vec<(Record, DeadLetterReason)>> = BTreeMap::new();
+        for (component, record, reason) in rejected {
+            by_component.entry(component).or_default().push((record, reason));
         }
-        for (component, records) in dead {
+        for (component, records) in by_component {
             self.dead_letters.append_records(&component, &records).await;
         }
-        for (sink, mut records) in arrived {
+        for (sink, mut records) in by_sink {
             if &*sink == DETECTOR && routes.joins_calls() {
-                let (Entry::From(name) | Entry::Into(name)) = entry;
-                self.calls.join(name, &mut records);
+                let (EntryPoint::After(name) | EntryPoint::Before(name)) = entry;
+                self.call_joiner.join(name, &mut records);
             }
-            let branch = Branch::of(&ack);
+            let branch = BranchAck::new(&ack);
             // A sink that only alerts or incidents reach has no queue: the outbox delivers to it.
             let Some(queue) = routes.queues.get(&sink) else { continue };
             // A reload may have removed this sink. The others still get their records.
@@ -115,23 +115,23 @@ impl Shared {
     }
 
     /// Returns a source's batches as records, each batch after its rejects have become dead letters.
-    fn accept(
+    fn record_batches(
         &self,
         source: &Arc<str>,
-        batches: &mut ReceiverStream<Batch>,
+        batches: &mut ReceiverStream<SourceBatch>,
     ) -> impl Stream<Item = (Vec<Record>, Option<oneshot::Sender<()>>)> + Send {
-        let counters = self.metrics.of(source);
-        batches.then(move |Batch { events, rejects, done }| {
-            counters.receive((events.len() + rejects.len()) as u64);
+        let counters = self.metrics.get(source);
+        batches.then(move |SourceBatch { events, rejects, done }| {
+            counters.add_received((events.len() + rejects.len()) as u64);
             async move {
                 self.append_rejects(source, rejects).await;
-                (self.records(source, events), done)
+                (self.to_records(source, events), done)
             }
         })
     }
 
     /// Converts events into records that belong to the source's tenant, or to the one that an audit entry names.
-    fn records(&self, source: &str, events: Vec<RawEvent>) -> Vec<Record> {
+    fn to_records(&self, source: &str, events: Vec<RawEvent>) -> Vec<Record> {
         let tenant = self.routes.load_full().and_then(|routes| routes.tenants.get(source).cloned());
         let owner = |raw: &RawEvent| audit_tenant(raw).or_else(|| tenant.clone());
         events.into_iter().map(|raw| Record { tenant: owner(&raw), ..Record::from(raw) }).collect()
@@ -139,12 +139,12 @@ impl Shared {
 
     async fn append_rejects(&self, source: &Arc<str>, rejects: Vec<RejectedEvent>) {
         if let Some(routes) = self.routes.load_full() {
-            routes.count_dead(source, rejects.len());
+            routes.count_dead_letters(source, rejects.len());
         }
         let now_ms = self.dead_letters.now_ms();
         let tenant = self.routes.load_full().and_then(|routes| routes.tenants.get(source).cloned());
         let letters = rejects.into_iter().map(|reject| {
-            let mut letter = DeadLetter::of_reject(now_ms, source, reject);
+            let mut letter = DeadLetter::from_reject(now_ms, source, reject);
             letter.event.tenant.clone_from(&tenant);
             letter
         });
@@ -153,22 +153,27 @@ impl Shared {
 }
 
 /// Passes a source's batches directly to the queues. Returns when the source ends.
-pub(super) async fn direct(shared: &Shared, source: &Arc<str>, batches: &mut ReceiverStream<Batch>) {
-    let entry = Entry::From(Arc::clone(source));
-    let counters = shared.metrics.of(source);
-    let mut batches = pin!(shared.accept(source, batches));
+pub(super) async fn forward(ctx: &PumpContext, source: &Arc<str>, batches: &mut ReceiverStream<SourceBatch>) {
+    let entry = EntryPoint::After(Arc::clone(source));
+    let counters = ctx.metrics.get(source);
+    let mut batches = pin!(ctx.record_batches(source, batches));
     while let Some((records, done)) = batches.next().await {
         let count = records.len() as u64;
         let started = tokio::time::Instant::now();
-        shared.run(&entry, records, done).await;
-        counters.wait(started.elapsed());
-        counters.send(count);
+        ctx.process(&entry, records, done).await;
+        counters.add_wait_time(started.elapsed());
+        counters.add_sent(count);
     }
 }
 
 /// Writes a source's batches to its disk buffer and acknowledges them; `append` fails only if the pipeline stops.
-pub(super) async fn to_disk(shared: &Shared, source: &Arc<str>, batches: &mut ReceiverStream<Batch>, disk: &Arc<Disk>) {
-    let mut batches = pin!(shared.accept(source, batches));
+pub(super) async fn write_to_disk(
+    ctx: &PumpContext,
+    source: &Arc<str>,
+    batches: &mut ReceiverStream<SourceBatch>,
+    disk: &Arc<AsyncBuffer>,
+) {
+    let mut batches = pin!(ctx.record_batches(source, batches));
     while let Some((records, done)) = batches.next().await {
         if disk.append(&records).await
             && let Some(done) = done
@@ -181,20 +186,25 @@ pub(super) async fn to_disk(shared: &Shared, source: &Arc<str>, batches: &mut Re
 
 /// Passes records from the disk buffer to the queues until the pipeline stops. Takes one batch at a time, because the
 /// buffer is confirmed in order.
-pub(super) async fn from_disk(shared: &Shared, source: &Arc<str>, disk: &Arc<Disk>, stop: watch::Receiver<bool>) {
-    let entry = Entry::From(Arc::clone(source));
-    let counters = shared.metrics.of(source);
+pub(super) async fn forward_from_disk(
+    ctx: &PumpContext,
+    source: &Arc<str>,
+    disk: &Arc<AsyncBuffer>,
+    stop: watch::Receiver<bool>,
+) {
+    let entry = EntryPoint::After(Arc::clone(source));
+    let counters = ctx.metrics.get(source);
     let mut batches = pin!(until_stop(disk.batches(), stop));
-    while let Some((records, until)) = batches.next().await {
+    while let Some((records, end)) = batches.next().await {
         let (done, acked) = oneshot::channel();
         let count = records.len() as u64;
-        shared.run(&entry, records, Some(done)).await;
+        ctx.process(&entry, records, Some(done)).await;
         if acked.await.is_ok() {
-            counters.send(count);
-            disk.confirm(until).await;
+            counters.add_sent(count);
+            disk.confirm(end).await;
         } else {
             disk.rewind();
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 }
@@ -202,9 +212,9 @@ pub(super) async fn from_disk(shared: &Shared, source: &Arc<str>, disk: &Arc<Dis
 /// Reads the tenant of an audit entry before a transform can remove it: its agreement decides which sinks get the entry.
 fn audit_tenant(raw: &RawEvent) -> Option<Arc<str>> {
     #[derive(serde::Deserialize)]
-    struct Entry {
+    struct TenantField {
         tenant: Option<Arc<str>>,
     }
     let bytes = (raw.source == SourceKind::Audit).then_some(&raw.bytes)?;
-    serde_json::from_slice::<Entry>(bytes).ok()?.tenant
+    serde_json::from_slice::<TenantField>(bytes).ok()?.tenant
 }

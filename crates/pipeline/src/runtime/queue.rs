@@ -1,7 +1,7 @@
 //! Queues in memory, bounded by number and size of events. Senders wait while a queue is full.
 
-use super::ack::Branch;
-use super::counters::Counters;
+use super::ack::BranchAck;
+use super::counters::ComponentCounters;
 use crate::record::Record;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -17,7 +17,7 @@ pub(super) type Receiver = UnboundedReceiverStream<(Vec<Record>, Receipt)>;
 
 /// The acknowledgement of a queued batch, and its room in the queue. Dropping it loses the batch.
 pub(super) struct Receipt {
-    branch: Branch,
+    branch: BranchAck,
     _permit: Permit,
 }
 
@@ -32,36 +32,36 @@ impl Receipt {
 struct Permit {
     _events: OwnedSemaphorePermit,
     _bytes: OwnedSemaphorePermit,
-    counters: Arc<Counters>,
+    counters: Arc<ComponentCounters>,
     events: u64,
     bytes: u64,
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.counters.release(self.events, self.bytes);
+        self.counters.remove_buffered(self.events, self.bytes);
     }
 }
 
 /// The sending end of a queue.
 #[derive(Clone)]
 pub(super) struct Sender {
-    out: mpsc::UnboundedSender<(Vec<Record>, Receipt)>,
+    channel: mpsc::UnboundedSender<(Vec<Record>, Receipt)>,
     events: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
-    counters: Arc<Counters>,
+    counters: Arc<ComponentCounters>,
 }
 
 /// The error if the receiver is gone.
 #[derive(Debug)]
-pub(super) struct Closed;
+pub(super) struct QueueClosedError;
 
 /// Creates the queue in front of a sink.
-pub(super) fn queue(counters: &Arc<Counters>) -> (Sender, Receiver) {
+pub(super) fn bounded(counters: &Arc<ComponentCounters>) -> (Sender, Receiver) {
     // The channel itself is unbounded: the semaphores limit it.
-    let (out, receiver) = mpsc::unbounded_channel();
+    let (channel, receiver) = mpsc::unbounded_channel();
     let sender = Sender {
-        out,
+        channel,
         events: Arc::new(Semaphore::new(EVENTS_MAX as usize)),
         bytes: Arc::new(Semaphore::new(BYTES_MAX as usize)),
         counters: Arc::clone(counters),
@@ -71,21 +71,21 @@ pub(super) fn queue(counters: &Arc<Counters>) -> (Sender, Receiver) {
 
 impl Sender {
     /// Waits for room and enqueues a batch. One that exceeds the limits waits until the queue is empty.
-    pub(super) async fn send(&self, records: Vec<Record>, branch: Branch) -> Result<(), Closed> {
+    pub(super) async fn send(&self, records: Vec<Record>, branch: BranchAck) -> Result<(), QueueClosedError> {
         let started = tokio::time::Instant::now();
         let bytes: u64 = records.iter().map(|record| record.size_bytes() as u64).sum();
         let events = records.len() as u64;
-        let clamp = |wanted: u64, max: u32| u32::try_from(wanted).unwrap_or(max).min(max);
+        let clamp = |amount: u64, max: u32| u32::try_from(amount).unwrap_or(max).min(max);
         let permit = Arc::clone(&self.events).acquire_many_owned(clamp(events, EVENTS_MAX));
-        let events_permit = permit.await.map_err(|_| Closed)?;
+        let events_permit = permit.await.map_err(|_| QueueClosedError)?;
         let permit = Arc::clone(&self.bytes).acquire_many_owned(clamp(bytes, BYTES_MAX));
-        let bytes_permit = permit.await.map_err(|_| Closed)?;
-        self.counters.wait(started.elapsed());
-        self.counters.receive(events);
-        self.counters.hold(events, bytes);
+        let bytes_permit = permit.await.map_err(|_| QueueClosedError)?;
+        self.counters.add_wait_time(started.elapsed());
+        self.counters.add_received(events);
+        self.counters.add_buffered(events, bytes);
         let counters = Arc::clone(&self.counters);
         let permit = Permit { _events: events_permit, _bytes: bytes_permit, counters, events, bytes };
-        self.out.send((records, Receipt { branch, _permit: permit })).map_err(|_| Closed)
+        self.channel.send((records, Receipt { branch, _permit: permit })).map_err(|_| QueueClosedError)
     }
 }
 
@@ -106,25 +106,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_brings_more_than_fits_waits_until_there_is_room() {
+    async fn sender_waits_while_queue_is_full() {
         for (count, bytes) in [(EVENTS_MAX as usize / 2, 0), (4, BYTES_MAX as usize / 8)] {
             let counters = Arc::default();
-            let (sender, mut from) = queue(&counters);
-            let send = || sender.send(records(count, bytes), Branch::of(&BatchAck::new(None)));
+            let (sender, mut receiver) = bounded(&counters);
+            let send = || sender.send(records(count, bytes), BranchAck::new(&BatchAck::new(None)));
             send().await.unwrap();
             send().now_or_never().map_or_else(|| (), |sent| sent.unwrap());
             assert!(send().now_or_never().is_none(), "the queue is full");
-            assert!(counters.read().buffered_events >= count as u64);
-            drop((from.next().await, from.next().now_or_never()));
+            assert!(counters.snapshot().buffered_events >= count as u64);
+            drop((receiver.next().await, receiver.next().now_or_never()));
             assert!(send().now_or_never().is_some(), "there is room again");
         }
     }
 
     #[tokio::test]
-    async fn what_is_larger_than_the_queue_passes_alone() {
-        let (sender, mut from) = queue(&Arc::default());
-        let branch = Branch::of(&BatchAck::new(None));
+    async fn oversized_batch_enters_empty_queue() {
+        let (sender, mut receiver) = bounded(&Arc::default());
+        let branch = BranchAck::new(&BatchAck::new(None));
         sender.send(records(EVENTS_MAX as usize + 1, 0), branch).await.unwrap();
-        assert_eq!(from.next().await.unwrap().0.len(), EVENTS_MAX as usize + 1);
+        assert_eq!(receiver.next().await.unwrap().0.len(), EVENTS_MAX as usize + 1);
     }
 }

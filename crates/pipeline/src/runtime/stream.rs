@@ -13,7 +13,7 @@ use tokio_stream::{Stream, StreamExt as _};
 
 /// Joins batches until `add` returns that the result is full, `linger` has passed since the first, or `input` ends.
 /// Unlike `chunks_timeout`, this can count records and bytes, and needs no timer if `linger` is zero.
-pub(super) fn gather<Joined: Default + Send, Receipt: Send>(
+pub(super) fn coalesce<Joined: Default + Send, Receipt: Send>(
     input: impl Stream<Item = (Vec<Record>, Receipt)> + Send + Unpin,
     linger: Duration,
     add: impl Fn(&mut Joined, Vec<Record>) -> bool + Send,
@@ -55,47 +55,47 @@ mod tests {
     const LINGER: Duration = Duration::from_millis(50);
 
     /// Returns a sender of batches, and their receipts in groups of at most `count_max`.
-    fn groups(
+    fn coalescing_channel(
         count_max: usize,
         linger: Duration,
     ) -> (UnboundedSender<(Vec<Record>, usize)>, impl Stream<Item = Vec<usize>> + Send) {
-        let (out, input) = unbounded_channel();
+        let (sender, input) = unbounded_channel();
         let add = move |count: &mut usize, _: Vec<Record>| {
             *count += 1;
             *count >= count_max
         };
-        (out, gather(UnboundedReceiverStream::new(input), linger, add).map(|(_, receipts)| receipts))
+        (sender, coalesce(UnboundedReceiverStream::new(input), linger, add).map(|(_, receipts)| receipts))
     }
 
     #[tokio::test(start_paused = true)]
-    async fn batches_are_joined_until_the_size_the_time_or_the_end() {
-        let (out, groups) = groups(2, LINGER);
+    async fn batches_coalesce_until_size_timeout_or_end() {
+        let (sender, groups) = coalescing_channel(2, LINGER);
         let started = Instant::now();
         let mut groups = pin!(groups);
-        (0..3).for_each(|number| out.send((Vec::new(), number)).unwrap());
+        (0..3).for_each(|number| sender.send((Vec::new(), number)).unwrap());
         assert_eq!((groups.next().await, started.elapsed()), (Some(vec![0, 1]), Duration::ZERO));
         assert_eq!((groups.next().await, started.elapsed()), (Some(vec![2]), LINGER));
-        out.send((Vec::new(), 3)).unwrap();
-        drop(out);
+        sender.send((Vec::new(), 3)).unwrap();
+        drop(sender);
         assert_eq!((groups.next().await, started.elapsed()), (Some(vec![3]), LINGER));
         assert_eq!(groups.next().await, None);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn without_a_linger_all_queued_batches_are_joined_at_once() {
-        let (out, groups) = groups(1_000, Duration::ZERO);
-        (0..500).for_each(|number| out.send((Vec::new(), number)).unwrap());
+    async fn zero_linger_coalesces_all_queued_batches() {
+        let (sender, groups) = coalescing_channel(1_000, Duration::ZERO);
+        (0..500).for_each(|number| sender.send((Vec::new(), number)).unwrap());
         assert_eq!(pin!(groups).next().now_or_never(), Some(Some((0..500).collect())));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stop_passes_on_no_batches_that_are_being_joined() {
-        let (out, groups) = groups(2, LINGER);
+    async fn stop_withholds_partly_coalesced_batch() {
+        let (sender, groups) = coalescing_channel(2, LINGER);
         let stop = watch::Sender::new(false);
         let mut groups = pin!(until_stop(groups, stop.subscribe()));
-        out.send((Vec::new(), 0)).unwrap();
+        sender.send((Vec::new(), 0)).unwrap();
         assert_eq!(groups.next().now_or_never(), None);
-        out.send((Vec::new(), 1)).unwrap();
+        sender.send((Vec::new(), 1)).unwrap();
         stop.send_replace(true);
         assert_eq!(groups.next().await, None);
     }

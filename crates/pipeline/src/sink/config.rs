@@ -3,7 +3,7 @@
 //! This module validates settings and opens sinks. Each type of sink is documented in its own module.
 
 use super::{Sink, directory, mail, otlp, parquet, syslog, webhook};
-use crate::resource::{Invalid, OpenError, Resource};
+use crate::resource::{OpenError, Resource, SettingError};
 use model::time::Clock;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -16,7 +16,7 @@ pub enum SinkConfig {
     /// HTTP POST requests.
     Webhook(webhook::WebhookConfig),
     /// Syslog over TCP or TLS.
-    Syslog(syslog::SyslogConfig),
+    Syslog(syslog::SyslogSinkConfig),
     /// E-mail.
     Smtp(mail::SmtpConfig),
     /// OpenTelemetry logs over HTTP.
@@ -41,26 +41,26 @@ impl SinkConfig {
     }
 
     /// Makes relative paths absolute, based on the folder of the topology file.
-    pub fn resolve(&mut self, folder: &Path) {
+    pub fn resolve_paths(&mut self, folder: &Path) {
         match self {
-            Self::Webhook(config) => config.resolve(folder),
-            Self::Syslog(config) => config.tls.iter_mut().for_each(|tls| tls.resolve(folder)),
-            Self::Smtp(config) => config.resolve(folder),
-            Self::Otlp(config) => config.resolve(folder),
-            Self::Directory(config) => crate::resource::resolve(&mut config.folder, folder),
-            Self::Parquet(config) => config.resolve(folder),
+            Self::Webhook(config) => config.resolve_paths(folder),
+            Self::Syslog(config) => config.tls.iter_mut().for_each(|tls| tls.resolve_paths(folder)),
+            Self::Smtp(config) => config.resolve_paths(folder),
+            Self::Otlp(config) => config.resolve_paths(folder),
+            Self::Directory(config) => crate::resource::resolve_path(&mut config.folder, folder),
+            Self::Parquet(config) => config.resolve_paths(folder),
         }
     }
 
     /// Returns all errors in the settings.
-    pub fn problems(&self) -> Vec<Invalid> {
+    pub fn validate(&self) -> Vec<SettingError> {
         match self {
-            Self::Webhook(config) => config.problems(),
-            Self::Syslog(config) => config.problems(),
-            Self::Smtp(config) => config.problems(),
-            Self::Otlp(config) => config.problems(),
-            Self::Directory(config) => config.problems(),
-            Self::Parquet(config) => config.problems(),
+            Self::Webhook(config) => config.validate(),
+            Self::Syslog(config) => config.validate(),
+            Self::Smtp(config) => config.validate(),
+            Self::Otlp(config) => config.validate(),
+            Self::Directory(config) => config.validate(),
+            Self::Parquet(config) => config.validate(),
         }
     }
 
@@ -87,16 +87,16 @@ impl SinkConfig {
 
     /// Reads secrets and certificates and creates missing folders. Sends nothing yet.
     pub fn open(&self, name: &str, clock: &Arc<dyn Clock>) -> Result<Box<dyn Sink>, OpenError> {
-        if let Some(problem) = self.problems().into_iter().next() {
-            return Err(problem.into());
+        if let Some(error) = self.validate().into_iter().next() {
+            return Err(error.into());
         }
         Ok(match self {
-            Self::Webhook(config) => Box::new(webhook::Webhook::open(name, config, Arc::clone(clock))?),
-            Self::Syslog(config) => Box::new(syslog::Syslog::open(name, config)?),
-            Self::Smtp(config) => Box::new(mail::Mail::open(name, config)?),
-            Self::Otlp(config) => Box::new(otlp::Otlp::open(name, config)?),
-            Self::Directory(config) => Box::new(directory::Directory::open(name, config)?),
-            Self::Parquet(config) => Box::new(parquet::Parquet::open(name, config)?),
+            Self::Webhook(config) => Box::new(webhook::WebhookSink::open(name, config, Arc::clone(clock))?),
+            Self::Syslog(config) => Box::new(syslog::SyslogSink::open(name, config)?),
+            Self::Smtp(config) => Box::new(mail::MailSink::open(name, config)?),
+            Self::Otlp(config) => Box::new(otlp::OtlpSink::open(name, config)?),
+            Self::Directory(config) => Box::new(directory::DirectorySink::open(name, config)?),
+            Self::Parquet(config) => Box::new(parquet::ParquetSink::open(name, config)?),
         })
     }
 }

@@ -3,8 +3,8 @@
 //! A notification is accepted when its line is synced to disk. An incomplete line after a crash is removed before the
 //! next write. If a notification is written twice, both lines have the same key.
 
-use super::{Notification, Refused, Sink, Wants, message};
-use crate::resource::{Invalid, OpenError};
+use super::{Notification, NotificationFilter, Sink, SinkError, message};
+use crate::resource::{OpenError, SettingError};
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 
 /// The default size at which a new file is started, in bytes.
-pub const SEGMENT_SIZE_BYTES: u64 = 64 * 1024 * 1024;
+pub const SEGMENT_SIZE_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
 /// The smallest size that the topology file may set, in bytes.
 pub const SEGMENT_SIZE_BYTES_MIN: u64 = 4 * 1024;
 /// The number of bytes read at once when searching for the last whole line.
@@ -29,70 +29,70 @@ pub struct DirectoryConfig {
     /// The folder, created if missing.
     pub folder: PathBuf,
     /// The size at which a new file is started, in bytes.
-    #[serde(default = "segment_size_bytes_max")]
+    #[serde(default = "default_segment_size_bytes_max")]
     pub segment_size_bytes_max: u64,
     /// The notifications that the sink accepts.
     #[serde(default)]
-    pub wants: Wants,
+    pub wants: NotificationFilter,
 }
 
-fn segment_size_bytes_max() -> u64 {
-    SEGMENT_SIZE_BYTES
+fn default_segment_size_bytes_max() -> u64 {
+    SEGMENT_SIZE_BYTES_DEFAULT
 }
 
 impl DirectoryConfig {
     /// Returns all errors in the settings.
-    pub fn problems(&self) -> Vec<Invalid> {
-        let fits = self.segment_size_bytes_max >= SEGMENT_SIZE_BYTES_MIN;
+    pub fn validate(&self) -> Vec<SettingError> {
+        let is_valid = self.segment_size_bytes_max >= SEGMENT_SIZE_BYTES_MIN;
         let advice = format!("write at least {SEGMENT_SIZE_BYTES_MIN}");
-        (!fits).then(|| Invalid::new("segment_size_bytes_max", advice)).into_iter().collect()
+        (!is_valid).then(|| SettingError::new("segment_size_bytes_max", advice)).into_iter().collect()
     }
 }
 
-pub struct Directory {
+pub struct DirectorySink {
     name: String,
     folder: PathBuf,
     segment_size_bytes_max: u64,
     /// The lock that admits one writer at a time. A delivery that timed out may still be writing.
     write_lock: Arc<Mutex<()>>,
-    wants: Wants,
+    filter: NotificationFilter,
 }
 
-impl Directory {
+impl DirectorySink {
     /// Creates the folder if it is missing.
     pub fn open(name: &str, config: &DirectoryConfig) -> Result<Self, OpenError> {
         let folder = config.folder.clone();
         std::fs::create_dir_all(&folder).map_err(|error| OpenError::File { path: folder.clone(), error })?;
         let name = name.to_owned();
-        let wants = config.wants.clone();
+        let filter = config.wants.clone();
         let segment_size_bytes_max = config.segment_size_bytes_max;
-        Ok(Self { name, folder, segment_size_bytes_max, write_lock: Arc::default(), wants })
+        Ok(Self { name, folder, segment_size_bytes_max, write_lock: Arc::default(), filter })
     }
 }
 
 #[async_trait]
-impl Sink for Directory {
+impl Sink for DirectorySink {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notification: &Notification) -> bool {
-        self.wants.admit(notification)
+    fn accepts(&self, notification: &Notification) -> bool {
+        self.filter.matches(notification)
     }
-    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
         let mut lines: BTreeMap<(PathBuf, String), String> = BTreeMap::new();
-        let mut refused = Ok(());
-        let mut taken = 0;
+        let mut result = Ok(());
+        let mut accepted = 0;
         for notification in notifications {
-            match message::json(notification) {
+            match message::to_json(notification) {
                 Ok(json) => {
-                    let segment = (self.folder.join(notification.topic.name()), day(notification.at_ms));
+                    let segment = (self.folder.join(notification.topic.name()), utc_day(notification.at_ms));
                     let text = lines.entry(segment).or_default();
                     text.push_str(&json);
                     text.push('\n');
-                    taken += 1;
+                    accepted += 1;
                 }
-                Err(reason) => {
-                    refused = Err(reason);
+                Err(sink_error) => {
+                    result = Err(sink_error);
                     break;
                 }
             }
@@ -104,14 +104,14 @@ impl Sink for Directory {
             lines.iter().try_for_each(|((folder, day), text)| append(folder, day, text.as_bytes(), limit))
         });
         match written.await.unwrap_or_else(|error| Err(io::Error::other(error))) {
-            Ok(()) => (taken, refused),
-            Err(error) => (0, Err(Refused::Later(error.to_string()))),
+            Ok(()) => (accepted, result),
+            Err(error) => (0, Err(SinkError::Temporary(error.to_string()))),
         }
     }
 }
 
 /// Returns the day of a timestamp in UTC.
-fn day(at_ms: u64) -> String {
+fn utc_day(at_ms: u64) -> String {
     let time = i64::try_from(at_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     time.map_or_else(|| "unknown".to_owned(), |time| time.strftime("%Y-%m-%d").to_string())
 }
@@ -119,26 +119,26 @@ fn day(at_ms: u64) -> String {
 /// Appends lines to the last file of a day. Starts a new file if that one is full.
 fn append(folder: &Path, day: &str, lines: &[u8], size_bytes_max: u64) -> io::Result<()> {
     std::fs::create_dir_all(folder)?;
-    let mut number = last_number(folder, day)?;
+    let mut number = last_file_number(folder, day)?;
     let path = |number: u32| folder.join(format!("{day}-{number:04}.ndjson"));
     if std::fs::metadata(path(number)).is_ok_and(|metadata| metadata.len() >= size_bytes_max) {
         number += 1;
     }
     let mut file = File::options().read(true).append(true).create(true).open(path(number))?;
     let size = file.metadata()?.len();
-    let complete = complete_lines_bytes(&file, size)?;
-    if complete < size {
-        file.set_len(complete)?;
+    let complete_bytes = complete_lines_bytes(&file, size)?;
+    if complete_bytes < size {
+        file.set_len(complete_bytes)?;
     }
     if let Err(error) = file.write_all(lines).and_then(|()| file.sync_all()) {
         // Removes a partly written batch, which would otherwise be duplicated by the retry.
-        let _ = file.set_len(complete);
+        let _ = file.set_len(complete_bytes);
         return Err(error);
     }
     File::open(folder)?.sync_all()
 }
 
-fn last_number(folder: &Path, day: &str) -> io::Result<u32> {
+fn last_file_number(folder: &Path, day: &str) -> io::Result<u32> {
     let mut last = 0;
     for entry in std::fs::read_dir(folder)? {
         let name = entry?.file_name();
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_cut_short_by_a_crash_is_removed() {
+    fn append_removes_torn_line() {
         let folder = tempfile::tempdir().unwrap();
         append(folder.path(), "2026-11-24", b"one\n", 1 << 20).unwrap();
         let path = folder.path().join("2026-11-24-0000.ndjson");
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_followed_by_the_next() {
+    fn full_file_rolls_over() {
         let folder = tempfile::tempdir().unwrap();
         for line in [b"one\n", b"two\n", b"six\n"] {
             append(folder.path(), "2026-11-24", line, 8).unwrap();

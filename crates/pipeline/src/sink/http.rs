@@ -1,15 +1,15 @@
 //! Shared code of sinks that use HTTP: validation of URLs and timeouts, and classification of responses.
 
-use super::Refused;
-use crate::resource::{Invalid, OpenError};
+use super::SinkError;
+use crate::resource::{OpenError, SettingError};
 use crate::tls::ClientTls;
 use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
 use std::time::Duration;
 
 /// The default time limit for one attempt, in seconds.
-pub const ATTEMPT_SECONDS: u64 = 10;
+pub const TIMEOUT_SECONDS_DEFAULT: u64 = 10;
 /// The longest time limit that the topology file may set, in seconds.
-pub const ATTEMPT_SECONDS_MAX: u64 = 300;
+pub const TIMEOUT_SECONDS_MAX: u64 = 300;
 /// The maximum number of bytes read from a response.
 pub const RESPONSE_SIZE_BYTES_MAX: usize = 64 * 1024;
 /// The maximum length of a receiver's error message, in characters.
@@ -17,20 +17,20 @@ const REASON_CHARACTERS_MAX: usize = 200;
 /// The minimum length of a secret's word that is redacted from messages, in bytes.
 const SECRET_WORD_BYTES_MIN: usize = 6;
 /// The longest delay that a receiver can request.
-pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
+pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 
-pub(super) fn attempt_seconds() -> u64 {
-    ATTEMPT_SECONDS
+pub(super) fn default_timeout_seconds() -> u64 {
+    TIMEOUT_SECONDS_DEFAULT
 }
 
 /// Returns the error if a time limit is out of range.
-pub(super) fn timeout_problem(seconds: u64) -> Option<Invalid> {
-    let fits = (1..=ATTEMPT_SECONDS_MAX).contains(&seconds);
-    (!fits).then(|| Invalid::new("timeout_seconds", format!("write a number from 1 to {ATTEMPT_SECONDS_MAX}")))
+pub(super) fn validate_timeout(seconds: u64) -> Option<SettingError> {
+    let is_valid = (1..=TIMEOUT_SECONDS_MAX).contains(&seconds);
+    (!is_valid).then(|| SettingError::new("timeout_seconds", format!("write a number from 1 to {TIMEOUT_SECONDS_MAX}")))
 }
 
 /// Returns all errors in an address and a time limit.
-pub(super) fn problems(url: &str, timeout_seconds: u64) -> Vec<Invalid> {
+pub(super) fn validate_endpoint(url: &str, timeout_seconds: u64) -> Vec<SettingError> {
     let advice = match reqwest::Url::parse(url) {
         Err(error) => Some(format!("{url:?} is not a URL: {error}")),
         Ok(url) if !url.username().is_empty() || url.password().is_some() => {
@@ -39,7 +39,7 @@ pub(super) fn problems(url: &str, timeout_seconds: u64) -> Vec<Invalid> {
         Ok(url) if url.scheme() == "https" || (url.scheme() == "http" && is_loopback(&url)) => None,
         Ok(_) => Some(format!("{url:?}: write https, or http to 127.0.0.1, [::1] or localhost")),
     };
-    advice.map(|advice| Invalid::new("url", advice)).into_iter().chain(timeout_problem(timeout_seconds)).collect()
+    advice.map(|advice| SettingError::new("url", advice)).into_iter().chain(validate_timeout(timeout_seconds)).collect()
 }
 
 fn is_loopback(url: &reqwest::Url) -> bool {
@@ -48,12 +48,12 @@ fn is_loopback(url: &reqwest::Url) -> bool {
 }
 
 /// Creates a client without redirects and proxies, so that signed requests go only to the configured address.
-pub(super) fn client(tls: &ClientTls, timeout_seconds: u64) -> Result<reqwest::Client, OpenError> {
-    client_through(None, tls, timeout_seconds)
+pub(super) fn build_client(tls: &ClientTls, timeout_seconds: u64) -> Result<reqwest::Client, OpenError> {
+    build_client_with_proxy(None, tls, timeout_seconds)
 }
 
-/// Like [`client`], with an optional proxy. Proxies of the environment are never used.
-pub(super) fn client_through(
+/// Like [`build_client`], with an optional proxy. Proxies of the environment are never used.
+pub(super) fn build_client_with_proxy(
     proxy: Option<reqwest::Proxy>,
     tls: &ClientTls,
     timeout_seconds: u64,
@@ -64,14 +64,14 @@ pub(super) fn client_through(
         .no_proxy()
         .timeout(Duration::from_secs(timeout_seconds));
     let builder = proxy.into_iter().fold(builder, reqwest::ClientBuilder::proxy);
-    builder.build().map_err(|error| OpenError::Invalid(Invalid::new("url", error.to_string())))
+    builder.build().map_err(|error| OpenError::Setting(SettingError::new("url", error.to_string())))
 }
 
 /// The secret parts of a request, which a receiver may repeat in its error message.
 #[derive(Default)]
-pub(super) struct Secrets(Vec<String>);
+pub(super) struct SecretRedactor(Vec<String>);
 
-impl Secrets {
+impl SecretRedactor {
     /// Adds an address or a header's value word by word, because a receiver may repeat only a part of it.
     pub(super) fn add(&mut self, secret: &str) {
         let words = secret.split(['/', '?', '&', '=', ':', ' ']).filter(|word| word.len() >= SECRET_WORD_BYTES_MIN);
@@ -80,23 +80,23 @@ impl Secrets {
         self.0.sort_by_key(|word| std::cmp::Reverse(word.len()));
     }
 
-    pub(super) fn hide(&self, text: &str) -> String {
+    pub(super) fn redact(&self, text: &str) -> String {
         self.0.iter().fold(text.to_owned(), |text, word| text.replace(word.as_str(), "…"))
     }
 }
 
 /// Converts a transport error. The request may have arrived, so it is sent again with the same key.
-pub(super) fn transport_error(error: &reqwest::Error) -> Refused {
+pub(super) fn transport_error(error: &reqwest::Error) -> SinkError {
     // Only the innermost cause: outer errors contain the address, which may be confidential.
     let mut cause: &dyn std::error::Error = error;
-    while let Some(deeper) = cause.source() {
-        cause = deeper;
+    while let Some(inner) = cause.source() {
+        cause = inner;
     }
-    Refused::Later(cause.to_string())
+    SinkError::Temporary(cause.to_string())
 }
 
 /// Reads the body of a response, up to [`RESPONSE_SIZE_BYTES_MAX`].
-pub(super) async fn body(mut response: reqwest::Response) -> Result<Vec<u8>, reqwest::Error> {
+pub(super) async fn read_body(mut response: reqwest::Response) -> Result<Vec<u8>, reqwest::Error> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await? {
         let room = RESPONSE_SIZE_BYTES_MAX - body.len();
@@ -114,29 +114,32 @@ pub(super) async fn body(mut response: reqwest::Response) -> Result<Vec<u8>, req
 /// - All other errors are retried, after the time in `Retry-After` at the earliest. They include a wrong login or
 ///   address, which is not the notification's fault, and a conflict with an earlier attempt that is still being
 ///   processed.
-pub(super) async fn check_response(response: reqwest::Response) -> Result<Vec<u8>, Refused> {
-    check_response_hiding(response, &Secrets::default()).await
+pub(super) async fn check_response(response: reqwest::Response) -> Result<Vec<u8>, SinkError> {
+    check_response_redacted(response, &SecretRedactor::default()).await
 }
 
 /// Like [`check_response`], with errors that contain none of the secrets.
-pub(super) async fn check_response_hiding(response: reqwest::Response, secrets: &Secrets) -> Result<Vec<u8>, Refused> {
+pub(super) async fn check_response_redacted(
+    response: reqwest::Response,
+    secrets: &SecretRedactor,
+) -> Result<Vec<u8>, SinkError> {
     let status = response.status();
-    let wait = retry_after(response.headers());
+    let delay = retry_after(response.headers());
     // Reads the whole body, so that the connection can be reused.
-    let body = body(response).await.unwrap_or_default();
+    let body = read_body(response).await.unwrap_or_default();
     if status.is_success() {
         return Ok(body);
     }
     // Secrets are hidden before the text is shortened, which could leave half of one.
-    let text = secrets.hide(std::str::from_utf8(&body).unwrap_or_default());
-    let why = match status.is_redirection() {
+    let text = secrets.redact(std::str::from_utf8(&body).unwrap_or_default());
+    let message = match status.is_redirection() {
         true => format!("status {status}: redirects are not followed"),
-        false => format!("status {status}{}", reason(text.as_bytes())),
+        false => format!("status {status}{}", error_detail(text.as_bytes())),
     };
-    match (is_permanent(status.as_u16()), wait) {
-        (true, _) => Err(Refused::Never(why)),
-        (false, None) => Err(Refused::Later(why)),
-        (false, Some(wait)) => Err(Refused::After(wait, why)),
+    match (is_permanent(status.as_u16()), delay) {
+        (true, _) => Err(SinkError::Permanent(message)),
+        (false, None) => Err(SinkError::Temporary(message)),
+        (false, Some(delay)) => Err(SinkError::RetryAfter(delay, message)),
     }
 }
 
@@ -148,18 +151,18 @@ const fn is_permanent(status: u16) -> bool {
 /// Returns the requested delay (RFC 9110, 10.2.3), which is given in seconds or as a time by the receiver's clock.
 fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).map(str::trim);
-    let parse_date = |text: &str| jiff::fmt::rfc2822::parse(text).ok().map(|at| at.timestamp());
-    let after = text(RETRY_AFTER)?;
-    let seconds = after.parse::<u64>().ok().or_else(|| {
-        let seconds = parse_date(after)?.as_second() - parse_date(text(DATE)?)?.as_second();
+    let parse_date = |text: &str| jiff::fmt::rfc2822::parse(text).ok().map(|date| date.timestamp());
+    let header = text(RETRY_AFTER)?;
+    let seconds = header.parse::<u64>().ok().or_else(|| {
+        let seconds = parse_date(header)?.as_second() - parse_date(text(DATE)?)?.as_second();
         u64::try_from(seconds).ok()
     })?;
-    Some(Duration::from_secs(seconds).min(WAIT_MAX))
+    Some(Duration::from_secs(seconds).min(RETRY_AFTER_MAX))
 }
 
 /// Returns the beginning of a text response on one line. From the XML of object stores takes only code and message,
 /// because the rest may be confidential.
-fn reason(body: &[u8]) -> String {
+fn error_detail(body: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(body) else { return String::new() };
     let element = |name: &str| text.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>"));
     let xml_error = element("Code").map(|(code, _)| match element("Message") {
@@ -178,32 +181,32 @@ mod tests {
     use reqwest::header::HeaderValue;
 
     #[test]
-    fn a_wrong_secret_or_route_does_not_lose_a_notice_and_a_wrong_request_is_not_repeated() {
+    fn only_invalid_request_statuses_are_permanent() {
         assert!([301, 401, 403, 404, 409, 410, 423, 429, 500, 503].into_iter().all(|status| !is_permanent(status)));
         assert!([400, 413, 415, 422].into_iter().all(is_permanent));
     }
 
     #[test]
-    fn a_receiver_says_how_long_it_wants_to_be_left_alone() {
-        let of = |pairs: &[(reqwest::header::HeaderName, &'static str)]| {
+    fn retry_after_parses_seconds_and_dates() {
+        let delay_seconds = |pairs: &[(reqwest::header::HeaderName, &'static str)]| {
             let headers = pairs.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value)));
-            retry_after(&headers.collect()).map(|wait| wait.as_secs())
+            retry_after(&headers.collect()).map(|delay| delay.as_secs())
         };
         let now = (DATE, "Tue, 24 Nov 2026 08:15:00 GMT");
-        assert_eq!(of(&[(RETRY_AFTER, "300")]), Some(300));
-        assert_eq!(of(&[(RETRY_AFTER, "86400")]), Some(3_600));
-        assert_eq!(of(&[(RETRY_AFTER, "Tue, 24 Nov 2026 08:17:05 GMT"), now.clone()]), Some(125));
-        for nothing in [&[][..], &[(RETRY_AFTER, "soon")], &[(RETRY_AFTER, "Tue, 24 Nov 2026 08:14:00 GMT"), now]] {
-            assert_eq!(of(nothing), None);
+        assert_eq!(delay_seconds(&[(RETRY_AFTER, "300")]), Some(300));
+        assert_eq!(delay_seconds(&[(RETRY_AFTER, "86400")]), Some(3_600));
+        assert_eq!(delay_seconds(&[(RETRY_AFTER, "Tue, 24 Nov 2026 08:17:05 GMT"), now.clone()]), Some(125));
+        for invalid in [&[][..], &[(RETRY_AFTER, "soon")], &[(RETRY_AFTER, "Tue, 24 Nov 2026 08:14:00 GMT"), now]] {
+            assert_eq!(delay_seconds(invalid), None);
         }
     }
 
     #[test]
-    fn a_reason_is_one_short_line() {
-        assert_eq!(reason(b"{\n  \"title\": \"no \x1b[31m\"\n}"), ": { \"title\": \"no [31m\" }");
-        assert_eq!(reason("x".repeat(1_000).as_bytes()).len(), REASON_CHARACTERS_MAX + 2);
-        let store = "<?xml version=\"1.0\"?>\n<Error><Code>AccessDenied</Code><Message>No</Message><AWSAccessKeyId>K</AWSAccessKeyId>";
-        assert_eq!(reason(store.as_bytes()), ": AccessDenied: No");
-        assert_eq!((reason(b""), reason(b"\xff")), (String::new(), String::new()));
+    fn error_detail_is_one_short_line() {
+        assert_eq!(error_detail(b"{\n  \"title\": \"no \x1b[31m\"\n}"), ": { \"title\": \"no [31m\" }");
+        assert_eq!(error_detail("x".repeat(1_000).as_bytes()).len(), REASON_CHARACTERS_MAX + 2);
+        let s3_error = "<?xml version=\"1.0\"?>\n<Error><Code>AccessDenied</Code><Message>No</Message><AWSAccessKeyId>K</AWSAccessKeyId>";
+        assert_eq!(error_detail(s3_error.as_bytes()), ": AccessDenied: No");
+        assert_eq!((error_detail(b""), error_detail(b"\xff")), (String::new(), String::new()));
     }
 }

@@ -7,11 +7,11 @@ use model::sensitive::Masker;
 use serde_json::Value;
 
 /// Masks the subject and the body. Returns whether anything was masked.
-pub fn notification(notification: &mut Notification, inspection: &mut Masker) -> bool {
+pub fn mask_notification(notification: &mut Notification, inspection: &mut Masker) -> bool {
     if inspection.is_disabled() {
         return false;
     }
-    let in_body = match serde_json::from_str::<Value>(&notification.body) {
+    let is_body_masked = match serde_json::from_str::<Value>(&notification.body) {
         Ok(mut body) => {
             let is_masked = inspection.mask_json(&mut body);
             if is_masked {
@@ -21,11 +21,11 @@ pub fn notification(notification: &mut Notification, inspection: &mut Masker) ->
         }
         Err(_) => inspection.mask_text(&mut notification.body),
     };
-    inspection.mask_text(&mut notification.subject) || in_body
+    inspection.mask_text(&mut notification.subject) || is_body_masked
 }
 
 /// Masks the fields and the line of an event. Returns whether anything was masked.
-pub fn row(row: &mut ExportRow, inspection: &mut Masker) -> bool {
+pub fn mask_row(row: &mut ExportRow, inspection: &mut Masker) -> bool {
     if inspection.is_disabled() {
         return false;
     }

@@ -5,11 +5,11 @@
 
 pub mod config;
 pub mod directory;
+mod findings;
 mod http;
 pub mod inspect;
 pub mod mail;
 mod message;
-mod notice;
 pub mod otlp;
 pub mod parquet;
 pub mod syslog;
@@ -77,28 +77,28 @@ pub struct Notification {
 
 /// The reason why a notification was not accepted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum SinkError {
     /// A temporary error.
     #[error("temporary error: {0}")]
-    Later(String),
+    Temporary(String),
     /// A temporary error. The receiver has requested a delay of at least this duration.
     #[error("retry after {seconds} seconds: {1}", seconds = .0.as_secs())]
-    After(Duration, String),
+    RetryAfter(Duration, String),
     /// A temporary error of this notification only, such as a full mailbox. Others can be delivered now.
     #[error("temporary error for this notification: {0}")]
-    Aside(String),
+    TemporaryForItem(String),
     /// A permanent rejection.
     #[error("refused: {0}")]
-    Never(String),
+    Permanent(String),
 }
 
-impl Refused {
+impl SinkError {
     /// Returns the minimum delay before a retry and the reason; `None` if the error is permanent.
-    pub fn wait(&self) -> Option<(Duration, &str)> {
+    pub fn retry_hint(&self) -> Option<(Duration, &str)> {
         match self {
-            Self::Later(why) | Self::Aside(why) => Some((Duration::ZERO, why)),
-            Self::After(wait, why) => Some((*wait, why)),
-            Self::Never(_) => None,
+            Self::Temporary(reason) | Self::TemporaryForItem(reason) => Some((Duration::ZERO, reason)),
+            Self::RetryAfter(delay, reason) => Some((*delay, reason)),
+            Self::Permanent(_) => None,
         }
     }
 }
@@ -109,59 +109,63 @@ pub trait Sink: Send + Sync + 'static {
     /// Returns the name, which is unique among sinks.
     fn name(&self) -> &str;
     /// Returns whether the sink accepts notifications like this one.
-    fn wants(&self, notification: &Notification) -> bool;
+    fn accepts(&self, notification: &Notification) -> bool;
     /// Returns whether a page to this sink reaches a person. A file or a log does not.
     fn can_page(&self) -> bool {
         false
     }
     /// Checks that an event of this tenant may go to the sink now. Otherwise it becomes a dead letter with the reason.
-    fn admit(&self, _tenant: &str) -> Result<(), String> {
+    fn check_tenant(&self, _tenant: &str) -> Result<(), String> {
         Ok(())
     }
     /// Delivers notifications in order. Returns how many were accepted, and the error of the next one.
-    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>);
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>);
     /// Like [`Self::deliver`], with the tenant that owns each event, whose name a transform may have hidden from the
     /// receiver. Without `owners`, each belongs to the tenant that it names.
-    async fn deliver_for(&self, _owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+    async fn deliver_with_owners(
+        &self,
+        _owners: &[String],
+        notifications: &[Notification],
+    ) -> (usize, Result<(), SinkError>) {
         self.deliver(notifications).await
     }
     /// Tests the delivery of a page without waking anybody.
-    async fn test(&self, page: &Notification) -> Result<(), Refused> {
+    async fn send_test_page(&self, page: &Notification) -> Result<(), SinkError> {
         self.deliver(std::slice::from_ref(page)).await.1
     }
     /// Returns the interface for events if the sink takes whole batches of them instead of notifications.
-    fn bulk(&self) -> Option<&dyn Bulk> {
+    fn as_bulk(&self) -> Option<&dyn BulkSink> {
         None
     }
 }
 
 /// The limits at which collected events are delivered. The first limit that is reached counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Roll {
+pub struct BatchLimits {
     /// The number of events.
     pub events: usize,
     /// Their size in bytes.
     pub bytes: usize,
     /// The time since the first event was collected.
-    pub time: Duration,
+    pub max_age: Duration,
 }
 
 /// A sink that takes batches of events.
 #[async_trait]
-pub trait Bulk: Send + Sync {
+pub trait BulkSink: Send + Sync {
     /// Returns the limits at which collected events are delivered.
-    fn roll(&self) -> Roll;
+    fn limits(&self) -> BatchLimits;
     /// Takes events, all or none, with the tenant that owns each. They are durable when this returns.
     ///
     /// # Errors
     /// The sink cannot take the events now, or never will. In the second case they become dead letters.
-    async fn put(&self, owners: &[String], rows: Arc<Vec<ExportRow>>) -> Result<(), Refused>;
+    async fn put(&self, owners: &[String], rows: Arc<Vec<ExportRow>>) -> Result<(), SinkError>;
 }
 
 /// A filter for notifications. A notification must match all fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Wants {
+pub struct NotificationFilter {
     /// The topics; empty for all topics of the sink's inputs but `access`.
     #[serde(default)]
     pub topics: BTreeSet<Topic>,
@@ -173,9 +177,9 @@ pub struct Wants {
     pub tenants: BTreeSet<String>,
 }
 
-impl Wants {
+impl NotificationFilter {
     /// Returns whether a notification matches.
-    pub fn admit(&self, notification: &Notification) -> bool {
+    pub fn matches(&self, notification: &Notification) -> bool {
         // Notifications about access go to tenants' users, so a sink gets them only if it lists that topic.
         (self.topics.is_empty() && notification.topic != Topic::Access || self.topics.contains(&notification.topic))
             && notification.severity >= self.severity_min

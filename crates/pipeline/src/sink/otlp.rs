@@ -3,8 +3,8 @@
 //! Repeated records have the same attribute `holdfast.key`. If a receiver accepts only some records of a request, the
 //! request is not repeated. The protocol demands this, because the receiver does not say which records it accepted.
 
-use super::{Notification, Refused, Sink, Wants, http};
-use crate::resource::{Invalid, OpenError, resolve, secret};
+use super::{Notification, NotificationFilter, Sink, SinkError, http};
+use crate::resource::{OpenError, SettingError, read_secret, resolve_path};
 use crate::tls::ClientTls;
 use async_trait::async_trait;
 use detection::Severity;
@@ -29,57 +29,57 @@ pub struct OtlpConfig {
     #[serde(default)]
     pub tls: ClientTls,
     /// The time limit for one attempt, in seconds.
-    #[serde(default = "http::attempt_seconds")]
+    #[serde(default = "http::default_timeout_seconds")]
     pub timeout_seconds: u64,
     /// The notifications that the sink accepts.
     #[serde(default)]
-    pub wants: Wants,
+    pub wants: NotificationFilter,
 }
 
 impl OtlpConfig {
     /// Makes relative paths absolute, based on `folder`.
-    pub(super) fn resolve(&mut self, folder: &Path) {
-        self.authorization.iter_mut().for_each(|path| resolve(path, folder));
-        self.tls.resolve(folder);
+    pub(super) fn resolve_paths(&mut self, folder: &Path) {
+        self.authorization.iter_mut().for_each(|path| resolve_path(path, folder));
+        self.tls.resolve_paths(folder);
     }
 
     /// Returns all errors in the settings.
-    pub fn problems(&self) -> Vec<Invalid> {
-        http::problems(&self.url, self.timeout_seconds).into_iter().chain(self.tls.problems()).collect()
+    pub fn validate(&self) -> Vec<SettingError> {
+        http::validate_endpoint(&self.url, self.timeout_seconds).into_iter().chain(self.tls.validate()).collect()
     }
 }
 
 /// A sink that sends to one receiver.
-pub struct Otlp {
+pub struct OtlpSink {
     name: String,
     url: String,
     authorization: Option<HeaderValue>,
     client: reqwest::Client,
-    wants: Wants,
+    filter: NotificationFilter,
 }
 
-impl Otlp {
+impl OtlpSink {
     /// Reads the secret and the certificates.
     pub fn open(name: &str, config: &OtlpConfig) -> Result<Self, OpenError> {
-        let authorization = config.authorization.as_deref().map(secret).transpose()?;
+        let authorization = config.authorization.as_deref().map(read_secret).transpose()?;
         let authorization = authorization
             .map(|text| HeaderValue::from_str(&text))
             .transpose()
-            .map_err(|_| Invalid::new("authorization", "the file holds characters that no header may have"))?
+            .map_err(|_| SettingError::new("authorization", "the file holds characters that no header may have"))?
             .map(|mut value| {
                 value.set_sensitive(true);
                 value
             });
-        let client = http::client(&config.tls, config.timeout_seconds)?;
+        let client = http::build_client(&config.tls, config.timeout_seconds)?;
         let name = name.to_owned();
         let url = config.url.clone();
-        let wants = config.wants.clone();
-        Ok(Self { name, url, authorization, client, wants })
+        let filter = config.wants.clone();
+        Ok(Self { name, url, authorization, client, filter })
     }
 
     /// Sends notifications in one request. Returns the receiver's message if it accepted only some of them.
-    async fn send(&self, notifications: &[Notification]) -> Result<Option<String>, Refused> {
-        let body = request(notifications).encode_to_vec();
+    async fn send(&self, notifications: &[Notification]) -> Result<Option<String>, SinkError> {
+        let body = to_export_request(notifications).encode_to_vec();
         let mut request = self.client.post(&self.url).header(CONTENT_TYPE, "application/x-protobuf").body(body);
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization.clone());
@@ -89,27 +89,33 @@ impl Otlp {
         // A success status counts even if the body is not a valid response.
         let partial = ExportLogsServiceResponse::decode(body.as_slice()).unwrap_or_default().partial_success;
         let partial = partial.filter(|partial| partial.rejected_log_records > 0);
-        Ok(partial.map(|partial| rejection(partial.rejected_log_records, notifications.len(), &partial.error_message)))
+        Ok(partial.map(|partial| {
+            partial_rejection_reason(partial.rejected_log_records, notifications.len(), &partial.error_message)
+        }))
     }
 }
 
 /// Returns the reason that is kept for a partial rejection.
-fn rejection(rejected: i64, sent: usize, why: &str) -> String {
-    let why = if why.is_empty() { "no reason given" } else { why };
-    if sent == 1 { why.to_owned() } else { format!("{rejected} of {sent} records that were sent together: {why}") }
+fn partial_rejection_reason(rejected: i64, sent: usize, reason: &str) -> String {
+    let reason = if reason.is_empty() { "no reason given" } else { reason };
+    if sent == 1 {
+        reason.to_owned()
+    } else {
+        format!("{rejected} of {sent} records that were sent together: {reason}")
+    }
 }
 
 /// Converts notifications into one request.
-pub fn request(notifications: &[Notification]) -> ExportLogsServiceRequest {
+pub fn to_export_request(notifications: &[Notification]) -> ExportLogsServiceRequest {
     let resource = Resource { attributes: vec![attribute("service.name", "holdfast")], ..Resource::default() };
     let scope = InstrumentationScope { name: "holdfast.notices".to_owned(), ..InstrumentationScope::default() };
-    let log_records = notifications.iter().map(record).collect();
+    let log_records = notifications.iter().map(to_log_record).collect();
     let scope_logs = vec![ScopeLogs { scope: Some(scope), log_records, schema_url: String::new() }];
     let resource_logs = vec![ResourceLogs { resource: Some(resource), scope_logs, schema_url: String::new() }];
     ExportLogsServiceRequest { resource_logs }
 }
 
-fn record(notification: &Notification) -> LogRecord {
+fn to_log_record(notification: &Notification) -> LogRecord {
     // The specification's numbers for INFO, INFO2, WARN, ERROR and FATAL.
     let severity_number = match notification.severity {
         Severity::Informational => 9,
@@ -124,7 +130,7 @@ fn record(notification: &Notification) -> LogRecord {
         observed_time_unix_nano: time_unix_nano,
         severity_number,
         severity_text: notification.severity.name().to_owned(),
-        body: Some(text(&notification.subject)),
+        body: Some(string_value(&notification.subject)),
         attributes: vec![
             attribute("holdfast.key", &notification.key),
             attribute("holdfast.tenant", &notification.tenant),
@@ -136,35 +142,35 @@ fn record(notification: &Notification) -> LogRecord {
 }
 
 fn attribute(key: &str, value: &str) -> KeyValue {
-    KeyValue { key: key.to_owned(), value: Some(text(value)), ..KeyValue::default() }
+    KeyValue { key: key.to_owned(), value: Some(string_value(value)), ..KeyValue::default() }
 }
 
-fn text(value: &str) -> AnyValue {
+fn string_value(value: &str) -> AnyValue {
     AnyValue { value: Some(any_value::Value::StringValue(value.to_owned())) }
 }
 
 #[async_trait]
-impl Sink for Otlp {
+impl Sink for OtlpSink {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notification: &Notification) -> bool {
-        self.wants.admit(notification)
+    fn accepts(&self, notification: &Notification) -> bool {
+        self.filter.matches(notification)
     }
-    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
         match self.send(notifications).await {
             Ok(None) => return (notifications.len(), Ok(())),
             // Rejects the last notification, so that the receiver's message is kept.
-            Ok(Some(why)) => return (notifications.len().saturating_sub(1), Err(Refused::Never(why))),
+            Ok(Some(reason)) => return (notifications.len().saturating_sub(1), Err(SinkError::Permanent(reason))),
             // The receiver rejected the whole request. Separate requests show which notification is wrong.
-            Err(Refused::Never(_)) if notifications.len() > 1 => {}
-            Err(refused) => return (0, Err(refused)),
+            Err(SinkError::Permanent(_)) if notifications.len() > 1 => {}
+            Err(error) => return (0, Err(error)),
         }
-        for (taken, notification) in notifications.iter().enumerate() {
+        for (accepted, notification) in notifications.iter().enumerate() {
             match self.send(std::slice::from_ref(notification)).await {
                 Ok(None) => {}
-                Ok(Some(why)) => return (taken, Err(Refused::Never(why))),
-                Err(refused) => return (taken, Err(refused)),
+                Ok(Some(reason)) => return (accepted, Err(SinkError::Permanent(reason))),
+                Err(error) => return (accepted, Err(error)),
             }
         }
         (notifications.len(), Ok(()))

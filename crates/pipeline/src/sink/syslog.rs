@@ -4,8 +4,8 @@
 //! lines in transit are lost if the connection then breaks. Use a webhook if that matters. The sink checks before each
 //! write whether the receiver has closed the connection.
 
-use super::{Notification, Refused, Sink, Wants};
-use crate::resource::{Invalid, OpenError};
+use super::{Notification, NotificationFilter, Sink, SinkError};
+use crate::resource::{OpenError, SettingError};
 use crate::tls::ClientTls;
 use async_trait::async_trait;
 use detection::Severity;
@@ -28,12 +28,12 @@ pub const LINE_SIZE_BYTES_MAX: usize = 8 * 1024;
 /// characters are escaped or have four bytes.
 pub const TEXT_CHARACTERS_MAX: usize = 900;
 /// The name of the structured data element, with the enterprise number for documentation (RFC 5612).
-const ELEMENT: &str = "holdfast@32473";
+const STRUCTURED_DATA_ID: &str = "holdfast@32473";
 
 /// The settings of a syslog receiver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct SyslogConfig {
+pub struct SyslogSinkConfig {
     /// The host name or address.
     pub host: String,
     /// The port; usually 6514 with TLS, 601 without.
@@ -42,46 +42,46 @@ pub struct SyslogConfig {
     #[serde(default)]
     pub tls: Option<ClientTls>,
     /// The facility of lines, 0 to 23: 13 is the audit log, 16 the first local one.
-    #[serde(default = "facility")]
+    #[serde(default = "default_facility")]
     pub facility: u8,
     /// The host name in lines; `-` for none.
-    #[serde(default = "nil")]
+    #[serde(default = "default_hostname")]
     pub hostname: String,
     /// The time limit for one attempt, in seconds.
-    #[serde(default = "super::http::attempt_seconds")]
+    #[serde(default = "super::http::default_timeout_seconds")]
     pub timeout_seconds: u64,
     /// The notifications that the sink accepts.
     #[serde(default)]
-    pub wants: Wants,
+    pub wants: NotificationFilter,
 }
 
-fn facility() -> u8 {
+fn default_facility() -> u8 {
     13
 }
 
-fn nil() -> String {
+fn default_hostname() -> String {
     "-".to_owned()
 }
 
-impl SyslogConfig {
+impl SyslogSinkConfig {
     /// Returns all errors in the settings.
-    pub fn problems(&self) -> Vec<Invalid> {
-        let mut problems: Vec<_> = super::http::timeout_problem(self.timeout_seconds).into_iter().collect();
-        problems.extend(self.tls.as_ref().and_then(ClientTls::problems));
+    pub fn validate(&self) -> Vec<SettingError> {
+        let mut errors: Vec<_> = super::http::validate_timeout(self.timeout_seconds).into_iter().collect();
+        errors.extend(self.tls.as_ref().and_then(ClientTls::validate));
         if ServerName::try_from(self.host.as_str()).is_err() {
-            problems.push(Invalid::new("host", "write the receiver's name or address, without a port"));
+            errors.push(SettingError::new("host", "write the receiver's name or address, without a port"));
         }
         if self.port == 0 {
-            problems.push(Invalid::new("port", "name the receiver's port: by custom 6514 with TLS, 601 without"));
+            errors.push(SettingError::new("port", "name the receiver's port: by custom 6514 with TLS, 601 without"));
         }
         if self.facility > 23 {
-            problems.push(Invalid::new("facility", "write a number from 0 to 23 (RFC 5424)"));
+            errors.push(SettingError::new("facility", "write a number from 0 to 23 (RFC 5424)"));
         }
         let fits = !self.hostname.is_empty() && self.hostname.len() <= 255;
         if !fits || !self.hostname.bytes().all(|byte| byte.is_ascii_graphic()) {
-            problems.push(Invalid::new("hostname", "write printable ASCII without spaces, or \"-\""));
+            errors.push(SettingError::new("hostname", "write printable ASCII without spaces, or \"-\""));
         }
-        problems
+        errors
     }
 }
 
@@ -90,17 +90,17 @@ trait Connection: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Connection for T {}
 
 /// A sink that sends to one receiver.
-pub struct Syslog {
+pub struct SyslogSink {
     name: String,
-    config: SyslogConfig,
+    config: SyslogSinkConfig,
     tls: Option<TlsConnector>,
     /// The connection kept for the next delivery; `None` after a failed one.
     connection: Mutex<Option<Box<dyn Connection>>>,
 }
 
-impl Syslog {
+impl SyslogSink {
     /// Reads the certificates.
-    pub fn open(name: &str, config: &SyslogConfig) -> Result<Self, OpenError> {
+    pub fn open(name: &str, config: &SyslogSinkConfig) -> Result<Self, OpenError> {
         let tls = config.tls.as_ref().map(ClientTls::load).transpose()?;
         let tls = tls.map(|tls| TlsConnector::from(Arc::new(tls)));
         Ok(Self { name: name.to_owned(), config: config.clone(), tls, connection: Mutex::new(None) })
@@ -146,7 +146,7 @@ fn is_open(connection: &mut Box<dyn Connection>) -> bool {
 }
 
 /// Formats a notification as an RFC 5424 line of at most [`LINE_SIZE_BYTES_MAX`].
-pub fn line(notification: &Notification, facility: u8, hostname: &str) -> String {
+pub fn format_line(notification: &Notification, facility: u8, hostname: &str) -> String {
     // Syslog's severities, from 2 (critical) to 6 (informational).
     let severity = match notification.severity {
         Severity::Critical => 2,
@@ -157,22 +157,25 @@ pub fn line(notification: &Notification, facility: u8, hostname: &str) -> String
     };
     let time = i64::try_from(notification.at_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     let time = time.map_or_else(|| "-".to_owned(), |time| format!("{time:.3}"));
-    let mut line =
-        format!("<{}>1 {time} {hostname} holdfast - {} [{ELEMENT}", facility * 8 + severity, notification.topic.name());
+    let mut line = format!(
+        "<{}>1 {time} {hostname} holdfast - {} [{STRUCTURED_DATA_ID}",
+        facility * 8 + severity,
+        notification.topic.name()
+    );
     let parameters = [("key", &notification.key), ("tenant", &notification.tenant)];
     for (name, value) in parameters {
-        parameter(&mut line, name, &text(value));
+        append_parameter(&mut line, name, &sanitise(value));
     }
-    parameter(&mut line, "severity", notification.severity.name());
-    let message = format!("] {}", text(&notification.subject));
-    let before = line.len();
+    append_parameter(&mut line, "severity", notification.severity.name());
+    let message = format!("] {}", sanitise(&notification.subject));
+    let length_without_body = line.len();
     if notification.body.len() <= LINE_SIZE_BYTES_MAX {
-        parameter(&mut line, "body", &without_controls(&notification.body).collect::<String>());
+        append_parameter(&mut line, "body", &without_controls(&notification.body).collect::<String>());
     }
     // The body was too large to be added, or leaves no room for the subject.
-    if line.len() == before || line.len() + message.len() > LINE_SIZE_BYTES_MAX {
-        line.truncate(before);
-        parameter(&mut line, "body_size_bytes", &notification.body.len().to_string());
+    if line.len() == length_without_body || line.len() + message.len() > LINE_SIZE_BYTES_MAX {
+        line.truncate(length_without_body);
+        append_parameter(&mut line, "body_size_bytes", &notification.body.len().to_string());
     }
     line.push_str(&message);
     line.truncate(line.floor_char_boundary(LINE_SIZE_BYTES_MAX));
@@ -180,7 +183,7 @@ pub fn line(notification: &Notification, facility: u8, hostname: &str) -> String
 }
 
 /// Appends a parameter of the structured data, escaped as in RFC 5424, 6.3.3.
-fn parameter(line: &mut String, name: &str, value: &str) {
+fn append_parameter(line: &mut String, name: &str, value: &str) {
     line.push_str(&format!(" {name}=\""));
     for character in value.chars() {
         if matches!(character, '"' | '\\' | ']') {
@@ -192,7 +195,7 @@ fn parameter(line: &mut String, name: &str, value: &str) {
 }
 
 /// Replaces control characters, which could end the line or confuse a terminal, and limits the length.
-fn text(value: &str) -> String {
+fn sanitise(value: &str) -> String {
     without_controls(value).take(TEXT_CHARACTERS_MAX).collect()
 }
 
@@ -201,24 +204,24 @@ fn without_controls(value: &str) -> impl Iterator<Item = char> {
 }
 
 #[async_trait]
-impl Sink for Syslog {
+impl Sink for SyslogSink {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notification: &Notification) -> bool {
-        self.config.wants.admit(notification)
+    fn accepts(&self, notification: &Notification) -> bool {
+        self.config.wants.matches(notification)
     }
-    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
         let mut frames = String::new();
         for notification in notifications {
-            let line = line(notification, self.config.facility, &self.config.hostname);
+            let line = format_line(notification, self.config.facility, &self.config.hostname);
             write!(frames, "{} {line}", line.len()).expect("writing to a String cannot fail");
         }
-        let limit = Duration::from_secs(self.config.timeout_seconds);
-        match tokio::time::timeout(limit, self.send(frames.as_bytes())).await {
+        let timeout = Duration::from_secs(self.config.timeout_seconds);
+        match tokio::time::timeout(timeout, self.send(frames.as_bytes())).await {
             Ok(Ok(())) => (notifications.len(), Ok(())),
-            Ok(Err(error)) => (0, Err(Refused::Later(error.to_string()))),
-            Err(_) => (0, Err(Refused::Later(format!("timed out after {} seconds", limit.as_secs())))),
+            Ok(Err(error)) => (0, Err(SinkError::Temporary(error.to_string()))),
+            Err(_) => (0, Err(SinkError::Temporary(format!("timed out after {} seconds", timeout.as_secs())))),
         }
     }
 }
@@ -229,7 +232,7 @@ mod tests {
     use crate::sink::Topic;
     use proptest::prelude::*;
 
-    fn notice(subject: &str, key: &str, body: &str) -> Notification {
+    fn sample_notification(subject: &str, key: &str, body: &str) -> Notification {
         Notification {
             key: key.to_owned(),
             topic: Topic::Incident,
@@ -243,43 +246,43 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_rfc_5424() {
-        let line = line(&notice("Brute force\non h", "k/1", r#"{"a":"]"}"#), 13, "eu-1");
-        let expect = r#"<107>1 2026-11-23T21:00:00.007Z eu-1 holdfast - incident [holdfast@32473 key="k/1" tenant="acme" severity="high" body="{\"a\":\"\]\"}"] Brute force on h"#;
-        assert_eq!(line, expect);
+    fn line_follows_rfc_5424() {
+        let line = format_line(&sample_notification("Brute force\non h", "k/1", r#"{"a":"]"}"#), 13, "eu-1");
+        let expected = r#"<107>1 2026-11-23T21:00:00.007Z eu-1 holdfast - incident [holdfast@32473 key="k/1" tenant="acme" severity="high" body="{\"a\":\"\]\"}"] Brute force on h"#;
+        assert_eq!(line, expected);
     }
 
     #[test]
-    fn a_line_fits_its_receiver_whole_however_much_is_escaped() {
-        let check = |notice: &Notification, has_body: bool| {
-            let line = line(notice, 13, &"h".repeat(255));
+    fn line_stays_within_limit_despite_escaping() {
+        let check = |notification: &Notification, has_body: bool| {
+            let line = format_line(notification, 13, &"h".repeat(255));
             assert!(line.len() <= LINE_SIZE_BYTES_MAX, "{}", line.len());
             let parsed = events::source::syslog::parse(line.as_bytes(), 0).unwrap();
             let last = &parsed.parameters.last().unwrap().1;
             assert_eq!(last == "body", has_body, "{last}");
             parsed.message
         };
-        assert_eq!(check(&notice("Brute force", "k", &"x".repeat(7_500)), true), "Brute force");
+        assert_eq!(check(&sample_notification("Brute force", "k", &"x".repeat(7_500)), true), "Brute force");
         let quotes = format!("{}{}", "\"".repeat(900), "x".repeat(7_000));
-        assert_eq!(check(&notice("Brute force", "k", &quotes), false), "Brute force");
-        check(&notice(&"\u{1f512}".repeat(2_000), &"]".repeat(2_000), &"x".repeat(9_000)), false);
-        check(&notice("s", &"\u{1f512}".repeat(2_000), ""), true);
+        assert_eq!(check(&sample_notification("Brute force", "k", &quotes), false), "Brute force");
+        check(&sample_notification(&"\u{1f512}".repeat(2_000), &"]".repeat(2_000), &"x".repeat(9_000)), false);
+        check(&sample_notification("s", &"\u{1f512}".repeat(2_000), ""), true);
     }
 
     proptest! {
         #[test]
-        fn whatever_a_notice_says_comes_back_by_our_own_parser(subject in "[^ ]\\PC{0,40}", key in ".{0,40}", body in ".{0,80}") {
-            let line = line(&notice(&subject, &key, &body), 13, "-");
+        fn line_round_trips_through_syslog_parser(subject in "[^ ]\\PC{0,40}", key in ".{0,40}", body in ".{0,80}") {
+            let line = format_line(&sample_notification(&subject, &key, &body), 13, "-");
             prop_assert!(!line.contains(['\n', '\r', '\0']));
             let parsed = events::source::syslog::parse(line.as_bytes(), 0).unwrap();
             prop_assert_eq!(parsed.message_id.as_deref(), Some("incident"));
             // The parser normalises a whole line (NFC) if there is an accent anywhere in it.
-            let normal = |text: &str| events::source::text::decode_line(format!("{text} \u{301}").as_bytes()).into_owned();
+            let normalise = |text: &str| events::source::text::decode_line(format!("{text} \u{301}").as_bytes()).into_owned();
             let is_changed = events::source::text::decode_line(line.as_bytes()) != line;
-            for (place, value) in [(0, &key), (3, &body)] {
-                let expect: String = without_controls(value).collect();
-                let expect = if is_changed { normal(&expect) } else { format!("{expect} \u{301}") };
-                prop_assert_eq!(format!("{} \u{301}", parsed.parameters[place].2), expect);
+            for (index, value) in [(0, &key), (3, &body)] {
+                let expected: String = without_controls(value).collect();
+                let expected = if is_changed { normalise(&expected) } else { format!("{expected} \u{301}") };
+                prop_assert_eq!(format!("{} \u{301}", parsed.parameters[index].2), expected);
             }
         }
     }

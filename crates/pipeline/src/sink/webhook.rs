@@ -9,12 +9,12 @@
 mod config;
 mod format;
 
-pub use config::{Header, WebhookConfig, open_proxy};
-pub use format::{Format, dedup_key, reminder_key};
+pub use config::{HeaderSource, WebhookConfig, open_proxy};
+pub use format::{WebhookFormat, dedup_key, reminder_key};
 
-use super::http::{self, Secrets};
-use super::{Notification, Refused, Sink, Wants};
-use crate::resource::{Invalid, OpenError, secret};
+use super::http::{self, SecretRedactor};
+use super::{Notification, NotificationFilter, Sink, SinkError};
+use crate::resource::{OpenError, SettingError, read_secret};
 use async_trait::async_trait;
 use keyring::MacKey;
 use model::time::Clock;
@@ -27,38 +27,38 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 pub const SIGNATURE_HEADER: &str = "holdfast-signature";
 /// The header with the deduplication key.
-pub const KEY_HEADER: &str = "idempotency-key";
+pub const IDEMPOTENCY_KEY_HEADER: &str = "idempotency-key";
 /// The minimum length of a secret, in bytes.
 pub const SECRET_SIZE_BYTES_MIN: usize = 16;
 /// The maximum number of partly sent notifications that are remembered. Beyond it, one begins again at its retry.
-const PARTIAL_MAX: usize = 1_024;
+const PARTIAL_DELIVERIES_MAX: usize = 1_024;
 
-pub struct Webhook {
+pub struct WebhookSink {
     name: String,
     url: String,
-    format: Format,
+    format: WebhookFormat,
     /// Empty unless the format is PagerDuty's.
     routing_key: String,
     headers: HeaderMap,
-    key: Option<MacKey>,
-    secrets: Secrets,
+    signing_key: Option<MacKey>,
+    secrets: SecretRedactor,
     client: reqwest::Client,
     clock: Arc<dyn Clock>,
     quoted_key: bool,
-    wants: Wants,
-    tested_ms: AtomicU64,
+    filter: NotificationFilter,
+    last_test_ms: AtomicU64,
     /// For each partly sent notification, by key, the requests that were accepted.
     accepted: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
-impl Webhook {
+impl WebhookSink {
     /// Reads the secrets and the certificates.
     pub fn open(name: &str, config: &WebhookConfig, clock: Arc<dyn Clock>) -> Result<Self, OpenError> {
-        let key = config.secret.as_deref().map(signing_key).transpose()?;
-        let mut secrets = Secrets::default();
+        let signing_key = config.secret.as_deref().map(read_signing_key).transpose()?;
+        let mut secrets = SecretRedactor::default();
         let url = config.read_url(&mut secrets)?;
         let headers = config.read_headers(&mut secrets)?;
-        let routing_key = config.routing_key.as_deref().map(secret).transpose()?.unwrap_or_default();
+        let routing_key = config.routing_key.as_deref().map(read_secret).transpose()?.unwrap_or_default();
         secrets.add(&routing_key);
         let proxy = open_proxy(config.proxy.as_deref(), config.proxy_login.as_deref(), &url)?;
         Ok(Self {
@@ -67,69 +67,69 @@ impl Webhook {
             format: config.format,
             routing_key,
             headers,
-            key,
+            signing_key,
             secrets,
-            client: http::client_through(proxy, &config.tls, config.timeout_seconds)?,
+            client: http::build_client_with_proxy(proxy, &config.tls, config.timeout_seconds)?,
             clock,
             quoted_key: config.quoted_key,
-            wants: config.wants.clone(),
-            tested_ms: AtomicU64::new(0),
+            filter: config.wants.clone(),
+            last_test_ms: AtomicU64::new(0),
             accepted: Mutex::default(),
         })
     }
 
     /// Sends the requests of a notification. A retry leaves out the accepted ones, which could use up a rate limit.
-    async fn post(&self, notification: &Notification) -> Result<(), Refused> {
-        let mut done = self.accepted.lock().remove(&notification.key).unwrap_or_default();
-        let mut bodies = self.format.bodies(notification, &self.routing_key, &self.wants)?;
-        bodies.retain(|body| !done.contains(body));
+    async fn deliver_one(&self, notification: &Notification) -> Result<(), SinkError> {
+        let mut sent = self.accepted.lock().remove(&notification.key).unwrap_or_default();
+        let mut bodies = self.format.request_bodies(notification, &self.routing_key, &self.filter)?;
+        bodies.retain(|body| !sent.contains(body));
         for body in bodies {
-            if let Err(refused) = self.request(notification, body.clone()).await {
+            if let Err(error) = self.post(notification, body.clone()).await {
                 let mut accepted = self.accepted.lock();
-                accepted.extend((!done.is_empty()).then(|| (notification.key.clone(), done)));
-                if accepted.len() > PARTIAL_MAX {
+                accepted.extend((!sent.is_empty()).then(|| (notification.key.clone(), sent)));
+                if accepted.len() > PARTIAL_DELIVERIES_MAX {
                     accepted.pop_first();
                 }
-                return Err(refused);
+                return Err(error);
             }
-            done.push(body);
+            sent.push(body);
         }
         Ok(())
     }
 
-    async fn request(&self, notification: &Notification, body: String) -> Result<(), Refused> {
-        let key = if self.quoted_key { quoted(&notification.key) } else { notification.key.clone() };
+    async fn post(&self, notification: &Notification, body: String) -> Result<(), SinkError> {
+        let key = if self.quoted_key { quote(&notification.key) } else { notification.key.clone() };
         let key = HeaderValue::from_str(&key)
-            .map_err(|_| Refused::Never("the key has characters that no header may have".to_owned()))?;
+            .map_err(|_| SinkError::Permanent("the key has characters that no header may have".to_owned()))?;
         let mut headers = self.headers.clone();
         headers.entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
-        headers.insert(KEY_HEADER, key);
+        headers.insert(IDEMPOTENCY_KEY_HEADER, key);
         headers.remove(SIGNATURE_HEADER);
         let mut request = self.client.post(&self.url).headers(headers);
-        if let Some(key) = &self.key {
+        if let Some(key) = &self.signing_key {
             request = request.header(SIGNATURE_HEADER, signature(key, self.clock.wall_ms() / 1_000, body.as_bytes()));
         }
         let response =
             request.body(body).send().await.map_err(|error| match http::transport_error(&error.without_url()) {
-                Refused::Later(why) => Refused::Later(self.secrets.hide(&why)),
+                SinkError::Temporary(reason) => SinkError::Temporary(self.secrets.redact(&reason)),
                 other => other,
             })?;
-        let checked = http::check_response_hiding(response, &self.secrets).await;
-        self.format.outcome(checked)
+        let checked = http::check_response_redacted(response, &self.secrets).await;
+        self.format.interpret_response(checked)
     }
 }
 
-fn signing_key(path: &Path) -> Result<MacKey, OpenError> {
-    let secret = secret(path)?;
+fn read_signing_key(path: &Path) -> Result<MacKey, OpenError> {
+    let secret = read_secret(path)?;
     if secret.len() < SECRET_SIZE_BYTES_MIN {
         let advice = format!("the file holds {} bytes: write at least {SECRET_SIZE_BYTES_MIN}", secret.len());
-        return Err(Invalid::new("secret", advice).into());
+        return Err(SettingError::new("secret", advice).into());
     }
     Ok(MacKey::from_bytes(secret.as_bytes()))
 }
 
 /// Formats a text as a string of structured fields (RFC 9651).
-fn quoted(text: &str) -> String {
+fn quote(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
@@ -140,32 +140,32 @@ pub fn signature(key: &MacKey, seconds: u64, body: &[u8]) -> String {
 }
 
 #[async_trait]
-impl Sink for Webhook {
+impl Sink for WebhookSink {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notification: &Notification) -> bool {
-        (self.wants.admit(notification) || self.format.ends_alerts(notification, &self.wants))
-            && self.format.reports(notification)
+    fn accepts(&self, notification: &Notification) -> bool {
+        (self.filter.matches(notification) || self.format.resolves_alerts(notification, &self.filter))
+            && self.format.should_send(notification)
     }
     fn can_page(&self) -> bool {
         true
     }
-    async fn test(&self, page: &Notification) -> Result<(), Refused> {
+    async fn send_test_page(&self, page: &Notification) -> Result<(), SinkError> {
         // People read every message in Slack, so it gets at most one test page a day.
-        if self.format != Format::Slack
-            || page.at_ms.abs_diff(self.tested_ms.load(Ordering::Relaxed)) >= model::duration::DAY_MS
+        if self.format != WebhookFormat::Slack
+            || page.at_ms.abs_diff(self.last_test_ms.load(Ordering::Relaxed)) >= model::duration::DAY_MS
         {
-            self.post(page).await?;
-            self.tested_ms.store(page.at_ms, Ordering::Relaxed);
+            self.deliver_one(page).await?;
+            self.last_test_ms.store(page.at_ms, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
-        for (taken, notification) in notifications.iter().enumerate() {
-            if let Err(refused) = self.post(notification).await {
-                return (taken, Err(refused));
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
+        for (accepted, notification) in notifications.iter().enumerate() {
+            if let Err(error) = self.deliver_one(notification).await {
+                return (accepted, Err(error));
             }
         }
         (notifications.len(), Ok(()))

@@ -2,8 +2,8 @@
 //!
 //! This module validates settings and opens sources. Each type of source is documented in its own module.
 
-use super::{Context, Source, badge, file, http, otlp, syslog};
-use crate::resource::{Invalid, OpenError, Resource};
+use super::{Source, SourceContext, badge, file, http, otlp, syslog};
+use crate::resource::{OpenError, Resource, SettingError};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -12,9 +12,9 @@ use std::path::Path;
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum SourceConfig {
     /// Syslog over UDP, TCP or TLS.
-    Syslog(syslog::SyslogConfig),
+    Syslog(syslog::SyslogSourceConfig),
     /// OpenTelemetry logs over gRPC and HTTP.
-    Otlp(otlp::OtlpConfig),
+    Otlp(otlp::OtlpSourceConfig),
     /// JSON over HTTP.
     Http(http::HttpConfig),
     /// Log files, followed across rotations.
@@ -25,24 +25,24 @@ pub enum SourceConfig {
 
 impl SourceConfig {
     /// Makes relative paths absolute, based on the folder of the topology file.
-    pub fn resolve(&mut self, folder: &Path) {
+    pub fn resolve_paths(&mut self, folder: &Path) {
         match self {
-            Self::Syslog(config) => config.tls.iter_mut().for_each(|tls| tls.resolve(folder)),
-            Self::Otlp(config) => config.tls.iter_mut().for_each(|tls| tls.resolve(folder)),
-            Self::Http(config) => config.resolve(folder),
-            Self::File(config) => file::resolve(&mut config.paths, folder),
-            Self::BadgeCsv(config) => file::resolve(&mut config.paths, folder),
+            Self::Syslog(config) => config.tls.iter_mut().for_each(|tls| tls.resolve_paths(folder)),
+            Self::Otlp(config) => config.tls.iter_mut().for_each(|tls| tls.resolve_paths(folder)),
+            Self::Http(config) => config.resolve_paths(folder),
+            Self::File(config) => file::resolve_patterns(&mut config.paths, folder),
+            Self::BadgeCsv(config) => file::resolve_patterns(&mut config.paths, folder),
         }
     }
 
     /// Returns all errors in the settings.
-    pub fn problems(&self) -> Vec<Invalid> {
+    pub fn validate(&self) -> Vec<SettingError> {
         match self {
-            Self::Syslog(config) => config.problems(),
-            Self::Otlp(config) => config.problems(),
-            Self::Http(config) => config.problems(),
-            Self::File(config) => config.problems(),
-            Self::BadgeCsv(config) => config.problems(),
+            Self::Syslog(config) => config.validate(),
+            Self::Otlp(config) => config.validate(),
+            Self::Http(config) => config.validate(),
+            Self::File(config) => config.validate(),
+            Self::BadgeCsv(config) => config.validate(),
         }
     }
 
@@ -71,14 +71,14 @@ impl SourceConfig {
     }
 
     /// Reads the token that clients must send, and returns its hash.
-    pub(crate) fn token(&self) -> Result<Option<blake3::Hash>, OpenError> {
-        if let Self::Http(config) = self { config.token() } else { Ok(None) }
+    pub(crate) fn token_hash(&self) -> Result<Option<blake3::Hash>, OpenError> {
+        if let Self::Http(config) = self { config.token_hash() } else { Ok(None) }
     }
 
     /// Opens sockets and checkpoints, but reads no events yet. `name` must stay the same across restarts.
-    pub async fn open(&self, name: &str, ctx: &Context) -> Result<Box<dyn Source>, OpenError> {
-        if let Some(problem) = self.problems().into_iter().next() {
-            return Err(problem.into());
+    pub async fn open(&self, name: &str, ctx: &SourceContext) -> Result<Box<dyn Source>, OpenError> {
+        if let Some(error) = self.validate().into_iter().next() {
+            return Err(error.into());
         }
         match self {
             Self::Syslog(config) => config.open(name, ctx).await,

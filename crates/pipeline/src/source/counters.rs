@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub const GAUGES: [&str; 3] = ["open", "files", "unread_files"];
 
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct SourceCounters {
     /// Events passed to the pipeline.
     pub events: AtomicU64,
     /// The size of these events, in bytes.
@@ -42,9 +42,9 @@ pub struct Counters {
     pub unread_files: AtomicU64,
 }
 
-impl Counters {
+impl SourceCounters {
     /// Returns all counters with their names.
-    pub fn read(&self) -> [(&'static str, u64); 15] {
+    pub fn snapshot(&self) -> [(&'static str, u64); 15] {
         [
             ("events", &self.events),
             ("bytes", &self.bytes),

@@ -5,26 +5,26 @@
 //! full, a source waits, and so does its peer.
 
 pub mod badge;
-mod closing;
+mod batcher;
 pub mod config;
 mod counters;
 pub mod file;
 #[cfg(fuzzing)]
 pub mod fuzz;
-mod handover;
 pub mod http;
 mod net;
 pub mod otlp;
+mod shutdown;
 pub mod syslog;
 mod web;
 
-pub use closing::Closing;
-pub(crate) use closing::Parked;
+pub(crate) use batcher::sender_address;
 pub use config::SourceConfig;
-pub use counters::{Counters, GAUGES};
-pub(crate) use handover::sender;
-pub use net::{CONNECTIONS_MAX, HANDSHAKE_TIME_MAX, PEER_CONNECTIONS_MAX};
-pub use web::{BODY_SIZE_BYTES, BODY_SIZE_BYTES_MAX};
+pub use counters::{GAUGES, SourceCounters};
+pub use net::{CONNECTIONS_MAX, HANDSHAKE_TIMEOUT, PEER_CONNECTIONS_MAX};
+pub(crate) use shutdown::ParkedSockets;
+pub use shutdown::SourceShutdown;
+pub use web::{BODY_SIZE_BYTES_DEFAULT, BODY_SIZE_BYTES_MAX};
 
 use bytes::Bytes;
 use encryption::FileCipher;
@@ -48,20 +48,20 @@ pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 
 /// Remembers the last line of a sender, to expand messages such as "last message repeated 3 times".
 #[derive(Debug, Default)]
-pub struct Last(Bytes);
+pub struct RepeatExpander(Bytes);
 
 /// The maximum length of a remembered line, in bytes.
-const LAST_BYTES_MAX: usize = 1024;
+const LAST_LINE_BYTES_MAX: usize = 1024;
 
-impl Last {
+impl RepeatExpander {
     /// Expands a syslog line into the lines that it stands for: itself, or copies of itself or of the previous line.
-    pub fn said(&mut self, line: Bytes) -> RepeatN<Bytes> {
-        match count_repeats(&line, &self.0, REPEATED_MAX.min(line.len())) {
+    pub fn expand(&mut self, line: Bytes) -> RepeatN<Bytes> {
+        match count_repeats(&line, &self.0, REPEATS_MAX.min(line.len())) {
             // `true`: the line reports repetitions of the previous one.
             (times, true) => repeat_n(self.0.clone(), times),
             (times, false) => {
                 // A copy, because the slice would keep the whole input buffer in memory.
-                self.0 = if line.len() > LAST_BYTES_MAX { Bytes::new() } else { Bytes::copy_from_slice(&line) };
+                self.0 = if line.len() > LAST_LINE_BYTES_MAX { Bytes::new() } else { Bytes::copy_from_slice(&line) };
                 repeat_n(line, times)
             }
         }
@@ -69,18 +69,18 @@ impl Last {
 
     /// Passes each event in a line or other record to `emit`. There is nearly always one, and never more than the
     /// record has bytes.
-    pub(crate) fn events(&mut self, kind: SourceKind, record: Bytes, mut take: impl FnMut(Bytes)) {
+    pub(crate) fn for_each_event(&mut self, kind: SourceKind, record: Bytes, mut emit: impl FnMut(Bytes)) {
         match kind {
-            SourceKind::Syslog => self.said(record).for_each(take),
-            SourceKind::Ndjson => ndjson::for_each_event(record, take),
-            _ => take(record),
+            SourceKind::Syslog => self.expand(record).for_each(emit),
+            SourceKind::Ndjson => ndjson::for_each_event(record, emit),
+            _ => emit(record),
         }
     }
 }
 
 /// A batch of events, in the order of their positions.
 #[derive(Debug, Default)]
-pub struct Batch {
+pub struct SourceBatch {
     pub events: Vec<RawEvent>,
     /// Inputs that could not be split into events.
     pub rejects: Vec<RejectedEvent>,
@@ -90,14 +90,14 @@ pub struct Batch {
 }
 
 /// Creates the bounded channel behind a source.
-pub fn channel() -> (mpsc::Sender<Batch>, mpsc::Receiver<Batch>) {
+pub fn channel() -> (mpsc::Sender<SourceBatch>, mpsc::Receiver<SourceBatch>) {
     mpsc::channel(CHANNEL_BATCHES_MAX)
 }
 
 /// The interface for sources of events.
 pub trait Source: Send + 'static {
     /// Returns the counters, which stay valid while the source runs.
-    fn counters(&self) -> Arc<Counters>;
+    fn counters(&self) -> Arc<SourceCounters>;
     /// Returns the addresses that the source listens on, with the actual ports.
     fn addresses(&self) -> Vec<SocketAddr> {
         Vec::new()
@@ -107,12 +107,12 @@ pub trait Source: Send + 'static {
         None
     }
     /// Sends events until the input ends or the receiver is dropped. Dropping the future stops the source immediately.
-    fn run(self: Box<Self>, out: mpsc::Sender<Batch>) -> BoxFuture<'static, std::io::Result<()>>;
+    fn run(self: Box<Self>, out: mpsc::Sender<SourceBatch>) -> BoxFuture<'static, std::io::Result<()>>;
 }
 
 /// The environment of a source.
 #[derive(Clone)]
-pub struct Context {
+pub struct SourceContext {
     /// The clock for times of receipt.
     pub clock: Arc<dyn Clock>,
     /// The folder for checkpoints, one file per source.
@@ -120,16 +120,16 @@ pub struct Context {
     /// The encryption of those files.
     pub files: FileCipher,
     /// The counters of the source, which continue when it is reopened.
-    pub counters: Arc<Counters>,
-    pub closing: Closing,
+    pub counters: Arc<SourceCounters>,
+    pub shutdown: SourceShutdown,
 }
 
-impl Context {
+impl SourceContext {
     /// Returns the path of a source's checkpoint file.
-    pub fn checkpoint(&self, name: &str) -> PathBuf {
+    pub fn checkpoint_path(&self, name: &str) -> PathBuf {
         self.folder.join(format!("{name}.checkpoint.json"))
     }
 }
 
 /// The maximum number of events that a message such as "repeated 3 times" can stand for.
-pub const REPEATED_MAX: usize = 100;
+pub const REPEATS_MAX: usize = 100;

@@ -1,14 +1,14 @@
 //! Diagrams of a topology: text for terminals, Mermaid for documents, DOT for Graphviz.
 
-use super::described;
-use super::parts::{BUILTIN_SOURCES, Kind, Topology};
+use super::properties;
+use super::types::{BUILTIN_SOURCES, ComponentKind, Topology};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
 /// The format of a diagram.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Format {
+pub enum DiagramFormat {
     /// Plain text with one line for each component.
     #[default]
     Text,
@@ -20,24 +20,24 @@ pub enum Format {
 
 struct Graph {
     /// The name, kind and type of each connected component.
-    nodes: Vec<(Arc<str>, Kind, String)>,
+    nodes: Vec<(Arc<str>, ComponentKind, String)>,
     /// The sending component, its output if it has several, and the receiving component.
     edges: Vec<(Arc<str>, Option<Arc<str>>, Arc<str>)>,
 }
 
-pub fn draw(topology: &Topology, format: Format) -> String {
+pub fn draw(topology: &Topology, format: DiagramFormat) -> String {
     let graph = Graph::new(topology);
     match format {
-        Format::Text => graph.text(),
-        Format::Mermaid => graph.mermaid(),
-        Format::Dot => graph.dot(),
+        DiagramFormat::Text => graph.to_text(),
+        DiagramFormat::Mermaid => graph.to_mermaid(),
+        DiagramFormat::Dot => graph.to_dot(),
     }
 }
 
 impl Graph {
     fn new(topology: &Topology) -> Self {
         let mut edges = Vec::new();
-        for (consumer, inputs) in topology.in_order() {
+        for (consumer, inputs) in topology.topological_order() {
             for input in inputs {
                 let output = input.name.split_once('.').map(|(_, output)| output.into());
                 edges.push((input.component().into(), output, Arc::clone(consumer)));
@@ -45,26 +45,26 @@ impl Graph {
         }
         let consumed: BTreeSet<Arc<str>> = edges.iter().map(|(from, _, _)| Arc::clone(from)).collect();
         let builtin = BUILTIN_SOURCES.into_iter().filter(|name| consumed.contains(*name));
-        let mut nodes: Vec<_> = builtin.map(|name| (name.into(), Kind::BuiltinSource, "own".to_owned())).collect();
+        let mut nodes: Vec<_> =
+            builtin.map(|name| (name.into(), ComponentKind::BuiltinSource, "own".to_owned())).collect();
         let sources = topology.sources.iter();
-        nodes.extend(
-            sources
-                .map(|source| (source.name.clone(), Kind::Source, described::source_type(&source.config).to_owned())),
-        );
-        for (name, _) in topology.in_order() {
+        nodes.extend(sources.map(|source| {
+            (source.name.clone(), ComponentKind::Source, properties::source_type(&source.config).to_owned())
+        }));
+        for (name, _) in topology.topological_order() {
             let transform = topology.transforms.iter().find(|transform| transform.name == *name);
             let sink = topology.sinks.iter().find(|sink| sink.name == *name);
             let (kind, type_name) = match (transform, sink.and_then(|sink| sink.config.as_ref())) {
-                (Some(transform), _) => (Kind::Transform, transform.config.type_name()),
-                (None, Some(config)) => (Kind::Sink, config.kind()),
-                (None, None) => (Kind::Sink, "own"),
+                (Some(transform), _) => (ComponentKind::Transform, transform.config.type_name()),
+                (None, Some(config)) => (ComponentKind::Sink, config.kind()),
+                (None, None) => (ComponentKind::Sink, "own"),
             };
             nodes.push((Arc::clone(name), kind, type_name.to_owned()));
         }
         Self { nodes, edges }
     }
 
-    fn text(&self) -> String {
+    fn to_text(&self) -> String {
         let mut text = String::new();
         for (name, kind, type_name) in &self.nodes {
             let to: Vec<String> = self
@@ -76,9 +76,9 @@ impl Graph {
                 })
                 .collect();
             let kind = match kind {
-                Kind::Source | Kind::BuiltinSource => "source",
-                Kind::Transform => "transform",
-                Kind::Sink => "sink",
+                ComponentKind::Source | ComponentKind::BuiltinSource => "source",
+                ComponentKind::Transform => "transform",
+                ComponentKind::Sink => "sink",
             };
             let arrow = if to.is_empty() { String::new() } else { format!(" → {}", to.join(", ")) };
             let _ = writeln!(text, "{kind:<9} {name} ({type_name}){arrow}");
@@ -86,13 +86,13 @@ impl Graph {
         text
     }
 
-    fn mermaid(&self) -> String {
+    fn to_mermaid(&self) -> String {
         let mut text = String::from("flowchart LR\n");
         for (name, kind, type_name) in &self.nodes {
             let (open, close) = match kind {
-                Kind::Source | Kind::BuiltinSource => ("([", "])"),
-                Kind::Transform => ("[", "]"),
-                Kind::Sink => ("[/", "/]"),
+                ComponentKind::Source | ComponentKind::BuiltinSource => ("([", "])"),
+                ComponentKind::Transform => ("[", "]"),
+                ComponentKind::Sink => ("[/", "/]"),
             };
             // The prefix avoids clashes with Mermaid's keywords, such as `end`.
             let _ = writeln!(text, "  n_{name}{open}\"{name}<br/>{type_name}\"{close}");
@@ -104,13 +104,13 @@ impl Graph {
         text
     }
 
-    fn dot(&self) -> String {
+    fn to_dot(&self) -> String {
         let mut text = String::from("digraph pipeline {\n  rankdir=LR;\n");
         for (name, kind, type_name) in &self.nodes {
             let shape = match kind {
-                Kind::Source | Kind::BuiltinSource => "ellipse",
-                Kind::Transform => "box",
-                Kind::Sink => "house",
+                ComponentKind::Source | ComponentKind::BuiltinSource => "ellipse",
+                ComponentKind::Transform => "box",
+                ComponentKind::Sink => "house",
             };
             let _ = writeln!(text, "  \"{name}\" [shape={shape}, label=\"{name}\\n{type_name}\"];");
         }

@@ -4,43 +4,48 @@
 //! Checking reads the files that transforms name; the caller opens sources and sinks.
 
 mod check;
-pub(crate) mod described;
 mod finding;
 pub mod graph;
-pub(crate) mod parts;
+pub(crate) mod properties;
 mod read;
+pub(crate) mod types;
 
-pub use check::{Finding, Problem};
-pub use parts::{
-    ALERTS, AUDIT, BUILTIN_SINKS, BUILTIN_SOURCES, COMPONENTS_MAX, COPIES_MAX, DETECTOR, FILE_BYTES_MAX, INCIDENTS,
-    Input, Kind, SinkEntry, SourceEntry, Topology, TransformEntry,
+pub use check::{TopologyFileError, TopologyFinding};
+pub(crate) use read::read_tests;
+pub use types::{
+    ALERTS, AUDIT, BUILTIN_SINKS, BUILTIN_SOURCES, COMPONENTS_MAX, COPIES_MAX, ComponentInput, ComponentKind, DETECTOR,
+    FILE_BYTES_MAX, INCIDENTS, SinkEntry, SourceEntry, Topology, TransformEntry,
 };
-pub(crate) use read::tests;
 
 use crate::resource::OpenError;
 use crate::source::SourceConfig;
 use crate::transform::TransformConfig;
-use crate::transform::enrich::Lists;
+use crate::transform::enrich::ListRegistry;
 use model::time::Clock;
-use parts::Lines;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::SettingLines;
 
 impl Topology {
     /// Reads and checks a topology. Returns all components that could be read, and the findings sorted by line. The
     /// topology may run only if there are no findings.
-    pub fn read(file: &str, text: &str, folder: PathBuf) -> (Self, Vec<Finding>) {
-        Self::read_with(file, text, folder, Lists::default())
+    pub fn read(file: &str, text: &str, folder: PathBuf) -> (Self, Vec<TopologyFinding>) {
+        Self::read_with_lists(file, text, folder, ListRegistry::default())
     }
 
     /// Like [`Self::read`], and opens the lists of transforms in `lists`.
-    pub fn read_with(file: &str, text: &str, folder: PathBuf, lists: Lists) -> (Self, Vec<Finding>) {
-        let (mut topology, mut findings) = read::read(file, text, folder);
+    pub fn read_with_lists(
+        file: &str,
+        text: &str,
+        folder: PathBuf,
+        lists: ListRegistry,
+    ) -> (Self, Vec<TopologyFinding>) {
+        let (mut topology, mut findings) = read::read_topology(file, text, folder);
         topology.lists = lists;
         let folder = topology.folder.clone();
-        topology.sources.iter_mut().for_each(|source| source.config.resolve(&folder));
-        topology.sinks.iter_mut().flat_map(|sink| &mut sink.config).for_each(|config| config.resolve(&folder));
+        topology.sources.iter_mut().for_each(|source| source.config.resolve_paths(&folder));
+        topology.sinks.iter_mut().flat_map(|sink| &mut sink.config).for_each(|config| config.resolve_paths(&folder));
         topology.connect_to_detector();
         check::check(&topology, file, &mut findings);
         findings.sort();
@@ -49,14 +54,14 @@ impl Topology {
     }
 
     /// Reads the secrets and certificates that sources and sinks name, and reports those that cannot be used.
-    pub fn look(&self, file: &str, clock: &Arc<dyn Clock>) -> Vec<Finding> {
+    pub fn check_secrets(&self, file: &str, clock: &Arc<dyn Clock>) -> Vec<TopologyFinding> {
         let sources = self.sources.iter().map(|source| (&source.name, source.line, source.config.check_secrets()));
         let configured = self.sinks.iter().filter_map(|sink| Some((sink, sink.config.as_ref()?)));
         let sinks = configured.map(|(sink, config)| (&sink.name, sink.line, config.check_secrets(clock)));
         let broken = sources.chain(sinks).filter_map(|(name, line, result)| Some((name, line, result.err()?)));
-        let finding = |(name, line, why): (&Arc<str>, u32, OpenError)| {
-            let problem = Problem::DoesNotOpen { why: why.to_string() };
-            Finding { file: file.into(), line: line.max(1), component: Some(Arc::clone(name)), problem }
+        let finding = |(name, line, error): (&Arc<str>, u32, OpenError)| {
+            let problem = TopologyFileError::OpenFailed { reason: error.to_string() };
+            TopologyFinding { file: file.into(), line: line.max(1), component: Some(Arc::clone(name)), problem }
         };
         broken.map(finding).collect()
     }
@@ -67,13 +72,13 @@ impl Topology {
             topology.consumers().any(|(_, inputs)| inputs.iter().any(|input| input.name == *name))
         };
         let unused = self.sources.iter().map(|source| Arc::clone(&source.name)).filter(|name| !is_used(name, self));
-        let unused: Vec<Input> = unused.map(|name| Input { name, line: 0 }).collect();
+        let unused: Vec<ComponentInput> = unused.map(|name| ComponentInput { name, line: 0 }).collect();
         match self.sinks.iter_mut().find(|sink| &*sink.name == DETECTOR) {
             Some(detector) => detector.inputs.extend(unused),
             None if unused.is_empty() => {}
             None => {
                 let name = DETECTOR.into();
-                let lines = Lines::new();
+                let lines = SettingLines::new();
                 let inputs = unused;
                 self.sinks.push(SinkEntry {
                     name,
@@ -93,7 +98,7 @@ impl Topology {
         let mut warnings = Vec::new();
         for source in &self.sources {
             let mut warn = |text: &str| warnings.push(format!("{}: warning: {} {text}", source.line, source.name));
-            if self.lacks_exchange(source) {
+            if self.is_missing_exchange(source) {
                 warn(
                     "seems to have records of calls, but no transform `exchange`: directions are guessed, and a cluster from an earlier release counts each record as a call; run `holdfast pipeline describe`, or set join_calls = true in [sinks.detector]",
                 );
@@ -122,7 +127,7 @@ impl Topology {
     /// Returns the names of a source and of the transforms and sinks behind it.
     fn downstream<'a>(&'a self, source: &'a str) -> BTreeSet<&'a str> {
         let mut reached = BTreeSet::from([source]);
-        for (consumer, inputs) in self.in_order() {
+        for (consumer, inputs) in self.topological_order() {
             if inputs.iter().any(|input| reached.contains(input.component())) {
                 reached.insert(consumer);
             }
@@ -135,29 +140,30 @@ impl Topology {
     }
 
     /// Returns whether a source follows files that are named like records of calls, and nothing says how to join them.
-    fn lacks_exchange(&self, source: &SourceEntry) -> bool {
+    fn is_missing_exchange(&self, source: &SourceEntry) -> bool {
         let SourceConfig::File(file) = &source.config else { return false };
         let has_calls =
             file.paths.iter().any(|path| path.ends_with("Master.csv") || path.to_string_lossy().contains("cdr"));
-        let behind = self.downstream(&source.name);
-        let is_exchange = |one: &TransformEntry| matches!(one.config, TransformConfig::Exchange(_));
-        let is_described = self.transforms.iter().any(|one| is_exchange(one) && behind.contains(&*one.name));
-        has_calls && !is_described && self.join_calls.is_none()
+        let downstream = self.downstream(&source.name);
+        let is_exchange = |transform: &TransformEntry| matches!(transform.config, TransformConfig::Exchange(_));
+        let has_exchange =
+            self.transforms.iter().any(|transform| is_exchange(transform) && downstream.contains(&*transform.name));
+        has_calls && !has_exchange && self.join_calls.is_none()
     }
 
     /// Returns all transforms and sinks with their inputs.
-    pub fn consumers(&self) -> impl Iterator<Item = (&Arc<str>, &[Input])> {
+    pub fn consumers(&self) -> impl Iterator<Item = (&Arc<str>, &[ComponentInput])> {
         let transforms = self.transforms.iter().map(|transform| (&transform.name, transform.inputs.as_slice()));
         transforms.chain(self.sinks.iter().map(|sink| (&sink.name, sink.inputs.as_slice())))
     }
 
     /// Returns transforms and sinks in topological order. Leaves out components in a cycle or behind one.
-    pub fn in_order(&self) -> Vec<(&Arc<str>, &[Input])> {
+    pub fn topological_order(&self) -> Vec<(&Arc<str>, &[ComponentInput])> {
         let mut waiting: Vec<_> = self.consumers().collect();
         // Each pass places the consumers whose inputs are all sources or placed. A pass that places none is the last.
-        let mut order: Vec<(&Arc<str>, &[Input])> = Vec::with_capacity(waiting.len());
+        let mut order: Vec<(&Arc<str>, &[ComponentInput])> = Vec::with_capacity(waiting.len());
         loop {
-            let before = waiting.len();
+            let count_before = waiting.len();
             waiting.retain(|(name, inputs)| {
                 let is_placed = |component: &str| {
                     let is_transform = self.transforms.iter().any(|transform| *transform.name == *component);
@@ -169,7 +175,7 @@ impl Topology {
                 }
                 !ready
             });
-            if waiting.len() == before {
+            if waiting.len() == count_before {
                 return order;
             }
         }
@@ -177,10 +183,10 @@ impl Topology {
 
     /// Returns whether events of a stream are read again after a crash, in order, so that duplicates can be detected by
     /// position. The source's name is taken from the stream's, `NODE.SOURCE@…`.
-    pub fn is_read_again(&self, stream: &str) -> bool {
+    pub fn is_replayable(&self, stream: &str) -> bool {
         let name = stream.split(['@', '#']).next().unwrap_or(stream);
         let name = name.split_once('.').map_or(name, |(_, name)| name);
-        self.sources.iter().any(|source| *source.name == *name && described::is_read_again(&source.config))
+        self.sources.iter().any(|source| *source.name == *name && properties::is_replayable(&source.config))
     }
 
     /// Returns whether a component or an output has this name.
@@ -189,16 +195,16 @@ impl Topology {
     }
 
     /// Returns every name that can be an input, with its component's kind: `component`, or `component.output` if named.
-    pub fn outputs(&self) -> impl Iterator<Item = (Arc<str>, Kind)> {
-        let builtin = BUILTIN_SOURCES.into_iter().map(|name| (Arc::from(name), Kind::BuiltinSource));
-        let sources = self.sources.iter().map(|source| (Arc::clone(&source.name), Kind::Source));
+    pub fn outputs(&self) -> impl Iterator<Item = (Arc<str>, ComponentKind)> {
+        let builtin = BUILTIN_SOURCES.into_iter().map(|name| (Arc::from(name), ComponentKind::BuiltinSource));
+        let sources = self.sources.iter().map(|source| (Arc::clone(&source.name), ComponentKind::Source));
         let transforms = self.transforms.iter().flat_map(|transform| {
             let outputs = transform.config.outputs();
             let names: Vec<Arc<str>> = match outputs.is_empty() {
                 true => vec![Arc::clone(&transform.name)],
                 false => outputs.iter().map(|output| format!("{}.{output}", transform.name).into()).collect(),
             };
-            names.into_iter().map(|name| (name, Kind::Transform))
+            names.into_iter().map(|name| (name, ComponentKind::Transform))
         });
         builtin.chain(sources).chain(transforms)
     }

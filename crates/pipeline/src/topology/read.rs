@@ -1,10 +1,10 @@
 //! The parser of topology files. It keeps the line of each component. An invalid component does not affect others.
 
-use super::check::name_problem;
-use super::finding::{Finding, Problem};
-use super::parts::{
-    BUILTIN_SINKS, CASES_MAX, COMPONENTS_MAX, Case, FILE_BYTES_MAX, Input, Lines, SinkEntry, SourceEntry, Topology,
-    TransformEntry,
+use super::check::check_name;
+use super::finding::{TopologyFileError, TopologyFinding};
+use super::types::{
+    BUILTIN_SINKS, COMPONENTS_MAX, ComponentInput, FILE_BYTES_MAX, SettingLines, SinkEntry, SourceEntry,
+    TEST_CASES_MAX, Topology, TopologyTest, TransformEntry,
 };
 use serde::de::DeserializeOwned;
 use std::ops::Range;
@@ -13,20 +13,20 @@ use std::sync::Arc;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, ValueDeserializer};
 
-type Value<'a> = Spanned<DeValue<'a>>;
+type SpannedValue<'a> = Spanned<DeValue<'a>>;
 
-pub(super) fn read(file: &str, text: &str, folder: PathBuf) -> (Topology, Vec<Finding>) {
-    let mut parser = Parser { file, text, findings: Vec::new() };
+pub(super) fn read_topology(file: &str, text: &str, folder: PathBuf) -> (Topology, Vec<TopologyFinding>) {
+    let mut parser = TopologyParser { file, text, findings: Vec::new() };
     let mut topology = Topology { folder, ..Topology::default() };
     if text.len() > FILE_BYTES_MAX {
-        parser.report(1, None, Problem::TooLarge);
+        parser.report(1, None, TopologyFileError::TooLarge);
         return (topology, parser.findings);
     }
     match DeTable::parse(text) {
-        Ok(table) => parser.file(table.into_inner(), &mut topology),
+        Ok(table) => parser.parse_sections(table.into_inner(), &mut topology),
         Err(error) => {
-            let line = parser.line(error.span().unwrap_or_default());
-            parser.report(line, None, Problem::NotToml { why: error.message().to_owned() });
+            let line = parser.line_at(error.span().unwrap_or_default());
+            parser.report(line, None, TopologyFileError::NotToml { reason: error.message().to_owned() });
         }
     }
     // Restores the order of the file; the parser sorts by name.
@@ -37,74 +37,84 @@ pub(super) fn read(file: &str, text: &str, folder: PathBuf) -> (Topology, Vec<Fi
 }
 
 /// Reads a file that contains only tests. Returns them with all errors found.
-pub(crate) fn tests(file: &str, text: &str) -> (Vec<Case>, Vec<Finding>) {
-    let (topology, mut findings) = read(file, text, PathBuf::new());
+pub(crate) fn read_tests(file: &str, text: &str) -> (Vec<TopologyTest>, Vec<TopologyFinding>) {
+    let (topology, mut findings) = read_topology(file, text, PathBuf::new());
     let only_tests = topology.sources.is_empty() && topology.transforms.is_empty() && topology.sinks.is_empty();
     if !only_tests {
-        findings.push(Finding { file: file.into(), line: 1, component: None, problem: Problem::NotOnlyTests });
+        findings.push(TopologyFinding {
+            file: file.into(),
+            line: 1,
+            component: None,
+            problem: TopologyFileError::ComponentsInTestFile,
+        });
     }
     (topology.tests, findings)
 }
 
-struct Parser<'t> {
+struct TopologyParser<'t> {
     file: &'t str,
     text: &'t str,
-    findings: Vec<Finding>,
+    findings: Vec<TopologyFinding>,
 }
 
-impl<'t> Parser<'t> {
-    fn report(&mut self, line: u32, component: Option<&str>, problem: Problem) {
-        self.findings.push(Finding { file: self.file.into(), line, component: component.map(Into::into), problem });
+impl<'t> TopologyParser<'t> {
+    fn report(&mut self, line: u32, component: Option<&str>, error: TopologyFileError) {
+        self.findings.push(TopologyFinding {
+            file: self.file.into(),
+            line,
+            component: component.map(Into::into),
+            problem: error,
+        });
     }
 
     /// Returns the line, from 1, in which a span begins.
-    fn line(&self, span: Range<usize>) -> u32 {
+    fn line_at(&self, span: Range<usize>) -> u32 {
         let before = self.text.as_bytes().get(..span.start).unwrap_or_default();
         u32::try_from(before.iter().filter(|byte| **byte == b'\n').count()).unwrap_or(u32::MAX - 1) + 1
     }
 
-    fn file(&mut self, root: DeTable<'t>, topology: &mut Topology) {
+    fn parse_sections(&mut self, root: DeTable<'t>, topology: &mut Topology) {
         let mut count = 0;
         for (key, value) in root {
-            let line = self.line(key.span());
+            let line = self.line_at(key.span());
             let section = key.into_inner();
             if section == "tests" {
-                topology.tests = self.tests(value);
+                topology.tests = self.parse_tests(value);
                 continue;
             }
             if !["sources", "transforms", "sinks"].contains(&section.as_ref()) {
-                self.report(line, None, Problem::UnknownSection { name: section.into_owned() });
+                self.report(line, None, TopologyFileError::UnknownSection { name: section.into_owned() });
                 continue;
             }
             let DeValue::Table(components) = value.into_inner() else {
-                self.report(line, None, Problem::NotATable { name: section.into_owned() });
+                self.report(line, None, TopologyFileError::NotATable { name: section.into_owned() });
                 continue;
             };
             for (name, value) in components {
-                let line = self.line(name.span());
+                let line = self.line_at(name.span());
                 let name: Arc<str> = name.into_inner().as_ref().into();
                 count += 1;
                 if count > COMPONENTS_MAX {
-                    self.report(line, Some(&name), Problem::TooMany);
+                    self.report(line, Some(&name), TopologyFileError::TooMany);
                     return;
                 }
                 let DeValue::Table(table) = value.get_ref() else {
-                    self.report(line, Some(&name), Problem::NotATable { name: name.to_string() });
+                    self.report(line, Some(&name), TopologyFileError::NotATable { name: name.to_string() });
                     continue;
                 };
-                if let Some(problem) = name_problem(&name, &section) {
-                    self.report(line, Some(&name), problem);
+                if let Some(error) = check_name(&name, &section) {
+                    self.report(line, Some(&name), error);
                     continue;
                 }
                 // A component with invalid settings is left out. The checks of connections are then skipped, because
                 // they would blame the components that read from it.
-                self.component(&section, &name, line, table.clone(), value.span(), topology);
+                self.parse_component(&section, &name, line, table.clone(), value.span(), topology);
             }
         }
     }
 
     /// Adds a component. Removes the common keys from `table` first, and parses the rest as the settings of its type.
-    fn component(
+    fn parse_component(
         &mut self,
         section: &str,
         name: &Arc<str>,
@@ -114,45 +124,49 @@ impl<'t> Parser<'t> {
         topology: &mut Topology,
     ) {
         // The detector gets the sources that nothing else reads.
-        let needs_none = section == "sources" || BUILTIN_SINKS.contains(&&**name) && !table.contains_key("inputs");
-        let inputs = if needs_none { Some(Vec::new()) } else { self.inputs(name, line, &mut table) };
+        let needs_no_inputs = section == "sources" || BUILTIN_SINKS.contains(&&**name) && !table.contains_key("inputs");
+        let inputs = if needs_no_inputs { Some(Vec::new()) } else { self.parse_inputs(name, line, &mut table) };
         let buffer = match section {
             "transforms" => None,
-            _ => table.remove("buffer").and_then(|value| self.config(name, line, value)),
+            _ => table.remove("buffer").and_then(|value| self.parse_config(name, line, value)),
         };
-        let lines = self.lines(&table);
+        let lines = self.setting_lines(&table);
         let tenant = match section {
-            "sources" => table.remove("tenant").and_then(|value| self.tenant(name, value)),
+            "sources" => table.remove("tenant").and_then(|value| self.parse_tenant(name, value)),
             _ => None,
         };
         let name = Arc::clone(name);
         if section == "sinks" && BUILTIN_SINKS.contains(&&*name) {
-            topology.join_calls = table.remove("join_calls").and_then(|value| self.config(&name, line, value));
+            topology.join_calls = table.remove("join_calls").and_then(|value| self.parse_config(&name, line, value));
             for (key, _) in &table {
-                let line = self.line(key.span());
-                self.report(line, Some(&name), Problem::BuiltinSinkSetting { key: key.get_ref().to_string() });
+                let line = self.line_at(key.span());
+                self.report(
+                    line,
+                    Some(&name),
+                    TopologyFileError::BuiltinSinkSetting { key: key.get_ref().to_string() },
+                );
             }
             let inputs = inputs.unwrap_or_default();
             topology.sinks.push(SinkEntry { name, line, inputs, config: None, buffer, recipient: None, lines });
             return;
         }
         let recipient = match section {
-            "sinks" => table.remove("recipient").and_then(|value| self.config::<String>(&name, line, value)),
+            "sinks" => table.remove("recipient").and_then(|value| self.parse_config::<String>(&name, line, value)),
             _ => None,
         };
         let settings = Spanned::new(span, DeValue::Table(table));
         match section {
             "sources" => {
-                let Some(config) = self.config(&name, line, settings) else { return };
+                let Some(config) = self.parse_config(&name, line, settings) else { return };
                 topology.sources.push(SourceEntry { name, line, config, buffer, tenant, lines });
             }
             "transforms" => {
-                let Some(config) = self.config(&name, line, settings) else { return };
+                let Some(config) = self.parse_config(&name, line, settings) else { return };
                 let inputs = inputs.unwrap_or_default();
                 topology.transforms.push(TransformEntry { name, line, inputs, config, lines });
             }
             _ => {
-                let Some(config) = self.config(&name, line, settings) else { return };
+                let Some(config) = self.parse_config(&name, line, settings) else { return };
                 let inputs = inputs.unwrap_or_default();
                 let config = Some(config);
                 topology.sinks.push(SinkEntry { name, line, inputs, config, buffer, recipient, lines });
@@ -160,77 +174,81 @@ impl<'t> Parser<'t> {
         }
     }
 
-    fn tenant(&mut self, name: &str, value: Value<'t>) -> Option<Arc<str>> {
-        let line = self.line(value.span());
+    fn parse_tenant(&mut self, name: &str, value: SpannedValue<'t>) -> Option<Arc<str>> {
+        let line = self.line_at(value.span());
         match value.get_ref() {
             DeValue::String(tenant) if model::schema::check_name(tenant).is_ok() => Some(tenant.as_ref().into()),
             _ => {
-                self.report(line, Some(name), Problem::BadTenant);
+                self.report(line, Some(name), TopologyFileError::InvalidTenant);
                 None
             }
         }
     }
 
-    fn inputs(&mut self, name: &str, line: u32, table: &mut DeTable<'t>) -> Option<Vec<Input>> {
+    fn parse_inputs(&mut self, name: &str, line: u32, table: &mut DeTable<'t>) -> Option<Vec<ComponentInput>> {
         let Some(value) = table.remove("inputs") else {
-            self.report(line, Some(name), Problem::NoInputs);
+            self.report(line, Some(name), TopologyFileError::MissingInputs);
             return None;
         };
-        let at = self.line(value.span());
+        let inputs_line = self.line_at(value.span());
         let DeValue::Array(values) = value.get_ref() else {
-            self.report(at, Some(name), Problem::BadInputs);
+            self.report(inputs_line, Some(name), TopologyFileError::InvalidInputs);
             return None;
         };
         let mut inputs = Vec::new();
         for value in values.iter() {
-            let line = self.line(value.span());
+            let line = self.line_at(value.span());
             match value.get_ref() {
-                DeValue::String(input) => inputs.push(Input { name: input.as_ref().into(), line }),
-                _ => self.report(line, Some(name), Problem::BadInputs),
+                DeValue::String(input) => inputs.push(ComponentInput { name: input.as_ref().into(), line }),
+                _ => self.report(line, Some(name), TopologyFileError::InvalidInputs),
             }
         }
         if inputs.is_empty() {
-            self.report(at, Some(name), Problem::NoInputs);
+            self.report(inputs_line, Some(name), TopologyFileError::MissingInputs);
         }
         Some(inputs)
     }
 
     /// Reads a component's settings. Reports an error at the line of the key that it names, if it names one.
-    fn config<T: DeserializeOwned>(&mut self, name: &str, line: u32, value: Value<'t>) -> Option<T> {
-        let keys = value.get_ref().as_table().map(|table| self.lines(table)).unwrap_or_default();
+    fn parse_config<T: DeserializeOwned>(&mut self, name: &str, line: u32, value: SpannedValue<'t>) -> Option<T> {
+        let keys = value.get_ref().as_table().map(|table| self.setting_lines(table)).unwrap_or_default();
         let table_span = value.span();
         match T::deserialize(ValueDeserializer::from(value)) {
             Ok(config) => Some(config),
             Err(error) => {
-                let why = error.message().to_owned();
+                let reason = error.message().to_owned();
                 // The message names the wrong key first, and possible keys after it.
-                let mentions = keys.iter().filter_map(|(key, line)| Some((why.find(&format!("`{key}`"))?, *line)));
-                let named = mentions.min().map(|(_, line)| line);
-                let exact = error.span().filter(|span| *span != table_span).map(|span| self.line(span));
-                self.report(named.or(exact).unwrap_or(line), Some(name), Problem::BadSettings { why });
+                let mentions = keys.iter().filter_map(|(key, line)| Some((reason.find(&format!("`{key}`"))?, *line)));
+                let key_line = mentions.min().map(|(_, line)| line);
+                let span_line = error.span().filter(|span| *span != table_span).map(|span| self.line_at(span));
+                self.report(
+                    key_line.or(span_line).unwrap_or(line),
+                    Some(name),
+                    TopologyFileError::InvalidSettings { reason },
+                );
                 None
             }
         }
     }
 
-    fn lines(&self, table: &DeTable<'t>) -> Lines {
-        table.iter().map(|(key, _)| (key.get_ref().to_string(), self.line(key.span()))).collect()
+    fn setting_lines(&self, table: &DeTable<'t>) -> SettingLines {
+        table.iter().map(|(key, _)| (key.get_ref().to_string(), self.line_at(key.span()))).collect()
     }
 
-    fn tests(&mut self, value: Value<'t>) -> Vec<Case> {
+    fn parse_tests(&mut self, value: SpannedValue<'t>) -> Vec<TopologyTest> {
         let DeValue::Array(values) = value.get_ref() else {
-            let line = self.line(value.span());
-            self.report(line, None, Problem::BadTests);
+            let line = self.line_at(value.span());
+            self.report(line, None, TopologyFileError::InvalidTests);
             return Vec::new();
         };
         let mut tests = Vec::new();
         for value in values.iter() {
-            let line = self.line(value.span());
-            if tests.len() >= CASES_MAX {
-                self.report(line, None, Problem::TooMany);
+            let line = self.line_at(value.span());
+            if tests.len() >= TEST_CASES_MAX {
+                self.report(line, None, TopologyFileError::TooMany);
                 break;
             }
-            if let Some(mut case) = self.config::<Case>("tests", line, value.clone()) {
+            if let Some(mut case) = self.parse_config::<TopologyTest>("tests", line, value.clone()) {
                 case.line = line;
                 tests.push(case);
             }

@@ -15,14 +15,14 @@ use serde_json::{Map, Value, json};
 pub struct ConditionConfig(Map<String, Value>);
 
 #[derive(Clone, Debug)]
-pub struct Condition {
+pub struct RecordCondition {
     names: FieldNames,
     rule: Rule,
 }
 
 /// The reason why a condition is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadCondition {
+pub enum ConditionConfigError {
     #[error("the condition is empty: give it fields, such as {{ \"user.name\" = \"ann\" }}")]
     Empty,
     /// A field of a selection is next to whole selections.
@@ -37,7 +37,7 @@ impl ConditionConfig {
     ///
     /// # Errors
     /// The condition is invalid.
-    pub fn open(&self) -> Result<Condition, BadCondition> {
+    pub fn compile(&self) -> Result<RecordCondition, ConditionConfigError> {
         let selections = self.0.iter().filter(|(name, _)| *name != "condition");
         let is_selection = |value: &Value| match value {
             Value::Object(_) => true,
@@ -48,9 +48,9 @@ impl ConditionConfig {
         let has_selection = selections.clone().any(|(_, value)| is_selection(value));
         // Bare fields form one selection. Several selections without a `condition` must all match.
         let body = match (bare_field, has_selection, self.0.contains_key("condition")) {
-            (None, false, _) => return Err(BadCondition::Empty),
+            (None, false, _) => return Err(ConditionConfigError::Empty),
             (Some(_), false, false) => json!({"selection": self.0, "condition": "selection"}),
-            (Some((name, _)), true, false) => return Err(BadCondition::Mixed(name.clone())),
+            (Some((name, _)), true, false) => return Err(ConditionConfigError::Mixed(name.clone())),
             (_, _, true) => Value::Object(self.0.clone()),
             (None, true, false) => {
                 let mut body = self.0.clone();
@@ -63,26 +63,26 @@ impl ConditionConfig {
         let mut names = FieldNames::default();
         let (documents, errors) = sigma::parse(&"condition".into(), &text, &mut names);
         match (documents.into_iter().next(), errors.into_iter().next()) {
-            (Some(RuleDocument::Rule(rule)), None) => Ok(Condition { names, rule }),
-            (_, Some(error)) => Err(BadCondition::Sigma(error.reason)),
-            _ => Err(BadCondition::Empty),
+            (Some(RuleDocument::Rule(rule)), None) => Ok(RecordCondition { names, rule }),
+            (_, Some(error)) => Err(ConditionConfigError::Sigma(error.reason)),
+            _ => Err(ConditionConfigError::Empty),
         }
     }
 }
 
-impl Condition {
-    pub fn holds(&self, record: &Record) -> bool {
-        self.holds_for(&viewed(record))
+impl RecordCondition {
+    pub fn matches(&self, record: &Record) -> bool {
+        self.matches_event(&view_as_event(record))
     }
 
-    /// Returns whether the condition holds for an event from [`viewed`], which several conditions can share.
-    pub fn holds_for(&self, event: &Event) -> bool {
+    /// Returns whether the condition holds for an event from [`view_as_event`], which several conditions can share.
+    pub fn matches_event(&self, event: &Event) -> bool {
         self.rule.matches(&EventView::new(&self.names, event))
     }
 }
 
 /// Wraps the view and the line of a record in an otherwise empty event, because Sigma rules match events.
-pub fn viewed(record: &Record) -> Event {
+pub fn view_as_event(record: &Record) -> Event {
     Event {
         id: EventId::from_bytes([0; 16]),
         position: None,
@@ -112,13 +112,13 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(condition: &str, fields: Value, raw: &'static str, expect: bool) {
+    fn check(condition: &str, fields: Value, raw: &'static str, expected: bool) {
         let config: ConditionConfig = toml::from_str(condition).unwrap();
-        assert_eq!(config.open().unwrap().holds(&record(fields, raw)), expect, "{condition}");
+        assert_eq!(config.compile().unwrap().matches(&record(fields, raw)), expected, "{condition}");
     }
 
     #[test]
-    fn conditions_are_sigma_s() {
+    fn conditions_follow_sigma_semantics() {
         let event = || json!({"user": {"name": "adm-1"}, "severity_id": 4, "src": "10.1.2.3"});
         check("severity_id = [4, 5]", event(), "", true);
         check("'user.name|startswith' = 'ADM'\nseverity_id = 4", event(), "", true);
@@ -134,11 +134,11 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_that_cannot_be_meant_is_refused() {
-        let reason = |text: &str| toml::from_str::<ConditionConfig>(text).unwrap().open().unwrap_err();
-        assert_eq!(reason(""), BadCondition::Empty);
-        assert_eq!(reason("x = 1\na = { b = 2 }"), BadCondition::Mixed("x".into()));
-        assert!(matches!(reason("a = { b = 2 }\ncondition = 'c'"), BadCondition::Sigma(_)));
-        assert!(matches!(reason("'a|re' = '('"), BadCondition::Sigma(_)));
+    fn invalid_condition_is_rejected() {
+        let error_for = |text: &str| toml::from_str::<ConditionConfig>(text).unwrap().compile().unwrap_err();
+        assert_eq!(error_for(""), ConditionConfigError::Empty);
+        assert_eq!(error_for("x = 1\na = { b = 2 }"), ConditionConfigError::Mixed("x".into()));
+        assert!(matches!(error_for("a = { b = 2 }\ncondition = 'c'"), ConditionConfigError::Sigma(_)));
+        assert!(matches!(error_for("'a|re' = '('"), ConditionConfigError::Sigma(_)));
     }
 }

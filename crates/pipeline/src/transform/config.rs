@@ -1,6 +1,6 @@
 //! Settings of transforms in the topology file.
 
-use super::{BadTransform, Transform, enrich, exchange, filter, normalise, parse, redact, route, sample};
+use super::{Transform, TransformOpenError, enrich, exchange, filter, normalise, parse, redact, route, sample};
 use serde::Deserialize;
 use std::path::Path;
 use std::sync::Arc;
@@ -28,14 +28,14 @@ pub enum TransformConfig {
 }
 
 /// The names of all transforms, for messages.
-pub const TYPES: [&str; 8] = ["parse", "normalise", "enrich", "filter", "route", "redact", "sample", "exchange"];
+pub const TYPE_NAMES: [&str; 8] = ["parse", "normalise", "enrich", "filter", "route", "redact", "sample", "exchange"];
 
 impl TransformConfig {
     /// Compiles the transform. Paths of files are relative to `folder`.
     ///
     /// # Errors
     /// The settings are invalid, or a file cannot be used.
-    pub fn open(&self, folder: &Path) -> Result<Box<dyn Transform>, BadTransform> {
+    pub fn open(&self, folder: &Path) -> Result<Box<dyn Transform>, TransformOpenError> {
         Ok(match self {
             Self::Parse(config) => Box::new(config.open()?),
             Self::Normalise(config) => Box::new(config.open()?),

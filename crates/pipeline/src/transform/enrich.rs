@@ -11,27 +11,27 @@ mod mmdb;
 mod numbers;
 mod prefixes;
 mod ranges;
-mod shape;
+mod settings;
 
-pub use file::{ListFile, Lists};
-pub use shape::Matches;
+pub use file::{ListFile, ListRegistry};
+pub use settings::MatchMode;
 
-use super::{BadTransform, Outputs, Transform};
+use super::{Transform, TransformOpenError, TransformOutput};
 use crate::record::Record;
 use events::RejectReason;
 use events::event::FIELDS_MAX;
-use index::Row;
-use list::List;
+use index::ListRow;
+use list::LookupList;
 use serde::Deserialize;
 use serde_json::Value;
-use shape::{LISTED, Shape};
+use settings::{LISTED_COLUMN, ListSettings};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The countries that Tor and IP2Location give to addresses that have none.
 const NO_COUNTRY: [&str; 2] = ["??", "-"];
 /// The fields in which a number has a `+` if it is international, and is otherwise as it was dialled.
-const DIALLED: [&str; 3] = ["call.destination", "call.caller", "call.dialled.number"];
+const DIALLED_NUMBER_FIELDS: [&str; 3] = ["call.destination", "call.caller", "call.dialled.number"];
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -56,49 +56,55 @@ pub struct EnrichConfig {
     #[serde(default)]
     numbers: Vec<String>,
     #[serde(default)]
-    matches: Matches,
+    matches: MatchMode,
     /// Whether the list may lose most or all of its rows at once.
     #[serde(default)]
     may_shrink: bool,
 }
 
 impl EnrichConfig {
-    pub(super) fn open(&self, folder: &Path) -> Result<Enrich, BadTransform> {
-        self.open_in(folder, &Lists::default())
+    pub(super) fn open(&self, folder: &Path) -> Result<EnrichTransform, TransformOpenError> {
+        self.open_with_lists(folder, &ListRegistry::default())
     }
 
     /// Opens the transform with one of `lists`, which is added to them if it is new.
-    pub(crate) fn open_in(&self, folder: &Path, lists: &Lists) -> Result<Enrich, BadTransform> {
+    pub(crate) fn open_with_lists(
+        &self,
+        folder: &Path,
+        lists: &ListRegistry,
+    ) -> Result<EnrichTransform, TransformOpenError> {
         let Self { list, key, key_end, header, field, into, columns, numbers, matches, may_shrink } = self.clone();
         let prefix = format!("{into}.");
-        if key_end.is_some() && matches != Matches::Network {
-            return Err(BadTransform::Setting { key: "key_end", why: "is for matches = \"network\"" });
+        if key_end.is_some() && matches != MatchMode::Network {
+            return Err(TransformOpenError::Setting { key: "key_end", reason: "is for matches = \"network\"" });
         }
         // A database does not list its columns, so all fields below `into` would be cleared.
         if list::is_database(&list.to_string_lossy()) && columns.is_empty() && field.starts_with(&prefix) {
-            return Err(BadTransform::Setting { key: "columns", why: "is needed if `into` has other fields" });
+            return Err(TransformOpenError::Setting { key: "columns", reason: "is needed if `into` has other fields" });
         }
-        let shape = Shape { key, key_end, header, columns, numbers, matches, may_shrink, ..Shape::default() };
-        Ok(Enrich { field, prefix, file: lists.open(&folder.join(list), shape)? })
+        let settings =
+            ListSettings { key, key_end, header, columns, numbers, matches, may_shrink, ..ListSettings::default() };
+        Ok(EnrichTransform { field, prefix, file: lists.open(&folder.join(list), settings)? })
     }
 }
 
-pub struct Enrich {
+pub struct EnrichTransform {
     field: String,
     /// The beginning of the names of the added fields.
     prefix: String,
     file: Arc<ListFile>,
 }
 
-impl Enrich {
+impl EnrichTransform {
     pub(crate) fn file(&self) -> &ListFile {
         &self.file
     }
 
-    fn look_up(&self, list: &List, value: &Value) -> Option<Row> {
-        let is_dialled = self.file.shape.matches == Matches::Prefix && DIALLED.contains(&self.field.as_str());
+    fn look_up(&self, list: &LookupList, value: &Value) -> Option<ListRow> {
+        let is_dialled =
+            self.file.settings.matches == MatchMode::Prefix && DIALLED_NUMBER_FIELDS.contains(&self.field.as_str());
         let find = |text: &str| {
-            if is_dialled && !prefixes::is_unmistakable(text) { None } else { list.find(text, &self.file.shape) }
+            if is_dialled && !prefixes::is_unambiguous(text) { None } else { list.find(text, &self.file.settings) }
         };
         match value {
             Value::String(text) => find(text),
@@ -110,42 +116,44 @@ impl Enrich {
     }
 
     /// Returns whether only the list may set a field.
-    fn is_target(&self, list: Option<&List>, name: &str) -> bool {
-        let shape = &self.file.shape;
-        let is_offered = |column: &str| match list {
-            Some(list) => list.offers(column, shape),
-            None => column == LISTED || shape.columns.iter().chain(&shape.header).any(|known| known == column),
+    fn is_list_field(&self, list: Option<&LookupList>, name: &str) -> bool {
+        let settings = &self.file.settings;
+        let is_column = |column: &str| match list {
+            Some(list) => list.has_column(column, settings),
+            None => {
+                column == LISTED_COLUMN || settings.columns.iter().chain(&settings.header).any(|known| known == column)
+            }
         };
-        name != self.field && name.strip_prefix(self.prefix.as_str()).is_some_and(is_offered)
+        name != self.field && name.strip_prefix(self.prefix.as_str()).is_some_and(is_column)
     }
 }
 
-impl Transform for Enrich {
-    fn apply(&self, mut record: Record, out: &mut Outputs) {
+impl Transform for EnrichTransform {
+    fn apply(&self, mut record: Record, out: &mut TransformOutput) {
         let loaded = self.file.list.load_full();
         let list = loaded.as_deref();
         // The event's own values of the list's fields are removed even if no row matches.
-        if let Some(own) = &mut record.fields {
-            own.retain(|name, _| !self.is_target(list, name));
+        if let Some(own_fields) = &mut record.fields {
+            own_fields.retain(|name, _| !self.is_list_field(list, name));
         }
-        let (found, is_forged) = {
+        let (row, is_forged) = {
             let view = record.view();
             let value = view.get(&self.field).or_else(|| record.fields().get(&self.field));
-            let found = list.zip(value).and_then(|(list, value)| self.look_up(list, value)).unwrap_or_default();
-            (found, view.keys().any(|name| self.is_target(list, name)))
+            let row = list.zip(value).and_then(|(list, value)| self.look_up(list, value)).unwrap_or_default();
+            (row, view.keys().any(|name| self.is_list_field(list, name)))
         };
         // The view would take forged values from the original line again, so it is copied into the fields, and cleaned
         // there.
         if is_forged {
-            record.adopt_view();
+            record.materialise_view();
         }
-        if is_forged || !found.is_empty() {
+        if is_forged || !row.is_empty() {
             let fields = record.fields_mut();
-            fields.retain(|name, _| !self.is_target(list, name));
-            if fields.len() + found.len() > FIELDS_MAX {
-                return out.refused.push((record, RejectReason::TooManyFields.into()));
+            fields.retain(|name, _| !self.is_list_field(list, name));
+            if fields.len() + row.len() > FIELDS_MAX {
+                return out.rejected.push((record, RejectReason::TooManyFields.into()));
             }
-            fields.extend(found.into_iter().map(|(column, value)| (format!("{}{column}", self.prefix), value)));
+            fields.extend(row.into_iter().map(|(column, value)| (format!("{}{column}", self.prefix), value)));
         }
         out.pass(record);
     }
@@ -153,22 +161,22 @@ impl Transform for Enrich {
 
 /// The countries of addresses: a list with the columns `network` and `country`, ranges, or a database.
 #[derive(Default)]
-pub struct Addresses(arc_swap::ArcSwapOption<ListFile>);
+pub struct CountryLookup(arc_swap::ArcSwapOption<ListFile>);
 
-impl Addresses {
+impl CountryLookup {
     /// Reads the list.
     ///
     /// # Errors
     /// The list cannot be read or is invalid.
-    pub fn open(path: &Path) -> Result<Self, BadTransform> {
-        Self::open_in(path, &Lists::default())
+    pub fn open(path: &Path) -> Result<Self, TransformOpenError> {
+        Self::open_with_lists(path, &ListRegistry::default())
     }
 
     /// Reads the list as one of `lists`.
     ///
     /// The list is invalid, and `lists` has no store of last good copies.
-    pub fn open_in(path: &Path, lists: &Lists) -> Result<Self, BadTransform> {
-        lists.open(path, Shape::countries()).map(|file| Self(Some(file).into()))
+    pub fn open_with_lists(path: &Path, lists: &ListRegistry) -> Result<Self, TransformOpenError> {
+        lists.open(path, ListSettings::countries()).map(|file| Self(Some(file).into()))
     }
 
     pub fn replace(&self, other: Self) {

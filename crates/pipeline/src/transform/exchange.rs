@@ -6,11 +6,11 @@ pub mod survey;
 #[cfg(test)]
 mod tests;
 
-pub use joiner::{Joiner, is_unjoined};
+pub use joiner::{CallJoiner, is_unjoined};
 
-use super::{BadTransform, Outputs, Transform};
-use crate::moment::TimeParser;
+use super::{Transform, TransformOpenError, TransformOutput};
 use crate::record::Record;
+use crate::time_parser::TimeParser;
 use arc_swap::ArcSwap;
 use events::event::Fields;
 use events::normalise::products::telephony::number::is_extension;
@@ -37,39 +37,47 @@ pub struct ExchangeConfig {
     domains: BTreeMap<String, String>,
 }
 
-pub struct Exchange {
+pub struct ExchangeTransform {
     config: ExchangeConfig,
-    local: TimeParser,
-    of_records: TimeParser,
-    calls: ArcSwap<Mutex<join::Calls>>,
+    log_time_parser: TimeParser,
+    record_time_parser: TimeParser,
+    calls: ArcSwap<Mutex<join::CallTracker>>,
 }
 
 impl ExchangeConfig {
-    pub(super) fn open(&self) -> Result<Exchange, BadTransform> {
-        let wrong = |key, why| Err(BadTransform::Setting { key, why });
-        let Ok(local) = TimeParser::new(None, &self.time_zone) else {
-            return wrong("time_zone", "must be a zone such as \"Europe/Berlin\"");
+    pub(super) fn open(&self) -> Result<ExchangeTransform, TransformOpenError> {
+        let setting_error = |key, reason| Err(TransformOpenError::Setting { key, reason });
+        let Ok(log_time_parser) = TimeParser::new(None, &self.time_zone) else {
+            return setting_error("time_zone", "must be a zone such as \"Europe/Berlin\"");
         };
         if self.dial_plan.as_ref().is_some_and(|plan| !plan.is_valid()) {
-            return wrong("dial_plan", "needs a calling code such as \"49\" as its country, and digits as prefixes");
+            return setting_error(
+                "dial_plan",
+                "needs a calling code such as \"49\" as its country, and digits as prefixes",
+            );
         }
         if self.domains.iter().any(|(domain, tenant)| domain.is_empty() || model::schema::check_name(tenant).is_err()) {
-            return wrong("domains", "must map each domain to the name of a tenant");
+            return setting_error("domains", "must map each domain to the name of a tenant");
         }
         if self.trunks.contains(&String::new()) {
-            return wrong("trunks", "must not contain an empty name");
+            return setting_error("trunks", "must not contain an empty name");
         }
-        let mut of_records = local.clone();
+        let mut record_time_parser = log_time_parser.clone();
         if self.records_in_utc {
-            of_records.zone = TimeZone::UTC;
+            record_time_parser.zone = TimeZone::UTC;
         }
         let domains =
             self.domains.iter().map(|(domain, tenant)| (domain.to_ascii_lowercase(), tenant.clone())).collect();
-        Ok(Exchange { config: Self { domains, ..self.clone() }, local, of_records, calls: ArcSwap::default() })
+        Ok(ExchangeTransform {
+            config: Self { domains, ..self.clone() },
+            log_time_parser,
+            record_time_parser,
+            calls: ArcSwap::default(),
+        })
     }
 
     /// Turns a device such as `acme-101` into the extension of its customer, by which forwards name it too.
-    fn name_extensions(&self, fields: &mut Fields) {
+    fn map_devices_to_extensions(&self, fields: &mut Fields) {
         let Some(customer) = self.domains.get_key_value(text_or_empty(fields, "user.domain")) else { return };
         for field in ["call.endpoint", "call.peer"] {
             let device = text_or_empty(fields, field).to_ascii_lowercase();
@@ -88,9 +96,9 @@ fn is_call(fields: &Fields) -> bool {
     fields.contains_key("call.outcome")
 }
 
-impl Transform for Exchange {
-    fn attach(&self, joiner: &Joiner, name: &str) {
-        self.calls.store(joiner.calls_of(name));
+impl Transform for ExchangeTransform {
+    fn attach_joiner(&self, joiner: &CallJoiner, name: &str) {
+        self.calls.store(joiner.tracker_for(name));
     }
 
     fn preview(&self, record: &mut Record) {
@@ -99,16 +107,16 @@ impl Transform for Exchange {
             return;
         }
         let mut fields = view.into_owned();
-        let times = if is_call(&fields) { &self.of_records } else { &self.local };
+        let time_parser = if is_call(&fields) { &self.record_time_parser } else { &self.log_time_parser };
         let length_ms = call_time::duration_ms(&fields);
         let id_ms = call_time::unix_seconds_in_id(&fields).map(|seconds| u64::from(seconds) * 1_000);
-        let read = |name: &str, after_start_ms: u64| {
-            let time_ms = times.read(fields.get(name)?, record.received_ms)?;
+        let parse_time = |name: &str, after_start_ms: u64| {
+            let time_ms = time_parser.parse(fields.get(name)?, record.received_ms)?;
             let near_ms = id_ms.map_or(record.received_ms, |id_ms| id_ms.saturating_add(after_start_ms));
-            Some(call_time::resolve_ambiguous_time(text_or_empty(&fields, name), time_ms, near_ms, &times.zone))
+            Some(call_time::resolve_ambiguous_time(text_or_empty(&fields, name), time_ms, near_ms, &time_parser.zone))
         };
-        if let Some(time_ms) = read("metadata.original_time", length_ms.unwrap_or(0))
-            .or_else(|| Some(read("call.original_start", 0)? + length_ms?))
+        if let Some(time_ms) = parse_time("metadata.original_time", length_ms.unwrap_or(0))
+            .or_else(|| Some(parse_time("call.original_start", 0)? + length_ms?))
         {
             fields.insert("time".into(), time_ms.into());
             fields
@@ -123,18 +131,18 @@ impl Transform for Exchange {
                 .map(|name| ("user.domain".into(), name.into())),
         );
         if is_call(&fields) {
-            self.config.name_extensions(&mut fields);
+            self.config.map_devices_to_extensions(&mut fields);
             parties::set_parties(&mut fields, &self.config.trunks);
         }
         record.fields = Some(fields);
         self.calls.load().lock().observe(record);
     }
 
-    fn apply(&self, mut record: Record, out: &mut Outputs) {
+    fn apply(&self, mut record: Record, out: &mut TransformOutput) {
         self.calls.load().lock().complete(&mut record);
         if let Some(fields) = &mut record.fields {
             if let Some(start_ms) = fields.get("call.start_ms").and_then(serde_json::Value::as_u64) {
-                call_time::set_start(fields, start_ms, &self.local.zone);
+                call_time::set_start(fields, start_ms, &self.log_time_parser.zone);
             }
             self.config.dial_plan.iter().for_each(|plan| plan.apply(fields));
             if let Some(tenant) = self.config.domains.get(text_or_empty(fields, "user.domain")) {

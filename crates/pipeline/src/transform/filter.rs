@@ -1,7 +1,7 @@
 //! The transform `filter`: passes on records that meet a condition. Leaves out and counts the others.
 
-use super::condition::{Condition, ConditionConfig};
-use super::{BadTransform, Outputs, Transform};
+use super::condition::{ConditionConfig, RecordCondition};
+use super::{Transform, TransformOpenError, TransformOutput};
 use crate::record::Record;
 use serde::Deserialize;
 
@@ -14,22 +14,22 @@ pub struct FilterConfig {
 }
 
 impl FilterConfig {
-    pub(super) fn open(&self) -> Result<Filter, BadTransform> {
-        let wrong = |why| BadTransform::Condition { key: "where".into(), why };
-        Ok(Filter { condition: self.condition.open().map_err(wrong)? })
+    pub(super) fn open(&self) -> Result<FilterTransform, TransformOpenError> {
+        let condition_error = |error| TransformOpenError::Condition { key: "where".into(), error };
+        Ok(FilterTransform { condition: self.condition.compile().map_err(condition_error)? })
     }
 }
 
-pub struct Filter {
-    condition: Condition,
+pub struct FilterTransform {
+    condition: RecordCondition,
 }
 
-impl Transform for Filter {
-    fn apply(&self, record: Record, out: &mut Outputs) {
-        if self.condition.holds(&record) {
+impl Transform for FilterTransform {
+    fn apply(&self, record: Record, out: &mut TransformOutput) {
+        if self.condition.matches(&record) {
             out.pass(record);
         } else {
-            out.left_out += 1;
+            out.filtered += 1;
         }
     }
 }

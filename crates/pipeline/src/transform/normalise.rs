@@ -4,10 +4,10 @@
 //! fields to OCSF names, and other fields are kept under `unmapped`. If the timestamp cannot be read, the time of
 //! receipt is used and the rest of the event is kept.
 
-use super::refusal::Refusal;
-use super::{BadTransform, Outputs, Transform, schema};
-use crate::moment::TimeParser;
-use crate::record::{Record, labelled};
+use super::reason::DeadLetterReason;
+use super::{Transform, TransformOpenError, TransformOutput, schema};
+use crate::record::{Record, event_fields};
+use crate::time_parser::TimeParser;
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields, PARSER_FIELD};
 use events::normalise::products::telephony::{DialPlan, call_time};
@@ -18,7 +18,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The name of the parser of base events that a table has made.
-pub(super) const PARSER: &str = "topology";
+pub(super) const PARSER_NAME: &str = "topology";
 /// An upper bound for class numbers, including those of extensions.
 const CLASS_MAX: u32 = 1_000_000;
 
@@ -43,7 +43,7 @@ pub struct NormaliseConfig {
     /// The format of timestamps, as for strftime. Without it, all usual unambiguous formats are accepted.
     time_format: Option<String>,
     /// The time zone of timestamps that name none, such as `Europe/Berlin`.
-    #[serde(default = "utc")]
+    #[serde(default = "default_time_zone")]
     time_zone: String,
     /// The forms of the numbers in call records.
     dial_plan: Option<Box<DialPlan>>,
@@ -58,33 +58,33 @@ pub struct NormaliseConfig {
     set: BTreeMap<String, Value>,
     /// The treatment of fields that the table does not map.
     #[serde(default)]
-    unmapped: Unmapped,
+    unmapped: UnmappedPolicy,
     /// Whether events are validated against their class.
     #[serde(default)]
-    validate: Validate,
+    validate: ValidationMode,
 }
 
-fn utc() -> String {
+fn default_time_zone() -> String {
     "UTC".to_owned()
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Unmapped {
+enum UnmappedPolicy {
     /// Other fields are kept under `unmapped`.
     #[default]
     Keep,
-    /// All fields but [`DERIVED`] also keep their own names, for rules that use the product's names.
+    /// All fields but [`DERIVED_FIELDS`] also keep their own names, for rules that use the product's names.
     AsIs,
     LeaveOut,
 }
 
 /// Attributes that are derived from class and activity.
-const DERIVED: [&str; 2] = ["category_uid", "type_uid"];
+const DERIVED_FIELDS: [&str; 2] = ["category_uid", "type_uid"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Validate {
+enum ValidationMode {
     /// Invalid events become dead letters.
     #[default]
     DeadLetter,
@@ -92,95 +92,104 @@ enum Validate {
 }
 
 impl NormaliseConfig {
-    pub(super) fn open(&self) -> Result<Normalise, BadTransform> {
-        let wrong = |key, why| Err(BadTransform::Setting { key, why });
+    pub(super) fn open(&self) -> Result<NormaliseTransform, TransformOpenError> {
+        let setting_error = |key, reason| Err(TransformOpenError::Setting { key, reason });
         let has_table = !self.map.is_empty() || !self.translate.is_empty();
         if self.class.is_none() && (has_table || self.activity.is_some()) {
-            return wrong("class", "is needed where fields are mapped: 3002 for logins, 4001 for network traffic, …");
+            return setting_error(
+                "class",
+                "is needed where fields are mapped: 3002 for logins, 4001 for network traffic, …",
+            );
         }
         if self.class.is_some_and(|class| class > CLASS_MAX) || self.activity.is_some_and(|activity| activity > 99) {
-            return wrong("class", "and activity must be OCSF's numbers");
+            return setting_error("class", "and activity must be OCSF's numbers");
         }
         if self.severity.is_some_and(|severity| severity > 6) {
-            return wrong("severity", "must be 0 (unknown) to 6 (fatal)");
+            return setting_error("severity", "must be 0 (unknown) to 6 (fatal)");
         }
         if self.product.as_deref().is_some_and(is_own_product) {
-            return wrong("product", "cannot be the platform's own: that name is reserved for its audit stream");
+            return setting_error(
+                "product",
+                "cannot be the platform's own: that name is reserved for its audit stream",
+            );
         }
         if let Some(_object) = self.set.values().find(|value| value.is_object()) {
-            return wrong("set", "must have dotted names and plain values");
+            return setting_error("set", "must have dotted names and plain values");
         }
         if self.dial_plan.as_ref().is_some_and(|plan| !plan.is_valid()) {
-            return wrong("dial_plan", "needs a calling code such as \"49\" as its country, and digits as prefixes");
+            return setting_error(
+                "dial_plan",
+                "needs a calling code such as \"49\" as its country, and digits as prefixes",
+            );
         }
-        if self.time.is_none() && (self.time_format.is_some() || self.time_zone != utc()) {
-            return wrong("time", "is needed beside time_format and time_zone: the field that holds the time");
+        if self.time.is_none() && (self.time_format.is_some() || self.time_zone != default_time_zone()) {
+            return setting_error("time", "is needed beside time_format and time_zone: the field that holds the time");
         }
-        let Ok(times) = TimeParser::new(self.time_format.as_deref(), &self.time_zone) else {
-            return wrong(
+        let Ok(time_parser) = TimeParser::new(self.time_format.as_deref(), &self.time_zone) else {
+            return setting_error(
                 "time_format",
                 "is written as for strftime, \"%d.%m.%Y %H:%M\", and time_zone as \"Europe/Berlin\"",
             );
         };
-        Ok(Normalise { config: self.clone(), times })
+        Ok(NormaliseTransform { config: self.clone(), time_parser })
     }
 }
 
-pub struct Normalise {
+pub struct NormaliseTransform {
     config: NormaliseConfig,
-    times: TimeParser,
+    time_parser: TimeParser,
 }
 
-impl Transform for Normalise {
-    fn apply(&self, record: Record, out: &mut Outputs) {
-        match self.fields(&record) {
-            Ok((fields, missing)) => {
-                out.untimed += u64::from(missing.time);
-                out.unread += u64::from(missing.field);
+impl Transform for NormaliseTransform {
+    fn apply(&self, record: Record, out: &mut TransformOutput) {
+        match self.normalise(&record) {
+            Ok((fields, unreadable)) => {
+                out.missing_time += u64::from(unreadable.time);
+                out.unreadable_field += u64::from(unreadable.field);
                 out.pass(Record { fields: Some(fields), ..record });
             }
-            Err(refusal) => out.refused.push((record, refusal)),
+            Err(reason) => out.rejected.push((record, reason)),
         }
     }
 }
 
-impl Normalise {
+impl NormaliseTransform {
     /// Returns the normalised fields, and which parts of the event could not be read. Later steps override earlier
     /// ones: the mapping, the time, `logsource`, `set`, `severity`. Defaults fill only what is still missing.
-    fn fields(&self, record: &Record) -> Result<(Fields, MissingParts), Refusal> {
+    fn normalise(&self, record: &Record) -> Result<(Fields, MissingParts), DeadLetterReason> {
         let config = &self.config;
         // `when` looks for a timestamp under the usual names; the setting `time` replaces its result.
-        let from = if config.class.is_some() { mapped_from(config, record) } else { Cow::Borrowed(record.fields()) };
+        let input = if config.class.is_some() { mapping_input(config, record) } else { Cow::Borrowed(record.fields()) };
         let (mut fields, mut time_ms, mut unread) = match config.class {
             None => normalise_known(record)?,
             Some(class) => {
-                (self.remap(class, &from, record), find_time_ms(&from, record.received_ms), MissingParts::default())
+                (self.remap(class, &input, record), find_time_ms(&input, record.received_ms), MissingParts::default())
             }
         };
-        if let Some(origin) = &config.time {
-            let value = from.get(origin).or_else(|| fields.get(origin));
-            time_ms = value.and_then(|value| self.times.read(value, record.received_ms));
+        if let Some(source_field) = &config.time {
+            let value = input.get(source_field).or_else(|| fields.get(source_field));
+            time_ms = value.and_then(|value| self.time_parser.parse(value, record.received_ms));
         }
         if let Some(((end_ms, length_ms), _)) = time_ms.zip(call_time::duration_ms(&fields)).zip(config.time.as_ref()) {
-            call_time::set_start(&mut fields, end_ms.saturating_sub(length_ms), &self.times.zone);
+            call_time::set_start(&mut fields, end_ms.saturating_sub(length_ms), &self.time_parser.zone);
         }
         fields.insert("time".into(), time_ms.unwrap_or(record.received_ms).into());
-        let entry_of = |name: &str, value: Option<Value>| value.map(|value| (name.to_owned(), value));
-        fields.extend(entry_of("logsource.product", config.product.clone().map(Value::from)));
-        fields.extend(entry_of("logsource.category", config.category.clone().map(Value::from)));
+        let optional_entry = |name: &str, value: Option<Value>| value.map(|value| (name.to_owned(), value));
+        fields.extend(optional_entry("logsource.product", config.product.clone().map(Value::from)));
+        fields.extend(optional_entry("logsource.category", config.category.clone().map(Value::from)));
         let services = (!config.services.is_empty()).then(|| Value::from(config.services.clone()));
-        fields.extend(entry_of("logsource.service", services));
+        fields.extend(optional_entry("logsource.service", services));
         fields.extend(config.set.clone());
         if let Some(plan) = &config.dial_plan {
             plan.apply(&mut fields);
         }
-        fields.extend(entry_of("severity_id", config.severity.map(Value::from)));
+        fields.extend(optional_entry("severity_id", config.severity.map(Value::from)));
         add_defaults(&mut fields);
-        schema::to_numbers(&mut fields);
+        schema::convert_numeric_attributes(&mut fields);
         if fields.len() > FIELDS_MAX {
             return Err(RejectReason::TooManyFields.into());
         }
-        if config.validate == Validate::DeadLetter {
+        if config.validate == ValidationMode::DeadLetter {
             schema::validate(&fields)?;
         }
         unread.time = time_ms.is_none();
@@ -188,19 +197,21 @@ impl Normalise {
     }
 
     /// Applies `map` and `translate`, and treats the other fields as `unmapped` says.
-    fn remap(&self, class: u32, from: &Fields, record: &Record) -> Fields {
+    fn remap(&self, class: u32, input: &Fields, record: &Record) -> Fields {
         let config = &self.config;
         let mut fields = Fields::new();
         fields.insert("class_uid".into(), class.into());
         if class == class::BASE {
-            fields.insert(PARSER_FIELD.into(), PARSER.into());
+            fields.insert(PARSER_FIELD.into(), PARSER_NAME.into());
         }
         fields.extend(config.activity.map(|activity| ("activity_id".to_owned(), activity.into())));
         let mut untranslated = Vec::new();
-        for (name, origin) in &config.map {
-            let Some(value) = from.get(origin) else { continue };
+        for (name, source_field) in &config.map {
+            let Some(value) = input.get(source_field) else { continue };
             let value = match (config.translate.get(name), value) {
-                (None, Value::String(text)) if name.ends_with("seconds") && text.contains(':') => seconds(text),
+                (None, Value::String(text)) if name.ends_with("seconds") && text.contains(':') => {
+                    parse_duration_seconds(text)
+                }
                 (None, value) => Some(value.clone()),
                 (Some(table), Value::String(text)) => table.get(text).cloned(),
                 (Some(table), value) => table.get(&value.to_string()).cloned(),
@@ -208,22 +219,23 @@ impl Normalise {
             match value {
                 Some(value) => fields.extend([(name.clone(), value)]),
                 // The table has no translation for this value, so the original field is kept as unmapped.
-                None => untranslated.push(origin),
+                None => untranslated.push(source_field),
             }
         }
-        if config.unmapped == Unmapped::AsIs {
-            for (name, value) in from.iter().filter(|(name, _)| !DERIVED.contains(&name.as_str())) {
+        if config.unmapped == UnmappedPolicy::AsIs {
+            for (name, value) in input.iter().filter(|(name, _)| !DERIVED_FIELDS.contains(&name.as_str())) {
                 fields.entry(name.clone()).or_insert_with(|| value.clone());
             }
         }
-        if config.unmapped == Unmapped::Keep {
+        if config.unmapped == UnmappedPolicy::Keep {
             // Keeps every field that was neither mapped nor read as the timestamp.
-            let is_mapped =
-                |name: &String| config.map.values().any(|origin| origin == name) && !untranslated.contains(&name);
-            let is_time = |name, value| {
-                config.time.as_ref() == Some(name) && self.times.read(value, record.received_ms).is_some()
+            let is_mapped = |name: &String| {
+                config.map.values().any(|source_field| source_field == name) && !untranslated.contains(&name)
             };
-            let rest = from.iter().filter(|(name, value)| !is_mapped(name) && !is_time(name, value));
+            let is_time = |name, value| {
+                config.time.as_ref() == Some(name) && self.time_parser.parse(value, record.received_ms).is_some()
+            };
+            let rest = input.iter().filter(|(name, value)| !is_mapped(name) && !is_time(name, value));
             fields.extend(rest.map(|(name, value)| (format!("unmapped.{name}"), value.clone())));
         }
         fields
@@ -231,22 +243,22 @@ impl Normalise {
 }
 
 /// Reads a duration such as `00:10:00` or `10:00.5`, without its fraction.
-fn seconds(text: &str) -> Option<Value> {
+fn parse_duration_seconds(text: &str) -> Option<Value> {
     let mut parts = text.trim().split('.').next()?.split(':');
     parts.try_fold(0_u64, |sum, part| sum.checked_mul(60)?.checked_add(part.parse().ok()?)).map(Value::from)
 }
 
 /// Normalises a known format as detection does it. Also returns the time, if the event has a readable timestamp, and
 /// which parts could not be read.
-fn normalise_known(record: &Record) -> Result<(Fields, Option<u64>, MissingParts), Refusal> {
-    let (_, event, unread) = record.event()?;
+fn normalise_known(record: &Record) -> Result<(Fields, Option<u64>, MissingParts), DeadLetterReason> {
+    let (_, event, unread) = record.to_event()?;
     let time_ms = (!unread.time).then_some(event.time_ms);
-    Ok((labelled(event, unread), time_ms, unread))
+    Ok((event_fields(event, unread), time_ms, unread))
 }
 
 /// Returns the fields that a table maps: those that transforms have set, or else those of the original. Fields of the
 /// view that the table names are added.
-fn mapped_from<'a>(config: &NormaliseConfig, record: &'a Record) -> Cow<'a, Fields> {
+fn mapping_input<'a>(config: &NormaliseConfig, record: &'a Record) -> Cow<'a, Fields> {
     let is_missing = |name: &&String| !record.fields().contains_key(*name);
     let missing: Vec<&String> = config.map.values().chain(&config.time).filter(is_missing).collect();
     if record.fields.is_some() && missing.is_empty() {
@@ -262,7 +274,7 @@ fn mapped_from<'a>(config: &NormaliseConfig, record: &'a Record) -> Cow<'a, Fiel
 /// Returns whether a field of a view describes the class or the log source, which the table replaces.
 fn is_generated(name: &str) -> bool {
     let numbers = ["class_uid", "activity_id", "severity_id", "metadata.version", PARSER_FIELD];
-    name.starts_with("logsource.") || DERIVED.contains(&name) || numbers.contains(&name)
+    name.starts_with("logsource.") || DERIVED_FIELDS.contains(&name) || numbers.contains(&name)
 }
 
 /// Adds missing attributes that every event needs, and those that are derived from others.
@@ -291,16 +303,16 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::json;
 
-    fn run(config: &str, source: SourceKind, raw: &str, fields: Option<Value>) -> Result<Fields, Refusal> {
+    fn run(config: &str, source: SourceKind, raw: &str, fields: Option<Value>) -> Result<Fields, DeadLetterReason> {
         let normalise = toml::from_str::<NormaliseConfig>(config).unwrap().open().unwrap();
         let fields = fields.map(|object| object.as_object().unwrap().clone().into_iter().collect());
         let raw = raw.to_owned().into();
         let record = Record { source, received_ms: 1_795_467_600_000, position: None, tenant: None, raw, fields };
-        normalise.fields(&record).map(|(fields, _)| fields)
+        normalise.normalise(&record).map(|(fields, _)| fields)
     }
 
     #[test]
-    fn a_duration_with_colons_becomes_seconds() {
+    fn colon_duration_becomes_seconds() {
         let config = "class = 0\nmap = { 'call.seconds' = 'talk' }";
         let fields = run(config, SourceKind::Syslog, "", Some(json!({"talk": "01:10:02.5"}))).unwrap();
         assert_eq!(fields["call.seconds"], 4_202);
@@ -318,22 +330,22 @@ mod tests {
     "#;
 
     #[test]
-    fn fields_are_moved_to_ocsf_s_names_by_the_table() {
-        let from = json!({"src": "10.0.0.1", "dst": "10.0.0.2", "action": "deny", "at": 1_700_000_000, "rule": "r1"});
-        let fields = run(FIREWALL, SourceKind::Syslog, "", Some(from)).unwrap();
-        let expect = json!({"class_uid": 4001, "category_uid": 4, "activity_id": 6, "type_uid": 400_106,
+    fn mapping_renames_fields_to_ocsf() {
+        let input = json!({"src": "10.0.0.1", "dst": "10.0.0.2", "action": "deny", "at": 1_700_000_000, "rule": "r1"});
+        let fields = run(FIREWALL, SourceKind::Syslog, "", Some(input)).unwrap();
+        let expected = json!({"class_uid": 4001, "category_uid": 4, "activity_id": 6, "type_uid": 400_106,
             "severity_id": 0, "time": 1_700_000_000_000_u64, "src_endpoint.ip": "10.0.0.1",
             "dst_endpoint.ip": "10.0.0.2", "disposition_id": 2, "unmapped.rule": "r1",
             "logsource.product": "acme", "logsource.service": ["firewall"], "metadata.product.name": "acme",
             "metadata.product.vendor_name": "Acme", "metadata.version": OCSF_VERSION});
-        assert_eq!(json!(fields), expect);
+        assert_eq!(json!(fields), expected);
     }
 
     #[test]
-    fn fields_may_keep_the_names_that_their_product_s_rules_know() {
+    fn as_is_preserves_original_field_names() {
         let config = format!("{FIREWALL}unmapped = 'as_is'");
-        let from = json!({"src": "10.0.0.1", "action": "deny", "at": 1_700_000_000, "rule": "r1", "type_uid": 0});
-        let fields = run(&config, SourceKind::Syslog, "", Some(from)).unwrap();
+        let input = json!({"src": "10.0.0.1", "action": "deny", "at": 1_700_000_000, "rule": "r1", "type_uid": 0});
+        let fields = run(&config, SourceKind::Syslog, "", Some(input)).unwrap();
         for (field, value) in [("src_endpoint.ip", "10.0.0.1"), ("src", "10.0.0.1"), ("action", "deny"), ("rule", "r1")]
         {
             assert_eq!(fields[field], value, "{field}");
@@ -342,36 +354,37 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_the_table_does_not_translate_is_kept() {
-        let from = json!({"src": "10.0.0.1", "action": "quarantine", "at": 1_700_000_000});
-        let fields = run(FIREWALL, SourceKind::Syslog, "", Some(from)).unwrap();
+    fn untranslated_value_stays_unmapped() {
+        let input = json!({"src": "10.0.0.1", "action": "quarantine", "at": 1_700_000_000});
+        let fields = run(FIREWALL, SourceKind::Syslog, "", Some(input)).unwrap();
         assert_eq!((fields.get("disposition_id"), &fields["unmapped.action"]), (None, &json!("quarantine")));
     }
 
     #[test]
-    fn what_the_schema_calls_a_number_is_one() {
+    fn numeric_attributes_become_numbers() {
         let config =
             "class = 4001\nmap = { 'dst_endpoint.port' = 'dpt', 'src_endpoint.ip' = 'src', 'traffic.bytes' = 'n' }";
-        let from = json!({"src": "10.0.0.1", "dpt": "22", "n": "many", "id": "7"});
-        let fields = run(config, SourceKind::Syslog, "", Some(from)).unwrap();
+        let input = json!({"src": "10.0.0.1", "dpt": "22", "n": "many", "id": "7"});
+        let fields = run(config, SourceKind::Syslog, "", Some(input)).unwrap();
         assert_eq!((&fields["dst_endpoint.port"], &fields["unmapped.id"]), (&json!(22), &json!("7")));
         assert_eq!(fields["traffic.bytes"], "many");
     }
 
     #[test]
-    fn what_the_class_requires_must_be_there() {
-        let refusal = run(FIREWALL, SourceKind::Syslog, "", Some(json!({"at": 1}))).unwrap_err();
-        assert_eq!(refusal.label(), "not_ocsf");
+    fn missing_required_attribute_is_rejected() {
+        let reason = run(FIREWALL, SourceKind::Syslog, "", Some(json!({"at": 1}))).unwrap_err();
+        assert_eq!(reason.label(), "not_ocsf");
     }
 
     #[test]
-    fn a_time_is_read_as_its_sender_writes_it_and_costs_no_more_than_itself() {
-        let then = json!(1_781_489_099_000_u64);
+    fn time_parses_or_falls_back_to_receipt() {
+        let expected_ms = json!(1_781_489_099_000_u64);
         let time = |config: &str, source, raw: &str, fields: Option<Value>| {
             run(config, source, raw, fields).unwrap()["time"].clone()
         };
-        let net = |more: &str| format!("class = 4001\nmap = {{ 'src_endpoint.ip' = 'src' }}\n{more}");
-        for (more, at) in [
+        let network_config =
+            |settings: &str| format!("class = 4001\nmap = {{ 'src_endpoint.ip' = 'src' }}\n{settings}");
+        for (settings, timestamp) in [
             ("time = 'at'", json!("1781489099000")),
             ("time = 'at'", json!("Jun 15 2026 02:04:59")),
             ("time = 'at'\ntime_zone = 'Europe/Berlin'", json!("2026-06-15 04:04:59")),
@@ -381,25 +394,29 @@ mod tests {
             ),
             ("time = 'at'\ntime_format = '%m/%d/%Y %I:%M:%S %p'", json!("06/15/2026 02:04:59 AM")),
         ] {
-            let fields = json!({"src": "10.0.0.1", "at": at});
-            assert_eq!(time(&net(more), SourceKind::Syslog, "", Some(fields)), then, "{more}");
+            let fields = json!({"src": "10.0.0.1", "at": timestamp});
+            assert_eq!(
+                time(&network_config(settings), SourceKind::Syslog, "", Some(fields)),
+                expected_ms,
+                "{settings}"
+            );
         }
         // Without the name of a field, the usual names are tried. Without a class, the event is normalised by its
         // format.
         let fields = json!({"src": "10.0.0.1", "rt": "1781489099000"});
-        assert_eq!(time(&net(""), SourceKind::Syslog, "", Some(fields)), then);
-        assert_eq!(time("time = 'when.at'", SourceKind::Ndjson, r#"{"when":{"at":1781489099}}"#, None), then);
+        assert_eq!(time(&network_config(""), SourceKind::Syslog, "", Some(fields)), expected_ms);
+        assert_eq!(time("time = 'when.at'", SourceKind::Ndjson, r#"{"when":{"at":1781489099}}"#, None), expected_ms);
         let fields = run(FIREWALL, SourceKind::Syslog, "", Some(json!({"src": "x", "at": "soon"}))).unwrap();
         assert_eq!((&fields["time"], &fields["unmapped.at"]), (&json!(1_795_467_600_000_u64), &json!("soon")));
-        for wrong in
+        for invalid in
             ["time_zone = 'Europe/Berlin'", "time = 'at'\ntime_zone = 'Mars'", "time = 'at'\ntime_format = '%!'"]
         {
-            assert!(toml::from_str::<NormaliseConfig>(wrong).unwrap().open().is_err(), "{wrong}");
+            assert!(toml::from_str::<NormaliseConfig>(invalid).unwrap().open().is_err(), "{invalid}");
         }
     }
 
     #[test]
-    fn what_detection_normalises_fits_the_schema() {
+    fn builtin_normalisation_conforms_to_schema() {
         let audit = |action: &str, outcome: &str| {
             json!({"time_ms": 5, "region": "eu", "node": "eu-1", "group": 0, "action": action, "outcome": outcome,
                 "tenant": "acme", "user": "ann", "session": "s", "address": "203.0.113.9", "resource": "users/ann"})
@@ -420,15 +437,15 @@ mod tests {
             (SourceKind::Audit, audit("tenant.create", "success")),
             (SourceKind::Audit, audit("denied", "denied")),
         ];
-        let faults: Vec<String> = lines
+        let errors: Vec<String> = lines
             .iter()
             .filter_map(|(source, line)| run("", *source, line, None).err().map(|error| format!("{line}: {error}")))
             .collect();
-        assert!(faults.is_empty(), "{}", faults.join("\n"));
+        assert!(errors.is_empty(), "{}", errors.join("\n"));
     }
 
     #[test]
-    fn a_dial_plan_corrects_the_destination_of_a_call() {
+    fn dial_plan_corrects_call_destination() {
         let line = "NOTICE: acc [acc.c:287]: acc_log_request(): ACC: call missed: timestamp=1781489099;\
                     method=INVITE;call_id=c;code=486;reason=Busy;src_user=2001;dst_user=8765550100";
         let fields = run("dial_plan = { country = '1', international = '011' }", SourceKind::Syslog, line, None);
@@ -436,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_speaks_for_the_platform() {
+    fn platform_product_cannot_be_forged() {
         let config: NormaliseConfig = toml::from_str("class = 0\nproduct = 'holdfast'").unwrap();
         assert!(config.open().is_err());
         let forged = run("", SourceKind::Ndjson, r#"{"product":"holdfast"}"#, None);
@@ -445,15 +462,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_lines_never_panic_and_what_passes_fits(raw in "\\PC*", kind in 0..2_usize) {
+        fn arbitrary_lines_yield_valid_ocsf_or_error(raw in "\\PC*", kind in 0..2_usize) {
             let kind = [SourceKind::Syslog, SourceKind::Ndjson][kind];
             if let Ok(fields) = run("", kind, &raw, None) {
                 prop_assert_eq!(schema::validate(&fields), Ok(()));
             }
         }
         #[test]
-        fn arbitrary_fields_never_panic(src in ".*", at: i64, action in ".*") {
-            let _ = run(FIREWALL, SourceKind::Syslog, "", Some(json!({"src": src, "at": at, "action": action})));
+        fn arbitrary_fields_never_panic(src in ".*", timestamp: i64, action in ".*") {
+            let _ = run(FIREWALL, SourceKind::Syslog, "", Some(json!({"src": src, "at": timestamp, "action": action})));
         }
     }
 }

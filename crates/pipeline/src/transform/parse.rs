@@ -6,8 +6,8 @@ mod cef;
 mod leef;
 mod pairs;
 
-use super::refusal::Refusal;
-use super::{BadTransform, Outputs, Transform, regex};
+use super::reason::DeadLetterReason;
+use super::{Transform, TransformOpenError, TransformOutput, compile_regex};
 use crate::record::Record;
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields, RAW_SIZE_BYTES_MAX};
@@ -21,16 +21,16 @@ use std::borrow::Cow;
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ParseConfig {
-    format: Format,
+    format: ParseFormat,
     /// The field whose text is parsed; the whole line by default.
     field: Option<String>,
     /// The prefix of the new fields.
     into: Option<String>,
     /// For `regex`: the expression, whose named groups become fields.
     pattern: Option<String>,
-    /// For `csv`: the names of the columns. Columns with an empty name are left out.
+    /// For `parse_csv`: the names of the columns. Columns with an empty name are left out.
     columns: Option<Vec<String>>,
-    /// For `csv`: the delimiter between columns; a comma by default.
+    /// For `parse_csv`: the delimiter between columns; a comma by default.
     delimiter: Option<char>,
     /// For `key_value`: the delimiter between pairs; white space by default.
     between_pairs: Option<char>,
@@ -38,12 +38,12 @@ pub struct ParseConfig {
     between_key_and_value: Option<char>,
     /// The treatment of records that cannot be parsed.
     #[serde(default)]
-    on_error: OnError,
+    on_error: ParseErrorPolicy,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Format {
+enum ParseFormat {
     Json,
     Syslog,
     Cef,
@@ -55,7 +55,7 @@ enum Format {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum OnError {
+enum ParseErrorPolicy {
     /// The record becomes a dead letter.
     #[default]
     DeadLetter,
@@ -64,149 +64,156 @@ enum OnError {
 }
 
 impl ParseConfig {
-    pub(super) fn open(&self) -> Result<Parse, BadTransform> {
+    pub(super) fn open(&self) -> Result<ParseTransform, TransformOpenError> {
         let only_for = |key, is_set: bool, format| {
-            let why = "is for another format only";
-            if is_set && self.format != format { Err(BadTransform::Setting { key, why }) } else { Ok(()) }
+            let reason = "is for another format only";
+            if is_set && self.format != format { Err(TransformOpenError::Setting { key, reason }) } else { Ok(()) }
         };
-        only_for("pattern", self.pattern.is_some(), Format::Regex)?;
-        only_for("between_pairs", self.between_pairs.is_some(), Format::KeyValue)?;
-        only_for("between_key_and_value", self.between_key_and_value.is_some(), Format::KeyValue)?;
-        only_for("columns", self.columns.is_some(), Format::Csv)?;
-        only_for("delimiter", self.delimiter.is_some(), Format::Csv)?;
+        only_for("pattern", self.pattern.is_some(), ParseFormat::Regex)?;
+        only_for("between_pairs", self.between_pairs.is_some(), ParseFormat::KeyValue)?;
+        only_for("between_key_and_value", self.between_key_and_value.is_some(), ParseFormat::KeyValue)?;
+        only_for("columns", self.columns.is_some(), ParseFormat::Csv)?;
+        only_for("delimiter", self.delimiter.is_some(), ParseFormat::Csv)?;
         let parser = match self.format {
-            Format::Json => Parser::Json,
-            Format::Syslog => Parser::Syslog,
-            Format::Cef => Parser::Cef,
-            Format::Leef => Parser::Leef,
-            Format::KeyValue => {
-                let pair = self.between_pairs.unwrap_or(' ');
-                let value = self.between_key_and_value.unwrap_or('=');
-                if pair == value || [pair, value].contains(&'"') || value.is_whitespace() {
-                    let why = "must be a character that is neither a quote, white space, nor between_pairs";
-                    return Err(BadTransform::Setting { key: "between_key_and_value", why });
+            ParseFormat::Json => FormatParser::Json,
+            ParseFormat::Syslog => FormatParser::Syslog,
+            ParseFormat::Cef => FormatParser::Cef,
+            ParseFormat::Leef => FormatParser::Leef,
+            ParseFormat::KeyValue => {
+                let pair_separator = self.between_pairs.unwrap_or(' ');
+                let key_separator = self.between_key_and_value.unwrap_or('=');
+                if pair_separator == key_separator
+                    || [pair_separator, key_separator].contains(&'"')
+                    || key_separator.is_whitespace()
+                {
+                    let reason = "must be a character that is neither a quote, white space, nor between_pairs";
+                    return Err(TransformOpenError::Setting { key: "between_key_and_value", reason });
                 }
-                Parser::Pairs { pair, value }
+                FormatParser::Pairs { pair_separator, key_separator }
             }
-            Format::Csv => {
-                let why = "is needed for format = 'csv': the names of the columns, \"\" for those that are left out";
+            ParseFormat::Csv => {
+                let reason = "is needed for format = 'csv': the names of the columns, \"\" for those that are left out";
                 let columns = self.columns.clone().filter(|columns| columns.iter().any(|name| !name.is_empty()));
-                let columns = columns.ok_or(BadTransform::Setting { key: "columns", why })?;
+                let columns = columns.ok_or(TransformOpenError::Setting { key: "columns", reason })?;
                 let delimiter = self.delimiter.unwrap_or(',');
                 if !delimiter.is_ascii() || matches!(delimiter, '"' | '\n' | '\r') {
-                    return Err(BadTransform::Setting {
+                    return Err(TransformOpenError::Setting {
                         key: "delimiter",
-                        why: "must be one ASCII character, such as \";\"",
+                        reason: "must be one ASCII character, such as \";\"",
                     });
                 }
-                Parser::Csv { columns, delimiter: delimiter as u8 }
+                FormatParser::Csv { columns, delimiter: delimiter as u8 }
             }
-            Format::Regex => {
-                let why = "is needed for format = 'regex', with named groups such as (?P<user>\\w+)";
-                let missing = BadTransform::Setting { key: "pattern", why };
-                let pattern = self.pattern.as_deref().map(|pattern| regex("pattern", pattern)).transpose()?;
+            ParseFormat::Regex => {
+                let reason = "is needed for format = 'regex', with named groups such as (?P<user>\\w+)";
+                let missing = TransformOpenError::Setting { key: "pattern", reason };
+                let pattern = self.pattern.as_deref().map(|pattern| compile_regex("pattern", pattern)).transpose()?;
                 let pattern = pattern.filter(|pattern| pattern.capture_names().flatten().next().is_some());
-                Parser::Regex(pattern.ok_or(missing)?)
+                FormatParser::Regex(pattern.ok_or(missing)?)
             }
         };
         let prefix = self.into.as_ref().map(|into| format!("{into}.")).unwrap_or_default();
-        Ok(Parse { parser, field: self.field.clone(), prefix, on_error: self.on_error })
+        Ok(ParseTransform { parser, field: self.field.clone(), prefix, on_error: self.on_error })
     }
 }
 
-pub struct Parse {
-    parser: Parser,
+pub struct ParseTransform {
+    parser: FormatParser,
     field: Option<String>,
     prefix: String,
-    on_error: OnError,
+    on_error: ParseErrorPolicy,
 }
 
-enum Parser {
+enum FormatParser {
     Json,
     Syslog,
     Cef,
     Leef,
-    Pairs { pair: char, value: char },
+    Pairs { pair_separator: char, key_separator: char },
     Csv { columns: Vec<String>, delimiter: u8 },
     Regex(Regex),
 }
 
-impl Transform for Parse {
-    fn apply(&self, mut record: Record, out: &mut Outputs) {
+impl Transform for ParseTransform {
+    fn apply(&self, mut record: Record, out: &mut TransformOutput) {
         // The field to parse may be one that only the view has, such as a syslog line's `message`.
         if let Some(field) = &self.field
             && record.text(field).is_none()
             && record
                 .view()
                 .iter()
-                .any(|(name, value)| name == field && value.is_string() || below(name, field).is_some())
+                .any(|(name, value)| name == field && value.is_string() || strip_parent(name, field).is_some())
         {
-            record.adopt_view();
+            record.materialise_view();
         }
         match self.extract(&record, out) {
-            Ok(found) => {
+            Ok(parsed) => {
                 let fields = record.fields.get_or_insert_default();
-                fields.extend(found.into_iter().map(|(name, value)| (format!("{}{name}", self.prefix), value)));
+                fields.extend(parsed.into_iter().map(|(name, value)| (format!("{}{name}", self.prefix), value)));
                 out.pass(record);
             }
-            Err(_) if self.on_error == OnError::Pass => out.pass(record),
-            Err(refusal) => out.refused.push((record, refusal)),
+            Err(_) if self.on_error == ParseErrorPolicy::Pass => out.pass(record),
+            Err(reason) => out.rejected.push((record, reason)),
         }
     }
 }
 
-impl Parse {
+impl ParseTransform {
     /// Returns the parsed fields, without the prefix. Counts in `out` if some were left out.
-    fn extract(&self, record: &Record, out: &mut Outputs) -> Result<Fields, Refusal> {
+    fn extract(&self, record: &Record, out: &mut TransformOutput) -> Result<Fields, DeadLetterReason> {
         // An object inside an object is parsed already.
-        if let (Some(field), Parser::Json) = (&self.field, &self.parser) {
-            let inner =
-                record.fields().iter().filter_map(|(name, value)| Some((below(name, field)?.into(), value.clone())));
+        if let (Some(field), FormatParser::Json) = (&self.field, &self.parser) {
+            let inner = record
+                .fields()
+                .iter()
+                .filter_map(|(name, value)| Some((strip_parent(name, field)?.into(), value.clone())));
             let inner: Fields = inner.take(FIELDS_MAX.saturating_sub(record.fields().len())).collect();
             if record.text(field).is_none() && !inner.is_empty() {
                 return Ok(inner);
             }
         }
         let text = match &self.field {
-            Some(field) => Cow::Borrowed(record.text(field).ok_or_else(|| Refusal::NoText(field.clone()))?),
+            Some(field) => {
+                Cow::Borrowed(record.text(field).ok_or_else(|| DeadLetterReason::MissingText(field.clone()))?)
+            }
             None => text::decode_line(&record.raw),
         };
         if text.len() > RAW_SIZE_BYTES_MAX {
             return Err(RejectReason::TooLarge { limit_bytes: RAW_SIZE_BYTES_MAX as u64 }.into());
         }
-        let found = self.parser.parse(&text, record, out)?;
-        if found.len() + record.fields().len() > FIELDS_MAX {
+        let parsed = self.parser.parse(&text, record, out)?;
+        if parsed.len() + record.fields().len() > FIELDS_MAX {
             return Err(RejectReason::TooManyFields.into());
         }
-        Ok(found)
+        Ok(parsed)
     }
 }
 
-impl Parser {
-    fn parse(&self, text: &str, record: &Record, out: &mut Outputs) -> Result<Fields, Refusal> {
+impl FormatParser {
+    fn parse(&self, text: &str, record: &Record, out: &mut TransformOutput) -> Result<Fields, DeadLetterReason> {
         match self {
-            Self::Json => json(text, out),
-            Self::Syslog => syslog(text, record),
+            Self::Json => parse_json(text, out),
+            Self::Syslog => parse_syslog(text, record),
             Self::Cef => cef::parse(text),
             Self::Leef => leef::parse(text),
-            Self::Pairs { pair, value } => pairs::parse(text, *pair, *value),
-            Self::Csv { columns, delimiter } => csv(text, columns, *delimiter),
+            Self::Pairs { pair_separator, key_separator } => pairs::parse(text, *pair_separator, *key_separator),
+            Self::Csv { columns, delimiter } => parse_csv(text, columns, *delimiter),
             Self::Regex(pattern) => {
-                let captures = pattern.captures(text).ok_or(Refusal::NoMatch)?;
+                let captures = pattern.captures(text).ok_or(DeadLetterReason::NoMatch)?;
                 let names = pattern.capture_names().flatten();
-                let found = names.filter_map(|name| Some((name.to_owned(), captures.name(name)?.as_str().into())));
-                Ok(found.collect())
+                let parsed = names.filter_map(|name| Some((name.to_owned(), captures.name(name)?.as_str().into())));
+                Ok(parsed.collect())
             }
         }
     }
 }
 
 /// Returns the rest of a field's name, if it is inside an object.
-fn below<'a>(name: &'a str, object: &str) -> Option<&'a str> {
+fn strip_parent<'a>(name: &'a str, object: &str) -> Option<&'a str> {
     name.strip_prefix(object)?.strip_prefix('.')
 }
 
-fn csv(text: &str, columns: &[String], delimiter: u8) -> Result<Fields, Refusal> {
+fn parse_csv(text: &str, columns: &[String], delimiter: u8) -> Result<Fields, DeadLetterReason> {
     let row = header::parse_cells(text.as_bytes(), delimiter);
     if row.is_empty() {
         return Err(RejectReason::Empty.into());
@@ -215,16 +222,16 @@ fn csv(text: &str, columns: &[String], delimiter: u8) -> Result<Fields, Refusal>
     Ok(named.map(|(name, value)| (name.clone(), value.into())).collect())
 }
 
-fn json(text: &str, out: &mut Outputs) -> Result<Fields, Refusal> {
+fn parse_json(text: &str, out: &mut TransformOutput) -> Result<Fields, DeadLetterReason> {
     let value: Value =
         serde_json::from_str(text).map_err(|error| RejectReason::NotJson { column: error.column() as u64 })?;
     let object = value.as_object().ok_or(RejectReason::NotAnObject)?;
     let mut fields = Fields::new();
-    out.unread += u64::from(!events::normalise::flatten(object, &mut fields));
+    out.unreadable_field += u64::from(!events::normalise::flatten(object, &mut fields));
     Ok(fields)
 }
 
-fn syslog(text: &str, record: &Record) -> Result<Fields, Refusal> {
+fn parse_syslog(text: &str, record: &Record) -> Result<Fields, DeadLetterReason> {
     let line = events::source::syslog::parse(text.as_bytes(), record.received_ms)?;
     let mut fields = Fields::new();
     let texts = [
@@ -265,26 +272,26 @@ mod tests {
             raw,
             fields: None,
         };
-        let mut out = Outputs::default();
+        let mut out = TransformOutput::default();
         parse.apply(record, &mut out);
-        match (out.passed.pop(), out.refused.pop()) {
+        match (out.passed.pop(), out.rejected.pop()) {
             (Some((0, record)), None) => Ok(json!(record.fields)),
-            (None, Some((_, refusal))) => Err(refusal.label().to_owned()),
+            (None, Some((_, reason))) => Err(reason.label().to_owned()),
             other => panic!("one record in, one out: {other:?}"),
         }
     }
 
     #[track_caller]
-    fn check(config: &str, line: &str, expect: Value) {
-        assert_eq!(run(config, line.as_bytes()), Ok(expect), "{config}");
+    fn check(config: &str, line: &str, expected: Value) {
+        assert_eq!(run(config, line.as_bytes()), Ok(expected), "{config}");
     }
 
     #[test]
-    fn an_object_is_lifted_out_of_its_wrapper() {
+    fn nested_object_is_lifted_to_top_level() {
         let parse = toml::from_str::<ParseConfig>("format = 'json'\nfield = 'inner'").unwrap().open().unwrap();
         let bytes = r#"{"inner":{"a":{"b":1}},"inner2":2}"#.into();
         let raw = events::RawEvent { source: SourceKind::Ndjson, received_ms: 1, position: None, bytes };
-        let mut out = Outputs::default();
+        let mut out = TransformOutput::default();
         parse.apply(raw.into(), &mut out);
         assert_eq!(out.passed[0].1.fields()["a.b"], 1);
     }
@@ -294,9 +301,9 @@ mod tests {
         check("format = 'json'", r#"{"a":{"b":1},"c":["x"]}"#, json!({"a.b": 1, "c": ["x"]}));
         check("format = 'json'\ninto = 'in'", r#"{"a":1}"#, json!({"in.a": 1}));
         let line = "<34>1 2026-06-15T02:04:59Z h app 7 id [e k=\"v\"] hello";
-        let expect = json!({"facility": 4, "severity": 2, "host": "h", "program": "app", "process_id": "7",
+        let expected = json!({"facility": 4, "severity": 2, "host": "h", "program": "app", "process_id": "7",
             "message_id": "id", "message": "hello", "e.k": "v", "time_ms": 1_781_489_099_000_u64});
-        check("format = 'syslog'", line, expect);
+        check("format = 'syslog'", line, expected);
         let columns = "format = 'csv'\ncolumns = ['', 'at', 'who', 'more']\ndelimiter = ';'";
         check(
             columns,
@@ -311,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_parse_says_why() {
+    fn parse_failures_have_reason_codes() {
         assert_eq!(run("format = 'json'", b"[1]"), Err("not_an_object".into()));
         assert_eq!(run("format = 'json'", b"\xff"), Err("not_json".into()));
         assert_eq!(run("format = 'syslog'", b" "), Err("empty".into()));
@@ -327,17 +334,17 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_does_not_fit_is_kept_without_some_fields_and_counted() {
+    fn excess_fields_are_dropped_and_counted() {
         let wide: Value = (0..=FIELDS_MAX).map(|n| (format!("k{n}"), json!(n))).collect();
-        let mut out = Outputs::default();
-        let fields = json(&wide.to_string(), &mut out).unwrap();
+        let mut out = TransformOutput::default();
+        let fields = parse_json(&wide.to_string(), &mut out).unwrap();
         assert!(!fields.is_empty() && fields.len() < FIELDS_MAX);
-        assert_eq!(out.unread, 1);
+        assert_eq!(out.unreadable_field, 1);
     }
 
     #[test]
-    fn settings_of_another_format_are_refused() {
-        for wrong in [
+    fn settings_for_other_formats_are_rejected() {
+        for invalid in [
             "format = 'json'\npattern = 'x'",
             "format = 'regex'",
             "format = 'regex'\npattern = 'no group'",
@@ -348,7 +355,7 @@ mod tests {
             "format = 'json'\ncolumns = ['a']",
             "format = 'key_value'\nbetween_key_and_value = '\"'",
         ] {
-            assert!(toml::from_str::<ParseConfig>(wrong).unwrap().open().is_err(), "{wrong}");
+            assert!(toml::from_str::<ParseConfig>(invalid).unwrap().open().is_err(), "{invalid}");
         }
     }
 
@@ -362,7 +369,7 @@ mod tests {
             let _ = run(config, &line);
         }
         #[test]
-        fn nearly_cef_and_nearly_pairs_never_panic(text in "((CEF|LEEF):)?[0-9|\\\\= \"a-z,é]{0,80}") {
+        fn malformed_cef_and_pairs_never_panic(text in "((CEF|LEEF):)?[0-9|\\\\= \"a-z,é]{0,80}") {
             let _ = run("format = 'cef'", text.as_bytes());
             let _ = run("format = 'leef'", text.as_bytes());
             let _ = run("format = 'key_value'", text.as_bytes());

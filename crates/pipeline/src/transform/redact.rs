@@ -8,12 +8,12 @@ mod copies;
 
 pub use copies::MASK;
 
-use super::condition::{Condition, ConditionConfig};
-use super::refusal::Refusal;
-use super::{BadTransform, Outputs, Transform, regex};
-use crate::record::{Record, labelled};
+use super::condition::{ConditionConfig, RecordCondition};
+use super::reason::DeadLetterReason;
+use super::{Transform, TransformOpenError, TransformOutput, compile_regex};
+use crate::record::{Record, event_fields};
 use bytes::Bytes;
-use copies::Copies;
+use copies::Replacements;
 use events::event::{Fields, PARSER_FIELD};
 use events::normalise::shipper::MESSAGE_FIELDS;
 use events::source::text;
@@ -52,70 +52,70 @@ pub struct RedactConfig {
 }
 
 impl RedactConfig {
-    pub(super) fn open(&self, folder: &Path) -> Result<Redact, BadTransform> {
-        let wrong = |key, why| Err(BadTransform::Setting { key, why });
+    pub(super) fn open(&self, folder: &Path) -> Result<RedactTransform, TransformOpenError> {
+        let setting_error = |key, reason| Err(TransformOpenError::Setting { key, reason });
         if self.remove.is_empty() && self.mask.is_empty() && self.hash.is_empty() && self.patterns.is_empty() {
-            return wrong("redact", "needs remove, mask, hash or patterns");
+            return setting_error("redact", "needs remove, mask, hash or patterns");
         }
         if self.patterns.len() > PATTERNS_MAX {
-            return wrong("patterns", "has at most 64 entries");
+            return setting_error("patterns", "has at most 64 entries");
         }
         let key = match (&self.hash_key, self.hash.is_empty()) {
             (None, true) => None,
-            (Some(_), true) => return wrong("hash_key", "is for hash = [...]"),
-            (None, false) => return wrong("hash_key", "is needed: a file with a secret of 16 bytes or more"),
+            (Some(_), true) => return setting_error("hash_key", "is for hash = [...]"),
+            (None, false) => return setting_error("hash_key", "is needed: a file with a secret of 16 bytes or more"),
             (Some(path), false) => Some(read_key(&folder.join(path))?),
         };
         let pattern = |text: &String| match text.as_str() {
-            "card_number" => Ok(Pattern::Card),
-            "e_mail" => {
-                regex("patterns", r"[A-Za-z0-9._%+-]{1,64}@[A-Za-z0-9.-]{1,255}\.[A-Za-z]{2,24}").map(Pattern::Regex)
-            }
-            other => regex("patterns", other).map(Pattern::Regex),
+            "card_number" => Ok(RedactPattern::Card),
+            "e_mail" => compile_regex("patterns", r"[A-Za-z0-9._%+-]{1,64}@[A-Za-z0-9.-]{1,255}\.[A-Za-z]{2,24}")
+                .map(RedactPattern::Regex),
+            other => compile_regex("patterns", other).map(RedactPattern::Regex),
         };
         let open = |config: &ConditionConfig| {
-            config.open().map_err(|why| BadTransform::Condition { key: "where".into(), why })
+            config.compile().map_err(|reason| TransformOpenError::Condition { key: "where".into(), error: reason })
         };
-        Ok(Redact {
+        Ok(RedactTransform {
             remove: self.remove.clone(),
             mask: self.mask.clone(),
             hash: self.hash.clone(),
-            key,
-            pairs: copies::pairs(self.remove.iter().chain(&self.mask).chain(&self.hash)),
+            hash_key: key,
+            pair_pattern: copies::pair_regex(self.remove.iter().chain(&self.mask).chain(&self.hash)),
             patterns: self.patterns.iter().map(pattern).collect::<Result<_, _>>()?,
             condition: self.condition.as_ref().map(open).transpose()?,
         })
     }
 }
 
-fn read_key(path: &Path) -> Result<[u8; 32], BadTransform> {
-    let text = std::fs::read(path).map_err(|error| BadTransform::File { path: path.display().to_string(), error })?;
+fn read_key(path: &Path) -> Result<[u8; 32], TransformOpenError> {
+    let text =
+        std::fs::read(path).map_err(|error| TransformOpenError::File { path: path.display().to_string(), error })?;
     let secret = text.trim_ascii();
     if secret.len() < KEY_BYTES_MIN {
-        return Err(BadTransform::Setting { key: "hash_key", why: "names a file with fewer than 16 bytes" });
+        return Err(TransformOpenError::Setting { key: "hash_key", reason: "names a file with fewer than 16 bytes" });
     }
     Ok(blake3::derive_key("holdfast pipeline redact 1", secret))
 }
 
-pub struct Redact {
+pub struct RedactTransform {
     remove: Vec<String>,
     mask: Vec<String>,
     hash: Vec<String>,
-    key: Option<[u8; 32]>,
+    hash_key: Option<[u8; 32]>,
     /// The expression that finds the listed fields in a message.
-    pairs: Option<Regex>,
-    patterns: Vec<Pattern>,
-    condition: Option<Condition>,
+    pair_pattern: Option<Regex>,
+    patterns: Vec<RedactPattern>,
+    condition: Option<RecordCondition>,
 }
 
-enum Pattern {
+enum RedactPattern {
     Card,
     Regex(Regex),
 }
 
-impl Transform for Redact {
-    fn apply(&self, mut record: Record, out: &mut Outputs) {
-        if self.condition.as_ref().is_some_and(|condition| !condition.holds(&record)) {
+impl Transform for RedactTransform {
+    fn apply(&self, mut record: Record, out: &mut TransformOutput) {
+        if self.condition.as_ref().is_some_and(|condition| !condition.matches(&record)) {
             return out.pass(record);
         }
         let view = match &record.fields {
@@ -123,41 +123,41 @@ impl Transform for Redact {
             None => match self.view_of_unparsed(&mut record) {
                 Ok(Some(view)) => view,
                 Ok(None) => return out.pass(record),
-                Err(refusal) => return out.refused.push((record, refusal)),
+                Err(reason) => return out.rejected.push((record, reason)),
             },
         };
-        let is_own = record.fields.is_some();
+        let is_parsed = record.fields.is_some();
         let fields = record.fields.take().unwrap_or_else(|| view.clone());
-        record.fields = Some(self.redacted(fields, &view, is_own));
+        record.fields = Some(self.redact_fields(fields, &view, is_parsed));
         record.raw = Bytes::new();
         out.pass(record);
     }
 }
 
-impl Redact {
-    fn names_fields(&self) -> bool {
+impl RedactTransform {
+    fn has_listed_fields(&self) -> bool {
         !self.remove.is_empty() || !self.mask.is_empty() || !self.hash.is_empty()
     }
 
     /// Returns the view of an unparsed record, or `None` if it can stay as it is or was masked as a line.
-    fn view_of_unparsed(&self, record: &mut Record) -> Result<Option<Fields>, Refusal> {
-        let is_unchanged = |view: &Fields| self.redacted(view.clone(), view, false) == *view;
+    fn view_of_unparsed(&self, record: &mut Record) -> Result<Option<Fields>, DeadLetterReason> {
+        let is_unchanged = |view: &Fields| self.redact_fields(view.clone(), view, false) == *view;
         let masked = self.mask_text(&text::decode_line(&record.raw)).into_owned();
         let is_masked = masked != text::decode_line(&record.raw);
-        if !self.names_fields() && is_masked {
+        if !self.has_listed_fields() && is_masked {
             // Masking breaks JSON where it hits a number, and misses a value with escapes.
             let line = Record { raw: masked.into(), ..record.clone() };
-            if record.event().is_err() || line.event().is_ok() && is_unchanged(&line.view()) {
+            if record.to_event().is_err() || line.to_event().is_ok() && is_unchanged(&line.view()) {
                 *record = line;
                 return Ok(None);
             }
         }
-        match record.event() {
-            Err(_) if self.names_fields() => Err(Refusal::NotParsed),
+        match record.to_event() {
+            Err(_) if self.has_listed_fields() => Err(DeadLetterReason::NotParsed),
             Err(_) => Ok(None),
             // The original may have values that did not fit into the view.
             Ok((_, event, unread)) => {
-                let view = labelled(event, unread);
+                let view = event_fields(event, unread);
                 Ok((is_masked || unread.field || !is_unchanged(&view)).then_some(view))
             }
         }
@@ -165,41 +165,41 @@ impl Redact {
 
     /// Redacts fields. `view` may have further ones, which detection would derive from these. `is_parsed` says that
     /// transforms have set them.
-    fn redacted(&self, fields: Fields, view: &Fields, is_own: bool) -> Fields {
+    fn redact_fields(&self, fields: Fields, view: &Fields, is_parsed: bool) -> Fields {
         let has_derived = copies::has_derived(&fields);
         let has_json = copies::has_json_message(&fields);
         // Nobody has chosen the names of an unparsed event, so a listed name counts at any depth.
         let is_listed = |names: &[String], field: &str| {
             let last = field.rsplit('.').next().unwrap_or_default();
-            is_listed(names, field) || !is_own && names.iter().any(|name| name.eq_ignore_ascii_case(last))
+            is_listed(names, field) || !is_parsed && names.iter().any(|name| name.eq_ignore_ascii_case(last))
         };
-        let mut copies = Copies::default();
+        let mut copies = Replacements::default();
         let masked = |_: &Value| MASK.to_owned();
         for (name, value) in view {
             if is_listed(&self.remove, name) {
                 // A topology also removes fields of its own once it has mapped them, and means to keep the result.
-                if has_derived || has_json || !is_own || !fields.contains_key(name) {
+                if has_derived || has_json || !is_parsed || !fields.contains_key(name) {
                     copies.add(value, &masked);
                 }
             } else if is_listed(&self.mask, name) {
                 copies.add(value, &masked);
             } else if is_listed(&self.hash, name) {
-                copies.add(value, &|value| self.hashed(value).as_str().unwrap_or(MASK).to_owned());
+                copies.add(value, &|value| self.hash_value(value).as_str().unwrap_or(MASK).to_owned());
             }
         }
-        let kept = fields.into_iter().filter(|(name, _)| !is_listed(&self.remove, name));
-        let redacted = kept.map(|(name, mut value)| {
+        let retained = fields.into_iter().filter(|(name, _)| !is_listed(&self.remove, name));
+        let redacted = retained.map(|(name, mut value)| {
             if is_listed(&self.mask, &name) {
                 return (name, MASK.into());
             }
             if is_listed(&self.hash, &name) {
-                return (name, self.hashed(&value));
+                return (name, self.hash_value(&value));
             }
-            if let Some(pairs) = self.pairs.as_ref().filter(|_| !is_own || has_derived) {
-                copies::hide_pairs(pairs, &mut value);
+            if let Some(pair_pattern) = self.pair_pattern.as_ref().filter(|_| !is_parsed || has_derived) {
+                copies::mask_pairs(pair_pattern, &mut value);
             }
             if copies::may_hold_copy(&name, has_derived) {
-                copies.hide(&mut value);
+                copies.apply(&mut value);
             }
             let value = self.mask_value(value);
             (name, value)
@@ -212,11 +212,11 @@ impl Redact {
         redacted
     }
 
-    fn hashed(&self, value: &Value) -> Value {
-        let Some(key) = &self.key else { return MASK.into() };
+    fn hash_value(&self, value: &Value) -> Value {
+        let Some(key) = &self.hash_key else { return MASK.into() };
         match value {
             Value::Null => Value::Null,
-            Value::Array(values) => values.iter().map(|value| self.hashed(value)).collect(),
+            Value::Array(values) => values.iter().map(|value| self.hash_value(value)).collect(),
             value => {
                 let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
                 let hash = blake3::keyed_hash(key, text.as_bytes());
@@ -249,8 +249,8 @@ impl Redact {
         let mut masked = Cow::Borrowed(text);
         for pattern in &self.patterns {
             let next = match pattern {
-                Pattern::Card => mask_cards(&masked),
-                Pattern::Regex(regex) => match regex.replace_all(&masked, MASK) {
+                RedactPattern::Card => mask_cards(&masked),
+                RedactPattern::Regex(regex) => match regex.replace_all(&masked, MASK) {
                     Cow::Borrowed(_) => None,
                     Cow::Owned(text) => Some(text),
                 },
@@ -273,29 +273,29 @@ fn mask_cards(text: &str) -> Option<String> {
     let bytes = text.as_bytes();
     let mut masked = String::new();
     let mut copied = 0;
-    let mut at = 0;
-    while at < bytes.len() {
-        match card_at(bytes, at) {
+    let mut offset = 0;
+    while offset < bytes.len() {
+        match card_length_at(bytes, offset) {
             Some(length) => {
-                masked.push_str(&text[copied..at]);
+                masked.push_str(&text[copied..offset]);
                 masked.push_str("[card …");
-                masked.push_str(&text[at + length - 4..at + length]);
+                masked.push_str(&text[offset + length - 4..offset + length]);
                 masked.push(']');
-                at += length;
-                copied = at;
+                offset += length;
+                copied = offset;
             }
-            None => at += 1,
+            None => offset += 1,
         }
     }
     (copied > 0).then(|| masked + &text[copied..])
 }
 
 /// Returns the length of the card number that begins at a position. Digits after a `+` are a telephone number.
-fn card_at(bytes: &[u8], at: usize) -> Option<usize> {
-    if bytes[..at].last().is_some_and(|before| before.is_ascii_digit() || *before == b'+') {
+fn card_length_at(bytes: &[u8], offset: usize) -> Option<usize> {
+    if bytes[..offset].last().is_some_and(|before| before.is_ascii_digit() || *before == b'+') {
         return None;
     }
-    issued_card_length(&bytes[at..])
+    issued_card_length(&bytes[offset..])
 }
 
 #[cfg(test)]
@@ -322,13 +322,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("key"), "0123456789abcdef\n").unwrap();
         let redact = toml::from_str::<RedactConfig>(config).unwrap().open(folder.path()).unwrap();
-        let mut out = Outputs::default();
+        let mut out = TransformOutput::default();
         redact.apply(record, &mut out);
         out.passed.pop().unwrap().1
     }
 
     #[test]
-    fn fields_are_removed_masked_and_hashed_and_the_line_does_not_travel_on() {
+    fn listed_fields_and_raw_line_are_redacted() {
         let config = "remove = ['secret', 'http.*']\nmask = ['user.phone']\nhash = ['user.name', 'other.name']\nhash_key = 'key'";
         let event = json!({"secret": "s", "http.cookie": "c", "httpd": "stays", "user.phone": "1", "user.name": "ann", "other.name": "ann"});
         let after = run(config, record(Some(event), "s c 1 ann"));
@@ -340,12 +340,12 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(text: &str, expect: &str) {
-        assert_eq!(mask_cards(text).as_deref().unwrap_or(text), expect);
+    fn check(text: &str, expected: &str) {
+        assert_eq!(mask_cards(text).as_deref().unwrap_or(text), expected);
     }
 
     #[test]
-    fn cards_are_found_by_their_check_digit() {
+    fn cards_are_detected_by_check_digit() {
         check("paid with 4111 1111 1111 1111 today", "paid with [card …1111] today");
         check("pan=4111-1111-1111-1111;", "pan=[card …1111];");
         check("5500005555555559 and 340000000000009", "[card …5559] and [card …0009]");
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_masked_in_lines_texts_numbers_and_lists() {
+    fn patterns_are_masked_in_all_value_types() {
         let config = "patterns = ['card_number', 'e_mail', 'tok_\\w+']";
         let line = run(config, record(None, "ann@example.org paid 4111111111111111 tok_abc"));
         assert_eq!(line.raw, "[redacted] paid [card …1111] [redacted]");
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn telephone_numbers_are_no_cards() {
+    fn telephone_numbers_are_not_masked_as_cards() {
         for last in 0..10 {
             for number in
                 [format!("+491713920001{last}"), format!("491713920001{last}"), format!("0044207946012{last}")]
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_gone_from_an_unparsed_event_wherever_it_stood() {
+    fn secret_is_removed_throughout_unparsed_event() {
         let failed = "<38>Jun 15 02:04:59 web1 sshd[812]: Failed password for s3cret from 203.0.113.9 port 4022 ssh2";
         for (config, source, raw) in [
             (
@@ -399,55 +399,55 @@ mod tests {
             ("remove = ['user.name']", SourceKind::Syslog, failed),
             ("patterns = ['s3cret']", SourceKind::Ndjson, r#"{"a":"s\u0033cret"}"#),
         ] {
-            let (stored, event, _) = run(config, Record { source, ..record(None, raw) }).event().unwrap();
-            let all = format!("{stored:?} {event:?}");
-            assert!(!all.contains("cret"), "{config}: {all}");
+            let (stored, event, _) = run(config, Record { source, ..record(None, raw) }).to_event().unwrap();
+            let dump = format!("{stored:?} {event:?}");
+            assert!(!dump.contains("cret"), "{config}: {dump}");
             assert_eq!(event.class_uid, if raw == failed { 3002 } else { 0 });
         }
     }
 
     #[test]
-    fn a_removed_field_does_not_come_back_from_the_message_that_it_was_parsed_from() {
+    fn removed_field_does_not_reappear_from_message() {
         let parsed = json!({"message": r#"{"password":"s3cret"}"#, "password": "s3cret"});
-        let event = run("remove = ['password']", record(Some(parsed), "")).event().unwrap().1;
+        let event = run("remove = ['password']", record(Some(parsed), "")).to_event().unwrap().1;
         assert!(!format!("{event:?}").contains("cret"));
     }
 
     #[test]
-    fn a_value_is_gone_from_the_fields_that_a_parser_has_derived() {
+    fn secret_is_removed_from_derived_fields() {
         let request =
             r#"203.0.113.9 - - [15/Jun/2026:04:04:59 +0200] "GET /a?b=c&password=s3cret HTTP/1.1" 200 1 "-" "-""#;
         let hexadecimal = hex::encode_upper("db\0--password=s3cret");
         let command = format!("type=PROCTITLE msg=audit(1781489099.000:47): proctitle={hexadecimal}");
         for line in [request, &command] {
-            let (stored, event, _) = run("mask = ['password']", record(None, line)).event().unwrap();
-            let all = format!("{stored:?} {event:?}");
-            assert!(event.is_understood() && !all.contains("s3cret") && !all.contains(&hexadecimal), "{all}");
+            let (stored, event, _) = run("mask = ['password']", record(None, line)).to_event().unwrap();
+            let dump = format!("{stored:?} {event:?}");
+            assert!(event.is_understood() && !dump.contains("s3cret") && !dump.contains(&hexadecimal), "{dump}");
         }
     }
 
     #[test]
-    fn an_event_without_anything_to_hide_keeps_its_original() {
+    fn event_without_secrets_is_unchanged() {
         let line = record(None, "<14>app: started");
         assert_eq!(run("mask = ['password']\npatterns = ['e_mail']", line.clone()), line);
     }
 
     #[test]
-    fn an_event_that_cannot_be_read_does_not_pass_with_fields_to_hide() {
+    fn unparsable_event_is_rejected_instead_of_leaked() {
         let redact = toml::from_str::<RedactConfig>("remove = ['a']").unwrap().open(Path::new(".")).unwrap();
-        let mut out = Outputs::default();
+        let mut out = TransformOutput::default();
         redact.apply(Record { source: SourceKind::Ndjson, ..record(None, "{\"a\":1") }, &mut out);
-        assert_eq!((out.passed.len(), out.refused.len()), (0, 1));
+        assert_eq!((out.passed.len(), out.rejected.len()), (0, 1));
     }
 
     proptest! {
         #[test]
-        fn no_card_survives_however_it_is_grouped(mut digits in proptest::collection::vec(0..10_u8, 15), groups in any::<bool>(), before in "[^0-9+]{0,5}", after in "[^0-9]{0,5}") {
+        fn cards_are_masked_in_any_grouping(mut digits in proptest::collection::vec(0..10_u8, 15), is_grouped in any::<bool>(), before in "[^0-9+]{0,5}", after in "[^0-9]{0,5}") {
             digits[0] = 4;
             let check = (0..10).find(|check| is_luhn_valid(&[digits.as_slice(), &[*check]].concat())).unwrap();
             digits.push(check);
             let number: String = digits.iter().map(|digit| char::from(b'0' + digit)).collect();
-            let written = if groups { format!("{} {} {} {}", &number[..4], &number[4..8], &number[8..12], &number[12..]) } else { number };
+            let written = if is_grouped { format!("{} {} {} {}", &number[..4], &number[4..8], &number[8..12], &number[12..]) } else { number };
             let masked = mask_cards(&format!("{before}{written}{after}"));
             prop_assert!(masked.is_some_and(|masked| !masked.contains(&written)));
         }

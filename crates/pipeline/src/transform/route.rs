@@ -3,8 +3,8 @@
 //! Records that meet no condition go to the output `unmatched`, so that a missing condition loses nothing. The user can
 //! choose to leave them out instead.
 
-use super::condition::{Condition, ConditionConfig, viewed};
-use super::{BadTransform, Outputs, Transform};
+use super::condition::{ConditionConfig, RecordCondition, view_as_event};
+use super::{Transform, TransformOpenError, TransformOutput};
 use crate::record::Record;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -22,13 +22,13 @@ pub struct RouteConfig {
     ways: BTreeMap<Arc<str>, ConditionConfig>,
     /// The treatment of records that meet no condition.
     #[serde(default)]
-    unmatched: Unmatched,
+    unmatched: UnmatchedPolicy,
 }
 
 /// The treatment of records that meet no condition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Unmatched {
+pub enum UnmatchedPolicy {
     /// They go to the output `unmatched`.
     #[default]
     Pass,
@@ -38,41 +38,51 @@ pub enum Unmatched {
 
 impl RouteConfig {
     pub(super) fn outputs(&self) -> Vec<Arc<str>> {
-        let rest = (self.unmatched == Unmatched::Pass).then(|| UNMATCHED.into());
-        self.ways.keys().cloned().chain(rest).collect()
+        let unmatched = (self.unmatched == UnmatchedPolicy::Pass).then(|| UNMATCHED.into());
+        self.ways.keys().cloned().chain(unmatched).collect()
     }
 
-    pub(super) fn open(&self) -> Result<Route, BadTransform> {
+    pub(super) fn open(&self) -> Result<RouteTransform, TransformOpenError> {
         if self.ways.is_empty() || self.ways.len() > OUTPUTS_MAX {
-            return Err(BadTransform::Setting { key: "ways", why: "must be 1 to 64 outputs with their conditions" });
+            return Err(TransformOpenError::Setting {
+                key: "ways",
+                reason: "must be 1 to 64 outputs with their conditions",
+            });
         }
         if self.ways.contains_key(UNMATCHED) {
-            return Err(BadTransform::Setting { key: "ways", why: "cannot have an output called 'unmatched'" });
+            return Err(TransformOpenError::Setting {
+                key: "ways",
+                reason: "cannot have an output called 'unmatched'",
+            });
         }
         let open = |(name, config): (&Arc<str>, &ConditionConfig)| {
-            config.open().map_err(|why| BadTransform::Condition { key: format!("ways.{name}"), why })
+            config.compile().map_err(|error| TransformOpenError::Condition { key: format!("ways.{name}"), error })
         };
-        Ok(Route { ways: self.ways.iter().map(open).collect::<Result<_, _>>()?, unmatched: self.unmatched })
+        Ok(RouteTransform {
+            conditions: self.ways.iter().map(open).collect::<Result<_, _>>()?,
+            unmatched: self.unmatched,
+        })
     }
 }
 
-pub struct Route {
+pub struct RouteTransform {
     /// The condition of each output, in the order of `RouteConfig::outputs`. The output `unmatched` follows them.
-    ways: Vec<Condition>,
-    unmatched: Unmatched,
+    conditions: Vec<RecordCondition>,
+    unmatched: UnmatchedPolicy,
 }
 
-impl Transform for Route {
-    fn apply(&self, record: Record, out: &mut Outputs) {
-        let event = viewed(&record);
-        let matched: Vec<usize> = (0..self.ways.len()).filter(|index| self.ways[*index].holds_for(&event)).collect();
+impl Transform for RouteTransform {
+    fn apply(&self, record: Record, out: &mut TransformOutput) {
+        let event = view_as_event(&record);
+        let matched: Vec<usize> =
+            (0..self.conditions.len()).filter(|index| self.conditions[*index].matches_event(&event)).collect();
         match (matched.split_last(), self.unmatched) {
             (Some((last, others)), _) => {
                 out.passed.extend(others.iter().map(|index| (*index, record.clone())));
                 out.passed.push((*last, record));
             }
-            (None, Unmatched::Pass) => out.passed.push((self.ways.len(), record)),
-            (None, Unmatched::LeaveOut) => out.left_out += 1,
+            (None, UnmatchedPolicy::Pass) => out.passed.push((self.conditions.len(), record)),
+            (None, UnmatchedPolicy::LeaveOut) => out.filtered += 1,
         }
     }
 }
@@ -83,20 +93,23 @@ mod tests {
     use events::SourceKind;
 
     #[test]
-    fn a_record_goes_every_way_it_fits_or_the_way_of_the_rest() {
+    fn record_goes_to_matching_outputs_or_unmatched() {
         let text = "ways.low = { n = [1, 2] }\nways.even = { n = [2, 4] }";
         let config: RouteConfig = toml::from_str(text).unwrap();
         assert_eq!(config.outputs(), ["even".into(), "low".into(), UNMATCHED.into()]);
         let route = config.open().unwrap();
-        let ways = |n: i64| {
+        let outputs_for = |n: i64| {
             let raw = Default::default();
             let mut record =
                 Record { source: SourceKind::Ndjson, received_ms: 0, position: None, tenant: None, raw, fields: None };
             record.set("n", n);
-            let mut out = Outputs::default();
+            let mut out = TransformOutput::default();
             route.apply(record, &mut out);
-            out.passed.into_iter().map(|(way, _)| way).collect::<Vec<_>>()
+            out.passed.into_iter().map(|(output, _)| output).collect::<Vec<_>>()
         };
-        assert_eq!((ways(1), ways(2), ways(4), ways(5)), (vec![1], vec![0, 1], vec![0], vec![2]));
+        assert_eq!(
+            (outputs_for(1), outputs_for(2), outputs_for(4), outputs_for(5)),
+            (vec![1], vec![0, 1], vec![0], vec![2])
+        );
     }
 }

@@ -3,8 +3,8 @@
 //! The choice depends only on the value of a key field. All records of a user, host or session are therefore treated
 //! alike, on every node and in every replay.
 
-use super::condition::{Condition, ConditionConfig};
-use super::{BadTransform, Outputs, Transform};
+use super::condition::{ConditionConfig, RecordCondition};
+use super::{Transform, TransformOpenError, TransformOutput};
 use crate::record::Record;
 use serde::Deserialize;
 
@@ -20,23 +20,23 @@ pub struct SampleConfig {
 }
 
 impl SampleConfig {
-    pub(super) fn open(&self) -> Result<Sample, BadTransform> {
+    pub(super) fn open(&self) -> Result<SampleTransform, TransformOpenError> {
         if self.one_in < 2 {
-            return Err(BadTransform::Setting { key: "one_in", why: "must be 2 or more" });
+            return Err(TransformOpenError::Setting { key: "one_in", reason: "must be 2 or more" });
         }
-        let wrong = |why| BadTransform::Condition { key: "keep".into(), why };
-        let keep = self.keep.open().map_err(wrong)?;
-        Ok(Sample { one_in: self.one_in, key: self.key.clone(), keep })
+        let condition_error = |error| TransformOpenError::Condition { key: "keep".into(), error };
+        let keep = self.keep.compile().map_err(condition_error)?;
+        Ok(SampleTransform { one_in: self.one_in, key: self.key.clone(), keep })
     }
 }
 
-pub struct Sample {
+pub struct SampleTransform {
     one_in: u64,
     key: Option<String>,
-    keep: Condition,
+    keep: RecordCondition,
 }
 
-impl Sample {
+impl SampleTransform {
     fn is_sampled(&self, record: &Record) -> bool {
         let hash = match &self.key {
             Some(key) => match record.view().get(key) {
@@ -51,12 +51,12 @@ impl Sample {
     }
 }
 
-impl Transform for Sample {
-    fn apply(&self, record: Record, out: &mut Outputs) {
-        if self.keep.holds(&record) || self.is_sampled(&record) {
+impl Transform for SampleTransform {
+    fn apply(&self, record: Record, out: &mut TransformOutput) {
+        if self.keep.matches(&record) || self.is_sampled(&record) {
             out.pass(record);
         } else {
-            out.left_out += 1;
+            out.filtered += 1;
         }
     }
 }
@@ -67,36 +67,36 @@ mod tests {
     use events::SourceKind;
     use proptest::prelude::*;
 
-    fn passes(sample: &Sample, user: &str, severity: u64) -> bool {
+    fn passes(sample: &SampleTransform, user: &str, severity: u64) -> bool {
         let raw = Default::default();
         let mut record =
             Record { source: SourceKind::Ndjson, received_ms: 0, position: None, tenant: None, raw, fields: None };
         record.set("user", user);
         record.set("severity_id", severity);
-        let mut out = Outputs::default();
+        let mut out = TransformOutput::default();
         sample.apply(record, &mut out);
-        assert_eq!(out.passed.len() as u64 + out.left_out, 1);
-        out.left_out == 0
+        assert_eq!(out.passed.len() as u64 + out.filtered, 1);
+        out.filtered == 0
     }
 
-    fn tenth() -> Sample {
+    fn one_in_ten() -> SampleTransform {
         let text = "one_in = 10\nkey = 'user'\nkeep = { 'severity_id|gte' = 3 }";
         toml::from_str::<SampleConfig>(text).unwrap().open().unwrap()
     }
 
     #[test]
-    fn about_the_share_passes() {
-        let sample = tenth();
+    fn configured_share_of_keys_passes() {
+        let sample = one_in_ten();
         let count = (0..10_000).filter(|user| passes(&sample, &format!("user-{user}"), 1)).count();
         assert!((850..1_150).contains(&count), "{count} of 10000");
     }
 
     proptest! {
         #[test]
-        fn what_matters_is_never_left_out_and_the_rest_is_decided_by_the_key(user in "\\PC{0,8}", severity in 0..7_u64) {
-            let sample = tenth();
+        fn sampling_is_deterministic_and_honours_keep(user in "\\PC{0,8}", severity in 0..7_u64) {
+            let sample = one_in_ten();
             let passed = passes(&sample, &user, severity);
-            prop_assert_eq!(passed, passes(&tenth(), &user, severity));
+            prop_assert_eq!(passed, passes(&one_in_ten(), &user, severity));
             prop_assert!(passed || severity < 3);
             prop_assert_eq!(passes(&sample, &user, 1), passes(&sample, &user, 2));
         }

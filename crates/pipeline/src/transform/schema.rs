@@ -5,7 +5,7 @@
 //! Source: <https://schema.ocsf.io/1.4.0/>. For other classes, including those of extensions, only the attributes that
 //! every event needs are checked. Activities added by later versions are accepted.
 
-use super::refusal::Refusal;
+use super::reason::DeadLetterReason;
 use events::event::Fields;
 use events::normalise::{class, class_category};
 use serde_json::Value;
@@ -13,7 +13,7 @@ use std::ops::Bound;
 
 /// The requirements for a class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Class {
+pub struct ClassSchema {
     pub uid: u32,
     pub name: &'static str,
     /// The largest activity number. Activities begin at 1; 0 (unknown) and 99 (other) are valid in every class.
@@ -23,34 +23,40 @@ pub struct Class {
     pub one_of: &'static [&'static str],
 }
 
-const fn of(
+const fn class_schema(
     uid: u32,
     name: &'static str,
     activity_max: u32,
     required: &'static [&'static str],
     one_of: &'static [&'static str],
-) -> Class {
-    Class { uid, name, activity_max, required, one_of }
+) -> ClassSchema {
+    ClassSchema { uid, name, activity_max, required, one_of }
 }
 
 /// The classes, sorted by number.
-pub const CLASSES: [Class; 10] = [
-    of(class::BASE, "Base Event", 0, &[], &[]),
-    of(class::PROCESS, "Process Activity", 5, &["actor", "device", "process"], &[]),
-    of(class::DETECTION_FINDING, "Detection Finding", 3, &["finding_info.uid"], &[]),
-    of(
+pub const CLASSES: [ClassSchema; 10] = [
+    class_schema(class::BASE, "Base Event", 0, &[], &[]),
+    class_schema(class::PROCESS, "Process Activity", 5, &["actor", "device", "process"], &[]),
+    class_schema(class::DETECTION_FINDING, "Detection Finding", 3, &["finding_info.uid"], &[]),
+    class_schema(
         class::INCIDENT_FINDING,
         "Incident Finding",
         3,
         &["finding_info_list", "status_id"],
         &["assignee", "assignee_group"],
     ),
-    of(class::ACCOUNT_CHANGE, "Account Change", 12, &["user"], &[]),
-    of(class::AUTHENTICATION, "Authentication", 6, &["user"], &["service", "dst_endpoint"]),
-    of(class::USER_ACCESS, "User Access Management", 2, &["privileges", "user"], &[]),
-    of(class::NETWORK, "Network Activity", 7, &[], &["dst_endpoint", "src_endpoint"]),
-    of(class::API_ACTIVITY, "API Activity", 4, &["actor", "api.operation", "src_endpoint"], &[]),
-    of(class::DATASTORE, "Datastore Activity", 10, &["actor", "src_endpoint"], &["database", "databucket", "table"]),
+    class_schema(class::ACCOUNT_CHANGE, "Account Change", 12, &["user"], &[]),
+    class_schema(class::AUTHENTICATION, "Authentication", 6, &["user"], &["service", "dst_endpoint"]),
+    class_schema(class::USER_ACCESS, "User Access Management", 2, &["privileges", "user"], &[]),
+    class_schema(class::NETWORK, "Network Activity", 7, &[], &["dst_endpoint", "src_endpoint"]),
+    class_schema(class::API_ACTIVITY, "API Activity", 4, &["actor", "api.operation", "src_endpoint"], &[]),
+    class_schema(
+        class::DATASTORE,
+        "Datastore Activity",
+        10,
+        &["actor", "src_endpoint"],
+        &["database", "databucket", "table"],
+    ),
 ];
 
 /// The largest category number.
@@ -62,44 +68,44 @@ const LISTED_VERSION: [u32; 2] = [1, 4];
 ///
 /// # Errors
 /// The first attribute that is missing or invalid.
-pub fn validate(fields: &Fields) -> Result<(), Refusal> {
+pub fn validate(fields: &Fields) -> Result<(), DeadLetterReason> {
     let number = |attribute: &str| fields.get(attribute).and_then(Value::as_u64);
     let class_uid = number("class_uid").and_then(|uid| u32::try_from(uid).ok());
-    let refuse = |attribute: &str, why| {
-        Err(Refusal::NotOcsf { class_uid: class_uid.unwrap_or(0), attribute: attribute.to_owned(), why })
+    let reject = |attribute: &str, reason| {
+        Err(DeadLetterReason::NotOcsf { class_uid: class_uid.unwrap_or(0), attribute: attribute.to_owned(), reason })
     };
-    let Some(uid) = class_uid else { return refuse("class_uid", "is missing or not a number") };
+    let Some(uid) = class_uid else { return reject("class_uid", "is missing or not a number") };
     for attribute in ["activity_id", "category_uid", "severity_id", "time", "type_uid"] {
         if number(attribute).is_none() {
-            return refuse(attribute, "is missing or not a number");
+            return reject(attribute, "is missing or not a number");
         }
     }
     let activity = number("activity_id").unwrap_or(0);
     let category = class_category(uid);
     if number("category_uid") != Some(category.into()) || category > CATEGORY_MAX {
-        return refuse("category_uid", "does not match the class");
+        return reject("category_uid", "does not match the class");
     }
     if number("type_uid") != Some((u64::from(uid) * 100).saturating_add(activity)) {
-        return refuse("type_uid", "is not 100 × class_uid + activity_id");
+        return reject("type_uid", "is not 100 × class_uid + activity_id");
     }
     if !matches!(number("severity_id"), Some(0..=6 | 99)) {
-        return refuse("severity_id", "is not 0 to 6 or 99");
+        return reject("severity_id", "is not 0 to 6 or 99");
     }
     for attribute in ["metadata.product", "metadata.version"] {
         if !is_present(fields, attribute) {
-            return refuse(attribute, "is missing");
+            return reject(attribute, "is missing");
         }
     }
     let Some(class) = CLASSES.iter().find(|class| class.uid == uid) else { return Ok(()) };
     // An unlisted activity is valid if it is 99 (other), or if the event is of a later version.
     if activity != 99 && activity > u64::from(class.activity_max) && has_listed_activities(fields) {
-        return refuse("activity_id", "is not an activity of the class");
+        return reject("activity_id", "is not an activity of the class");
     }
     if let Some(missing) = class.required.iter().find(|attribute| !is_present(fields, attribute)) {
-        return refuse(missing, "is missing");
+        return reject(missing, "is missing");
     }
     if !class.one_of.is_empty() && !class.one_of.iter().any(|attribute| is_present(fields, attribute)) {
-        return refuse(&class.one_of.join(" or "), "is missing");
+        return reject(&class.one_of.join(" or "), "is missing");
     }
     Ok(())
 }
@@ -112,7 +118,7 @@ fn has_listed_activities(fields: &Fields) -> bool {
 }
 
 /// The last parts of names whose values are numbers in OCSF, in addition to those that end in `_id`.
-const NUMBERS: [&str; 15] = [
+const NUMERIC_ATTRIBUTES: [&str; 15] = [
     "port",
     "pid",
     "tid",
@@ -131,10 +137,10 @@ const NUMBERS: [&str; 15] = [
 ];
 
 /// Converts texts to numbers in attributes that are numbers in OCSF. Text formats contain only texts.
-pub fn to_numbers(fields: &mut Fields) {
+pub fn convert_numeric_attributes(fields: &mut Fields) {
     for (name, value) in fields.iter_mut().filter(|(name, _)| !name.starts_with("unmapped.")) {
         let last = name.rsplit('.').next().unwrap_or_default();
-        if (last.ends_with("_id") || NUMBERS.contains(&last))
+        if (last.ends_with("_id") || NUMERIC_ATTRIBUTES.contains(&last))
             && let Some(number) = value.as_str().and_then(|text| text.parse::<i64>().ok())
         {
             *value = number.into();
@@ -148,9 +154,9 @@ fn is_present(fields: &Fields, attribute: &str) -> bool {
     if fields.get(attribute).is_some_and(has_value) {
         return true;
     }
-    let inside = format!("{attribute}.");
-    let from = (Bound::Included(inside.as_str()), Bound::Unbounded);
-    fields.range::<str, _>(from).take_while(|(name, _)| name.starts_with(&inside)).any(|(_, value)| has_value(value))
+    let prefix = format!("{attribute}.");
+    let bounds = (Bound::Included(prefix.as_str()), Bound::Unbounded);
+    fields.range::<str, _>(bounds).take_while(|(name, _)| name.starts_with(&prefix)).any(|(_, value)| has_value(value))
 }
 
 #[cfg(test)]
@@ -159,7 +165,7 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::json;
 
-    fn login() -> Fields {
+    fn login_event() -> Fields {
         let object = json!({"class_uid": 3002, "category_uid": 3, "activity_id": 1, "type_uid": 300_201,
             "severity_id": 1, "time": 5, "user": {"name": "ann"}, "service": {"name": "sshd"},
             "metadata": {"version": "1.4.0", "product": {"name": "x"}}});
@@ -169,19 +175,19 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(change: impl FnOnce(&mut Fields), expect: Option<&str>) {
-        let mut fields = login();
+    fn check(change: impl FnOnce(&mut Fields), expected: Option<&str>) {
+        let mut fields = login_event();
         change(&mut fields);
-        let found = validate(&fields).err();
-        let attribute = found.map(|refusal| match refusal {
-            Refusal::NotOcsf { attribute, .. } => attribute,
+        let error = validate(&fields).err();
+        let attribute = error.map(|reason| match reason {
+            DeadLetterReason::NotOcsf { attribute, .. } => attribute,
             other => panic!("{other}"),
         });
-        assert_eq!(attribute.as_deref(), expect);
+        assert_eq!(attribute.as_deref(), expected);
     }
 
     #[test]
-    fn an_event_is_held_to_its_class() {
+    fn event_must_satisfy_its_class() {
         check(|_| {}, None);
         for attribute in ["class_uid", "category_uid", "activity_id", "type_uid", "severity_id", "time"] {
             check(|fields| drop(fields.remove(attribute)), Some(attribute));
@@ -199,14 +205,14 @@ mod tests {
     }
 
     #[test]
-    fn what_extensions_and_later_versions_add_is_taken() {
+    fn extensions_and_later_versions_are_accepted() {
         let registry = [("class_uid", 201_001), ("category_uid", 1), ("type_uid", 20_100_101)];
         check(|fields| fields.extend(registry.map(|(name, number)| (name.to_owned(), json!(number)))), None);
         let change = |version: &'static str| {
             move |fields: &mut Fields| {
-                let new =
+                let overrides =
                     [("activity_id", json!(7)), ("type_uid", json!(300_207)), ("metadata.version", json!(version))];
-                fields.extend(new.map(|(name, value)| (name.to_owned(), value)));
+                fields.extend(overrides.map(|(name, value)| (name.to_owned(), value)));
             }
         };
         check(change("1.6.0"), None);
@@ -216,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_only_begins_the_same_is_not_the_attribute() {
+    fn shared_name_prefix_is_not_attribute() {
         check(
             |fields| {
                 fields.remove("user.name");
@@ -229,7 +235,7 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_numbers_never_panic(class: u64, activity: u64, category: u64) {
-            let mut fields = login();
+            let mut fields = login_event();
             fields.extend([("class_uid", class), ("activity_id", activity), ("category_uid", category)]
                 .map(|(name, number)| (name.to_owned(), json!(number))));
             let _ = validate(&fields);

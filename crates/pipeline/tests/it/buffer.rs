@@ -1,17 +1,17 @@
 //! Tests of disk buffers: acknowledged records are read in order despite damage and kills, and damage is reported.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use pipeline::buffer::{BYTES_MIN, Buffer, BufferConfig, Next, NotAppended, Sync, WhenFull};
+use pipeline::buffer::{AppendError, BYTES_MIN, Buffer, BufferConfig, BufferItem, OverflowPolicy, SyncPolicy};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 fn config() -> BufferConfig {
-    BufferConfig { max_bytes: BYTES_MIN, when_full: WhenFull::Block, sync: Sync::System }
+    BufferConfig { max_bytes: BYTES_MIN, when_full: OverflowPolicy::Block, sync: SyncPolicy::System }
 }
 
 /// Appends one record and returns its sequence number.
-fn one(buffer: &mut Buffer, bytes: &[u8]) -> Result<u64, NotAppended> {
+fn append_one(buffer: &mut Buffer, bytes: &[u8]) -> Result<u64, AppendError> {
     assert_eq!(buffer.append(&[bytes.to_vec()])?, 1);
     Ok(buffer.next_sequence() - 1)
 }
@@ -23,45 +23,45 @@ fn drain(buffer: &mut Buffer) -> (Vec<(u64, Vec<u8>)>, u64) {
     // A limit for the number of calls. There are fewer records and damaged parts.
     for _ in 0..100_000 {
         match buffer.read().unwrap() {
-            Next::Nothing => return (records, missing),
-            Next::Record { sequence, bytes } => records.push((sequence, bytes)),
-            Next::Damaged { records, .. } => missing += records,
+            BufferItem::End => return (records, missing),
+            BufferItem::Record { sequence, bytes } => records.push((sequence, bytes)),
+            BufferItem::Damaged { records, .. } => missing += records,
         }
     }
     panic!("reading does not end");
 }
 
-fn segments(folder: &Path) -> Vec<PathBuf> {
-    let mut found: Vec<PathBuf> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
-    found.retain(|path| path.extension().is_some_and(|ending| ending == "segment"));
-    found.sort();
-    found
+fn segment_paths(folder: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<PathBuf> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "segment"));
+    paths.sort();
+    paths
 }
 
 #[test]
-fn a_closed_segment_goes_once_its_records_are_confirmed() {
+fn closed_segment_is_deleted_once_confirmed() {
     let folder = tempfile::tempdir().unwrap();
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();
-    let is_stored = || segments(folder.path()).iter().any(|path| std::fs::read(path).unwrap().ends_with(b"Ann"));
-    let first = one(&mut buffer, b"Ann").unwrap();
+    let is_stored = || segment_paths(folder.path()).iter().any(|path| std::fs::read(path).unwrap().ends_with(b"Ann"));
+    let first = append_one(&mut buffer, b"Ann").unwrap();
     buffer.close_segment().unwrap();
     assert!(is_stored());
-    let second = one(&mut buffer, b"Bob").unwrap();
+    let second = append_one(&mut buffer, b"Bob").unwrap();
     assert_eq!(drain(&mut buffer), (vec![(first, b"Ann".to_vec()), (second, b"Bob".to_vec())], 0));
     buffer.confirm(first).unwrap();
     assert!(!is_stored());
 }
 
 #[test]
-fn what_is_confirmed_is_not_read_again_and_its_room_is_given_back() {
+fn confirmed_records_are_skipped_and_freed() {
     let folder = tempfile::tempdir().unwrap();
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();
     let record = vec![7; 10_000];
     let mut count = 0;
     loop {
-        match one(&mut buffer, &record) {
+        match append_one(&mut buffer, &record) {
             Ok(sequence) => assert_eq!(sequence, count),
-            Err(NotAppended::Full) => break,
+            Err(AppendError::Full) => break,
             Err(error) => panic!("{error}"),
         }
         count += 1;
@@ -69,49 +69,49 @@ fn what_is_confirmed_is_not_read_again_and_its_room_is_given_back() {
     assert!(buffer.size_bytes() <= BYTES_MIN && count > 95, "{count} records of 10 kB in 1 MiB");
     assert_eq!(drain(&mut buffer).0.len() as u64, count);
     buffer.confirm(count / 2).unwrap();
-    assert!(one(&mut buffer, &record).is_ok(), "half of it was given back");
+    assert!(append_one(&mut buffer, &record).is_ok(), "half of it was given back");
     drop(buffer);
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();
     let (records, missing) = drain(&mut buffer);
     assert_eq!((records[0].0, records.len() as u64, missing), (count / 2 + 1, count - count / 2, 0));
     buffer.confirm(count).unwrap();
-    assert_eq!((buffer.waiting(), drain(&mut buffer).0.len()), (0, 0));
+    assert_eq!((buffer.unconfirmed_count(), drain(&mut buffer).0.len()), (0, 0));
     for _ in 0..300 {
-        let sequence = one(&mut buffer, &record).unwrap();
+        let sequence = append_one(&mut buffer, &record).unwrap();
         assert_eq!(drain(&mut buffer).0.len(), 1);
         buffer.confirm(sequence).unwrap();
     }
-    assert!(segments(folder.path()).len() <= 2);
+    assert!(segment_paths(folder.path()).len() <= 2);
 }
 
 #[test]
-fn what_was_read_and_not_confirmed_is_read_again() {
+fn rewind_rereads_unconfirmed_records() {
     let folder = tempfile::tempdir().unwrap();
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();
     for number in 0..3_u8 {
-        one(&mut buffer, &[number]).unwrap();
+        append_one(&mut buffer, &[number]).unwrap();
     }
     assert_eq!(drain(&mut buffer).0.len(), 3);
     buffer.confirm(0).unwrap();
     buffer.rewind();
     assert_eq!(drain(&mut buffer).0, [(1, vec![1]), (2, vec![2])]);
-    assert!(matches!(one(&mut buffer, &vec![0; BYTES_MIN as usize]), Err(NotAppended::TooLarge)));
+    assert!(matches!(append_one(&mut buffer, &vec![0; BYTES_MIN as usize]), Err(AppendError::TooLarge)));
 }
 
 #[test]
-fn a_damaged_cursor_repeats_and_loses_nothing() {
+fn damaged_cursor_rereads_all_records() {
     let folder = tempfile::tempdir().unwrap();
     let mut buffer = Buffer::open(folder.path(), config()).unwrap();
-    one(&mut buffer, b"one").unwrap();
+    append_one(&mut buffer, b"one").unwrap();
     buffer.confirm(0).unwrap();
-    one(&mut buffer, b"two").unwrap();
+    append_one(&mut buffer, b"two").unwrap();
     drop(buffer);
     std::fs::write(folder.path().join("cursor"), "9 00000000").unwrap();
     assert_eq!(drain(&mut Buffer::open(folder.path(), config()).unwrap()).0.len(), 2);
 }
 
 #[derive(Clone, Debug)]
-enum Act {
+enum BufferAction {
     Append(Vec<u8>),
     Read(usize),
     Confirm,
@@ -119,12 +119,12 @@ enum Act {
     Kill(proptest::sample::Index),
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn arbitrary_action() -> impl Strategy<Value = BufferAction> {
     prop_oneof![
-        6 => proptest::collection::vec(any::<u8>(), 0..20_000).prop_map(Act::Append),
-        2 => (1..6_usize).prop_map(Act::Read),
-        2 => Just(Act::Confirm),
-        1 => any::<proptest::sample::Index>().prop_map(Act::Kill),
+        6 => proptest::collection::vec(any::<u8>(), 0..20_000).prop_map(BufferAction::Append),
+        2 => (1..6_usize).prop_map(BufferAction::Read),
+        2 => Just(BufferAction::Confirm),
+        1 => any::<proptest::sample::Index>().prop_map(BufferAction::Kill),
     ]
 }
 
@@ -134,50 +134,50 @@ proptest! {
     /// Truncates the last file at random bytes. Every unconfirmed record before the cut must be read in order, no
     /// confirmed record again, and nothing that was not appended.
     #[test]
-    fn kills_at_any_byte_lose_only_what_was_behind_them(acts in proptest::collection::vec(act(), 1..60)) {
+    fn crash_loses_only_records_after_cut(actions in proptest::collection::vec(arbitrary_action(), 1..60)) {
         let folder = tempfile::tempdir().unwrap();
         let mut buffer = Buffer::open(folder.path(), config()).unwrap();
         // The records that must still exist with their sequence numbers, oldest first.
-        let mut expect: std::collections::VecDeque<(u64, Vec<u8>)> = Default::default();
+        let mut expected: std::collections::VecDeque<(u64, Vec<u8>)> = Default::default();
         let mut read = 0;
-        for act in acts {
-            match act {
-                Act::Append(bytes) => match one(&mut buffer, &bytes) {
-                    Ok(sequence) => expect.push_back((sequence, bytes)),
-                    Err(NotAppended::Full) => prop_assert!(buffer.size_bytes() > BYTES_MIN / 2),
+        for action in actions {
+            match action {
+                BufferAction::Append(bytes) => match append_one(&mut buffer, &bytes) {
+                    Ok(sequence) => expected.push_back((sequence, bytes)),
+                    Err(AppendError::Full) => prop_assert!(buffer.size_bytes() > BYTES_MIN / 2),
                     Err(error) => return Err(TestCaseError::fail(error.to_string())),
                 },
-                Act::Read(count) => for _ in 0..count {
+                BufferAction::Read(count) => for _ in 0..count {
                     match buffer.read().unwrap() {
-                        Next::Nothing => prop_assert_eq!(read, expect.len()),
-                        Next::Record { sequence, bytes } => {
-                            prop_assert_eq!(&(sequence, bytes), &expect[read]);
+                        BufferItem::End => prop_assert_eq!(read, expected.len()),
+                        BufferItem::Record { sequence, bytes } => {
+                            prop_assert_eq!(&(sequence, bytes), &expected[read]);
                             read += 1;
                         }
-                        Next::Damaged { .. } => return Err(TestCaseError::fail("nothing is damaged")),
+                        BufferItem::Damaged { .. } => return Err(TestCaseError::fail("nothing is damaged")),
                     }
                 },
-                Act::Confirm => if read > 0 {
-                    buffer.confirm(expect[read - 1].0).unwrap();
-                    expect.drain(..read);
+                BufferAction::Confirm => if read > 0 {
+                    buffer.confirm(expected[read - 1].0).unwrap();
+                    expected.drain(..read);
                     read = 0;
                 },
-                Act::Kill(at) => {
+                BufferAction::Kill(cut_index) => {
                     drop(buffer);
-                    let last = segments(folder.path()).pop().unwrap();
+                    let last = segment_paths(folder.path()).pop().unwrap();
                     let bytes = std::fs::read(&last).unwrap();
-                    let cut = at.index(bytes.len() + 1);
+                    let cut = cut_index.index(bytes.len() + 1);
                     std::fs::write(&last, &bytes[..cut]).unwrap();
                     buffer = Buffer::open(folder.path(), config()).unwrap();
                     // Removes the records behind the cut, counted back from the end of the file.
                     let mut end = bytes.len();
                     let first = u64::from_str_radix(last.file_stem().unwrap().to_str().unwrap(), 16).unwrap();
-                    while let Some((sequence, record)) = expect.back() {
+                    while let Some((sequence, record)) = expected.back() {
                         if *sequence < first || end <= cut {
                             break;
                         }
                         end -= record.len() + 24;
-                        expect.pop_back();
+                        expected.pop_back();
                     }
                     read = 0;
                 }
@@ -186,54 +186,54 @@ proptest! {
         buffer.rewind();
         let (records, missing) = drain(&mut buffer);
         prop_assert_eq!(missing, 0);
-        prop_assert_eq!(records, Vec::from(expect));
+        prop_assert_eq!(records, Vec::from(expected));
     }
 
     /// Damages random bytes in random files. Only appended records may be read, in order. All undamaged records must be
     /// read, the missing ones reported, and reading must end.
     #[test]
-    fn damage_costs_what_it_touches_and_is_told_of(
+    fn damage_loses_only_affected_records_and_is_reported(
         sizes in proptest::collection::vec(0..20_000_usize, 1..80),
         damage in proptest::collection::vec((any::<proptest::sample::Index>(), any::<proptest::sample::Index>(), 1..=255_u8), 1..6),
     ) {
         let folder = tempfile::tempdir().unwrap();
         let mut buffer = Buffer::open(folder.path(), config()).unwrap();
-        let mut places: Vec<(PathBuf, std::ops::Range<u64>, Vec<u8>)> = Vec::new();
+        let mut locations: Vec<(PathBuf, std::ops::Range<u64>, Vec<u8>)> = Vec::new();
         for (number, size) in sizes.into_iter().enumerate() {
             let bytes = vec![number as u8; size];
-            if one(&mut buffer, &bytes).is_err() {
+            if append_one(&mut buffer, &bytes).is_err() {
                 break;
             }
-            let file = segments(folder.path()).pop().unwrap();
+            let file = segment_paths(folder.path()).pop().unwrap();
             let end = std::fs::metadata(&file).unwrap().len();
-            places.push((file, end - 24 - size as u64..end, bytes));
+            locations.push((file, end - 24 - size as u64..end, bytes));
         }
-        let count = places.len() as u64;
-        let files = segments(folder.path());
+        let count = locations.len() as u64;
+        let files = segment_paths(folder.path());
         let mut touched = BTreeSet::new();
-        for (file, place, with) in damage {
+        for (file, offset, mask) in damage {
             let file = file.get(&files);
             let mut bytes = std::fs::read(file).unwrap();
-            let place = place.index(bytes.len());
-            bytes[place] ^= with;
+            let offset = offset.index(bytes.len());
+            bytes[offset] ^= mask;
             std::fs::write(file, bytes).unwrap();
-            touched.extend((0..).zip(&places).filter(|(_, (at, range, _))| at == file && range.contains(&(place as u64))).map(|(n, _)| n));
+            touched.extend((0..).zip(&locations).filter(|(_, (path, range, _))| path == file && range.contains(&(offset as u64))).map(|(n, _)| n));
         }
         drop(buffer);
         let mut buffer = Buffer::open(folder.path(), config()).unwrap();
         let (records, missing) = drain(&mut buffer);
         // A byte that was damaged twice may have its old value again, so its record can be read.
         for (sequence, bytes) in &records {
-            prop_assert_eq!(bytes, &places[*sequence as usize].2);
+            prop_assert_eq!(bytes, &locations[*sequence as usize].2);
         }
-        prop_assert!(records.is_sorted_by(|one, other| one.0 < other.0));
+        prop_assert!(records.is_sorted_by(|a, b| a.0 < b.0));
         let read: BTreeSet<u64> = records.iter().map(|(sequence, _)| *sequence).collect();
-        for (sequence, _) in (0..count).zip(&places) {
+        for (sequence, _) in (0..count).zip(&locations) {
             prop_assert!(read.contains(&sequence) || touched.contains(&sequence), "record {} is missing", sequence);
         }
         // Damage at the very end looks like an incomplete end, which is truncated and counted in bytes.
-        let behind = count - read.last().map_or(0, |last| last + 1);
-        prop_assert!(missing + behind >= count - read.len() as u64);
+        let trailing = count - read.last().map_or(0, |last| last + 1);
+        prop_assert!(missing + trailing >= count - read.len() as u64);
         prop_assert!(missing == count - read.len() as u64 || buffer.torn_bytes() > 0);
     }
 }

@@ -4,14 +4,14 @@ use detection::engine::{Detector, DetectorOptions, Effect};
 use detection::report::backtest;
 use detection::rules::load_texts;
 use events::{Position, RawEvent, SourceKind};
-use pipeline::plan::{Entry, Plan};
+use pipeline::plan::{EntryPoint, Plan};
 use pipeline::record::Record;
 use pipeline::topology::Topology;
 use proptest::prelude::*;
 use serde_json::json;
 
 /// 2026-06-15 02:04:59 UTC.
-const THEN_MS: u64 = 1_781_489_099_000;
+const EVENT_TIME_MS: u64 = 1_781_489_099_000;
 
 /// A program, its message with `{user}` and `{address}`, and the `status_id` if it has an outcome.
 const MESSAGES: [(&str, &str, Option<u64>); 9] = [
@@ -51,7 +51,7 @@ const MESSAGES: [(&str, &str, Option<u64>); 9] = [
 ];
 
 /// Returns a message of a program in each carrier.
-fn carried(program: &str, message: &str) -> Vec<(&'static str, SourceKind, String)> {
+fn in_every_carrier(program: &str, message: &str) -> Vec<(&'static str, SourceKind, String)> {
     let time = "2026-06-15T02:04:59Z";
     let file = format!("Jun 15 02:04:59 web1 {program}[812]: {message}");
     let lines = [
@@ -94,7 +94,7 @@ fn carried(program: &str, message: &str) -> Vec<(&'static str, SourceKind, Strin
         ("Docker", json!({"time": time, "log": format!("{message}\n"), "stream": "stderr"})),
         ("GELF", json!({"timestamp": 1_781_489_099, "short_message": message, "host": "web1", "version": "1.1"})),
     ];
-    let record = |body, service: &str| json!({"time_unix_nano": THEN_MS * 1_000_000, "body": body, "resource": {"service.name": service, "os.type": "linux"}});
+    let record = |body, service: &str| json!({"time_unix_nano": EVENT_TIME_MS * 1_000_000, "body": body, "resource": {"service.name": service, "os.type": "linux"}});
     let records = [
         ("OTLP", record(json!(message), program)),
         ("OTLP from a file", record(json!(file), "unknown_service")),
@@ -108,7 +108,7 @@ fn carried(program: &str, message: &str) -> Vec<(&'static str, SourceKind, Strin
 }
 
 /// Returns topologies whose transforms must change nothing that is known of an event.
-fn plans(address: &str) -> Vec<Plan> {
+fn neutral_plans(address: &str) -> Vec<Plan> {
     let filter = format!("type = 'filter'\nwhere = {{ 'src_endpoint.ip' = '{address}' }}");
     let steps = [
         &filter,
@@ -132,9 +132,9 @@ fn plans(address: &str) -> Vec<Plan> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(4))]
     #[test]
-    fn every_message_is_the_same_event_in_every_carrier(user in "[a-z][a-z0-9._]{2,10}[0-9]", host in 1..255_u8) {
+    fn message_yields_same_event_in_every_carrier(user in "[a-z][a-z0-9._]{2,10}[0-9]", host in 1..255_u8) {
         let address = format!("203.0.113.{host}");
-        let plans = plans(&format!("203.0.113.{host}"));
+        let plans = neutral_plans(&format!("203.0.113.{host}"));
         for (program, message, status) in MESSAGES {
             let message = message.replace("{user}", &user).replace("{address}", &address);
             let outcome = status.map_or_else(String::new, |status| format!(", status_id: {status}"));
@@ -143,24 +143,24 @@ proptest! {
             );
             let rules = load_texts(vec![("t.yml".to_owned(), rule)]).0;
             let mut first = None;
-            for (carrier, source, text) in carried(program, &message) {
+            for (carrier, source, text) in in_every_carrier(program, &message) {
                 let position = Some(Position { stream: "s".into(), sequence: 1 });
-                let received = RawEvent { source, received_ms: THEN_MS + 5_000, position, bytes: text.clone().into() };
-                prop_assert_eq!(backtest(&rules, [&received]).alerts.get("t").map(|it| it.alerts), Some(1), "{}: {}", carrier, text);
+                let received = RawEvent { source, received_ms: EVENT_TIME_MS + 5_000, position, bytes: text.clone().into() };
+                prop_assert_eq!(backtest(&rules, [&received]).alerts.get("t").map(|result| result.alerts), Some(1), "{}: {}", carrier, text);
                 for (index, plan) in plans.iter().enumerate() {
                     let records = vec![Record::from(received.clone())];
-                    let arrived = plan.run(&Entry::From("lines".into()), records).unwrap().arrived.remove("detector");
+                    let arrived = plan.run(&EntryPoint::After("lines".into()), records).unwrap().by_sink.remove("detector");
                     prop_assert!(arrived.is_some(), "topology {index}, {carrier}: {text}");
-                    let (stored, event, _) = arrived.unwrap()[0].event().unwrap();
+                    let (stored, event, _) = arrived.unwrap()[0].to_event().unwrap();
                     let mut effects = Vec::new();
-                    Detector::new(rules.clone(), DetectorOptions::default()).process_raw(THEN_MS + 5_000, &stored, &mut effects).unwrap();
+                    Detector::new(rules.clone(), DetectorOptions::default()).process_raw(EVENT_TIME_MS + 5_000, &stored, &mut effects).unwrap();
                     prop_assert!(matches!(effects[..], [Effect::Alert(_)]), "topology {index}, {carrier}: {text}");
                     prop_assert_eq!(&event.raw, &text, "the original is kept");
                     // A line without a time of its own has that of receipt.
-                    let time_ms = if event.time_ms == event.received_ms && text == message { THEN_MS } else { event.time_ms };
+                    let time_ms = if event.time_ms == event.received_ms && text == message { EVENT_TIME_MS } else { event.time_ms };
                     let source = event.logsource;
-                    let same = (event.class_uid, event.activity_id, time_ms, source.category);
-                    prop_assert_eq!(&same, first.get_or_insert_with(|| same.clone()), "topology {}, {}: {}", index, carrier, text);
+                    let signature = (event.class_uid, event.activity_id, time_ms, source.category);
+                    prop_assert_eq!(&signature, first.get_or_insert_with(|| signature.clone()), "topology {}, {}: {}", index, carrier, text);
                 }
             }
         }

@@ -3,9 +3,9 @@
 
 mod buffer;
 mod carriers;
+mod findings;
 mod http;
 mod lists;
-mod notices;
 mod ocsf;
 #[path = "support/ocsf.rs"]
 mod ocsf_schema;

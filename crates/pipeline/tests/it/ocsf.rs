@@ -5,34 +5,34 @@
 use crate::ocsf_schema as ocsf;
 
 use events::{RawEvent, SourceKind};
-use ocsf::faults;
+use ocsf::schema_errors;
 use pipeline::record::Record;
-use pipeline::transform::{Outputs, TransformConfig};
+use pipeline::transform::{TransformConfig, TransformOutput};
 use serde_json::{Value, json};
 use std::path::Path;
 
 const NOW_MS: u64 = 1_795_467_600_000;
 
 /// Normalises a line without settings and returns the body that sinks receive.
-fn told(source: SourceKind, line: &str) -> Value {
+fn sink_body(source: SourceKind, line: &str) -> Value {
     let raw = RawEvent { source, received_ms: NOW_MS, position: None, bytes: line.to_owned().into() };
     let config: TransformConfig = toml::from_str("type = 'normalise'").unwrap();
-    let mut out = Outputs::default();
+    let mut out = TransformOutput::default();
     config.open(Path::new(".")).unwrap().apply(Record::from(raw), &mut out);
-    let refused: Vec<String> = out.refused.iter().map(|(_, refusal)| refusal.to_string()).collect();
-    let [(_, record)] = &out.passed[..] else { panic!("{line}: {refused:?}") };
+    let rejected: Vec<String> = out.rejected.iter().map(|(_, reason)| reason.to_string()).collect();
+    let [(_, record)] = &out.passed[..] else { panic!("{line}: {rejected:?}") };
     serde_json::from_str(&record.to_notification("platform").body).unwrap()
 }
 
 #[track_caller]
-fn check(source: SourceKind, lines: impl IntoIterator<Item = String>) {
-    let mut found = Vec::new();
+fn assert_valid_ocsf(source: SourceKind, lines: impl IntoIterator<Item = String>) {
+    let mut messages = Vec::new();
     for line in lines {
-        let event = told(source, &line);
-        found.extend(faults(&event).into_iter().map(|fault| format!("{fault}\n    {line}\n    {event}")));
+        let event = sink_body(source, &line);
+        messages.extend(schema_errors(&event).into_iter().map(|error| format!("{error}\n    {line}\n    {event}")));
     }
-    found.truncate(20);
-    assert!(found.is_empty(), "{}", found.join("\n"));
+    messages.truncate(20);
+    assert!(messages.is_empty(), "{}", messages.join("\n"));
 }
 
 /// The platform's actions, and possible future ones.
@@ -74,13 +74,13 @@ const ACTIONS: [&str; 34] = [
 ];
 
 #[test]
-fn entries_of_the_audit_log_are_ocsf_whoever_did_whatever_from_wherever() {
+fn all_audit_entries_are_valid_ocsf() {
     let mut lines = Vec::new();
     for action in ACTIONS {
         for outcome in ["success", "failure", "denied"] {
-            let least = json!({"v": 1, "time_ms": NOW_MS, "region": "eu", "node": "eu-1", "group": 0, "action": action,
+            let minimal = json!({"v": 1, "time_ms": NOW_MS, "region": "eu", "node": "eu-1", "group": 0, "action": action,
                 "outcome": outcome});
-            let mut most = least.clone();
+            let mut full = minimal.clone();
             for (name, value) in [
                 ("reason", json!("password")),
                 ("tenant", json!("acme")),
@@ -92,19 +92,19 @@ fn entries_of_the_audit_log_are_ocsf_whoever_did_whatever_from_wherever() {
                 ("request_id", json!("r-1")),
                 ("detail_digest", json!("00ff")),
             ] {
-                let mut some = least.clone();
-                some[name] = value.clone();
-                most[name] = value;
-                lines.push(some.to_string());
+                let mut partial = minimal.clone();
+                partial[name] = value.clone();
+                full[name] = value;
+                lines.push(partial.to_string());
             }
-            lines.extend([least.to_string(), most.to_string()]);
+            lines.extend([minimal.to_string(), full.to_string()]);
         }
     }
-    check(SourceKind::Audit, lines);
+    assert_valid_ocsf(SourceKind::Audit, lines);
 }
 
 #[test]
-fn syslog_is_ocsf_also_where_it_names_nobody() {
+fn syslog_is_valid_ocsf_even_without_user() {
     let lines = [
         "<38>Jun 15 02:04:59 h sshd[1]: Failed password for ann from 203.0.113.9 port 4 ssh2",
         "<38>Jun 15 02:04:59 h sshd[1]: Accepted publickey for ann from gate.example port 4 ssh2",
@@ -118,37 +118,37 @@ fn syslog_is_ocsf_also_where_it_names_nobody() {
         "<165>1 2003-10-11T22:14:15.003Z m.example.com evntslog 8710 ID47 [exampleSDID@32473 iut=\"3\"] An event",
         "<165>1 - - - - - - nothing",
     ];
-    check(SourceKind::Syslog, lines.map(str::to_owned));
+    assert_valid_ocsf(SourceKind::Syslog, lines.map(str::to_owned));
 }
 
 #[test]
 #[ignore = "needs HOLDFAST_TEST_DATA"]
-fn every_line_of_a_server_s_real_log_is_ocsf() {
+fn real_server_log_is_valid_ocsf() {
     let folder = std::env::var_os("HOLDFAST_TEST_DATA").expect("HOLDFAST_TEST_DATA is set");
     let path = Path::new(&folder).join("loghub/Linux_2k.log");
     assert!(path.is_absolute(), "HOLDFAST_TEST_DATA must be an absolute path");
     let text = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    check(SourceKind::Syslog, String::from_utf8_lossy(&text).lines().map(str::to_owned));
+    assert_valid_ocsf(SourceKind::Syslog, String::from_utf8_lossy(&text).lines().map(str::to_owned));
 }
 
 #[test]
-fn badges_and_records_of_services_are_ocsf() {
+fn badge_and_otlp_records_are_valid_ocsf() {
     let badge = json!({"time_ms": 9, "badge": "00-12", "person": "ann", "person_kind": "visitor", "door": "D4",
         "site": "Berlin", "region": "eu", "direction": "in", "outcome": "denied", "reason": "expired", "host": "bob",
         "other": {"floor": "3"}});
-    let least = json!({"time_ms": 9, "badge": "00-12"});
-    check(SourceKind::Badge, [badge.to_string(), least.to_string()]);
+    let minimal = json!({"time_ms": 9, "badge": "00-12"});
+    assert_valid_ocsf(SourceKind::Badge, [badge.to_string(), minimal.to_string()]);
     let record = json!({"time_unix_nano": 1_795_467_600_123_456_789_u64, "severity_number": 17, "severity_text": "ERROR",
         "body": "login failed", "trace_id": "5b8a", "event_name": "login",
         "attributes": {"enduser.id": "ann", "client.address": "203.0.113.9"},
         "resource": {"service.name": "shop", "host.name": "h1", "os.type": "linux", "k8s": {"pod": "p"}},
         "scope": {"name": "auth"}});
     let attributes = json!({"client.address": "gate.example", "process.executable.name": "x"});
-    let odd = json!({"body": {"a": 1}, "attributes": attributes});
-    for record in [record, odd, json!({"body": "x"})] {
-        let mut faults = faults(&told(SourceKind::Otlp, &record.to_string()));
+    let unusual = json!({"body": {"a": 1}, "attributes": attributes});
+    for record in [record, unusual, json!({"body": "x"})] {
+        let mut errors = schema_errors(&sink_body(SourceKind::Otlp, &record.to_string()));
         // An application's own attributes keep their names.
-        faults.retain(|fault| !fault.ends_with(": is not in the schema"));
-        assert_eq!(faults, Vec::<String>::new(), "{record}");
+        errors.retain(|error| !error.ends_with(": is not in the schema"));
+        assert_eq!(errors, Vec::<String>::new(), "{record}");
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use events::SourceKind;
 use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::record::Field;
-use pipeline::dead;
+use pipeline::dead_letter;
 use pipeline::outbound::open_sinks;
 use pipeline::runtime::{Pipeline, dead_letters_folder};
 use pipeline::sink::SinkConfig;
@@ -16,31 +16,31 @@ use pipeline::topology::Topology;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use support::feed::{self, Feed, soon};
-use support::receiver::{Deed, Receiver};
-use support::tls::Authority;
-use support::{NOW_MS, SOON, clock};
+use support::feed::{self, Feed, wait_for_ack};
+use support::receiver::{MockAction, MockHttpServer};
+use support::tls::TestAuthority;
+use support::{NOW_MS, TEST_TIMEOUT, clock};
 use tokio::sync::oneshot;
 
-struct World {
+struct ParquetFixture {
     pipeline: Pipeline,
     feed: Feed,
-    next: u64,
+    next_sequence: u64,
 }
 
-impl World {
+impl ParquetFixture {
     async fn start(folder: &Path, sink: &str) -> Self {
         let text = format!("[sinks.lake]\ntype = 'parquet'\ninputs = ['audit']\n{sink}");
-        let topology = feed::topology(folder, &text);
-        let (host, feed) = feed::host(folder, open_sinks(&topology, &clock()).unwrap());
-        Self { pipeline: Pipeline::start(&topology, host).await.unwrap(), feed, next: 0 }
+        let topology = feed::valid_topology(folder, &text);
+        let (host, feed) = feed::test_host(folder, open_sinks(&topology, &clock()).unwrap());
+        Self { pipeline: Pipeline::start(&topology, host).await.unwrap(), feed, next_sequence: 0 }
     }
 
     /// Sends lines as one batch, each with its own position. The returned receiver is notified when they are durable.
-    async fn give(&mut self, lines: &[String]) -> oneshot::Receiver<()> {
-        let first = self.next;
-        self.next += lines.len() as u64;
-        self.feed.give(SourceKind::Ndjson, first, lines).await
+    async fn send(&mut self, lines: &[String]) -> oneshot::Receiver<()> {
+        let first = self.next_sequence;
+        self.next_sequence += lines.len() as u64;
+        self.feed.send(SourceKind::Ndjson, first, lines).await
     }
 }
 
@@ -49,18 +49,18 @@ fn line(n: u64, time_ms: u64) -> String {
 }
 
 /// Returns all files below a folder.
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+fn list_files(folder: &Path) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
-        if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
+        if path.is_dir() { paths.extend(list_files(&path)) } else { paths.push(path) }
     }
-    found.sort();
-    found
+    paths.sort();
+    paths
 }
 
 /// Returns the rows of a file with their columns by name.
-fn rows(bytes: Vec<u8>) -> Vec<BTreeMap<String, Field>> {
+fn read_rows(bytes: Vec<u8>) -> Vec<BTreeMap<String, Field>> {
     let reader = SerializedFileReader::new(Bytes::from(bytes)).unwrap();
     let rows = reader.get_row_iter(None).unwrap().map(Result::unwrap);
     rows.map(|row| row.get_column_iter().map(|(name, field)| (name.clone(), field.clone())).collect()).collect()
@@ -71,86 +71,91 @@ fn text(text: &str) -> Field {
 }
 
 #[tokio::test]
-async fn events_are_acknowledged_once_their_file_is_there_whole() {
+async fn events_are_acknowledged_after_file_is_written() {
     let folder = tempfile::tempdir().unwrap();
-    let mut world =
-        World::start(folder.path(), "folder = 'lake'\nraw = true\nroll_events = 4\nroll_seconds = 15").await;
+    let mut fixture =
+        ParquetFixture::start(folder.path(), "folder = 'lake'\nraw = true\nroll_events = 4\nroll_seconds = 15").await;
     let lake = folder.path().join("lake");
-    let mut told = world.give(&[line(1, NOW_MS), line(2, NOW_MS - 3_600_000), "no json".into()]).await;
-    let counts = |world: &World| world.pipeline.monitor().status().components["lake"];
-    while counts(&world).received < 3 {
+    let mut ack = fixture.send(&[line(1, NOW_MS), line(2, NOW_MS - 3_600_000), "no json".into()]).await;
+    let counts = |fixture: &ParquetFixture| fixture.pipeline.monitor().status().components["lake"];
+    while counts(&fixture).received < 3 {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    assert!(told.try_recv().is_err() && files(&lake).is_empty(), "there are not enough for a file");
-    let second = world.give(&[line(3, NOW_MS)]).await;
-    soon(told).await.unwrap();
-    soon(second).await.unwrap();
-    let found = files(&lake);
-    let folders: Vec<_> = found.iter().map(|path| path.parent().unwrap().strip_prefix(&lake).unwrap()).collect();
+    assert!(ack.try_recv().is_err() && list_files(&lake).is_empty(), "there are not enough for a file");
+    let second = fixture.send(&[line(3, NOW_MS)]).await;
+    wait_for_ack(ack).await.unwrap();
+    wait_for_ack(second).await.unwrap();
+    let paths = list_files(&lake);
+    let folders: Vec<_> = paths.iter().map(|path| path.parent().unwrap().strip_prefix(&lake).unwrap()).collect();
     assert_eq!(
         folders,
         ["tenant=platform/day=2026-11-23/hour=20", "tenant=platform/day=2026-11-23/hour=21"].map(Path::new)
     );
-    let all: Vec<_> = found.iter().flat_map(|path| rows(std::fs::read(path).unwrap())).collect();
-    assert_eq!(all.len(), 3);
-    assert_eq!((&all[0]["user_name"], &all[0]["tenant_name"]), (&text("ann"), &text("platform")));
-    assert_eq!(all[0]["raw"], text(&line(2, NOW_MS - 3_600_000)));
-    assert_ne!(all[1]["uid"], all[2]["uid"]);
-    let letters = dead::list(&dead_letters_folder(folder.path()), &FileCipher::plain()).unwrap().0;
+    let all_rows: Vec<_> = paths.iter().flat_map(|path| read_rows(std::fs::read(path).unwrap())).collect();
+    assert_eq!(all_rows.len(), 3);
+    assert_eq!((&all_rows[0]["user_name"], &all_rows[0]["tenant_name"]), (&text("ann"), &text("platform")));
+    assert_eq!(all_rows[0]["raw"], text(&line(2, NOW_MS - 3_600_000)));
+    assert_ne!(all_rows[1]["uid"], all_rows[2]["uid"]);
+    let letters = dead_letter::list(&dead_letters_folder(folder.path()), &FileCipher::plain()).unwrap().0;
     assert_eq!(letters.iter().map(|(_, letter)| letter.code.as_str()).collect::<Vec<_>>(), ["not_json"]);
-    assert_eq!((counts(&world).sent, counts(&world).dead_lettered), (3, 1));
-    world.pipeline.stop().await;
+    assert_eq!((counts(&fixture).sent, counts(&fixture).dead_lettered), (3, 1));
+    fixture.pipeline.stop().await;
 }
 
 #[tokio::test]
-async fn a_file_is_written_after_a_time_and_what_is_not_wanted_is_left_out() {
+async fn batch_flushes_on_timeout_and_drops_filtered() {
     let folder = tempfile::tempdir().unwrap();
     let settings = "folder = 'lake'\nroll_seconds = 1\nwants = { tenants = ['acme'] }";
-    let mut world = World::start(folder.path(), settings).await;
-    let told = world.give(&[line(1, NOW_MS)]).await;
-    soon(told).await.unwrap();
-    assert_eq!(files(&folder.path().join("lake")), Vec::<PathBuf>::new());
-    assert_eq!(world.pipeline.monitor().status().components["lake"].left_out, 1);
-    world.pipeline.stop().await;
+    let mut fixture = ParquetFixture::start(folder.path(), settings).await;
+    let ack = fixture.send(&[line(1, NOW_MS)]).await;
+    wait_for_ack(ack).await.unwrap();
+    assert_eq!(list_files(&folder.path().join("lake")), Vec::<PathBuf>::new());
+    assert_eq!(fixture.pipeline.monitor().status().components["lake"].left_out, 1);
+    fixture.pipeline.stop().await;
 }
 
 #[tokio::test]
-async fn what_a_buffer_holds_for_a_file_survives_a_stop_and_is_written_once() {
+async fn buffered_events_survive_restart_and_write_once() {
     let folder = tempfile::tempdir().unwrap();
     let settings = |events: usize| {
         format!("folder = 'lake'\nroll_events = {events}\nroll_seconds = 3600\nbuffer = {{ max_bytes = 1048576 }}")
     };
-    let mut world = World::start(folder.path(), &settings(1_000)).await;
+    let mut fixture = ParquetFixture::start(folder.path(), &settings(1_000)).await;
     let lines: Vec<String> = (0..700).map(|n| line(n, NOW_MS)).collect();
-    soon(world.give(&lines).await).await.unwrap();
-    world.pipeline.stop().await;
-    assert!(files(&folder.path().join("lake")).is_empty(), "not enough for a file");
-    let world = World::start(folder.path(), &settings(700)).await;
+    wait_for_ack(fixture.send(&lines).await).await.unwrap();
+    fixture.pipeline.stop().await;
+    assert!(list_files(&folder.path().join("lake")).is_empty(), "not enough for a file");
+    let fixture = ParquetFixture::start(folder.path(), &settings(700)).await;
     let written = async {
-        while world.pipeline.monitor().status().components["lake"].sent < 700 {
+        while fixture.pipeline.monitor().status().components["lake"].sent < 700 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(SOON, written).await.expect("the file is written");
-    let found = files(&folder.path().join("lake"));
-    assert_eq!(found.len(), 1, "{found:?}");
-    let all = rows(std::fs::read(&found[0]).unwrap());
-    assert_eq!(all.len(), 700);
-    assert!(all.iter().all(|row| row["raw"] == Field::Null), "raw lines are written only with `raw = true`");
-    world.pipeline.stop().await;
-    let world = World::start(folder.path(), &settings(1)).await;
-    assert_eq!(world.pipeline.monitor().status().components["lake"].buffered_events, 0, "it was confirmed");
-    world.pipeline.stop().await;
+    tokio::time::timeout(TEST_TIMEOUT, written).await.expect("the file is written");
+    let paths = list_files(&folder.path().join("lake"));
+    assert_eq!(paths.len(), 1, "{paths:?}");
+    let all_rows = read_rows(std::fs::read(&paths[0]).unwrap());
+    assert_eq!(all_rows.len(), 700);
+    assert!(all_rows.iter().all(|row| row["raw"] == Field::Null), "raw lines are written only with `raw = true`");
+    fixture.pipeline.stop().await;
+    let fixture = ParquetFixture::start(folder.path(), &settings(1)).await;
+    assert_eq!(fixture.pipeline.monitor().status().components["lake"].buffered_events, 0, "it was confirmed");
+    fixture.pipeline.stop().await;
 }
 
 #[tokio::test]
-async fn a_bucket_is_asked_again_for_the_same_object_until_it_has_it() {
-    let authority = Authority::new();
+async fn bucket_upload_retries_same_object() {
+    let authority = TestAuthority::new();
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(authority.path("id"), "KEYID\n").unwrap();
     std::fs::write(authority.path("secret"), "wJalrXUtnFEMI\n").unwrap();
-    let deeds = vec![Deed::Answer(503, vec![]), Deed::HangUp, Deed::Answer(403, vec![]), Deed::Answer(200, vec![])];
-    let receiver = Receiver::start(&authority, deeds).await;
+    let script = vec![
+        MockAction::Respond(503, vec![]),
+        MockAction::HangUp,
+        MockAction::Respond(403, vec![]),
+        MockAction::Respond(200, vec![]),
+    ];
+    let receiver = MockHttpServer::start(&authority, script).await;
     let settings = format!(
         "roll_events = 2\nroll_seconds = 15\n\
          bucket = {{ url = '{}', region = 'eu-central-1', key_id = '{}', \
@@ -160,9 +165,9 @@ async fn a_bucket_is_asked_again_for_the_same_object_until_it_has_it() {
         authority.path("secret").display(),
         authority.path("ca.pem").display()
     );
-    let mut world = World::start(folder.path(), &settings).await;
-    let told = world.give(&[line(1, NOW_MS), line(2, NOW_MS + 1)]).await;
-    soon(told).await.unwrap();
+    let mut fixture = ParquetFixture::start(folder.path(), &settings).await;
+    let ack = fixture.send(&[line(1, NOW_MS), line(2, NOW_MS + 1)]).await;
+    wait_for_ack(ack).await.unwrap();
     let requests = receiver.requests();
     assert_eq!(requests.len(), 4);
     for request in &requests {
@@ -172,28 +177,28 @@ async fn a_bucket_is_asked_again_for_the_same_object_until_it_has_it() {
         assert!(authorization.starts_with("AWS4-HMAC-SHA256 Credential=KEYID/"), "{authorization}");
         assert!(authorization.contains("/eu-central-1/s3/aws4_request"), "{authorization}");
     }
-    assert_eq!(rows(requests[0].body.clone()).len(), 2);
-    assert_eq!(world.pipeline.monitor().status().components["lake"].retries, 3);
-    world.pipeline.stop().await;
+    assert_eq!(read_rows(requests[0].body.clone()).len(), 2);
+    assert_eq!(fixture.pipeline.monitor().status().components["lake"].retries, 3);
+    fixture.pipeline.stop().await;
 }
 
 #[tokio::test]
-async fn a_bucket_gets_the_checksum_that_it_wants_and_none_that_it_does_not_know() {
-    let authority = Authority::new();
+async fn checksum_header_is_dropped_when_bucket_rejects_it() {
+    let authority = TestAuthority::new();
     let folder = tempfile::tempdir().unwrap();
     for secret in ["id", "secret"] {
         std::fs::write(authority.path(secret), "wJalrXUtnFEMI\n").unwrap();
     }
-    let refusal = |status, what: &str| {
-        Deed::Answer(status, format!("<Error><Code>X</Code><Message>{what}</Message></Error>").into())
+    let error_response = |status, message: &str| {
+        MockAction::Respond(status, format!("<Error><Code>X</Code><Message>{message}</Message></Error>").into())
     };
-    let deeds = vec![
-        Deed::Answer(200, vec![]),
-        refusal(501, "Header 'x-amz-checksum-sha256' is not implemented"),
-        Deed::Answer(200, vec![]),
-        Deed::Answer(200, vec![]),
+    let script = vec![
+        MockAction::Respond(200, vec![]),
+        error_response(501, "Header 'x-amz-checksum-sha256' is not implemented"),
+        MockAction::Respond(200, vec![]),
+        MockAction::Respond(200, vec![]),
     ];
-    let receiver = Receiver::start(&authority, deeds).await;
+    let receiver = MockHttpServer::start(&authority, script).await;
     let settings = format!(
         "roll_events = 1\nroll_seconds = 15\nbucket = {{ url = '{}', key_id = '{}', key_secret = '{}', tls = {{ ca = '{}' }} }}",
         receiver.url("/soc"),
@@ -201,27 +206,28 @@ async fn a_bucket_gets_the_checksum_that_it_wants_and_none_that_it_does_not_know
         authority.path("secret").display(),
         authority.path("ca.pem").display()
     );
-    let mut world = World::start(folder.path(), &settings).await;
+    let mut fixture = ParquetFixture::start(folder.path(), &settings).await;
     for n in 0..3 {
-        let told = world.give(&[line(n, NOW_MS)]).await;
-        soon(told).await.unwrap();
+        let ack = fixture.send(&[line(n, NOW_MS)]).await;
+        wait_for_ack(ack).await.unwrap();
     }
     let requests = receiver.requests();
-    let named: Vec<bool> = requests.iter().map(|one| one.headers.contains_key("x-amz-checksum-sha256")).collect();
-    assert_eq!(named, [true, true, false, false]);
+    let has_checksum: Vec<bool> =
+        requests.iter().map(|request| request.headers.contains_key("x-amz-checksum-sha256")).collect();
+    assert_eq!(has_checksum, [true, true, false, false]);
     let digest = keyring::mac::sha256(&requests[0].body);
-    let expect = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, digest);
-    assert_eq!(requests[0].headers["x-amz-checksum-sha256"], expect);
+    let expected = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, digest);
+    assert_eq!(requests[0].headers["x-amz-checksum-sha256"], expected);
     assert!(
         requests[0].headers["authorization"].contains("host;x-amz-checksum-sha256;x-amz-content-sha256;x-amz-date")
     );
-    world.pipeline.stop().await;
+    fixture.pipeline.stop().await;
 }
 
 #[test]
-fn a_description_that_cannot_be_says_what_to_do() {
+fn invalid_parquet_settings_name_their_key() {
     let bucket =
-        |more: &str| format!("bucket = {{ url = 'https://s3.example/soc', key_id = 'i', key_secret = 's' {more} }}");
+        |extra: &str| format!("bucket = {{ url = 'https://s3.example/soc', key_id = 'i', key_secret = 's' {extra} }}");
     for (settings, field) in [
         (String::new(), "folder"),
         (format!("folder = 'f'\n{}", bucket("")), "folder"),
@@ -236,15 +242,15 @@ fn a_description_that_cannot_be_says_what_to_do() {
         ("folder = 'f'\nroll_bytes = 0".to_owned(), "roll_bytes"),
     ] {
         let config: SinkConfig = toml::from_str(&format!("type = 'parquet'\n{settings}")).unwrap();
-        let problems = config.problems();
-        assert!(problems.iter().any(|problem| problem.field == field), "{settings}: {problems:?}");
+        let setting_errors = config.validate();
+        assert!(setting_errors.iter().any(|error| error.field == field), "{settings}: {setting_errors:?}");
     }
-    let text = |inputs: &str, more: &str| {
-        format!("[sinks.lake]\ntype = 'parquet'\nfolder = 'lake'\ninputs = ['{inputs}']\n{more}")
+    let text = |inputs: &str, extra: &str| {
+        format!("[sinks.lake]\ntype = 'parquet'\nfolder = 'lake'\ninputs = ['{inputs}']\n{extra}")
     };
     let findings = |text: &str| {
-        let found = Topology::read("t", text, ".".into()).1;
-        found.iter().map(ToString::to_string).collect::<Vec<_>>()
+        let errors = Topology::read("t", text, ".".into()).1;
+        errors.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     assert_eq!(findings(&text("audit", "roll_seconds = 15")), Vec::<String>::new());
     assert_eq!(findings(&text("audit", "buffer = { max_bytes = 1048576 }")), Vec::<String>::new());
@@ -253,19 +259,19 @@ fn a_description_that_cannot_be_says_what_to_do() {
 }
 
 #[tokio::test]
-async fn events_that_cannot_be_written_go_to_the_new_settings() {
+async fn blocked_events_use_reloaded_settings() {
     let folder = tempfile::tempdir().unwrap();
     let settings = |name: &str| format!("folder = '{name}'\nroll_events = 1\nroll_seconds = 15");
-    let mut world = World::start(folder.path(), &settings("blocked")).await;
+    let mut fixture = ParquetFixture::start(folder.path(), &settings("blocked")).await;
     std::fs::create_dir_all(folder.path().join("blocked")).unwrap();
     std::fs::write(folder.path().join("blocked/tenant=platform"), "no folder").unwrap();
-    let told = world.give(&[line(1, NOW_MS)]).await;
-    while world.pipeline.monitor().status().components["lake"].received == 0 {
+    let ack = fixture.send(&[line(1, NOW_MS)]).await;
+    while fixture.pipeline.monitor().status().components["lake"].received == 0 {
         tokio::task::yield_now().await;
     }
     let text = format!("[sinks.lake]\ntype = 'parquet'\ninputs = ['audit']\n{}", settings("lake"));
-    let topology = feed::topology(folder.path(), &text);
-    world.pipeline.reload(&topology, open_sinks(&topology, &clock()).unwrap()).await.unwrap();
-    soon(told).await.unwrap();
-    assert_eq!(files(&folder.path().join("lake")).len(), 1);
+    let topology = feed::valid_topology(folder.path(), &text);
+    fixture.pipeline.reload(&topology, open_sinks(&topology, &clock()).unwrap()).await.unwrap();
+    wait_for_ack(ack).await.unwrap();
+    assert_eq!(list_files(&folder.path().join("lake")).len(), 1);
 }

@@ -8,17 +8,17 @@ use keyring::{MacKey, mac::Tag};
 use opentelemetry_proto::tonic::collector::logs::v1::{
     ExportLogsPartialSuccess, ExportLogsServiceRequest, ExportLogsServiceResponse,
 };
-use pipeline::sink::{Notification, Refused, Sink, SinkConfig, Topic};
+use pipeline::sink::{Notification, Sink, SinkConfig, SinkError, Topic};
 use prost::Message;
 use std::time::Duration;
-use support::receiver::{Deed, Receiver};
-use support::tls::Authority;
+use support::receiver::{MockAction, MockHttpServer};
+use support::tls::TestAuthority;
 use support::{NOW_MS, clock};
 use tokio::io::AsyncReadExt;
 
 const SECRET: &str = "a secret that both sides know";
 
-fn notice(key: &str) -> Notification {
+fn sample_notification(key: &str) -> Notification {
     Notification {
         key: key.to_owned(),
         topic: Topic::Incident,
@@ -31,33 +31,37 @@ fn notice(key: &str) -> Notification {
     }
 }
 
-fn open(config: &str) -> Box<dyn Sink> {
+fn open_sink(config: &str) -> Box<dyn Sink> {
     let config: SinkConfig = toml::from_str(config).unwrap();
-    assert_eq!(config.problems(), []);
+    assert_eq!(config.validate(), []);
     config.open("sink", &clock()).unwrap()
 }
 
-fn later(outcome: (usize, Result<(), Refused>)) -> usize {
-    assert!(matches!(outcome.1, Err(Refused::Later(_) | Refused::Aside(_))), "{outcome:?}");
+fn expect_temporary(outcome: (usize, Result<(), SinkError>)) -> usize {
+    assert!(matches!(outcome.1, Err(SinkError::Temporary(_) | SinkError::TemporaryForItem(_))), "{outcome:?}");
     outcome.0
 }
 
-fn never(outcome: (usize, Result<(), Refused>)) -> usize {
-    assert!(matches!(outcome.1, Err(Refused::Never(_))), "{outcome:?}");
+fn expect_permanent(outcome: (usize, Result<(), SinkError>)) -> usize {
+    assert!(matches!(outcome.1, Err(SinkError::Permanent(_))), "{outcome:?}");
     outcome.0
 }
 
 /// A time limit in seconds that is long enough for a busy machine.
-const PATIENCE: u64 = 30;
+const TIMEOUT_SECONDS: u64 = 30;
 
-async fn webhook(authority: &Authority, deeds: Vec<Deed>) -> (Receiver, Box<dyn Sink>) {
-    webhook_within(authority, deeds, PATIENCE).await
+async fn start_webhook(authority: &TestAuthority, script: Vec<MockAction>) -> (MockHttpServer, Box<dyn Sink>) {
+    start_webhook_with_timeout(authority, script, TIMEOUT_SECONDS).await
 }
 
-async fn webhook_within(authority: &Authority, deeds: Vec<Deed>, seconds: u64) -> (Receiver, Box<dyn Sink>) {
-    let receiver = Receiver::start(authority, deeds).await;
+async fn start_webhook_with_timeout(
+    authority: &TestAuthority,
+    script: Vec<MockAction>,
+    seconds: u64,
+) -> (MockHttpServer, Box<dyn Sink>) {
+    let receiver = MockHttpServer::start(authority, script).await;
     std::fs::write(authority.path("secret"), format!("{SECRET}\n")).unwrap();
-    let sink = open(&format!(
+    let sink = open_sink(&format!(
         "type = 'webhook'\nurl = '{}'\nsecret = '{}'\ntimeout_seconds = {seconds}\ntls = {{ ca = '{}' }}",
         receiver.url("/hook"),
         authority.path("secret").display(),
@@ -67,14 +71,17 @@ async fn webhook_within(authority: &Authority, deeds: Vec<Deed>, seconds: u64) -
 }
 
 #[tokio::test]
-async fn a_webhook_signs_and_repeats_under_the_same_key_until_it_is_taken() {
-    let authority = Authority::new();
-    let deeds = [Deed::Answer(503, vec![]), Deed::HangUp, Deed::Answer(429, vec![])];
-    let (receiver, sink) = webhook(&authority, deeds.to_vec()).await;
+async fn webhook_signs_and_retries_with_same_key() {
+    let authority = TestAuthority::new();
+    let script = [MockAction::Respond(503, vec![]), MockAction::HangUp, MockAction::Respond(429, vec![])];
+    let (receiver, sink) = start_webhook(&authority, script.to_vec()).await;
     for _ in 0..3 {
-        assert_eq!(later(sink.deliver(&[notice("incident/1/2")]).await), 0);
+        assert_eq!(expect_temporary(sink.deliver(&[sample_notification("incident/1/2")]).await), 0);
     }
-    assert_eq!(sink.deliver(&[notice("incident/1/2"), notice("incident/1/3")]).await, (2, Ok(())));
+    assert_eq!(
+        sink.deliver(&[sample_notification("incident/1/2"), sample_notification("incident/1/3")]).await,
+        (2, Ok(()))
+    );
     let requests = receiver.requests();
     let keys: Vec<&str> = requests.iter().map(|request| request.headers["idempotency-key"].as_str()).collect();
     assert_eq!(keys, [["incident/1/2"; 4].as_slice(), &["incident/1/3"]].concat());
@@ -92,90 +99,102 @@ async fn a_webhook_signs_and_repeats_under_the_same_key_until_it_is_taken() {
 }
 
 #[tokio::test]
-async fn a_webhook_that_does_not_answer_in_time_is_asked_again_under_the_same_key() {
-    let authority = Authority::new();
+async fn webhook_timeout_retries_with_same_key() {
+    let authority = TestAuthority::new();
     // No request gets a response. There may be many attempts, because a slow handshake uses up the time limit.
-    let (receiver, sink) = webhook_within(&authority, vec![Deed::Wait; 1_000], 1).await;
-    let asked = async {
+    let (receiver, sink) = start_webhook_with_timeout(&authority, vec![MockAction::Stall; 1_000], 1).await;
+    let retrying = async {
         while receiver.requests().len() < 2 {
-            assert_eq!(later(sink.deliver(&[notice("incident/1/2")]).await), 0);
+            assert_eq!(expect_temporary(sink.deliver(&[sample_notification("incident/1/2")]).await), 0);
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), asked).await.unwrap();
+    tokio::time::timeout(Duration::from_secs(60), retrying).await.unwrap();
     assert!(receiver.requests().iter().all(|request| request.headers["idempotency-key"] == "incident/1/2"));
 }
 
 #[tokio::test]
-async fn a_webhook_that_is_still_at_work_is_asked_again_and_one_that_is_busy_when_it_says() {
-    let authority = Authority::new();
-    let conflict = Deed::Answer(409, b"the first attempt is not done".to_vec());
-    let busy = Deed::AnswerWith(429, "Retry-After: 300", vec![]);
-    let (receiver, sink) = webhook(&authority, vec![conflict, Deed::Answer(423, vec![]), busy]).await;
-    let one = [notice("a")];
-    let why = "status 409 Conflict: the first attempt is not done".to_owned();
-    assert_eq!(sink.deliver(&one).await, (0, Err(Refused::Later(why))));
-    assert_eq!(later(sink.deliver(&one).await), 0);
-    let after = Refused::After(Duration::from_secs(300), "status 429 Too Many Requests".to_owned());
-    assert_eq!(sink.deliver(&one).await, (0, Err(after)));
-    assert_eq!(sink.deliver(&one).await, (1, Ok(())));
+async fn webhook_retries_conflicts_and_honours_retry_after() {
+    let authority = TestAuthority::new();
+    let conflict = MockAction::Respond(409, b"the first attempt is not done".to_vec());
+    let busy = MockAction::RespondWithHeader(429, "Retry-After: 300", vec![]);
+    let (receiver, sink) = start_webhook(&authority, vec![conflict, MockAction::Respond(423, vec![]), busy]).await;
+    let batch = [sample_notification("a")];
+    let reason = "status 409 Conflict: the first attempt is not done".to_owned();
+    assert_eq!(sink.deliver(&batch).await, (0, Err(SinkError::Temporary(reason))));
+    assert_eq!(expect_temporary(sink.deliver(&batch).await), 0);
+    let retry_after = SinkError::RetryAfter(Duration::from_secs(300), "status 429 Too Many Requests".to_owned());
+    assert_eq!(sink.deliver(&batch).await, (0, Err(retry_after)));
+    assert_eq!(sink.deliver(&batch).await, (1, Ok(())));
     assert_eq!(receiver.requests().len(), 4);
 }
 
 #[tokio::test]
-async fn a_receiver_may_have_the_key_in_quotes() {
-    let authority = Authority::new();
-    let receiver = Receiver::start(&authority, vec![]).await;
+async fn idempotency_key_can_be_quoted() {
+    let authority = TestAuthority::new();
+    let receiver = MockHttpServer::start(&authority, vec![]).await;
     std::fs::write(authority.path("secret"), SECRET).unwrap();
-    let sink = open(&format!(
+    let sink = open_sink(&format!(
         "type = 'webhook'\nurl = '{}'\nsecret = '{}'\nquoted_key = true\ntls = {{ ca = '{}' }}",
         receiver.url("/hook"),
         authority.path("secret").display(),
         authority.path("ca.pem").display()
     ));
-    assert_eq!(sink.deliver(&[notice("incident/1/2")]).await, (1, Ok(())));
+    assert_eq!(sink.deliver(&[sample_notification("incident/1/2")]).await, (1, Ok(())));
     assert_eq!(receiver.requests()[0].headers["idempotency-key"], r#""incident/1/2""#);
 }
 
 #[tokio::test]
-async fn a_webhook_gives_up_on_a_wrong_request_and_goes_where_no_redirect_leads() {
-    let authority = Authority::new();
-    let elsewhere = Receiver::start(&authority, vec![]).await;
-    let deeds = vec![Deed::Answer(200, vec![]), Deed::Answer(422, vec![]), Deed::Redirect(elsewhere.url("/stolen"))];
-    let (receiver, sink) = webhook(&authority, deeds).await;
-    assert_eq!(never(sink.deliver(&[notice("a"), notice("b"), notice("c")]).await), 1);
-    assert_eq!(later(sink.deliver(&[notice("c")]).await), 0);
-    assert_eq!((receiver.requests().len(), elsewhere.requests().len()), (3, 0));
-    assert_eq!(never(sink.deliver(&[Notification { body: "not json".into(), ..notice("d") }]).await), 0);
-    assert_eq!(never(sink.deliver(&[notice("a\r\nx: y")]).await), 0);
+async fn webhook_drops_invalid_requests_and_ignores_redirects() {
+    let authority = TestAuthority::new();
+    let redirect_target = MockHttpServer::start(&authority, vec![]).await;
+    let script = vec![
+        MockAction::Respond(200, vec![]),
+        MockAction::Respond(422, vec![]),
+        MockAction::Redirect(redirect_target.url("/stolen")),
+    ];
+    let (receiver, sink) = start_webhook(&authority, script).await;
+    assert_eq!(
+        expect_permanent(
+            sink.deliver(&[sample_notification("a"), sample_notification("b"), sample_notification("c")]).await
+        ),
+        1
+    );
+    assert_eq!(expect_temporary(sink.deliver(&[sample_notification("c")]).await), 0);
+    assert_eq!((receiver.requests().len(), redirect_target.requests().len()), (3, 0));
+    assert_eq!(
+        expect_permanent(sink.deliver(&[Notification { body: "not json".into(), ..sample_notification("d") }]).await),
+        0
+    );
+    assert_eq!(expect_permanent(sink.deliver(&[sample_notification("a\r\nx: y")]).await), 0);
 }
 
 #[tokio::test]
-async fn a_server_of_another_authority_is_told_nothing() {
-    let authority = Authority::new();
-    let other = Authority::new();
-    let (receiver, _) = webhook(&authority, vec![]).await;
+async fn untrusted_server_receives_nothing() {
+    let authority = TestAuthority::new();
+    let other = TestAuthority::new();
+    let (receiver, _) = start_webhook(&authority, vec![]).await;
     std::fs::write(other.path("secret"), SECRET).unwrap();
-    let sink = open(&format!(
+    let sink = open_sink(&format!(
         "type = 'webhook'\nurl = '{}'\nsecret = '{}'\ntls = {{ ca = '{}' }}",
         receiver.url("/hook"),
         other.path("secret").display(),
         other.path("ca.pem").display()
     ));
-    later(sink.deliver(&[notice("a")]).await);
+    expect_temporary(sink.deliver(&[sample_notification("a")]).await);
     assert_eq!(receiver.requests().len(), 0);
 }
 
 #[tokio::test]
-async fn syslog_goes_over_tls_and_finds_its_receiver_again() {
-    let authority = Authority::new();
+async fn syslog_uses_tls_and_reconnects() {
+    let authority = TestAuthority::new();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let sink = open(&format!(
-        "type = 'syslog'\nhost = 'localhost'\nport = {}\ntimeout_seconds = {PATIENCE}\ntls = {{ ca = '{}' }}",
+    let sink = open_sink(&format!(
+        "type = 'syslog'\nhost = 'localhost'\nport = {}\ntimeout_seconds = {TIMEOUT_SECONDS}\ntls = {{ ca = '{}' }}",
         listener.local_addr().unwrap().port(),
         authority.path("ca.pem").display()
     ));
     let acceptor = authority.acceptor();
-    let take = async || {
+    let receive_line = async || {
         let (tcp, _) = listener.accept().await.unwrap();
         let mut stream = acceptor.accept(tcp).await.unwrap();
         let mut bytes = vec![0; 4096];
@@ -188,33 +207,33 @@ async fn syslog_goes_over_tls_and_finds_its_receiver_again() {
         let parsed = events::source::syslog::parse(line.as_bytes(), NOW_MS).unwrap();
         assert_eq!((parsed.message.as_str(), parsed.parameters[0].2.as_str()), ("Brute force", key));
     };
-    let first = [notice("a")];
-    let second = [notice("b")];
-    let (outcome, line) = tokio::join!(sink.deliver(&first), take());
+    let first = [sample_notification("a")];
+    let second = [sample_notification("b")];
+    let (outcome, line) = tokio::join!(sink.deliver(&first), receive_line());
     assert_eq!(outcome, (1, Ok(())));
     check(line, "a");
     // The receiver has closed the connection. As documented, lines are lost until the sink notices that.
-    let mut taken = std::pin::pin!(take());
+    let mut receiving = std::pin::pin!(receive_line());
     let line = loop {
         tokio::select! {
             biased;
-            line = &mut taken => break line,
+            line = &mut receiving => break line,
             _ = sink.deliver(&second) => {}
         }
     };
     check(line, "b");
 }
 
-async fn mail(
-    authority: &Authority,
+async fn start_mail(
+    authority: &TestAuthority,
     security: &str,
-    ends: Vec<Option<&'static str>>,
-) -> (support::smtp::Server, Box<dyn Sink>) {
-    let server = support::smtp::Server::start(authority, security == "starttls", ends).await;
+    data_replies: Vec<Option<&'static str>>,
+) -> (support::smtp::MockSmtpServer, Box<dyn Sink>) {
+    let server = support::smtp::MockSmtpServer::start(authority, security == "starttls", data_replies).await;
     std::fs::write(authority.path("password"), "secret").unwrap();
-    let sink = open(&format!(
+    let sink = open_sink(&format!(
         "type = 'smtp'\nhost = 'localhost'\nport = {}\nsecurity = '{security}'\nca = '{}'\nusername = 'soc'\n\
-         password = '{}'\nfrom = 'Holdfast <soc@example.org>'\nto = ['duty@example.org']\ntimeout_seconds = {PATIENCE}",
+         password = '{}'\nfrom = 'Holdfast <soc@example.org>'\nto = ['duty@example.org']\ntimeout_seconds = {TIMEOUT_SECONDS}",
         server.address.port(),
         authority.path("ca.pem").display(),
         authority.path("password").display()
@@ -223,16 +242,18 @@ async fn mail(
 }
 
 #[tokio::test]
-async fn a_mail_goes_over_tls_or_starttls_and_keeps_its_message_id_when_repeated() {
-    let authority = Authority::new();
+async fn mail_retry_over_tls_reuses_message_id() {
+    let authority = TestAuthority::new();
     for security in ["tls", "starttls"] {
-        let (server, sink) = mail(&authority, security, vec![Some("451 not now"), None, Some("250 taken")]).await;
-        let evil =
-            Notification { subject: "x\r\nBcc: eve@example.org\r\n.\r\nMAIL FROM:<eve@x.org>".into(), ..notice("k") };
+        let (server, sink) = start_mail(&authority, security, vec![Some("451 not now"), None, Some("250 taken")]).await;
+        let malicious = Notification {
+            subject: "x\r\nBcc: eve@example.org\r\n.\r\nMAIL FROM:<eve@x.org>".into(),
+            ..sample_notification("k")
+        };
         for _ in 0..2 {
-            assert_eq!(later(sink.deliver(std::slice::from_ref(&evil)).await), 0);
+            assert_eq!(expect_temporary(sink.deliver(std::slice::from_ref(&malicious)).await), 0);
         }
-        assert_eq!(sink.deliver(std::slice::from_ref(&evil)).await, (1, Ok(())));
+        assert_eq!(sink.deliver(std::slice::from_ref(&malicious)).await, (1, Ok(())));
         let mails = server.mails();
         assert_eq!(mails.len(), 3, "one transaction for each attempt, whatever the subject says");
         for mail in &mails {
@@ -248,102 +269,109 @@ async fn a_mail_goes_over_tls_or_starttls_and_keeps_its_message_id_when_repeated
 }
 
 #[tokio::test]
-async fn a_mail_reaches_those_who_exist_and_nobody_else() {
-    let authority = Authority::new();
-    let (server, sink) = mail(&authority, "tls", vec![]).await;
-    let to = |to: &[&str]| Notification { to: to.iter().map(|to| (*to).to_owned()).collect(), ..notice("k") };
+async fn mail_reaches_only_valid_recipients() {
+    let authority = TestAuthority::new();
+    let (server, sink) = start_mail(&authority, "tls", vec![]).await;
+    let to =
+        |to: &[&str]| Notification { to: to.iter().map(|to| (*to).to_owned()).collect(), ..sample_notification("k") };
     assert_eq!(sink.deliver(&[to(&["nobody@example.org", "ann@example.org"])]).await, (1, Ok(())));
     assert_eq!(server.mails()[0].to, ["<ann@example.org>"]);
-    assert_eq!(never(sink.deliver(&[to(&["nobody@example.org"])]).await), 0);
-    assert_eq!(never(sink.deliver(&[to(&["ann@example.org\r\nRCPT TO:<eve@example.org>"])]).await), 0);
-    sink.test(&to(&["ann@example.org"])).await.unwrap();
-    assert!(sink.test(&to(&["ann@example.org", "nobody@example.org"])).await.is_err());
+    assert_eq!(expect_permanent(sink.deliver(&[to(&["nobody@example.org"])]).await), 0);
+    assert_eq!(expect_permanent(sink.deliver(&[to(&["ann@example.org\r\nRCPT TO:<eve@example.org>"])]).await), 0);
+    sink.send_test_page(&to(&["ann@example.org"])).await.unwrap();
+    assert!(sink.send_test_page(&to(&["ann@example.org", "nobody@example.org"])).await.is_err());
     assert_eq!(server.mails().len(), 1);
 }
 
 #[tokio::test]
-async fn one_full_mailbox_keeps_nobody_else_from_being_told() {
-    let authority = Authority::new();
-    let (server, sink) = mail(&authority, "tls", vec![]).await;
+async fn full_mailbox_does_not_block_other_recipients() {
+    let authority = TestAuthority::new();
+    let (server, sink) = start_mail(&authority, "tls", vec![]).await;
     let to = ["duty@example.org", "full@example.org", "nobody@example.org", "lead@example.org"];
-    let one = [Notification { to: to.map(str::to_owned).to_vec(), ..notice("k") }];
-    let told = || server.mails().iter().flat_map(|mail| mail.to.clone()).collect::<Vec<_>>();
-    let is_aside = |(taken, outcome)| taken == 0 && matches!(outcome, Err(Refused::Aside(_)));
+    let batch = [Notification { to: to.map(str::to_owned).to_vec(), ..sample_notification("k") }];
+    let recipients = || server.mails().iter().flat_map(|mail| mail.to.clone()).collect::<Vec<_>>();
+    let is_postponed = |(accepted, outcome)| accepted == 0 && matches!(outcome, Err(SinkError::TemporaryForItem(_)));
     for _ in 0..2 {
-        assert!(is_aside(sink.deliver(&one).await));
-        assert_eq!(told(), ["<duty@example.org>", "<lead@example.org>"], "each once");
+        assert!(is_postponed(sink.deliver(&batch).await));
+        assert_eq!(recipients(), ["<duty@example.org>", "<lead@example.org>"], "each once");
     }
     // Another notification is sent to all recipients again.
-    assert!(is_aside(sink.deliver(&[Notification { key: "l".into(), ..one[0].clone() }]).await));
-    assert_eq!(told().len(), 4);
+    assert!(is_postponed(sink.deliver(&[Notification { key: "l".into(), ..batch[0].clone() }]).await));
+    assert_eq!(recipients().len(), 4);
 }
 
 #[tokio::test]
-async fn a_wrong_password_keeps_mails_for_later() {
-    let authority = Authority::new();
-    let (server, sink) = mail(&authority, "tls", vec![]).await;
-    sink.test(&notice("k")).await.unwrap();
+async fn wrong_smtp_password_is_temporary_error() {
+    let authority = TestAuthority::new();
+    let (server, sink) = start_mail(&authority, "tls", vec![]).await;
+    sink.send_test_page(&sample_notification("k")).await.unwrap();
     std::fs::write(authority.path("password"), "wrong").unwrap();
-    let sink = open(&format!(
+    let sink = open_sink(&format!(
         "type = 'smtp'\nhost = 'localhost'\nport = {}\nca = '{}'\nusername = 'soc'\npassword = '{}'\n\
          from = 'soc@example.org'\nto = ['duty@example.org']",
         server.address.port(),
         authority.path("ca.pem").display(),
         authority.path("password").display()
     ));
-    assert_eq!(later(sink.deliver(&[notice("k")]).await), 0);
-    assert!(sink.test(&notice("k")).await.is_err());
+    assert_eq!(expect_temporary(sink.deliver(&[sample_notification("k")]).await), 0);
+    assert!(sink.send_test_page(&sample_notification("k")).await.is_err());
     assert_eq!(server.mails().len(), 0);
 }
 
 #[tokio::test]
-async fn otlp_repeats_nothing_of_which_a_part_was_taken() {
-    let authority = Authority::new();
+async fn otlp_does_not_retry_partial_success() {
+    let authority = TestAuthority::new();
     let partial = |count: i64| {
         let error_message = "too old".to_owned();
         let partial_success = Some(ExportLogsPartialSuccess { rejected_log_records: count, error_message });
-        Deed::Answer(200, ExportLogsServiceResponse { partial_success }.encode_to_vec())
+        MockAction::Respond(200, ExportLogsServiceResponse { partial_success }.encode_to_vec())
     };
-    let wrong = || Deed::Answer(400, vec![]);
-    let deeds = vec![Deed::Answer(503, vec![]), partial(1), partial(0), wrong(), partial(0), wrong()];
-    let receiver = Receiver::start(&authority, deeds).await;
+    let bad_request = || MockAction::Respond(400, vec![]);
+    let script =
+        vec![MockAction::Respond(503, vec![]), partial(1), partial(0), bad_request(), partial(0), bad_request()];
+    let receiver = MockHttpServer::start(&authority, script).await;
     std::fs::write(authority.path("token"), "Bearer abc\n").unwrap();
-    let sink = open(&format!(
+    let sink = open_sink(&format!(
         "type = 'otlp'\nurl = '{}'\nauthorization = '{}'\ntls = {{ ca = '{}' }}",
         receiver.url("/v1/logs"),
         authority.path("token").display(),
         authority.path("ca.pem").display()
     ));
-    let notices = [notice("a"), notice("b"), notice("c")];
-    assert_eq!(later(sink.deliver(&notices).await), 0);
+    let notifications = [sample_notification("a"), sample_notification("b"), sample_notification("c")];
+    assert_eq!(expect_temporary(sink.deliver(&notifications).await), 0);
     // Two notifications count as accepted. The third is rejected with the receiver's message.
-    let why = "1 of 3 records that were sent together: too old".to_owned();
-    assert_eq!(sink.deliver(&notices).await, (2, Err(Refused::Never(why))));
-    assert_eq!(sink.deliver(&notices).await, (3, Ok(())), "it rejected none");
+    let reason = "1 of 3 records that were sent together: too old".to_owned();
+    assert_eq!(sink.deliver(&notifications).await, (2, Err(SinkError::Permanent(reason))));
+    assert_eq!(sink.deliver(&notifications).await, (3, Ok(())), "it rejected none");
     // If a whole request is rejected, separate requests show which notification is wrong.
-    assert_eq!(never(sink.deliver(&notices).await), 1);
+    assert_eq!(expect_permanent(sink.deliver(&notifications).await), 1);
     let requests = receiver.requests();
-    let records = |place: usize| {
-        let request = ExportLogsServiceRequest::decode(requests[place].body.as_slice()).unwrap();
+    let records = |index: usize| {
+        let request = ExportLogsServiceRequest::decode(requests[index].body.as_slice()).unwrap();
         request.resource_logs[0].scope_logs[0].log_records.clone()
     };
-    assert_eq!((0..requests.len()).map(|place| records(place).len()).collect::<Vec<_>>(), [3, 3, 3, 3, 1, 1]);
+    assert_eq!((0..requests.len()).map(|index| records(index).len()).collect::<Vec<_>>(), [3, 3, 3, 3, 1, 1]);
     assert_eq!(records(0)[0].severity_number, 17);
     assert!(requests.iter().all(|request| request.headers["authorization"] == "Bearer abc"));
 }
 
 #[tokio::test]
-async fn a_folder_holds_each_topic_by_day() {
+async fn directory_sink_groups_by_topic_and_day() {
     let folder = tempfile::tempdir().unwrap();
-    let wants = "wants = { topics = ['incident', 'event'], severity_min = 'medium', tenants = ['acme'] }";
-    let sink = open(&format!("type = 'directory'\nfolder = '{}'\n{wants}", folder.path().display()));
-    assert!(sink.wants(&notice("a")));
-    assert!(!sink.wants(&Notification { topic: Topic::Alert, ..notice("a") }));
-    assert!(!sink.wants(&Notification { severity: Severity::Low, ..notice("a") }));
-    assert!(!sink.wants(&Notification { tenant: "other".into(), ..notice("a") }));
-    let event = Notification { topic: Topic::Event, at_ms: NOW_MS + 86_400_000, body: "{\n}".into(), ..notice("b") };
-    let broken = Notification { body: "{".into(), ..notice("c") };
-    assert_eq!(never(sink.deliver(&[notice("a"), event, broken]).await), 2);
+    let filter = "wants = { topics = ['incident', 'event'], severity_min = 'medium', tenants = ['acme'] }";
+    let sink = open_sink(&format!("type = 'directory'\nfolder = '{}'\n{filter}", folder.path().display()));
+    assert!(sink.accepts(&sample_notification("a")));
+    assert!(!sink.accepts(&Notification { topic: Topic::Alert, ..sample_notification("a") }));
+    assert!(!sink.accepts(&Notification { severity: Severity::Low, ..sample_notification("a") }));
+    assert!(!sink.accepts(&Notification { tenant: "other".into(), ..sample_notification("a") }));
+    let event = Notification {
+        topic: Topic::Event,
+        at_ms: NOW_MS + 86_400_000,
+        body: "{\n}".into(),
+        ..sample_notification("b")
+    };
+    let broken = Notification { body: "{".into(), ..sample_notification("c") };
+    assert_eq!(expect_permanent(sink.deliver(&[sample_notification("a"), event, broken]).await), 2);
     let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
     let line: serde_json::Value = serde_json::from_str(&read("incident/2026-11-23-0000.ndjson")).unwrap();
     assert_eq!((&line["key"], &line["body"]["class_uid"]), (&"a".into(), &2005.into()));
@@ -351,11 +379,11 @@ async fn a_folder_holds_each_topic_by_day() {
 }
 
 #[test]
-fn a_description_that_cannot_be_says_what_to_do() {
+fn invalid_sink_settings_name_their_key() {
     let check = |config: &str, field: &str| {
         let config: SinkConfig = toml::from_str(config).unwrap();
-        let problems = config.problems();
-        assert!(problems.iter().any(|problem| problem.field == field), "{config:?}: {problems:?}");
+        let errors = config.validate();
+        assert!(errors.iter().any(|error| error.field == field), "{config:?}: {errors:?}");
     };
     check("type = 'webhook'\nurl = 'http://soc.example/hook'\nsecret = 's'", "url");
     check("type = 'webhook'\nurl = 'https://a:b@soc.example/hook'\nsecret = 's'", "url");
@@ -375,16 +403,17 @@ fn a_description_that_cannot_be_says_what_to_do() {
     for loopback in ["http://127.0.0.1:1/x", "http://[::1]/x", "http://localhost/x", "https://soc.example/x"] {
         let config: SinkConfig =
             toml::from_str(&format!("type = 'webhook'\nurl = '{loopback}'\nsecret = 's'")).unwrap();
-        assert_eq!(config.problems(), [], "{loopback}");
+        assert_eq!(config.validate(), [], "{loopback}");
     }
 }
 
 #[tokio::test]
-async fn a_service_gets_the_secrets_from_files_and_no_error_repeats_them() {
-    let authority = Authority::new();
-    let echo = Deed::Answer(404, b"no /hook/hidden-path for hidden-token".to_vec());
-    let deeds = vec![echo, Deed::Answer(400, b"Invalid routing key".to_vec()), Deed::Answer(400, vec![])];
-    let receiver = Receiver::start(&authority, deeds).await;
+async fn webhook_secrets_never_appear_in_errors() {
+    let authority = TestAuthority::new();
+    let echo = MockAction::Respond(404, b"no /hook/hidden-path for hidden-token".to_vec());
+    let script =
+        vec![echo, MockAction::Respond(400, b"Invalid routing key".to_vec()), MockAction::Respond(400, vec![])];
+    let receiver = MockHttpServer::start(&authority, script).await;
     let url = receiver.url("/hook/hidden-path");
     for (name, text) in [("url", url.as_str()), ("key", "hidden-key"), ("login", "Bearer hidden-token")] {
         std::fs::write(authority.path(name), text).unwrap();
@@ -394,14 +423,14 @@ async fn a_service_gets_the_secrets_from_files_and_no_error_repeats_them() {
          headers = { X-Team = 'soc', Authorization = { file = 'login' } }",
     )
     .unwrap();
-    config.resolve(authority.path("url").parent().unwrap());
+    config.resolve_paths(authority.path("url").parent().unwrap());
     let sink = config.open("pager", &clock()).unwrap();
-    let one = [notice("incident/1/2")];
-    let why = "status 404 Not Found: no /hook/… for …".to_owned();
-    assert_eq!(sink.deliver(&one).await, (0, Err(Refused::Later(why))));
-    later(sink.deliver(&one).await);
-    never(sink.deliver(&one).await);
-    assert_eq!(sink.deliver(&one).await, (1, Ok(())));
+    let batch = [sample_notification("incident/1/2")];
+    let reason = "status 404 Not Found: no /hook/… for …".to_owned();
+    assert_eq!(sink.deliver(&batch).await, (0, Err(SinkError::Temporary(reason))));
+    expect_temporary(sink.deliver(&batch).await);
+    expect_permanent(sink.deliver(&batch).await);
+    assert_eq!(sink.deliver(&batch).await, (1, Ok(())));
     let request = receiver.requests().remove(3);
     assert_eq!(request.line, "POST /hook/hidden-path HTTP/1.1");
     assert_eq!([&request.headers["x-team"], &request.headers["authorization"]], ["soc", "Bearer hidden-token"]);
@@ -413,14 +442,14 @@ async fn a_service_gets_the_secrets_from_files_and_no_error_repeats_them() {
 }
 
 #[tokio::test]
-async fn a_proxy_gets_its_login_and_nothing_of_the_request() {
-    let authority = Authority::new();
-    let (receiver, _) = webhook(&authority, vec![]).await;
+async fn proxy_sees_login_but_not_request() {
+    let authority = TestAuthority::new();
+    let (receiver, _) = start_webhook(&authority, vec![]).await;
     let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     std::fs::write(authority.path("login"), "soc:secret").unwrap();
-    let sink = open(&format!(
+    let sink = open_sink(&format!(
         "type = 'webhook'\nformat = 'slack'\nurl = '{}'\nproxy = 'http://{}'\nproxy_login = '{}'\n\
-         timeout_seconds = {PATIENCE}\ntls = {{ ca = '{}' }}",
+         timeout_seconds = {TIMEOUT_SECONDS}\ntls = {{ ca = '{}' }}",
         receiver.url("/hook"),
         proxy.local_addr().unwrap(),
         authority.path("login").display(),
@@ -437,21 +466,22 @@ async fn a_proxy_gets_its_login_and_nothing_of_the_request() {
         let mut server = tokio::net::TcpStream::connect(receiver.address).await.unwrap();
         tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
     };
-    let one = [notice("a")];
-    let (outcome, _) = tokio::join!(sink.deliver(&one), tokio::time::timeout(support::SOON, tunnel));
+    let batch = [sample_notification("a")];
+    let (outcome, _) = tokio::join!(sink.deliver(&batch), tokio::time::timeout(support::TEST_TIMEOUT, tunnel));
     assert_eq!(outcome, (1, Ok(())));
     let body: serde_json::Value = serde_json::from_slice(&receiver.requests()[0].body).unwrap();
     assert_eq!(body["text"], "Brute force");
 }
 
 #[tokio::test]
-async fn a_mail_waits_while_the_account_is_refused_and_then_has_a_new_token() {
-    let authority = Authority::new();
+async fn account_error_retries_mail_with_new_token() {
+    let authority = TestAuthority::new();
     let token =
-        |name: &str| Deed::Answer(200, format!(r#"{{"access_token":"{name}","expires_in":3599}}"#).into_bytes());
-    let provider = Receiver::start(&authority, vec![Deed::Answer(400, vec![]), token("old"), token("new")]).await;
-    let refusal = "550 5.7.30 Basic authentication is not supported for Client Submission";
-    let server = support::smtp::Server::start(&authority, true, vec![Some(refusal)]).await;
+        |name: &str| MockAction::Respond(200, format!(r#"{{"access_token":"{name}","expires_in":3599}}"#).into_bytes());
+    let provider =
+        MockHttpServer::start(&authority, vec![MockAction::Respond(400, vec![]), token("old"), token("new")]).await;
+    let account_error = "550 5.7.30 Basic authentication is not supported for Client Submission";
+    let server = support::smtp::MockSmtpServer::start(&authority, true, vec![Some(account_error)]).await;
     std::fs::write(authority.path("secret"), "a&b").unwrap();
     let ca = authority.path("ca.pem");
     let secret = authority.path("secret");
@@ -460,25 +490,25 @@ async fn a_mail_waits_while_the_account_is_refused_and_then_has_a_new_token() {
     let port = server.address.port();
     let base = format!(
         "type = 'smtp'\nhost = 'localhost'\nport = {port}\nsecurity = 'starttls'\nca = '{ca}'\nusername = 'soc'\n\
-         from = 'soc@example.org'\nto = ['duty@example.org']\ntimeout_seconds = {PATIENCE}\n"
+         from = 'soc@example.org'\nto = ['duty@example.org']\ntimeout_seconds = {TIMEOUT_SECONDS}\n"
     );
-    let sink = open(&format!(
+    let sink = open_sink(&format!(
         "{base}[oauth]\nurl = '{}'\nclient_id = 'app'\nclient_secret = '{secret}'\n\
          scope = 'mail'\ntls = {{ ca = '{ca}' }}",
         provider.url("/token")
     ));
-    let two = [notice("a"), notice("b")];
-    assert_eq!((later(sink.deliver(&two).await), later(sink.deliver(&two).await)), (0, 0));
-    assert_eq!(sink.deliver(&two).await, (2, Ok(())));
+    let batch = [sample_notification("a"), sample_notification("b")];
+    assert_eq!((expect_temporary(sink.deliver(&batch).await), expect_temporary(sink.deliver(&batch).await)), (0, 0));
+    assert_eq!(sink.deliver(&batch).await, (2, Ok(())));
     assert_eq!(provider.requests().len(), 3, "a good token is used again");
     assert_eq!(
         provider.requests()[0].body,
         b"grant_type=client_credentials&client_id=app&client_secret=a%26b&scope=mail"
     );
 
-    let sink = open(&format!("{base}token = '{secret}'\nhello_name = 'soc.example.org'"));
+    let sink = open_sink(&format!("{base}token = '{secret}'\nhello_name = 'soc.example.org'"));
     std::fs::write(authority.path("secret"), "renewed").unwrap();
-    assert_eq!(sink.deliver(&two[..1]).await, (1, Ok(())));
+    assert_eq!(sink.deliver(&batch[..1]).await, (1, Ok(())));
     let mails = server.mails();
     let login = |token: &str| Some(format!("user=soc\x01auth=Bearer {token}\x01\x01"));
     let logins: Vec<_> = mails.iter().map(|mail| mail.login.clone()).collect();
@@ -488,8 +518,8 @@ async fn a_mail_waits_while_the_account_is_refused_and_then_has_a_new_token() {
 }
 
 #[tokio::test]
-async fn a_mail_is_given_up_only_if_it_or_its_recipient_is_at_fault() {
-    let authority = Authority::new();
+async fn only_mail_or_recipient_errors_are_permanent() {
+    let authority = TestAuthority::new();
     for (reply, expected) in [
         ("554 5.2.0 STOREDRV.Submission.Exception:SubmissionQuotaExceededException", "temporary error: "),
         ("554 5.2.2 mailbox full", "temporary error: "),
@@ -500,27 +530,27 @@ async fn a_mail_is_given_up_only_if_it_or_its_recipient_is_at_fault() {
         ("550 5.1.10 Recipient not found", "refused"),
         ("552 5.3.4 Message too big", "refused"),
     ] {
-        let (_server, sink) = mail(&authority, "tls", vec![Some(reply)]).await;
-        let refused = sink.deliver(&[notice("k")]).await.1.unwrap_err().to_string();
-        assert!(refused.starts_with(expected), "{refused}");
+        let (_server, sink) = start_mail(&authority, "tls", vec![Some(reply)]).await;
+        let error = sink.deliver(&[sample_notification("k")]).await.1.unwrap_err().to_string();
+        assert!(error.starts_with(expected), "{error}");
     }
 }
 
 #[tokio::test]
-async fn the_token_for_a_mail_is_asked_for_through_the_proxy() {
-    let authority = Authority::new();
+async fn oauth_token_request_uses_proxy() {
+    let authority = TestAuthority::new();
     let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     std::fs::write(authority.path("secret"), SECRET).unwrap();
     let address = proxy.local_addr().unwrap();
-    let sink = open(&format!(
+    let sink = open_sink(&format!(
         "type = 'smtp'\nhost = 'localhost'\nport = {}\nusername = 'soc'\nfrom = 'soc@example.org'\n[oauth]\n\
          url = 'https://{address}'\nclient_id = 'app'\nclient_secret = '{}'\nscope = 'mail'\nproxy = 'http://{address}'",
         address.port(),
         authority.path("secret").display()
     ));
-    let page = Notification { to: vec!["ann@example.org".into()], ..notice("k") };
+    let page = Notification { to: vec!["ann@example.org".into()], ..sample_notification("k") };
     tokio::select! {
-        done = sink.test(&page) => panic!("the proxy was not asked: {done:?}"),
+        result = sink.send_test_page(&page) => panic!("the proxy was not asked: {result:?}"),
         first = async { proxy.accept().await.unwrap().0.read_u64().await.unwrap() } => {
             assert_eq!(&first.to_be_bytes(), b"CONNECT ");
         }

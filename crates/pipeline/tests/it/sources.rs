@@ -6,29 +6,29 @@ use encryption::FileCipher;
 
 use bytes::Bytes;
 use events::RejectReason;
-use pipeline::source::syslog::{SILENCE_SECONDS_MAX, SyslogTcp, SyslogUdp};
-use pipeline::source::{Batch, CONNECTIONS_MAX, Context, Counters, Source, SourceConfig, channel};
+use pipeline::source::syslog::{EVICT_IDLE_SECONDS, SyslogTcp, SyslogUdp};
+use pipeline::source::{CONNECTIONS_MAX, Source, SourceBatch, SourceConfig, SourceContext, SourceCounters, channel};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use support::tls::Authority;
-use support::{clock, frames};
+use support::tls::TestAuthority;
+use support::{clock, event_channel};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::Receiver;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-const ANY: &str = "127.0.0.1:0";
-const SILENCE: Duration = Duration::from_secs(SILENCE_SECONDS_MAX);
+const ANY_PORT: &str = "127.0.0.1:0";
+const IDLE_TIMEOUT: Duration = Duration::from_secs(EVICT_IDLE_SECONDS);
 
 #[tokio::test]
-async fn syslog_arrives_over_tcp_in_both_framings_and_over_udp() {
-    let (out, mut events) = frames();
-    let tcp = SyslogTcp::bind("tcp", "127.0.0.1:0".parse().unwrap(), None, SILENCE, clock()).await.unwrap();
+async fn syslog_accepts_both_tcp_framings_and_udp() {
+    let (out, mut events) = event_channel();
+    let tcp = SyslogTcp::bind("tcp", "127.0.0.1:0".parse().unwrap(), None, IDLE_TIMEOUT, clock()).await.unwrap();
     let address = tcp.addresses()[0];
     let counters = tcp.counters();
     let mut tasks = tokio::task::JoinSet::new();
@@ -37,8 +37,8 @@ async fn syslog_arrives_over_tcp_in_both_framings_and_over_udp() {
     peer.write_all(b"<1>one\n7 <2>two!").await.unwrap();
     assert_eq!(events.next().await, Ok((0, Bytes::from_static(b"<1>one"))));
     assert_eq!(events.next().await, Ok((1, Bytes::from_static(b"<2>two!"))));
-    let counted: std::collections::BTreeMap<_, _> = counters.read().into();
-    assert_eq!((counted["events"], counted["rejects"], counted["open"], counted["bytes"]), (2, 0, 1, 13));
+    let snapshot: std::collections::BTreeMap<_, _> = counters.snapshot().into();
+    assert_eq!((snapshot["events"], snapshot["rejects"], snapshot["open"], snapshot["bytes"]), (2, 0, 1, 13));
     let udp = SyslogUdp::bind("udp", "127.0.0.1:0".parse().unwrap(), clock()).await.unwrap();
     let address = udp.addresses()[0];
     tasks.spawn(Box::new(udp).run(out));
@@ -47,99 +47,103 @@ async fn syslog_arrives_over_tcp_in_both_framings_and_over_udp() {
     assert_eq!(events.next().await, Ok((0, Bytes::from_static(b"<3>three"))));
 }
 
-/// Connects with TLS and trusts the authority. Presents a client certificate if `identified` is set.
-async fn tls(authority: &Authority, address: SocketAddr, identified: bool) -> std::io::Result<TlsStream<TcpStream>> {
-    let config = Arc::new(authority.client(identified).load().unwrap());
+/// Connects with TLS and trusts the authority. Presents a client certificate if `has_certificate` is set.
+async fn connect_tls(
+    authority: &TestAuthority,
+    address: SocketAddr,
+    has_certificate: bool,
+) -> std::io::Result<TlsStream<TcpStream>> {
+    let config = Arc::new(authority.client_tls(has_certificate).load().unwrap());
     let tcp = TcpStream::connect(address).await?;
     TlsConnector::from(config).connect("localhost".try_into().unwrap(), tcp).await
 }
 
-fn counted(counters: &Counters) -> BTreeMap<&'static str, u64> {
-    counters.read().into()
+fn counts(counters: &SourceCounters) -> BTreeMap<&'static str, u64> {
+    counters.snapshot().into()
 }
 
 /// Waits until a condition holds that depends on another task.
-async fn until(mut holds: impl FnMut() -> bool) {
-    let all = async {
-        while !holds() {
+async fn wait_until(mut condition: impl FnMut() -> bool) {
+    let waiting = async {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), all).await.expect("the condition holds in time");
+    tokio::time::timeout(Duration::from_secs(30), waiting).await.expect("the condition holds in time");
 }
 
 #[tokio::test]
-async fn syslog_over_tls_lets_in_only_clients_of_its_authority() {
-    let authority = Authority::new();
-    let other = Authority::new();
-    let (out, mut events) = frames();
-    let files = authority.server(true);
-    let source = SyslogTcp::bind("tls", ANY.parse().unwrap(), Some(&files), SILENCE, clock()).await.unwrap();
+async fn syslog_tls_accepts_only_trusted_clients() {
+    let authority = TestAuthority::new();
+    let other = TestAuthority::new();
+    let (out, mut events) = event_channel();
+    let files = authority.server_tls(true);
+    let source = SyslogTcp::bind("tls", ANY_PORT.parse().unwrap(), Some(&files), IDLE_TIMEOUT, clock()).await.unwrap();
     let address = source.addresses()[0];
     let counters = source.counters();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(source).run(out));
-    let mut peer = tls(&authority, address, true).await.unwrap();
+    let mut peer = connect_tls(&authority, address, true).await.unwrap();
     peer.write_all(b"6 <1>one").await.unwrap();
     peer.flush().await.unwrap();
     assert_eq!(events.next().await, Ok((0, Bytes::from_static(b"<1>one"))));
     // A client without a certificate, a client of another authority, and a client without TLS.
-    let mut stranger = tls(&authority, address, false).await.unwrap();
-    let _ = stranger.write_all(b"6 <1>two").await;
-    assert!(tls(&other, address, true).await.is_err());
+    let mut anonymous = connect_tls(&authority, address, false).await.unwrap();
+    let _ = anonymous.write_all(b"6 <1>two").await;
+    assert!(connect_tls(&other, address, true).await.is_err());
     TcpStream::connect(address).await.unwrap().write_all(b"6 <1>three\n").await.unwrap();
-    until(|| counted(&counters)["handshakes_failed"] == 3).await;
-    assert_eq!((counted(&counters)["events"], counted(&counters)["open"]), (1, 1));
+    wait_until(|| counts(&counters)["handshakes_failed"] == 3).await;
+    assert_eq!((counts(&counters)["events"], counts(&counters)["open"]), (1, 1));
 }
 
 #[tokio::test]
-async fn a_handshake_that_hangs_keeps_nobody_else_waiting() {
-    let authority = Authority::new();
-    let (out, mut events) = frames();
-    let files = authority.server(false);
-    let source = SyslogTcp::bind("tls", ANY.parse().unwrap(), Some(&files), SILENCE, clock()).await.unwrap();
+async fn stalled_handshake_does_not_block_others() {
+    let authority = TestAuthority::new();
+    let (out, mut events) = event_channel();
+    let files = authority.server_tls(false);
+    let source = SyslogTcp::bind("tls", ANY_PORT.parse().unwrap(), Some(&files), IDLE_TIMEOUT, clock()).await.unwrap();
     let address = source.addresses()[0];
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(source).run(out));
     let _silent = TcpStream::connect(address).await.unwrap();
-    let mut peer = tls(&authority, address, false).await.unwrap();
+    let mut peer = connect_tls(&authority, address, false).await.unwrap();
     peer.write_all(b"<1>one\n").await.unwrap();
     assert_eq!(events.next().await, Ok((0, Bytes::from_static(b"<1>one"))));
 }
 
 #[tokio::test]
-async fn a_changed_certificate_is_used_for_the_next_connection_and_a_broken_one_is_not() {
-    let authority = Authority::new();
-    let (out, _events) = frames();
-    let files = authority.server(false);
-    let source = SyslogTcp::bind("tls", ANY.parse().unwrap(), Some(&files), SILENCE, clock()).await.unwrap();
+async fn certificate_reloads_only_when_valid() {
+    let authority = TestAuthority::new();
+    let (out, _events) = event_channel();
+    let files = authority.server_tls(false);
+    let source = SyslogTcp::bind("tls", ANY_PORT.parse().unwrap(), Some(&files), IDLE_TIMEOUT, clock()).await.unwrap();
     let source = source.reload_interval(Duration::ZERO);
     let address = source.addresses()[0];
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(source).run(out));
-    let shown = async || {
-        let peer = tls(&authority, address, false).await.unwrap();
+    let served_certificate = async || {
+        let peer = connect_tls(&authority, address, false).await.unwrap();
         peer.get_ref().1.peer_certificates().unwrap()[0].clone()
     };
-    let first = shown().await;
-    assert_eq!(shown().await, first);
+    let first = served_certificate().await;
+    assert_eq!(served_certificate().await, first);
     // Writes new files and renames them, as tools that renew certificates do.
     let replace = |old: &str, new: &str| std::fs::rename(authority.path(old), authority.path(new)).unwrap();
     authority.issue("next");
     replace("next.key", "server.key");
-    assert_eq!(shown().await, first, "a key without its certificate is not used");
+    assert_eq!(served_certificate().await, first, "a key without its certificate is not used");
     replace("next.pem", "server.pem");
-    let second = shown().await;
+    let second = served_certificate().await;
     assert_ne!(second, first);
     std::fs::write(authority.path("server.pem"), "rubbish").unwrap();
-    assert_eq!(shown().await, second);
+    assert_eq!(served_certificate().await, second);
 }
 
 #[tokio::test]
-async fn silence_ends_a_connection_and_what_came_before_is_kept() {
-    let (out, mut events) = frames();
-    let silence = Duration::from_millis(50);
-    let source = SyslogTcp::bind("tcp", ANY.parse().unwrap(), None, silence, clock()).await.unwrap();
+async fn idle_timeout_closes_connection_and_flushes_line() {
+    let (out, mut events) = event_channel();
+    let idle_timeout = Duration::from_millis(50);
+    let source = SyslogTcp::bind("tcp", ANY_PORT.parse().unwrap(), None, idle_timeout, clock()).await.unwrap();
     let address = source.addresses()[0];
     let counters = source.counters();
     let mut tasks = tokio::task::JoinSet::new();
@@ -148,14 +152,14 @@ async fn silence_ends_a_connection_and_what_came_before_is_kept() {
     peer.write_all(b"<1>no end").await.unwrap();
     assert_eq!(events.next().await, Ok((0, Bytes::from_static(b"<1>no end"))));
     assert_eq!(peer.read(&mut [0; 8]).await.unwrap(), 0);
-    until(|| counted(&counters)["open"] == 0).await;
-    assert_eq!(counted(&counters)["broken"], 1);
+    wait_until(|| counts(&counters)["open"] == 0).await;
+    assert_eq!(counts(&counters)["broken"], 1);
 }
 
 /// A clock that the test sets.
-struct Set(AtomicU64);
+struct SettableClock(AtomicU64);
 
-impl model::time::Clock for Set {
+impl model::time::Clock for SettableClock {
     fn wall_ms(&self) -> u64 {
         support::NOW_MS
     }
@@ -165,19 +169,19 @@ impl model::time::Clock for Set {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_closed_for_silence_unless_others_need_the_room() {
-    let (out, mut events) = frames();
-    let clock = Arc::new(Set(AtomicU64::new(1)));
-    let source = SyslogTcp::bind("tcp", ANY.parse().unwrap(), None, Duration::MAX, clock.clone()).await.unwrap();
+async fn idle_connection_is_evicted_only_when_full() {
+    let (out, mut events) = event_channel();
+    let clock = Arc::new(SettableClock(AtomicU64::new(1)));
+    let source = SyslogTcp::bind("tcp", ANY_PORT.parse().unwrap(), None, Duration::MAX, clock.clone()).await.unwrap();
     let source = source.connections_max(2).peer_connections_max(9);
     let address = source.addresses()[0];
     let counters = source.counters();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(Box::new(source).run(out));
     let mut first = TcpStream::connect(address).await.unwrap();
-    until(|| counted(&counters)["open"] == 1).await;
+    wait_until(|| counts(&counters)["open"] == 1).await;
     let mut second = TcpStream::connect(address).await.unwrap();
-    until(|| counted(&counters)["open"] == 2).await;
+    wait_until(|| counts(&counters)["open"] == 2).await;
     // After an hour without data, the connections still work.
     clock.0.store(3600, Ordering::Relaxed);
     first.write_all(b"<1>first\n").await.unwrap();
@@ -191,30 +195,31 @@ async fn nobody_is_closed_for_silence_unless_others_need_the_room() {
 }
 
 #[tokio::test]
-async fn a_line_is_known_by_who_sent_it_and_counts_as_often_as_it_says() {
+async fn repeated_message_expands_in_sender_stream() {
     let folder = tempfile::tempdir().unwrap();
     for mode in ["udp", "tcp"] {
-        let source = open(&format!("type = 'syslog'\nmode = '{mode}'\naddress = '{ANY}'"), folder.path()).await;
+        let source =
+            open_source(&format!("type = 'syslog'\nmode = '{mode}'\naddress = '{ANY_PORT}'"), folder.path()).await;
         let address = source.addresses()[0];
-        let (out, mut from) = channel();
+        let (out, mut batches) = channel();
         let _task = tokio::spawn(source.run(out));
         let line = b"<38>Jun 15 02:04:59 sshd[1]: message repeated 3 times: [ Failed password for root from ::1 port 4 ssh2]\n";
         if mode == "udp" {
-            tokio::net::UdpSocket::bind(ANY).await.unwrap().send_to(line, address).await.unwrap();
+            tokio::net::UdpSocket::bind(ANY_PORT).await.unwrap().send_to(line, address).await.unwrap();
         } else {
             TcpStream::connect(address).await.unwrap().write_all(line).await.unwrap();
         }
-        let batch = batch(&mut from).await;
-        let places: BTreeSet<_> = batch.events.iter().map(|raw| raw.position.clone().unwrap()).collect();
-        assert_eq!(places.len(), 3, "{mode}");
-        assert!(places.iter().all(|place| place.stream.ends_with("/127.0.0.1")), "{places:?}");
+        let batch = next_batch(&mut batches).await;
+        let positions: BTreeSet<_> = batch.events.iter().map(|raw| raw.position.clone().unwrap()).collect();
+        assert_eq!(positions.len(), 3, "{mode}");
+        assert!(positions.iter().all(|position| position.stream.ends_with("/127.0.0.1")), "{positions:?}");
     }
 }
 
 #[tokio::test]
-async fn more_connections_than_allowed_wait_for_their_turn() {
-    let (out, mut events) = frames();
-    let source = SyslogTcp::bind("tcp", ANY.parse().unwrap(), None, SILENCE, clock()).await.unwrap();
+async fn excess_connections_wait_for_free_slot() {
+    let (out, mut events) = event_channel();
+    let source = SyslogTcp::bind("tcp", ANY_PORT.parse().unwrap(), None, IDLE_TIMEOUT, clock()).await.unwrap();
     // All connections come from the same peer.
     let source = source.peer_connections_max(CONNECTIONS_MAX + 1);
     let address = source.addresses()[0];
@@ -225,20 +230,20 @@ async fn more_connections_than_allowed_wait_for_their_turn() {
     for _ in 0..CONNECTIONS_MAX {
         peers.push(TcpStream::connect(address).await.unwrap());
     }
-    until(|| counted(&counters)["open"] == CONNECTIONS_MAX as u64).await;
+    wait_until(|| counts(&counters)["open"] == CONNECTIONS_MAX as u64).await;
     let mut late = TcpStream::connect(address).await.unwrap();
     late.write_all(b"<1>late\n").await.unwrap();
     peers[7].write_all(b"<1>early\n").await.unwrap();
     assert_eq!(events.next().await, Ok((0, Bytes::from_static(b"<1>early"))));
-    assert_eq!(counted(&counters)["connections"], CONNECTIONS_MAX as u64);
+    assert_eq!(counts(&counters)["connections"], CONNECTIONS_MAX as u64);
     peers.pop();
     assert_eq!(events.next().await, Ok((1, Bytes::from_static(b"<1>late"))));
 }
 
 #[tokio::test]
-async fn a_full_channel_holds_a_tcp_peer_back_and_loses_nothing() {
-    let (out, mut events) = frames();
-    let source = SyslogTcp::bind("tcp", ANY.parse().unwrap(), None, SILENCE, clock()).await.unwrap();
+async fn full_channel_blocks_tcp_peer_without_loss() {
+    let (out, mut events) = event_channel();
+    let source = SyslogTcp::bind("tcp", ANY_PORT.parse().unwrap(), None, IDLE_TIMEOUT, clock()).await.unwrap();
     let address = source.addresses()[0];
     let counters = source.counters();
     let mut tasks = tokio::task::JoinSet::new();
@@ -251,17 +256,17 @@ async fn a_full_channel_holds_a_tcp_peer_back_and_loses_nothing() {
         }
         peer.shutdown().await
     });
-    until(|| counted(&counters)["waits"] > 0).await;
-    assert!(counted(&counters)["events"] < LINES);
+    wait_until(|| counts(&counters)["waits"] > 0).await;
+    assert!(counts(&counters)["events"] < LINES);
     for number in 0..LINES {
         assert_eq!(events.next().await, Ok((number, Bytes::from(format!("<1>{number}")))));
     }
 }
 
 /// A clock that advances by one second with each reading.
-struct Ticking(AtomicU64);
+struct TickingClock(AtomicU64);
 
-impl model::time::Clock for Ticking {
+impl model::time::Clock for TickingClock {
     fn wall_ms(&self) -> u64 {
         support::NOW_MS
     }
@@ -271,13 +276,13 @@ impl model::time::Clock for Ticking {
 }
 
 #[tokio::test]
-async fn datagrams_that_the_kernel_dropped_are_counted() {
-    let (out, mut events) = frames();
-    let clock = Arc::new(Ticking(AtomicU64::new(0)));
-    let source = SyslogUdp::bind("udp", ANY.parse().unwrap(), clock).await.unwrap();
+async fn kernel_dropped_datagrams_are_counted() {
+    let (out, mut events) = event_channel();
+    let clock = Arc::new(TickingClock(AtomicU64::new(0)));
+    let source = SyslogUdp::bind("udp", ANY_PORT.parse().unwrap(), clock).await.unwrap();
     let address = source.addresses()[0];
     let counters = source.counters();
-    let sender = tokio::net::UdpSocket::bind(ANY).await.unwrap();
+    let sender = tokio::net::UdpSocket::bind(ANY_PORT).await.unwrap();
     // The source does not read yet, so the socket's buffer overflows.
     const SENT: u64 = 20_000;
     let line = [b'x'; 1000];
@@ -290,42 +295,42 @@ async fn datagrams_that_the_kernel_dropped_are_counted() {
         while events.next().await != Err("ended") {}
         Ok(())
     });
-    until(|| counted(&counters)["events"] + counted(&counters)["lost"] >= SENT).await;
-    assert!(counted(&counters)["lost"] > 0, "{:?}", counted(&counters));
-    assert_eq!(counted(&counters)["events"] + counted(&counters)["lost"], SENT);
+    wait_until(|| counts(&counters)["events"] + counts(&counters)["lost"] >= SENT).await;
+    assert!(counts(&counters)["lost"] > 0, "{:?}", counts(&counters));
+    assert_eq!(counts(&counters)["events"] + counts(&counters)["lost"], SENT);
 }
 
-fn around(folder: &Path) -> Context {
-    Context {
+fn source_context(folder: &Path) -> SourceContext {
+    SourceContext {
         clock: clock(),
         folder: folder.to_owned(),
         files: FileCipher::plain(),
         counters: Arc::default(),
-        closing: Default::default(),
+        shutdown: Default::default(),
     }
 }
 
-async fn open(config: &str, folder: &Path) -> Box<dyn Source> {
+async fn open_source(config: &str, folder: &Path) -> Box<dyn Source> {
     let config: SourceConfig = toml::from_str(config).unwrap();
-    assert_eq!(config.problems(), []);
-    config.open("source", &around(folder)).await.unwrap()
+    assert_eq!(config.validate(), []);
+    config.open("source", &source_context(folder)).await.unwrap()
 }
 
 /// Returns the next batch without acknowledging it.
-async fn batch(from: &mut Receiver<Batch>) -> Batch {
-    tokio::time::timeout(Duration::from_secs(30), from.recv()).await.expect("no batch came").expect("source ended")
+async fn next_batch(batches: &mut Receiver<SourceBatch>) -> SourceBatch {
+    tokio::time::timeout(Duration::from_secs(30), batches.recv()).await.expect("no batch came").expect("source ended")
 }
 
-fn texts(batch: &Batch) -> Vec<(u64, String)> {
-    let one = |raw: &events::RawEvent| {
-        let place = raw.position.as_ref().unwrap().sequence;
-        (place, String::from_utf8(raw.bytes.to_vec()).unwrap())
+fn positioned_texts(batch: &SourceBatch) -> Vec<(u64, String)> {
+    let to_pair = |raw: &events::RawEvent| {
+        let position = raw.position.as_ref().unwrap().sequence;
+        (position, String::from_utf8(raw.bytes.to_vec()).unwrap())
     };
-    batch.events.iter().map(one).collect()
+    batch.events.iter().map(to_pair).collect()
 }
 
 #[tokio::test]
-async fn a_file_is_read_on_where_it_was_durable_and_again_where_it_was_not() {
+async fn file_resumes_from_last_durable_position() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("a.log");
     let checkpoint = folder.path().join("source.checkpoint.json");
@@ -340,99 +345,102 @@ async fn a_file_is_read_on_where_it_was_durable_and_again_where_it_was_not() {
     append("one\ntwo\n");
     let mut streams = BTreeSet::new();
     {
-        let (out, mut from) = channel();
-        let source = open(&config, folder.path()).await;
+        let (out, mut batches) = channel();
+        let source = open_source(&config, folder.path()).await;
         let counters = source.counters();
         let task = tokio::spawn(source.run(out));
-        let first = batch(&mut from).await;
-        assert_eq!(texts(&first), [(0, "one".into()), (4, "two".into())]);
+        let first = next_batch(&mut batches).await;
+        assert_eq!(positioned_texts(&first), [(0, "one".into()), (4, "two".into())]);
         streams.insert(first.events[0].position.clone().unwrap().stream);
         // The batch is not acknowledged, so it comes again with the same positions.
         drop(first.done);
         append("three\n");
-        let again = batch(&mut from).await;
-        assert_eq!(texts(&again)[..2], [(0, "one".into()), (4, "two".into())]);
-        let mut taken = texts(&again).len();
+        let again = next_batch(&mut batches).await;
+        assert_eq!(positioned_texts(&again)[..2], [(0, "one".into()), (4, "two".into())]);
+        let mut received_count = positioned_texts(&again).len();
         again.done.unwrap().send(()).unwrap();
-        while taken < 3 {
-            let more = batch(&mut from).await;
-            taken += texts(&more).len();
+        while received_count < 3 {
+            let more = next_batch(&mut batches).await;
+            received_count += positioned_texts(&more).len();
             more.done.unwrap().send(()).unwrap();
         }
-        assert!(counted(&counters)["repeats"] >= 1);
+        assert!(counts(&counters)["repeats"] >= 1);
         // The checkpoint is stored soon, not only at the end of the source.
-        until(|| std::fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains("\"offset\": 14"))).await;
+        wait_until(|| std::fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains("\"offset\": 14"))).await;
         append("four\n");
-        let unacknowledged = batch(&mut from).await;
-        assert_eq!(texts(&unacknowledged), [(14, "four".into())]);
+        let unacknowledged = next_batch(&mut batches).await;
+        assert_eq!(positioned_texts(&unacknowledged), [(14, "four".into())]);
         task.abort();
     }
     std::fs::rename(&log, folder.path().join("a.log.1")).unwrap();
     append("five\n");
-    let (out, mut from) = channel();
-    let _task = tokio::spawn(open(&config, folder.path()).await.run(out));
-    let mut found = BTreeMap::new();
-    while found.len() < 2 {
-        let batch = batch(&mut from).await;
-        for ((place, text), raw) in texts(&batch).into_iter().zip(&batch.events) {
-            found.insert(text.clone(), place);
+    let (out, mut batches) = channel();
+    let _task = tokio::spawn(open_source(&config, folder.path()).await.run(out));
+    let mut received = BTreeMap::new();
+    while received.len() < 2 {
+        let batch = next_batch(&mut batches).await;
+        for ((position, text), raw) in positioned_texts(&batch).into_iter().zip(&batch.events) {
+            received.insert(text.clone(), position);
             assert_eq!(streams.contains(&raw.position.as_ref().unwrap().stream), text == "four", "{text}");
         }
         batch.done.unwrap().send(()).unwrap();
     }
-    assert_eq!(found, BTreeMap::from([("four".into(), 14), ("five".into(), 0)]));
+    assert_eq!(received, BTreeMap::from([("four".into(), 14), ("five".into(), 0)]));
 }
 
 #[tokio::test]
-async fn each_record_of_a_file_has_a_place_of_its_own() {
+async fn each_file_event_has_unique_position() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("trail.json");
     let text = "\u{feff}{\"Records\":[{\"n\":1},{\"n\":1},{\"n\":2}]}\r\n[\r\n  {\r\n    \"n\": 3\r\n  }\r\n]\r\n";
     std::fs::write(&log, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).unwrap();
     let config = format!("type = 'file'\npaths = ['{}']\nformat = 'ndjson'\npoll_milliseconds = 2", log.display());
-    let (out, mut from) = channel();
-    let _task = tokio::spawn(open(&config, folder.path()).await.run(out));
-    let batch = batch(&mut from).await;
+    let (out, mut batches) = channel();
+    let _task = tokio::spawn(open_source(&config, folder.path()).await.run(out));
+    let batch = next_batch(&mut batches).await;
     let numbers: Vec<serde_json::Value> = batch
         .events
         .iter()
         .map(|raw| serde_json::from_slice::<serde_json::Value>(&raw.bytes).unwrap()["n"].clone())
         .collect();
     assert_eq!(numbers, [1, 1, 2, 3]);
-    let places: Vec<u64> = texts(&batch).into_iter().map(|(place, _)| place).collect();
-    assert!(places.is_sorted_by(|one, next| one < next), "{places:?}");
+    let positions: Vec<u64> = positioned_texts(&batch).into_iter().map(|(position, _)| position).collect();
+    assert!(positions.is_sorted_by(|previous, next| previous < next), "{positions:?}");
 }
 
 #[tokio::test]
-async fn a_batch_that_is_durable_does_not_cover_for_one_before_it_that_is_not() {
+async fn later_ack_does_not_skip_lost_batch() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("a.log");
     let checkpoint = folder.path().join("source.checkpoint.json");
     std::fs::write(&log, "one\n").unwrap();
     let config = format!("type = 'file'\npaths = ['{}']\nformat = 'ndjson'\npoll_milliseconds = 2", log.display());
-    let (out, mut from) = channel();
-    let _task = tokio::spawn(open(&config, folder.path()).await.run(out));
-    let first = batch(&mut from).await;
+    let (out, mut batches) = channel();
+    let _task = tokio::spawn(open_source(&config, folder.path()).await.run(out));
+    let first = next_batch(&mut batches).await;
     // Appends to the file instead of rewriting it, because the source may read it at any time.
     let mut file = std::fs::File::options().append(true).open(&log).unwrap();
     std::io::Write::write_all(&mut file, b"two\n").unwrap();
-    let second = batch(&mut from).await;
-    assert_eq!((texts(&first), texts(&second)), (vec![(0, "one".into())], vec![(4, "two".into())]));
+    let second = next_batch(&mut batches).await;
+    assert_eq!(
+        (positioned_texts(&first), positioned_texts(&second)),
+        (vec![(0, "one".into())], vec![(4, "two".into())])
+    );
     // The acknowledgements arrive in the wrong order, which must not cause a gap.
     let _ = second.done.unwrap().send(());
     drop(first.done);
-    let mut found = Vec::new();
-    while found.len() < 2 {
-        let again = batch(&mut from).await;
-        found.extend(texts(&again));
+    let mut received = Vec::new();
+    while received.len() < 2 {
+        let again = next_batch(&mut batches).await;
+        received.extend(positioned_texts(&again));
         again.done.unwrap().send(()).unwrap();
     }
-    assert_eq!(found, [(0, "one".into()), (4, "two".into())]);
-    until(|| std::fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains("\"offset\": 8"))).await;
+    assert_eq!(received, [(0, "one".into()), (4, "two".into())]);
+    wait_until(|| std::fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains("\"offset\": 8"))).await;
 }
 
 #[tokio::test]
-async fn badge_rows_are_events_and_bad_rows_say_their_line() {
+async fn badge_rows_become_events_or_rejects() {
     let folder = tempfile::tempdir().unwrap();
     let table = "When;Who;Door;Result\n24.11.2026 09:15;\"Ann\nLee\";D1;granted\nsoon;bob;D1;granted\n\
                  24.11.2026 09:16;bob;D2;denied\n";
@@ -443,9 +451,9 @@ async fn badge_rows_are_events_and_bad_rows_say_their_line() {
          columns = {{ time = 'when', person = 'who', door = 'door', outcome = 'result' }}",
         folder.path().display()
     );
-    let (out, mut from) = channel();
-    let _task = tokio::spawn(open(&config, folder.path()).await.run(out));
-    let batch = batch(&mut from).await;
+    let (out, mut batches) = channel();
+    let _task = tokio::spawn(open_source(&config, folder.path()).await.run(out));
+    let batch = next_batch(&mut batches).await;
     let events: Vec<_> = batch.events.iter().map(|raw| events::normalise::normalise(raw).unwrap()).collect();
     assert_eq!(events.iter().map(|event| event.text("user.name").unwrap()).collect::<Vec<_>>(), ["Ann\nLee", "bob"]);
     assert_eq!((events[0].time_ms, events[1].text("status")), (1_795_508_100_000, Some("Failure")));
@@ -455,11 +463,11 @@ async fn badge_rows_are_events_and_bad_rows_say_their_line() {
 }
 
 #[test]
-fn a_description_that_cannot_be_says_what_to_do() {
+fn invalid_source_settings_name_their_key() {
     let check = |config: &str, field: &str| {
         let config: SourceConfig = toml::from_str(config).unwrap();
-        let problems = config.problems();
-        assert!(problems.iter().any(|problem| problem.field == field), "{config:?}: {problems:?}");
+        let errors = config.validate();
+        assert!(errors.iter().any(|error| error.field == field), "{config:?}: {errors:?}");
     };
     check("type = 'syslog'\nmode = 'tls'\naddress = '127.0.0.1:0'", "tls");
     check("type = 'syslog'\nmode = 'udp'\naddress = '127.0.0.1:0'\ntls = { certificate = 'c', key = 'k' }", "tls");

@@ -1,29 +1,29 @@
 //! Tests of topologies: parsing, errors with line and advice, diagrams, and the user's own tests.
 
-use pipeline::cases;
 use pipeline::plan::Plan;
-use pipeline::topology::graph::{Format, draw};
-use pipeline::topology::{Finding, Topology};
+use pipeline::test_cases;
+use pipeline::topology::graph::{DiagramFormat, draw};
+use pipeline::topology::{Topology, TopologyFinding};
 
-fn read(text: &str) -> (Topology, Vec<Finding>) {
+fn read(text: &str) -> (Topology, Vec<TopologyFinding>) {
     Topology::read("t.toml", text, ".".into())
 }
 
-/// Checks the findings, formatted as `line: component: problem`. `expect` has the beginning of each.
+/// Checks the findings, formatted as `line: component: problem`. `expected` has the beginning of each.
 #[track_caller]
-fn check(text: &str, expect: &[&str]) {
+fn assert_findings(text: &str, expected: &[&str]) {
     let (_, findings) = read(text);
-    let found: Vec<String> =
+    let actual: Vec<String> =
         findings.iter().map(|finding| finding.to_string().trim_start_matches("t.toml:").to_owned()).collect();
-    assert_eq!(found.len(), expect.len(), "{found:#?}");
-    for (found, expect) in found.iter().zip(expect) {
-        assert!(found.starts_with(expect), "{found}\nexpected {expect}");
+    assert_eq!(actual.len(), expected.len(), "{actual:#?}");
+    for (actual, expected) in actual.iter().zip(expected) {
+        assert!(actual.starts_with(expected), "{actual}\nexpected {expected}");
     }
 }
 
 const SOURCE: &str = "[sources.lines]\ntype = 'syslog'\nmode = 'tcp'\naddress = '127.0.0.1:6514'\n";
 
-const WHOLE: &str = r#"
+const FULL_TOPOLOGY: &str = r#"
 [sources.firewall]
 type = "syslog"
 mode = "tcp"
@@ -71,100 +71,119 @@ dead_letters.cef = ["not_cef"]
 "#;
 
 #[test]
-fn a_whole_topology_is_read_drawn_and_tested() {
-    let (topology, findings) = read(WHOLE);
+fn full_topology_is_read_drawn_and_tested() {
+    let (topology, findings) = read(FULL_TOPOLOGY);
     assert!(findings.is_empty(), "{findings:#?}");
-    let text = draw(&topology, Format::Text);
+    let text = draw(&topology, DiagramFormat::Text);
     assert!(text.contains("source    firewall (syslog) → cef"), "{text}");
     assert!(text.contains("transform ways (route) → ocsf (.blocked)"), "{text}");
-    assert!(draw(&topology, Format::Mermaid).contains("n_ways -->|blocked| n_ocsf"));
-    assert!(draw(&topology, Format::Dot).contains("\"ocsf\" -> \"detector\";"));
-    let report = cases::run(&topology, &topology.tests).unwrap();
+    assert!(draw(&topology, DiagramFormat::Mermaid).contains("n_ways -->|blocked| n_ocsf"));
+    assert!(draw(&topology, DiagramFormat::Dot).contains("\"ocsf\" -> \"detector\";"));
+    let report = test_cases::run(&topology, &topology.tests).unwrap();
     assert_eq!((report.passed, report.failed), (1, 0), "{:#?}", report.failures);
     let plan = Plan::new(&topology).unwrap();
-    assert_eq!(plan.reached_from("alerts"), ["copy".into()]);
-    assert_eq!(plan.reached_from("firewall"), ["detector".into(), "copy".into()]);
+    assert_eq!(plan.reachable_sinks("alerts"), ["copy".into()]);
+    assert_eq!(plan.reachable_sinks("firewall"), ["detector".into(), "copy".into()]);
 }
 
 #[test]
-fn a_test_that_does_not_hold_says_what_is_different() {
-    let wrong = WHOLE.replace("class_uid = 4001 }]", "class_uid = 3002 }, {}]").replace("[\"not_cef\"]", "[]");
-    let (topology, _) = read(&wrong);
-    let report = cases::run(&topology, &topology.tests).unwrap();
-    let expect = [
+fn failing_topology_test_lists_differences() {
+    let failing =
+        FULL_TOPOLOGY.replace("class_uid = 4001 }]", "class_uid = 3002 }, {}]").replace("[\"not_cef\"]", "[]");
+    let (topology, _) = read(&failing);
+    let report = test_cases::run(&topology, &topology.tests).unwrap();
+    let expected = [
         "detector: 1 events arrived, 2 were expected",
         "detector, event 1: class_uid is 4001, expected 3002",
         "dead letters are {\"cef\": [\"not_cef\"]}, expected {\"cef\": []}",
     ];
-    assert_eq!(report.failures[0].differences, expect);
+    assert_eq!(report.failures[0].differences, expected);
     assert_eq!(report.failures[0].line, 39);
 }
 
 #[test]
-fn what_nobody_else_listens_to_goes_to_detection() {
+fn unconsumed_source_goes_to_detector() {
     let (topology, findings) = read(SOURCE);
     assert!(findings.is_empty(), "{findings:#?}");
-    assert_eq!(Plan::new(&topology).unwrap().reached_from("lines"), ["detector".into()]);
+    assert_eq!(Plan::new(&topology).unwrap().reachable_sinks("lines"), ["detector".into()]);
 }
 
 #[test]
-fn faults_are_found_with_their_lines_and_what_to_do() {
+fn errors_report_line_and_advice() {
     let filter = |name: &str, inputs: &str| {
         format!("[transforms.{name}]\ntype = 'filter'\ninputs = [{inputs}]\nwhere = {{ a = 1 }}\n")
     };
     let copy = "[sinks.copy]\ntype = 'directory'\nfolder = 'out'\ninputs = ['lines']\n";
-    check(
+    assert_findings(
         &format!("{SOURCE}{}", copy.replace("'lines'", "'lnes'")),
         &["8: copy: unknown input 'lnes': did you mean 'lines'?"],
     );
-    check(&format!("{SOURCE}{}", filter("a", "'lines'")), &["5: a: unused output 'a'"]);
-    check(&format!("{}{}", filter("a", "'b'"), filter("b", "'a'")), &["1: a: transforms form a cycle: "]);
-    check(
+    assert_findings(&format!("{SOURCE}{}", filter("a", "'lines'")), &["5: a: unused output 'a'"]);
+    assert_findings(&format!("{}{}", filter("a", "'b'"), filter("b", "'a'")), &["1: a: transforms form a cycle: "]);
+    assert_findings(
         &format!("{SOURCE}{copy}{}", copy.replace("copy", "more")),
         &["9: more: folder ./out is already used by 'copy'"],
     );
-    check(
+    assert_findings(
         &format!("{SOURCE}{}", SOURCE.replace("lines", "again")),
         &["5: again: tcp 127.0.0.1:6514 is already used by 'lines'"],
     );
-    check(&format!("{SOURCE}{}", copy.replace("copy", "lines")), &["5: lines: another component has this name"]);
-    check(&format!("{SOURCE}{}", copy.replace("copy", "audit")), &["5: audit: this name is reserved"]);
-    check(&format!("{SOURCE}[sinks.detector]\ninputs = ['alerts']\n"), &["5: detector: 'alerts' must not reach"]);
-    check(&format!("{SOURCE}[sinks.detector]\ninputs = ['lines']\nurl = 1\n"), &["7: detector: the built-in sink"]);
-    check(&SOURCE.replace("mode", "mood"), &["3: lines: unknown field `mood`"]);
-    check(&SOURCE.replace("127.0.0.1:6514", "nowhere"), &["1: lines: invalid socket address"]);
-    check(
+    assert_findings(
+        &format!("{SOURCE}{}", copy.replace("copy", "lines")),
+        &["5: lines: another component has this name"],
+    );
+    assert_findings(&format!("{SOURCE}{}", copy.replace("copy", "audit")), &["5: audit: this name is reserved"]);
+    assert_findings(
+        &format!("{SOURCE}[sinks.detector]\ninputs = ['alerts']\n"),
+        &["5: detector: 'alerts' must not reach"],
+    );
+    assert_findings(
+        &format!("{SOURCE}[sinks.detector]\ninputs = ['lines']\nurl = 1\n"),
+        &["7: detector: the built-in sink"],
+    );
+    assert_findings(&SOURCE.replace("mode", "mood"), &["3: lines: unknown field `mood`"]);
+    assert_findings(&SOURCE.replace("127.0.0.1:6514", "nowhere"), &["1: lines: invalid socket address"]);
+    assert_findings(
         &format!("{SOURCE}{}", copy.replace("'lines'", "'lines', 'lines'")),
         &["8: copy: input 'lines' is listed twice"],
     );
-    check(&copy.replace("'lines'", ""), &["4: copy: missing inputs"]);
-    check(&copy.replace("inputs = ['lines']\n", ""), &["1: copy: missing inputs"]);
-    check("[sauces.a]\n", &["1: there is no section 'sauces'"]);
-    check("[sources.a\n", &["1: not TOML"]);
-    check("[sources.A]\ntype = 'syslog'\n", &["1: A: a name is made of"]);
+    assert_findings(&copy.replace("'lines'", ""), &["4: copy: missing inputs"]);
+    assert_findings(&copy.replace("inputs = ['lines']\n", ""), &["1: copy: missing inputs"]);
+    assert_findings("[sauces.a]\n", &["1: there is no section 'sauces'"]);
+    assert_findings("[sources.a\n", &["1: not TOML"]);
+    assert_findings("[sources.A]\ntype = 'syslog'\n", &["1: A: a name is made of"]);
     let route = "[transforms.r]\ntype = 'route'\ninputs = ['lines']\nways.x = { a = 1 }\n";
-    check(&format!("{SOURCE}{route}[sinks.detector]\ninputs = ['r.x']\n"), &["5: r: unused output 'r.unmatched'"]);
-    check(
+    assert_findings(
+        &format!("{SOURCE}{route}[sinks.detector]\ninputs = ['r.x']\n"),
+        &["5: r: unused output 'r.unmatched'"],
+    );
+    assert_findings(
         &format!("{SOURCE}{route}[sinks.detector]\ninputs = ['r']\n"),
         &["10: detector: unknown input 'r': did you mean 'r.unmatched'?"],
     );
     let regex = "[transforms.p]\ntype = 'parse'\nformat = 'regex'\npattern = '('\ninputs = ['lines']\n";
-    check(&format!("{SOURCE}{regex}[sinks.detector]\ninputs = ['p']\n"), &["5: p: pattern: regex parse error"]);
-    check(&format!("{SOURCE}[[tests]]\nname = 't'\ninput = 'x'\nlines = []\n"), &["5: tests: the test 't' names 'x'"]);
+    assert_findings(
+        &format!("{SOURCE}{regex}[sinks.detector]\ninputs = ['p']\n"),
+        &["5: p: pattern: regex parse error"],
+    );
+    assert_findings(
+        &format!("{SOURCE}[[tests]]\nname = 't'\ninput = 'x'\nlines = []\n"),
+        &["5: tests: the test 't' names 'x'"],
+    );
 }
 
 #[test]
-fn one_event_is_not_copied_without_bound() {
+fn event_copies_are_limited() {
     let mut text = SOURCE.to_owned();
-    let mut before = "'lines'".to_owned();
+    let mut inputs = "'lines'".to_owned();
     for level in 0..7 {
         for side in ["a", "b"] {
-            text += &format!("[transforms.{side}{level}]\ntype = 'filter'\nwhere = {{ x = 1 }}\ninputs = [{before}]\n");
+            text += &format!("[transforms.{side}{level}]\ntype = 'filter'\nwhere = {{ x = 1 }}\ninputs = [{inputs}]\n");
         }
-        before = format!("'a{level}', 'b{level}'");
+        inputs = format!("'a{level}', 'b{level}'");
     }
-    text += &format!("[sinks.detector]\ninputs = [{before}]\n");
-    check(&text, &["61: detector: one event would reach it by 128 paths"]);
+    text += &format!("[sinks.detector]\ninputs = [{inputs}]\n");
+    assert_findings(&text, &["61: detector: one event would reach it by 128 paths"]);
 }
 
 proptest::proptest! {
@@ -173,24 +192,24 @@ proptest::proptest! {
         let _ = read(&text);
     }
     #[test]
-    fn arbitrary_changes_of_a_topology_never_panic(at in 0..WHOLE.len(), with in "[\\[\\]{}=.'\"a-z0-9\\n]{0,4}") {
-        if WHOLE.is_char_boundary(at) {
-            let _ = read(&format!("{}{with}{}", &WHOLE[..at], &WHOLE[(at + with.len()).min(WHOLE.len())..]));
+    fn mutated_topology_never_panics(offset in 0..FULL_TOPOLOGY.len(), replacement in "[\\[\\]{}=.'\"a-z0-9\\n]{0,4}") {
+        if FULL_TOPOLOGY.is_char_boundary(offset) {
+            let _ = read(&format!("{}{replacement}{}", &FULL_TOPOLOGY[..offset], &FULL_TOPOLOGY[(offset + replacement.len()).min(FULL_TOPOLOGY.len())..]));
         }
     }
 }
 
 #[test]
-fn the_examples_are_sound_and_their_tests_hold() {
+fn example_topologies_pass_their_tests() {
     let folder = std::path::Path::new("../../deploy/pipeline");
     let mut tests: Vec<(String, String)> = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        if path.extension().is_some_and(|ending| ending == "toml") {
+        if path.extension().is_some_and(|extension| extension == "toml") {
             let text = std::fs::read_to_string(&path).unwrap();
             let (topology, findings) = Topology::read(&path.display().to_string(), &text, folder.to_owned());
             assert!(findings.is_empty(), "{findings:#?}");
-            let report = cases::run(&topology, &topology.tests).unwrap();
+            let report = test_cases::run(&topology, &topology.tests).unwrap();
             assert_eq!(report.failed, 0, "{}: {:#?}", path.display(), report.failures);
             assert!(report.passed > 0);
             let file = path.file_name().unwrap().to_str().unwrap().to_owned();
@@ -205,17 +224,17 @@ fn the_examples_are_sound_and_their_tests_hold() {
     assert!(rows.len() > 20, "{rows:?}");
     for row in rows {
         let [sender, _, topology, ..] = row[..] else { panic!("{row:?}") };
-        let is_shown = |(file, name): &(String, String)| {
+        let covers_sender = |(file, name): &(String, String)| {
             topology == format!("`{file}`") && name.strip_prefix(sender).is_some_and(|rest| rest.starts_with(": "))
         };
-        assert!(tests.iter().any(is_shown), "no test of {topology} begins with '{sender}: '");
+        assert!(tests.iter().any(covers_sender), "no test of {topology} begins with '{sender}: '");
     }
 }
 
 #[test]
-fn secrets_and_certificates_that_are_not_there_are_found_before_the_start() {
-    struct Never;
-    impl model::time::Clock for Never {
+fn missing_secrets_are_reported_before_start() {
+    struct ZeroClock;
+    impl model::time::Clock for ZeroClock {
         fn wall_ms(&self) -> u64 {
             0
         }
@@ -247,24 +266,24 @@ folder = 'kept'
     let (topology, findings) = Topology::read("t.toml", text, folder.path().to_owned());
     assert_eq!(findings, []);
     std::fs::write(folder.path().join("soc.secret"), "short").unwrap();
-    let clock: std::sync::Arc<dyn model::time::Clock> = std::sync::Arc::new(Never);
-    let found: Vec<String> = topology.look("t.toml", &clock).iter().map(ToString::to_string).collect();
-    assert_eq!(found.len(), 3, "{found:#?}");
-    assert!(found[0].starts_with("t.toml:2: posted: ") && found[0].contains("posted.token"), "{}", found[0]);
-    assert!(found[1].starts_with("t.toml:6: lines: ") && found[1].contains("no.pem"), "{}", found[1]);
-    assert!(found[2].starts_with("t.toml:11: soc: ") && found[2].contains("at least 16"), "{}", found[2]);
+    let clock: std::sync::Arc<dyn model::time::Clock> = std::sync::Arc::new(ZeroClock);
+    let actual: Vec<String> = topology.check_secrets("t.toml", &clock).iter().map(ToString::to_string).collect();
+    assert_eq!(actual.len(), 3, "{actual:#?}");
+    assert!(actual[0].starts_with("t.toml:2: posted: ") && actual[0].contains("posted.token"), "{}", actual[0]);
+    assert!(actual[1].starts_with("t.toml:6: lines: ") && actual[1].contains("no.pem"), "{}", actual[1]);
+    assert!(actual[2].starts_with("t.toml:11: soc: ") && actual[2].contains("at least 16"), "{}", actual[2]);
     assert!(!folder.path().join("kept").exists(), "the check creates no folder");
     std::fs::write(folder.path().join("soc.secret"), "sixteen bytes or more").unwrap();
-    assert_eq!(topology.look("t.toml", &clock).len(), 2);
+    assert_eq!(topology.check_secrets("t.toml", &clock).len(), 2);
 }
 
 #[test]
-fn check_warns_of_unjoined_calls_and_of_sources_that_miss_detection() {
+fn unjoined_calls_and_bypassed_detection_warn() {
     let calls = "[sources.calls]\ntype = 'file'\nformat = 'syslog'\npaths = ['/cdr-csv/Master.csv']\n";
     let warnings = |rest: &str| read(&format!("{calls}{rest}")).0.warnings().join("\n");
     assert!(warnings("").contains("no transform `exchange`"));
     assert_eq!(warnings("[sinks.detector]\njoin_calls = true"), "");
-    check(&format!("{calls}[sinks.detector]\njoin_calls = true"), &[]);
+    assert_findings(&format!("{calls}[sinks.detector]\njoin_calls = true"), &[]);
     assert!(
         warnings("[sinks.out]\ntype = 'directory'\nfolder = 'o'\ninputs = ['calls']").contains("not reach detection")
     );

@@ -14,7 +14,7 @@ use detection::engine::{DetectorOptions, Effect, ReprocessSpan, reprocess_span};
 use detection::normalise::normalise_for;
 use detection::rules::RuleSet;
 use machine::command::Row;
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
 use replica::leases::handle::LeaseHandle;
 use std::collections::{BTreeMap, BTreeSet};
@@ -133,7 +133,7 @@ impl Reprocessor {
     pub(crate) fn start_next(
         &mut self,
         node: &Arc<Node>,
-        addresses: Option<Arc<Addresses>>,
+        addresses: Option<Arc<CountryLookup>>,
         rules: &Arc<RuleSet>,
         positions: &BTreeMap<String, u64>,
     ) {
@@ -192,7 +192,7 @@ impl Reprocessor {
 /// Reads each stream backwards to the start of a span, and evaluates the late events. `None` if the span is too large.
 async fn reprocess(
     node: Arc<Node>,
-    addresses: Option<Arc<Addresses>>,
+    addresses: Option<Arc<CountryLookup>>,
     rules: Arc<RuleSet>,
     span: ReprocessSpan,
     positions: BTreeMap<String, u64>,

@@ -28,7 +28,7 @@ use detection::SemanticHash;
 use detection::engine::{Detector, Effect, Input};
 use detection::rules::RuleSet;
 use model::codec::{decode, encode};
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use replica::world::World;
@@ -95,7 +95,7 @@ pub struct Shard {
     /// The current rules of all shards.
     pub rules: watch::Receiver<RuleSnapshot>,
     /// The list that locates addresses, if one is configured.
-    pub addresses: Option<Arc<Addresses>>,
+    pub addresses: Option<Arc<CountryLookup>>,
 }
 
 #[async_trait]
@@ -130,7 +130,7 @@ impl Shard {
 /// The state of a shard while this node holds its lease.
 struct Runner {
     lease: LeaseHandle,
-    addresses: Option<Arc<Addresses>>,
+    addresses: Option<Arc<CountryLookup>>,
     follower: Follower,
     detector: Detector,
     segments: Segments,

@@ -25,7 +25,7 @@ use crate::rules::snapshot::RuleSnapshot;
 use crate::search::Search;
 use cache::Cache;
 use pipeline::sink::Sink;
-use pipeline::switch::Outlets;
+use pipeline::switch::NotificationSinks;
 use replica::Node;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -35,7 +35,7 @@ pub struct Incidents {
     node: Arc<Node>,
     rules: watch::Receiver<RuleSnapshot>,
     search: Arc<Search>,
-    pub sinks: Outlets,
+    pub sinks: NotificationSinks,
     pub cache: Arc<Cache>,
     canaries: tokio::sync::Mutex<Canaries>,
 }
@@ -52,7 +52,7 @@ impl Incidents {
             node,
             rules,
             search,
-            sinks: Outlets::new(sinks),
+            sinks: NotificationSinks::new(sinks),
             canaries: tokio::sync::Mutex::default(),
         }
     }

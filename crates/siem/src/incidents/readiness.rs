@@ -66,8 +66,8 @@ impl Incidents {
             let Some(to) = served(&config, &**sink) else { continue };
             let page = Notification { to, ..page.clone() };
             // Retry once: a single failed request should not fail the measure.
-            if sink.test(&page).await.is_err()
-                && let Err(refused) = sink.test(&page).await
+            if sink.send_test_page(&page).await.is_err()
+                && let Err(refused) = sink.send_test_page(&page).await
             {
                 tracing::warn!(sink = sink.name(), ?refused, "a test page was not delivered");
                 return Ok(false);

@@ -12,8 +12,8 @@ use async_trait::async_trait;
 use detection::RawEvent;
 use futures::future::BoxFuture;
 use model::codec::{decode, encode};
-use pipeline::source::{Batch, Counters, Source};
-use pipeline::transform::enrich::Addresses;
+use pipeline::source::{Source, SourceBatch, SourceCounters};
+use pipeline::transform::enrich::CountryLookup;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
 use std::collections::BTreeMap;
 use std::io;
@@ -27,30 +27,30 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POSITIONS: &[u8] = b"p";
 
 /// The channel to the pipeline; `None` while the pipeline is not running.
-type Channel = watch::Receiver<Option<mpsc::Sender<Batch>>>;
+type Channel = watch::Receiver<Option<mpsc::Sender<SourceBatch>>>;
 
 /// Creates the source and the leased task that feeds it.
-pub(super) fn open(addresses: Option<Arc<Addresses>>) -> (AuditStream, AuditReader) {
+pub(super) fn open(addresses: Option<Arc<CountryLookup>>) -> (AuditStream, AuditReader) {
     let (publish, channel) = watch::channel(None);
-    let counters = Arc::<Counters>::default();
+    let counters = Arc::<SourceCounters>::default();
     (AuditStream { publish, counters: Arc::clone(&counters) }, AuditReader { channel, addresses, counters })
 }
 
 /// The source in the pipeline. It only hands the pipeline's channel to the [`AuditReader`].
 #[derive(Clone)]
 pub(super) struct AuditStream {
-    publish: watch::Sender<Option<mpsc::Sender<Batch>>>,
-    counters: Arc<Counters>,
+    publish: watch::Sender<Option<mpsc::Sender<SourceBatch>>>,
+    counters: Arc<SourceCounters>,
 }
 
 impl Source for AuditStream {
-    fn counters(&self) -> Arc<Counters> {
+    fn counters(&self) -> Arc<SourceCounters> {
         Arc::clone(&self.counters)
     }
     fn successor(&self) -> Option<Box<dyn Source>> {
         Some(Box::new(self.clone()))
     }
-    fn run(self: Box<Self>, out: mpsc::Sender<Batch>) -> BoxFuture<'static, io::Result<()>> {
+    fn run(self: Box<Self>, out: mpsc::Sender<SourceBatch>) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
             self.publish.send_replace(Some(out.clone()));
             out.closed().await;
@@ -69,8 +69,8 @@ impl Drop for AuditStream {
 /// The leased task that reads the audit logs of a region.
 pub(super) struct AuditReader {
     channel: Channel,
-    addresses: Option<Arc<Addresses>>,
-    counters: Arc<Counters>,
+    addresses: Option<Arc<CountryLookup>>,
+    counters: Arc<SourceCounters>,
 }
 
 #[async_trait]
@@ -113,7 +113,7 @@ impl AuditReader {
         add(&self.counters.events, events.len() as u64);
         add(&self.counters.bytes, events.iter().map(|event| event.bytes.len() as u64).sum());
         let (done, stored_durably) = oneshot::channel();
-        let batch = Batch { events, rejects: Vec::new(), done: Some(done) };
+        let batch = SourceBatch { events, rejects: Vec::new(), done: Some(done) };
         // Drop the sender after use: when the pipeline stops, it waits until all senders are dropped.
         let Some(out) = channel.borrow().clone() else { return false };
         if out.send(batch).await.is_err() {

@@ -13,7 +13,7 @@ use api::ApiResult;
 use api::problem::{Problem, Unavailable};
 use api::types::Who;
 use encryption::FileCipher;
-use pipeline::dead::{self, DeadLetter, Doing, LetterId, Wanted};
+use pipeline::dead_letter::{self, DeadLetter, LetterFilter, LetterId, LetterOperationKind};
 use pipeline::record::Record;
 use replica::problems::internal;
 use replica::release::{Admission, Gate};
@@ -30,11 +30,11 @@ impl Ingestion {
         may_see(&self.node, who, "pipeline").await?;
         let mut status = self.running_pipeline()?.monitor.status();
         let components = std::mem::take(&mut status.components);
-        let view = |(name, counts): (std::sync::Arc<str>, pipeline::runtime::Counts)| ComponentStatus {
+        let view = |(name, counts): (std::sync::Arc<str>, pipeline::runtime::ComponentCounts)| ComponentStatus {
             is_running: counts.running > 0,
             buffered_events: counts.buffered_events,
             buffered_bytes: counts.buffered_bytes,
-            counts: named(counts.named().into_iter().filter(|(what, _)| !GAUGES.contains(what))),
+            counts: named(counts.to_pairs().into_iter().filter(|(what, _)| !GAUGES.contains(what))),
             own: named(status.sources.remove(&name).unwrap_or_default()),
             name: name.to_string(),
         };
@@ -51,12 +51,12 @@ impl Ingestion {
     pub async fn dead_letters(&self, who: &Who, filter: &DeadLetterFilter) -> ApiResult<DeadLetterList> {
         let gate = Gate::open(&self.node, who);
         may_see(&self.node, who, "pipeline/dead-letters").await?;
-        let wanted = Wanted { component: filter.component.clone(), code: filter.code.clone(), ids: None };
+        let wanted = LetterFilter { component: filter.component.clone(), code: filter.code.clone(), ids: None };
         let page = filter.page.clone();
         let node = self.node.local.name.clone();
         let work = move |folder: &Path, keys: &FileCipher| {
-            let (mut letters, unreadable) = dead::list(folder, keys)?;
-            letters.retain(|one| wanted.has(one));
+            let (mut letters, unreadable) = dead_letter::list(folder, keys)?;
+            letters.retain(|one| wanted.matches(one));
             let total = letters.len() as u64;
             Ok(paged(letters, &page).map(|(letters, next)| {
                 let letters = letters.into_iter().map(letter_view).collect();
@@ -85,11 +85,11 @@ impl Ingestion {
 
     /// Processes dead letters again.
     pub async fn replay_letters(&self, who: &Who, chosen: ChosenLetters) -> ApiResult<LettersDone> {
-        self.change_dead_letters(who, chosen, Doing::Replay).await
+        self.change_dead_letters(who, chosen, LetterOperationKind::Replay).await
     }
 
     pub async fn drop_letters(&self, who: &Who, chosen: ChosenLetters) -> ApiResult<LettersDone> {
-        self.change_dead_letters(who, chosen, Doing::Drop).await
+        self.change_dead_letters(who, chosen, LetterOperationKind::Drop).await
     }
 
     fn running_pipeline(&self) -> ApiResult<&RunningPipeline> {
@@ -97,7 +97,12 @@ impl Ingestion {
         self.piped.get().ok_or_else(|| Problem::unavailable(Unavailable::Starting, starting(), Duration::from_secs(1)))
     }
 
-    async fn change_dead_letters(&self, who: &Who, chosen: ChosenLetters, doing: Doing) -> ApiResult<LettersDone> {
+    async fn change_dead_letters(
+        &self,
+        who: &Who,
+        chosen: ChosenLetters,
+        doing: LetterOperationKind,
+    ) -> ApiResult<LettersDone> {
         may_manage(&self.node, who, &resource("pipeline", &self.node.local.name)).await?;
         if chosen.node != self.node.local.name {
             return Err(Problem::invalid(
@@ -106,24 +111,25 @@ impl Ingestion {
             ));
         }
         let ids = chosen.ids.as_ref().map(|ids| ids.iter().map(|id| id.parse()).collect::<Result<_, _>>());
-        let ids: Option<BTreeSet<LetterId>> =
-            ids.transpose().map_err(|error: dead::NotALetter| Problem::invalid("ids", error.to_string()))?;
-        let wanted = Wanted { component: chosen.component, code: chosen.code, ids };
+        let ids: Option<BTreeSet<LetterId>> = ids
+            .transpose()
+            .map_err(|error: dead_letter::ParseLetterIdError| Problem::invalid("ids", error.to_string()))?;
+        let wanted = LetterFilter { component: chosen.component, code: chosen.code, ids };
         // The pipeline writes a record of each operation beside the dead letters, and the node audits it from there.
         // This also covers operations on the command line.
         let by = who.session.account().login.as_str().to_owned();
         let work = move |folder: &Path, keys: &FileCipher| {
-            let (mut letters, _) = dead::list(folder, keys)?;
-            letters.retain(|one| wanted.has(one));
+            let (mut letters, _) = dead_letter::list(folder, keys)?;
+            letters.retain(|one| wanted.matches(one));
             if wanted.ids.as_ref().is_some_and(|ids| ids.len() != letters.len()) {
                 return Ok(None);
             }
             let count = match doing {
-                Doing::Replay => dead::replay(folder, keys, &letters, &by)?,
-                Doing::View => 0,
-                Doing::Drop => {
+                LetterOperationKind::Replay => dead_letter::replay(folder, keys, &letters, &by)?,
+                LetterOperationKind::View => 0,
+                LetterOperationKind::Drop => {
                     let ids: Vec<LetterId> = letters.iter().map(|(id, _)| *id).collect();
-                    dead::drop_letters(folder, keys, &ids, &by)?;
+                    dead_letter::drop_letters(folder, keys, &ids, &by)?;
                     ids.len()
                 }
             };

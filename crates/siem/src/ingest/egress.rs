@@ -9,7 +9,7 @@ use machine::control::Control;
 use machine::control::transfer::SECURITY_EVENTS;
 use model::TenantId;
 use model::sensitive::Masker;
-use pipeline::sink::{Bulk, Notification, Refused, Roll, Sink, Topic, inspect};
+use pipeline::sink::{BatchLimits, BulkSink, Notification, Sink, SinkError, Topic, inspect};
 use replica::Node;
 use replica::ledger::{Amount, SINK};
 use serde_json::Value;
@@ -78,24 +78,28 @@ impl Sink for CheckedSink {
     fn name(&self) -> &str {
         self.sink.name()
     }
-    fn wants(&self, notification: &Notification) -> bool {
-        self.sink.wants(notification)
+    fn accepts(&self, notification: &Notification) -> bool {
+        self.sink.accepts(notification)
     }
     fn can_page(&self) -> bool {
         self.sink.can_page()
     }
-    fn admit(&self, tenant: &str) -> Result<(), String> {
+    fn check_tenant(&self, tenant: &str) -> Result<(), String> {
         // Without a node, the delivery itself waits or fails.
         let Some(node) = self.node_now() else { return Ok(()) };
         let Some(reason) = self.refusal(&node, tenant) else { return Ok(()) };
         self.note_refusal(&node, tenant, &reason);
         Err(reason)
     }
-    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), Refused>) {
-        self.deliver_for(&[], notifications).await
+    async fn deliver(&self, notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
+        self.deliver_with_owners(&[], notifications).await
     }
-    async fn deliver_for(&self, owners: &[String], notifications: &[Notification]) -> (usize, Result<(), Refused>) {
-        let Some(node) = self.node().await else { return (0, Err(Refused::Later(NOT_RUNNING.into()))) };
+    async fn deliver_with_owners(
+        &self,
+        owners: &[String],
+        notifications: &[Notification],
+    ) -> (usize, Result<(), SinkError>) {
+        let Some(node) = self.node().await else { return (0, Err(SinkError::Temporary(NOT_RUNNING.into()))) };
         let mut ready = Vec::new();
         let mut outgoing = Vec::new();
         let mut refusal = None;
@@ -116,7 +120,7 @@ impl Sink for CheckedSink {
                 }
             };
             let (tenant, mut inspection) = self.inspection(&node.control(), owner.unwrap_or(&one.tenant));
-            inspect::notification(&mut one, &mut inspection);
+            inspect::mask_notification(&mut one, &mut inspection);
             outgoing.push(Outgoing { tenant, bytes: one.subject.len() + one.body.len(), masked: inspection.summary() });
             ready.push(one);
         }
@@ -126,36 +130,38 @@ impl Sink for CheckedSink {
         match refusal {
             Some((tenant, reason)) if outcome.is_ok() && taken == ready.len() => {
                 self.note_unsent(&node, &tenant, &reason);
-                (taken, Err(Refused::Never(reason)))
+                (taken, Err(SinkError::Permanent(reason)))
             }
             _ => (taken, outcome),
         }
     }
-    async fn test(&self, page: &Notification) -> Result<(), Refused> {
-        self.sink.test(page).await
+    async fn send_test_page(&self, page: &Notification) -> Result<(), SinkError> {
+        self.sink.send_test_page(page).await
     }
 
-    fn bulk(&self) -> Option<&dyn Bulk> {
-        self.sink.bulk().map(|_| self as &dyn Bulk)
+    fn as_bulk(&self) -> Option<&dyn BulkSink> {
+        self.sink.as_bulk().map(|_| self as &dyn BulkSink)
     }
 }
 
-/// The pipeline has called [`Sink::admit`] for each row just before.
+/// The pipeline has called [`Sink::check_tenant`] for each row just before.
 #[async_trait]
-impl Bulk for CheckedSink {
-    fn roll(&self) -> Roll {
-        self.sink.bulk().map(|bulk| bulk.roll()).unwrap_or_default()
+impl BulkSink for CheckedSink {
+    fn limits(&self) -> BatchLimits {
+        self.sink.as_bulk().map(|bulk| bulk.limits()).unwrap_or_default()
     }
-    async fn put(&self, owners: &[String], mut rows: Arc<Vec<ExportRow>>) -> Result<(), Refused> {
+    async fn put(&self, owners: &[String], mut rows: Arc<Vec<ExportRow>>) -> Result<(), SinkError> {
         let node = self.node().await;
-        let (Some(node), Some(bulk)) = (node, self.sink.bulk()) else { return Err(Refused::Later(NOT_RUNNING.into())) };
+        let (Some(node), Some(bulk)) = (node, self.sink.as_bulk()) else {
+            return Err(SinkError::Temporary(NOT_RUNNING.into()));
+        };
         let control = node.control();
         let mut outgoing = Vec::with_capacity(rows.len());
         for (index, owner) in owners.iter().enumerate() {
             let (tenant, mut inspection) = self.inspection(&control, owner);
             // The caller keeps its rows for a retry, so they are copied, but only if something may be masked.
             if !inspection.is_disabled() {
-                inspect::row(&mut Arc::make_mut(&mut rows)[index], &mut inspection);
+                inspect::mask_row(&mut Arc::make_mut(&mut rows)[index], &mut inspection);
             }
             outgoing.push(Outgoing { tenant, bytes: rows[index].entry.event.raw.len(), masked: inspection.summary() });
         }

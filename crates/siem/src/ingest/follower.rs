@@ -8,7 +8,7 @@
 use super::streams::{self, TURN, Turn};
 use model::{GroupId, NodeId};
 use parking_lot::Mutex;
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
 use replica::audit_log::holder::{POLL_WAIT, Polled};
 use std::collections::BTreeMap;
@@ -67,7 +67,7 @@ impl Follower {
     }
 
     /// Takes the entries from a position on that have arrived. Returns `None` if this node has the stream itself.
-    pub fn take(&self, addresses: Option<&Addresses>, stream: &str, from: u64) -> Option<Followed> {
+    pub fn take(&self, addresses: Option<&CountryLookup>, stream: &str, from: u64) -> Option<Followed> {
         let group = streams::group_of(stream)?;
         let last = self.tails.lock().remove(&group);
         if self.node.holds(group) {
@@ -95,7 +95,7 @@ impl Follower {
 
     /// Returns the next batch of any stream, for readers that need only their position. It is empty if the stream is
     /// pending or cannot be read.
-    pub fn turn(&self, addresses: Option<&Addresses>, stream: &str, from: u64) -> Turn {
+    pub fn turn(&self, addresses: Option<&CountryLookup>, stream: &str, from: u64) -> Turn {
         match self.take(addresses, stream, from) {
             Some(followed) => followed.batch.map(|(_, turn)| turn).unwrap_or_default(),
             None => streams::turn(&self.node, addresses, stream, from),

@@ -1,7 +1,7 @@
 //! The events that only this node has, which its removal would delete.
 
 use super::Ingestion;
-use pipeline::dead;
+use pipeline::dead_letter;
 use replica::holdings::Events;
 use std::io;
 
@@ -17,9 +17,10 @@ impl Ingestion {
         let abandoned = self.buffers.lock().abandoned.clone().transpose().map_err(io::Error::other)?;
         let folder = &running.dead_letters;
         let keys = &running.files;
-        let letters = dead::count(folder)?;
-        let is_open =
-            abandoned.is_none() || !dead::replays(folder, keys)?.is_empty() || !dead::acts(folder, keys)?.is_empty();
+        let letters = dead_letter::count(folder)?;
+        let is_open = abandoned.is_none()
+            || !dead_letter::pending_replays(folder, keys)?.is_empty()
+            || !dead_letter::pending_operations(folder, keys)?.is_empty();
         let mut undelivered = abandoned.unwrap_or_default();
         // Twice, because a sink may come before its source in the list.
         for (name, counts) in [(); 2].into_iter().flat_map(|()| running.monitor.status().components) {
@@ -27,6 +28,10 @@ impl Ingestion {
             *most = counts.buffered_events.max(*most);
         }
         undelivered.retain(|_, count| *count > 0);
-        Ok(Events { is_open, undelivered, dead_letters: if letters > 0 { letters } else { dead::count(folder)? } })
+        Ok(Events {
+            is_open,
+            undelivered,
+            dead_letters: if letters > 0 { letters } else { dead_letter::count(folder)? },
+        })
     }
 }

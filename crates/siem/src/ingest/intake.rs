@@ -15,12 +15,12 @@ use machine::command::Command;
 use machine::draft::AuditDraft;
 use model::time::Clock;
 use pipeline::gate::Gate;
-use pipeline::last_good::Verdict;
-use pipeline::runtime::{Host, Inlet, Monitor, Pipeline, Sinks, dead_letters_folder};
+use pipeline::last_good::LoadStatus;
+use pipeline::runtime::{BuiltinSink, Pipeline, PipelineHost, PipelineMonitor, Sinks, dead_letters_folder};
 use pipeline::source::Source;
-use pipeline::switch::Outlets;
+use pipeline::switch::NotificationSinks;
 use pipeline::topology::{AUDIT, DETECTOR, Topology};
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use replica::leases::handle::{self, LeasedTask};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -64,7 +64,7 @@ impl Intake {
     pub fn load(
         config: &DetectionConfig,
         (data, files): (&Path, &FileCipher),
-        addresses: Arc<Addresses>,
+        addresses: Arc<CountryLookup>,
         clock: &Arc<dyn Clock>,
         gate: &Gate,
     ) -> anyhow::Result<Self> {
@@ -89,24 +89,24 @@ impl Intake {
     }
 
     /// Starts the pipeline, and keeps `outlets` at its sinks. Fails only if its folder cannot be used.
-    pub async fn start(self, ingestion: &Arc<Ingestion>, outlets: &Outlets) -> anyhow::Result<RunningIntake> {
+    pub async fn start(self, ingestion: &Arc<Ingestion>, outlets: &NotificationSinks) -> anyhow::Result<RunningIntake> {
         let Self { loader, folder, files, text, loaded, fault, topologies } = self;
         let node = &ingestion.node;
         loader.egress.open(node);
         let log = Arc::new(RegionLog::new(node, &ingestion.sources));
         let (stream, reader) = audit_source::open(Some(Arc::clone(&loader.addresses)));
         let dead_letters = dead_letters_folder(&folder);
-        let host = Host {
+        let host = PipelineHost {
             clock: Arc::clone(&node.world.clock),
             folder,
             files: files.clone(),
             node: node.local.name.as_str().into(),
-            tenant: TENANT.into(),
+            default_tenant: TENANT.into(),
             dead_letters_bytes_max: loader.config.dead_letters_bytes_max,
-            inlets: BTreeMap::from([(DETECTOR.into(), Arc::clone(&log) as Arc<dyn Inlet>)]),
-            own_sources: BTreeMap::from([(AUDIT.into(), Box::new(stream) as Box<dyn Source>)]),
+            builtin_sinks: BTreeMap::from([(DETECTOR.into(), Arc::clone(&log) as Arc<dyn BuiltinSink>)]),
+            builtin_sources: BTreeMap::from([(AUDIT.into(), Box::new(stream) as Box<dyn Source>)]),
             sinks: Sinks::new(),
-            witness: Some(Arc::new(DeadLetterAudit(Arc::clone(node)))),
+            dead_letter_hooks: Some(Arc::new(DeadLetterAudit(Arc::clone(node)))),
             gate: loader.gate.clone(),
         };
         let pipeline = Pipeline::start(&Topology::default(), host).await.context("the pipeline")?;
@@ -144,7 +144,7 @@ pub struct RunningIntake {
     log: Arc<RegionLog>,
     audit_reader: Arc<dyn LeasedTask>,
     ingestion: Arc<Ingestion>,
-    outlets: Outlets,
+    outlets: NotificationSinks,
     topologies: watch::Sender<Topology>,
     /// The file at the last poll.
     seen: Text,
@@ -160,7 +160,7 @@ pub struct RunningIntake {
 }
 
 impl RunningIntake {
-    pub fn monitor(&self) -> Monitor {
+    pub fn monitor(&self) -> PipelineMonitor {
         self.pipeline.monitor()
     }
 
@@ -241,7 +241,7 @@ impl RunningIntake {
 
     /// Marks the valid files as audited: loading them at a start is not a change.
     fn note_start(&mut self) {
-        let good = self.verdicts().into_iter().filter(|(_, verdict)| verdict.fault.is_none());
+        let good = self.verdicts().into_iter().filter(|(_, verdict)| verdict.error.is_none());
         self.recorded = good.map(|(name, verdict)| (name, (verdict.version, false))).collect();
         self.publish_faults();
     }
@@ -307,7 +307,7 @@ impl RunningIntake {
 
     async fn switch_partly(&mut self, loaded: Arc<Loaded>) {
         self.log.follow(&[&loaded.topology]);
-        let switched = self.pipeline.reload_partly(&loaded.topology, loaded.sinks.clone()).await;
+        let switched = self.pipeline.reload_best_effort(&loaded.topology, loaded.sinks.clone()).await;
         self.publish(if switched.is_ok() { loaded } else { Arc::clone(&self.current) });
     }
 
@@ -327,29 +327,29 @@ impl RunningIntake {
     }
 
     /// Returns the verdict on each file, by its name in the audit log.
-    fn verdicts(&self) -> BTreeMap<String, Verdict> {
-        let version = self.tried.as_ref().map(|text| Verdict::version_of(text.as_bytes())).unwrap_or_default();
-        let mut all = BTreeMap::from([(TOPOLOGY.to_owned(), Verdict { version, fault: self.fault.clone() })]);
+    fn verdicts(&self) -> BTreeMap<String, LoadStatus> {
+        let version = self.tried.as_ref().map(|text| LoadStatus::hash_content(text.as_bytes())).unwrap_or_default();
+        let mut all = BTreeMap::from([(TOPOLOGY.to_owned(), LoadStatus { version, error: self.fault.clone() })]);
         for list in self.loader.lists(&self.current) {
             let name = format!("lists/{}", list.path().to_string_lossy().trim_start_matches('/'));
             // Several transforms may read one file, each in its own way.
-            if all.get(&name).is_none_or(|other| other.fault.is_none()) {
-                all.insert(name, list.verdict());
+            if all.get(&name).is_none_or(|other| other.error.is_none()) {
+                all.insert(name, list.load_status());
             }
         }
         for (name, count) in self.abandoned.iter().filter(|(_, count)| **count > 0) {
             let advice = format!("add it again, or delete pipeline/buffers/{name} in the data folder and send SIGHUP");
             let fault = Some(format!("{count} events wait in the buffer of the removed component {name}: {advice}"));
-            all.insert(format!("buffers/{name}"), Verdict { version: String::new(), fault });
+            all.insert(format!("buffers/{name}"), LoadStatus { version: String::new(), error: fault });
         }
-        for fault in all.values_mut().filter_map(|verdict| verdict.fault.as_mut()) {
+        for fault in all.values_mut().filter_map(|verdict| verdict.error.as_mut()) {
             *fault = fault.replace('\n', "; ").chars().take(FAULT_CHARACTERS_MAX).collect();
         }
         all
     }
 
     fn publish_faults(&self) {
-        *self.ingestion.faults.lock() = self.verdicts().into_values().filter_map(|verdict| verdict.fault).collect();
+        *self.ingestion.faults.lock() = self.verdicts().into_values().filter_map(|verdict| verdict.error).collect();
     }
 
     /// Audits each version that is new.
@@ -358,7 +358,7 @@ impl RunningIntake {
         let node = Arc::clone(&self.ingestion.node);
         let verdicts = self.verdicts();
         self.recorded.retain(|name, _| verdicts.contains_key(name));
-        for (name, Verdict { version, fault }) in verdicts {
+        for (name, LoadStatus { version, error: fault }) in verdicts {
             let known = (version.clone(), fault.is_some());
             if self.recorded.insert(name.clone(), known.clone()) == Some(known) {
                 continue;

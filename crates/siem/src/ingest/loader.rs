@@ -10,14 +10,14 @@ use encryption::FileCipher;
 use model::time::Clock;
 use pipeline::exposure;
 use pipeline::gate::Gate;
-use pipeline::last_good::LastGood;
-use pipeline::outbound::outbound;
+use pipeline::last_good::LastGoodStore;
+use pipeline::outbound::notification_sinks;
 use pipeline::plan::Plan;
 use pipeline::runtime::Sinks;
 use pipeline::sink::{Sink, SinkConfig};
 use pipeline::topology::{AUDIT, SinkEntry, Topology};
-use pipeline::transform::enrich::Addresses;
-use pipeline::transform::enrich::{ListFile, Lists};
+use pipeline::transform::enrich::CountryLookup;
+use pipeline::transform::enrich::{ListFile, ListRegistry};
 use replica::ledger::SinkSummary;
 use std::path::Path;
 use std::sync::Arc;
@@ -50,27 +50,27 @@ impl Loaded {
 #[derive(Clone)]
 pub(super) struct Loader {
     /// The list that locates addresses.
-    pub(super) addresses: Arc<Addresses>,
+    pub(super) addresses: Arc<CountryLookup>,
     pub(super) config: DetectionConfig,
     pub(super) gate: Gate,
     pub(super) egress: Egress,
     /// The list of `detection.addresses`, if there is one.
-    pub(super) own_lists: Lists,
+    pub(super) own_lists: ListRegistry,
     clock: Arc<dyn Clock>,
-    copies: LastGood,
+    copies: LastGoodStore,
 }
 
 impl Loader {
     pub(super) fn new(
         config: &DetectionConfig,
         (data, files): (&Path, &FileCipher),
-        addresses: Arc<Addresses>,
+        addresses: Arc<CountryLookup>,
         clock: &Arc<dyn Clock>,
         gate: &Gate,
     ) -> anyhow::Result<Self> {
         let egress = Egress::default();
-        let copies = LastGood::new(topology::folder(data).join("last-good"), files.clone());
-        let own_lists = Lists::default();
+        let copies = LastGoodStore::new(topology::folder(data).join("last-good"), files.clone());
+        let own_lists = ListRegistry::default();
         let gate = gate.clone();
         let clock = Arc::clone(clock);
         Self { addresses, config: DetectionConfig::default(), gate, egress, own_lists, clock, copies }.with(config)
@@ -78,15 +78,16 @@ impl Loader {
 
     /// Returns the loader for other settings, and switches to their list of addresses.
     pub(super) fn with(&self, config: &DetectionConfig) -> anyhow::Result<Self> {
-        let own_lists = Lists::kept_in(self.copies.clone());
-        let addresses = config.addresses.as_deref().map(|path| Addresses::open_in(path, &own_lists)).transpose()?;
+        let own_lists = ListRegistry::with_last_good(self.copies.clone());
+        let addresses =
+            config.addresses.as_deref().map(|path| CountryLookup::open_with_lists(path, &own_lists)).transpose()?;
         self.addresses.replace(addresses.unwrap_or_default());
         Ok(Self { config: config.clone(), own_lists, ..self.clone() })
     }
 
     /// Returns the topology without components, and without a text that another could be compared with.
     pub(super) fn nothing(&self) -> Loaded {
-        let topology = Topology { lists: Lists::kept_in(self.copies.clone()), ..Topology::default() };
+        let topology = Topology { lists: ListRegistry::with_last_good(self.copies.clone()), ..Topology::default() };
         Loaded { topology, ..Loaded::default() }
     }
 
@@ -102,9 +103,9 @@ impl Loader {
 
     /// Saves a copy of a topology that runs completely, and deletes the copies of lists that it does not use.
     pub(super) fn keep(&self, loaded: &Loaded) {
-        let mut names: Vec<String> = self.lists(loaded).iter().map(|list| list.copy_name()).collect();
+        let mut names: Vec<String> = self.lists(loaded).iter().map(|list| list.last_good_name()).collect();
         if self.config.pipeline.is_some() {
-            self.copies.keep(COPY, loaded.text.clone().into_bytes());
+            self.copies.save(COPY, loaded.text.clone().into_bytes());
             names.push(COPY.to_owned());
         }
         self.copies.retain(&names);
@@ -112,13 +113,13 @@ impl Loader {
 
     /// Returns all lists of the node.
     pub(super) fn lists(&self, loaded: &Loaded) -> Vec<Arc<ListFile>> {
-        [self.own_lists.all(), loaded.topology.lists.all()].concat()
+        [self.own_lists.files(), loaded.topology.lists.files()].concat()
     }
 
     /// Checks a text and opens its sinks. Reuses the lists and sinks of `before` that have the same settings; with
     /// `reopen_sinks`, only the sinks that own a folder, so that the others read their secrets again.
     pub(super) fn load(&self, text: &str, before: &Loaded, reopens: bool) -> anyhow::Result<Loaded> {
-        let topology = topology::parse(&self.config, text, before.topology.lists.successor())?;
+        let topology = topology::parse(&self.config, text, before.topology.lists.for_next_version())?;
         let mut sinks = Sinks::new();
         for entry in &topology.sinks {
             let Some(config) = &entry.config else { continue };
@@ -132,15 +133,15 @@ impl Loader {
             };
             sinks.insert(Arc::clone(&entry.name), sink);
         }
-        let outbound = outbound(&topology, &sinks)?;
-        let reads_audit = !Plan::new(&topology)?.reached_from(AUDIT).is_empty();
+        let outbound = notification_sinks(&topology, &sinks)?;
+        let reads_audit = !Plan::new(&topology)?.reachable_sinks(AUDIT).is_empty();
         Ok(Loaded { text: text.to_owned(), topology, sinks, outbound, reads_audit })
     }
 
     fn open_sink(&self, entry: &SinkEntry, config: &SinkConfig) -> anyhow::Result<Arc<dyn Sink>> {
         let sink = config.open(&entry.name, &self.clock).map_err(|error| anyhow!("sink {}: {error}", entry.name))?;
         let sink = self.egress.check(Arc::from(sink), entry.recipient.clone());
-        Ok(if exposure::of_sink(config).is_some() { self.gate.guard(sink) } else { sink })
+        Ok(if exposure::check_sink(config).is_some() { self.gate.wrap_sink(sink) } else { sink })
     }
 }
 
@@ -155,11 +156,12 @@ pub(super) fn check_is_whole(text: &str, before: &str) -> anyhow::Result<()> {
 
 /// Refuses a topology that brings a list without a good version.
 pub(super) fn check_new_lists(loaded: &Loaded, before: &Loaded) -> anyhow::Result<()> {
-    let all = loaded.topology.lists.all();
-    let known = before.topology.lists.all();
-    let bad =
-        all.iter().find(|list| !list.is_good() && !known.iter().any(|old| old.path() == list.path() && !old.is_good()));
-    match bad.and_then(|list| list.verdict().fault) {
+    let all = loaded.topology.lists.files();
+    let known = before.topology.lists.files();
+    let bad = all.iter().find(|list| {
+        !list.has_valid_version() && !known.iter().any(|old| old.path() == list.path() && !old.has_valid_version())
+    });
+    match bad.and_then(|list| list.load_status().error) {
         Some(fault) => bail!("{fault}"),
         None => Ok(()),
     }

@@ -13,7 +13,7 @@ use machine::control::platform::{self, ONLY};
 use machine::keys;
 use machine::state::log_writer::first_entry;
 use model::{GroupId, Origin, PartitionId, RegionId, TenantId, Topology, Value};
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
 use replica::audit_log::holder::unreached;
 use replica::audit_log::scan::{Part, Scan, Scanned};
@@ -129,7 +129,7 @@ pub fn head(node: &Node, stream: &str) -> u64 {
 }
 
 /// Reads one batch, from a position on. `addresses` adds the country to logins. The batch is empty after a disk error.
-pub fn turn(node: &Node, addresses: Option<&Addresses>, stream: &str, from: u64) -> Turn {
+pub fn turn(node: &Node, addresses: Option<&CountryLookup>, stream: &str, from: u64) -> Turn {
     try_turn(node, addresses, stream, from).unwrap_or_else(|error| {
         tracing::error!(%error, stream, "a stream cannot be read");
         Turn::default()
@@ -137,12 +137,12 @@ pub fn turn(node: &Node, addresses: Option<&Addresses>, stream: &str, from: u64)
 }
 
 /// Like [`turn`], but returns disk errors, for callers that must not confuse them with an empty stream.
-pub fn try_turn(node: &Node, addresses: Option<&Addresses>, stream: &str, from: u64) -> io::Result<Turn> {
+pub fn try_turn(node: &Node, addresses: Option<&CountryLookup>, stream: &str, from: u64) -> io::Result<Turn> {
     read(node, addresses, stream, Bound::Included(from), false)
 }
 
 /// Reads one batch backwards, from before a position.
-pub fn turn_back(node: &Node, addresses: Option<&Addresses>, stream: &str, before: u64) -> io::Result<Turn> {
+pub fn turn_back(node: &Node, addresses: Option<&CountryLookup>, stream: &str, before: u64) -> io::Result<Turn> {
     read(node, addresses, stream, Bound::Excluded(before), true)
 }
 
@@ -150,7 +150,7 @@ pub fn turn_back(node: &Node, addresses: Option<&Addresses>, stream: &str, befor
 /// that is read has reached `min_position`.
 pub(crate) async fn fetch(
     node: &Node,
-    addresses: Option<&Addresses>,
+    addresses: Option<&CountryLookup>,
     stream: &str,
     (at, backwards): (u64, bool),
     known: u64,
@@ -168,7 +168,13 @@ pub fn first(node: &Node, stream: &str) -> io::Result<u64> {
     if is_audit(stream) { with_state(node, stream, first_entry) } else { Ok(0) }
 }
 
-fn read(node: &Node, addresses: Option<&Addresses>, stream: &str, at: Bound<u64>, backwards: bool) -> io::Result<Turn> {
+fn read(
+    node: &Node,
+    addresses: Option<&CountryLookup>,
+    stream: &str,
+    at: Bound<u64>,
+    backwards: bool,
+) -> io::Result<Turn> {
     if let Some(origin) = origin_of(node, stream) {
         return read_matches(node, (stream, origin), at, backwards);
     }
@@ -190,7 +196,7 @@ fn read(node: &Node, addresses: Option<&Addresses>, stream: &str, at: Bound<u64>
 }
 
 /// Converts entries of an audit log to events.
-pub(super) fn of_leaves(node: &Node, addresses: Option<&Addresses>, stream: &str, leaves: Scanned) -> Turn {
+pub(super) fn of_leaves(node: &Node, addresses: Option<&CountryLookup>, stream: &str, leaves: Scanned) -> Turn {
     let now_ms = node.world.clock.wall_ms();
     let control = node.control();
     turn_of(stream, leaves, |position, leaf| {
@@ -260,7 +266,7 @@ fn match_record_of(change: &Change) -> Option<&str> {
 }
 
 /// Returns the time and the JSON of an audit log entry. A login gets the country of its address, if that is listed.
-fn parse_audit_entry(addresses: Option<&Addresses>, mut leaf: Vec<u8>) -> (Option<u64>, Bytes) {
+fn parse_audit_entry(addresses: Option<&CountryLookup>, mut leaf: Vec<u8>) -> (Option<u64>, Bytes) {
     #[derive(serde::Deserialize)]
     struct Leaf<'a> {
         time_ms: u64,
@@ -270,7 +276,7 @@ fn parse_audit_entry(addresses: Option<&Addresses>, mut leaf: Vec<u8>) -> (Optio
         address: Option<Cow<'a, str>>,
     }
     // Without a list of addresses only the time is needed, so the JSON is not parsed.
-    if let Some(time_ms) = leading_time(&leaf).filter(|_| !addresses.is_some_and(Addresses::has_list)) {
+    if let Some(time_ms) = leading_time(&leaf).filter(|_| !addresses.is_some_and(CountryLookup::has_list)) {
         return (Some(time_ms), leaf.into());
     }
     let Ok(read) = serde_json::from_slice::<Leaf<'_>>(&leaf) else { return (None, leaf.into()) };

@@ -14,11 +14,11 @@ use model::TenantId;
 use model::duration::DAY_MS;
 use model::time::Clock;
 use parking_lot::RwLock;
-use pipeline::dead::{Act, Doing};
-use pipeline::runtime::{Inlet, Monitor, Witness};
-use pipeline::sink::Refused;
-use pipeline::topology::{Finding, Topology};
-use pipeline::transform::enrich::{Addresses, Lists};
+use pipeline::dead_letter::{LetterOperation, LetterOperationKind};
+use pipeline::runtime::{BuiltinSink, DeadLetterHooks, PipelineMonitor};
+use pipeline::sink::SinkError;
+use pipeline::topology::{Topology, TopologyFinding};
+use pipeline::transform::enrich::{CountryLookup, ListRegistry};
 use replica::Node;
 use replica::world::SystemClock;
 use std::collections::BTreeMap;
@@ -39,15 +39,15 @@ pub fn folder(data: &Path) -> PathBuf {
 /// Reads the topology of a configuration, and tests its secrets and certificates. The error has a line for each
 /// finding.
 pub fn topology(config: &DetectionConfig) -> anyhow::Result<Topology> {
-    let topology = parse(config, &text(config)?, Lists::default())?;
-    refuse(config, &topology.look("", &(Arc::new(SystemClock::new()) as Arc<dyn Clock>)))?;
+    let topology = parse(config, &text(config)?, ListRegistry::default())?;
+    refuse(config, &topology.check_secrets("", &(Arc::new(SystemClock::new()) as Arc<dyn Clock>)))?;
     Ok(topology)
 }
 
 /// Like [`topology`], and also tries the list of addresses.
 pub fn check(config: &DetectionConfig) -> anyhow::Result<Topology> {
     let topology = topology(config)?;
-    config.addresses.as_deref().map(Addresses::open).transpose().context("detection.addresses")?;
+    config.addresses.as_deref().map(CountryLookup::open).transpose().context("detection.addresses")?;
     Ok(topology)
 }
 
@@ -60,16 +60,16 @@ pub(super) fn text(config: &DetectionConfig) -> anyhow::Result<String> {
 }
 
 /// Checks a text as the topology of a configuration.
-pub(super) fn parse(config: &DetectionConfig, text: &str, lists: Lists) -> anyhow::Result<Topology> {
+pub(super) fn parse(config: &DetectionConfig, text: &str, lists: ListRegistry) -> anyhow::Result<Topology> {
     let folder = config.pipeline.as_deref().and_then(Path::parent).unwrap_or(Path::new(".")).to_owned();
-    let (topology, findings) = Topology::read_with("", text, folder, lists);
+    let (topology, findings) = Topology::read_with_lists("", text, folder, lists);
     refuse(config, &findings).map(|()| topology)
 }
 
 /// Fails with the findings, each with the line or the key that the operator has written.
-fn refuse(config: &DetectionConfig, findings: &[Finding]) -> anyhow::Result<()> {
-    let describe = |finding: &Finding| match &config.pipeline {
-        Some(path) => Finding { file: path.to_string_lossy().into(), ..finding.clone() }.to_string(),
+fn refuse(config: &DetectionConfig, findings: &[TopologyFinding]) -> anyhow::Result<()> {
+    let describe = |finding: &TopologyFinding| match &config.pipeline {
+        Some(path) => TopologyFinding { file: path.to_string_lossy().into(), ..finding.clone() }.to_string(),
         None => {
             let key = finding.component.as_deref().unwrap_or_default().replace('-', "_");
             format!("detection.{key}: {}", finding.problem)
@@ -109,7 +109,7 @@ fn translate_keys(config: &DetectionConfig) -> anyhow::Result<String> {
 
 /// The parts of a running pipeline that API requests use.
 pub struct RunningPipeline {
-    pub(crate) monitor: Monitor,
+    pub(crate) monitor: PipelineMonitor,
     /// The folder with the dead letters.
     pub(crate) dead_letters: PathBuf,
     /// The encryption of its files.
@@ -122,13 +122,13 @@ pub struct RunningPipeline {
 pub struct DeadLetterAudit(pub Arc<Node>);
 
 #[async_trait]
-impl Witness for DeadLetterAudit {
-    async fn saw(&self, act: &Act) -> bool {
+impl DeadLetterHooks for DeadLetterAudit {
+    async fn audit(&self, act: &LetterOperation) -> bool {
         let node = &self.0;
-        let action = match act.doing {
-            Doing::Drop => ::audit::Action::DeadLettersDrop,
-            Doing::Replay => ::audit::Action::DeadLettersReplay,
-            Doing::View => ::audit::Action::DeadLettersView,
+        let action = match act.kind {
+            LetterOperationKind::Drop => ::audit::Action::DeadLettersDrop,
+            LetterOperationKind::Replay => ::audit::Action::DeadLettersReplay,
+            LetterOperationKind::View => ::audit::Action::DeadLettersView,
         };
         let old = serde_json::json!({"letters": act.letters, "count": act.count, "by": act.by});
         let draft = AuditDraft {
@@ -185,17 +185,17 @@ impl RegionLog {
     }
 
     fn is_read_again(&self, stream: &str) -> bool {
-        self.topologies.read().iter().any(|topology| topology.is_read_again(stream))
+        self.topologies.read().iter().any(|topology| topology.is_replayable(stream))
     }
 
     /// Refuses events of tenants that do not exist or whose data must not be stored in this region.
-    fn admit(&self, tenant: &str) -> Result<(), Refused> {
+    fn admit(&self, tenant: &str) -> Result<(), SinkError> {
         let control = self.node.control();
         match control.tenant(tenant) {
             _ if tenant == TENANT => Ok(()),
-            None => Err(Refused::Never(format!("there is no tenant '{tenant}'"))),
+            None => Err(SinkError::Permanent(format!("there is no tenant '{tenant}'"))),
             Some(known) if !known.allows_region(self.node.region.id) => {
-                Err(Refused::Never(format!("events of '{tenant}' must not be in this region")))
+                Err(SinkError::Permanent(format!("events of '{tenant}' must not be in this region")))
             }
             Some(_) => Ok(()),
         }
@@ -203,11 +203,11 @@ impl RegionLog {
 }
 
 #[async_trait]
-impl Inlet for RegionLog {
-    fn count(&self, tenant: Option<&str>, source: &str, event: Option<&Event>) {
-        // Events that `take` will refuse become dead letters.
+impl BuiltinSink for RegionLog {
+    fn count_event(&self, tenant: Option<&str>, source: &str, event: Option<&Event>) {
+        // Events that `append` will refuse become dead letters.
         let admitted = tenant.map_or(Ok(()), |tenant| self.admit(tenant));
-        if let Err(Refused::Never(why)) = &admitted {
+        if let Err(SinkError::Permanent(why)) = &admitted {
             self.sources.note_refusal(source, why);
         }
         self.sources.count(tenant, source, event.filter(|_| admitted.is_ok()));
@@ -217,7 +217,7 @@ impl Inlet for RegionLog {
         self.node.control().joins_calls_by_default
     }
 
-    async fn take(&self, tenant: &str, events: Vec<RawEvent>) -> Result<(), Refused> {
+    async fn append(&self, tenant: &str, events: Vec<RawEvent>) -> Result<(), SinkError> {
         self.admit(tenant)?;
         // Sources that are read again after a crash deliver each stream in order: positions reveal their duplicates.
         let mut streams: BTreeMap<Arc<str>, Vec<RawEvent>> = BTreeMap::new();
@@ -235,7 +235,7 @@ impl Inlet for RegionLog {
             node: self.node.local.id,
             ..AuditDraft::new(::audit::Action::Ingest)
         };
-        let later = |problem: api::problem::Problem| Refused::Later(problem.to_string());
+        let later = |problem: api::problem::Problem| SinkError::Temporary(problem.to_string());
         if !others.is_empty() {
             let dedup = Dedup::Each(others.iter().map(|event| Some(identity(event))).collect());
             append(&self.node, with_tenant(tenant, others), dedup, &draft).await.map_err(later)?;
@@ -292,8 +292,8 @@ mod tests {
         let names: Vec<&str> = topology.sources.iter().map(|source| &*source.name).collect();
         assert_eq!(names, ["file", "syslog-tcp", "syslog-udp"]);
         let plan = Plan::new(&topology).unwrap();
-        assert!(names.iter().all(|name| plan.reached_from(name) == [DETECTOR.into()]));
-        assert!(topology.is_read_again("eu-1.file@5/1") && !topology.is_read_again("eu-1.syslog-udp@5"));
+        assert!(names.iter().all(|name| plan.reachable_sinks(name) == [DETECTOR.into()]));
+        assert!(topology.is_replayable("eu-1.file@5/1") && !topology.is_replayable("eu-1.syslog-udp@5"));
         assert!(self::topology(&DetectionConfig::default()).unwrap().sources.is_empty());
     }
 
@@ -301,8 +301,8 @@ mod tests {
     fn the_webhook_of_the_keys_is_a_sink_for_incidents() {
         let keys = "webhook = { url = 'https://localhost', secret = 'none', recipient = 'soc' }";
         let config: DetectionConfig = toml::from_str(keys).unwrap();
-        let parsed = parse(&config, &text(&config).unwrap(), Lists::default()).unwrap();
-        assert_eq!(Plan::new(&parsed).unwrap().reached_from(INCIDENTS), ["webhook".into()]);
+        let parsed = parse(&config, &text(&config).unwrap(), ListRegistry::default()).unwrap();
+        assert_eq!(Plan::new(&parsed).unwrap().reachable_sinks(INCIDENTS), ["webhook".into()]);
         assert_eq!(parsed.sinks[0].recipient.as_deref(), Some("soc"));
         assert!(topology(&config).err().unwrap().to_string().starts_with("detection.webhook: "));
     }

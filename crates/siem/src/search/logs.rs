@@ -14,7 +14,7 @@ use archive::{Archive, ArchiveEntry, Span};
 use detection::SourceKind;
 use detection::normalise::normalise_for;
 use futures::future::join_all;
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use replica::Node;
 use replica::audit_log::holder::{Freshness, GroupLog, catch_up};
 use replica::wait::aside;
@@ -32,7 +32,7 @@ const POLL: Duration = Duration::from_millis(20);
 /// Follows all streams of the region.
 pub(super) struct Reader {
     node: Arc<Node>,
-    addresses: Option<Arc<Addresses>>,
+    addresses: Option<Arc<CountryLookup>>,
     follower: Arc<Follower>,
     /// The number of rounds so far. It selects the first stream.
     round: usize,

@@ -22,7 +22,7 @@ pub mod writer;
 
 use crate::rules::snapshot::RuleSnapshot;
 use parking_lot::Mutex;
-use pipeline::transform::enrich::Addresses;
+use pipeline::transform::enrich::CountryLookup;
 use recordings::Recordings;
 use replica::Node;
 use scope::Scope;
@@ -37,7 +37,7 @@ pub struct Search {
     recordings: Arc<Recordings>,
     rules: watch::Receiver<RuleSnapshot>,
     /// The list that locates addresses, if one is configured.
-    addresses: Option<Arc<Addresses>>,
+    addresses: Option<Arc<CountryLookup>>,
     /// The scope of each job that the archive keeps, by its id.
     scopes: Mutex<BTreeMap<u128, Scope>>,
     /// Set once the node knows whether its archive is enabled.
@@ -52,7 +52,7 @@ impl Search {
     pub fn new(
         recordings: Arc<Recordings>,
         rules: watch::Receiver<RuleSnapshot>,
-        addresses: Option<Arc<Addresses>>,
+        addresses: Option<Arc<CountryLookup>>,
     ) -> Self {
         let node = Arc::clone(&recordings.node);
         Self { node, recordings, rules, addresses, scopes: Mutex::default(), opened: Default::default() }

@@ -17,7 +17,7 @@ use crate::rules::snapshot::RuleSnapshot;
 use counts::SourceCounts;
 use detection::Event;
 use parking_lot::Mutex;
-use pipeline::runtime::Monitor;
+use pipeline::runtime::PipelineMonitor;
 use pipeline::topology::Topology;
 use replica::Node;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct Sources {
     node: Arc<Node>,
     rules: tokio::sync::watch::Receiver<RuleSnapshot>,
     counts: Mutex<SourceCounts>,
-    pipeline: Mutex<Option<(Monitor, Topology)>>,
+    pipeline: Mutex<Option<(PipelineMonitor, Topology)>>,
 }
 
 impl Sources {
@@ -51,7 +51,7 @@ impl Sources {
     }
 
     /// Watches the sources of the topology that runs from now on.
-    pub(crate) fn follow(&self, monitor: Monitor, topology: &Topology) {
+    pub(crate) fn follow(&self, monitor: PipelineMonitor, topology: &Topology) {
         *self.pipeline.lock() = Some((monitor, topology.clone()));
     }
 

@@ -79,7 +79,7 @@ impl Sources {
     fn check_pipeline(&self, unread: &mut BTreeMap<Arc<str>, Unread>) {
         let Some((monitor, topology)) = self.pipeline.lock().clone() else { return };
         let counters = monitor.status().sources;
-        let down = monitor.down();
+        let down = monitor.failed_components();
         unread.retain(|name, _| counters.contains_key(name));
         for source in &topology.sources {
             let Some(counts) = counters.get(&source.name) else { continue };

@@ -20,7 +20,7 @@ pub(super) async fn scrape(config: &Config, cluster: &Cluster, timeout: Duration
         // The certificate has the node's address in the description, not the one on which it listens.
         Some(token) => {
             let client = Client::new(&format!("https://{}", member.metrics), Some(&config.tls.authority))?;
-            let client = client.with(&pipeline::resource::secret(token)?).within(timeout);
+            let client = client.with(&pipeline::resource::read_secret(token)?).within(timeout);
             String::from_utf8(client.bytes("/metrics").await?)?
         }
         None => {

@@ -9,8 +9,8 @@ use detection::sigma::{Pipeline, RuleError};
 use detection::source::{ndjson, text};
 use detection::{Position, RawEvent, SourceKind};
 use pipeline::record::Record;
-use pipeline::source::{BATCH_EVENTS_MAX, Last, otlp};
-use pipeline::transform::exchange::Joiner;
+use pipeline::source::{BATCH_EVENTS_MAX, RepeatExpander, otlp};
+use pipeline::transform::exchange::CallJoiner;
 use serde::Serialize;
 use siem::rules::source::RuleSource;
 use std::io::Read as _;
@@ -165,13 +165,14 @@ impl Events {
             ndjson::parse_body(&text, usize::MAX).into_iter().map(|found| found.bytes).collect()
         } else if source == SourceKind::Otlp {
             let requests = text.split(|byte| *byte == b'\n').zip(1..).filter(|(line, _)| !line.trim_ascii().is_empty());
-            let read = |(line, number): (&[u8], u64)| otlp::events_of(line).with_context(|| format!("{name}:{number}"));
+            let read =
+                |(line, number): (&[u8], u64)| otlp::events_from_json(line).with_context(|| format!("{name}:{number}"));
             requests.map(read).collect::<Result<Vec<_>>>()?.concat()
         } else {
             let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
-            // `Last` expands syslog's "last message repeated N times".
-            let mut last = Last::default();
-            lines.flat_map(|line| last.said(text.slice_ref(line))).collect()
+            // `RepeatExpander` expands syslog's "last message repeated N times".
+            let mut last = RepeatExpander::default();
+            lines.flat_map(|line| last.expand(text.slice_ref(line))).collect()
         };
         // The position makes identical lines separate events, as it does for live sources.
         let raw = |(sequence, bytes)| {
@@ -184,14 +185,14 @@ impl Events {
 
 /// Joins the records of calls, as a pipeline does for an exchange without a description.
 pub fn join_calls(events: Vec<RawEvent>) -> Vec<RawEvent> {
-    let joiner = Joiner::default();
+    let joiner = CallJoiner::default();
     let mut records: Vec<Record> = events.iter().cloned().map(Record::from).collect();
     records.chunks_mut(BATCH_EVENTS_MAX).for_each(|batch| joiner.join("events", batch));
     if records.iter().any(|record| record.fields.is_some()) {
         eprintln!("holdfast: the directions of calls are guesses; `holdfast pipeline describe` shows them");
     }
     let joined = |(raw, record): (RawEvent, Record)| match record.fields {
-        Some(_) => record.event().map_or(raw, |(joined, ..)| joined),
+        Some(_) => record.to_event().map_or(raw, |(joined, ..)| joined),
         None => raw,
     };
     events.into_iter().zip(records).map(joined).collect()

@@ -100,17 +100,23 @@ pub(super) fn of_pipeline(
     topology: &pipeline::topology::Topology,
     is_renewed: impl Fn(&CertificateDer<'_>) -> bool,
 ) -> Vec<Expiry> {
-    use pipeline::tls::Role;
+    use pipeline::tls::CertificateRole;
     use rustls::pki_types::pem::PemObject as _;
-    let expiry = |(purpose, role, path): (String, Role, &Path)| {
+    let expiry = |(purpose, role, path): (String, CertificateRole, &Path)| {
         let pem = std::fs::read_to_string(path).unwrap_or_default();
         // A bundle may contain authorities that expired long ago.
         let last = || parse_roots(&pem).into_iter().map(|root| root.certificate).max_by_key(|one| ends_ms(one));
         match role {
-            Role::Listener if CertificateDer::from_pem_slice(pem.as_bytes()).is_ok_and(|own| is_renewed(&own)) => None,
-            Role::Listener => Some(Expiry::of_other(&purpose, path, &pem)),
-            Role::Client => Some(Expiry::of_other(&purpose, path, &pem).needing_restart()),
-            Role::Authority => Some(Expiry::of_other(&purpose, path, &last().unwrap_or_default()).needing_restart()),
+            CertificateRole::Listener
+                if CertificateDer::from_pem_slice(pem.as_bytes()).is_ok_and(|own| is_renewed(&own)) =>
+            {
+                None
+            }
+            CertificateRole::Listener => Some(Expiry::of_other(&purpose, path, &pem)),
+            CertificateRole::Client => Some(Expiry::of_other(&purpose, path, &pem).needing_restart()),
+            CertificateRole::Authority => {
+                Some(Expiry::of_other(&purpose, path, &last().unwrap_or_default()).needing_restart())
+            }
         }
     };
     pipeline::exposure::certificates(topology).into_iter().filter_map(expiry).collect()

@@ -72,7 +72,8 @@ impl Certificates {
         let api = Arc::downgrade(&this.api);
         this.api.catch_up.get_or_init(|| Box::new(move || for_clients.upgrade().iter().for_each(|one| one.catch_up())));
         topics.status.certificates.get_or_init(|| Box::new(move || Some(for_status.upgrade()?.concerns())));
-        pipeline::tls::SUCCESSOR.get_or_init(|| Box::new(move |certificate| api.upgrade()?.successor(certificate)));
+        pipeline::tls::RENEWAL_LOOKUP
+            .get_or_init(|| Box::new(move |certificate| api.upgrade()?.successor(certificate)));
         Ok(this)
     }
 

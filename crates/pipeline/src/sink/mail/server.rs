@@ -9,7 +9,7 @@ use lettre::transport::smtp::extension::{ClientId, MailParameter};
 use lettre::{Address, Message};
 use std::time::Duration;
 
-pub(super) struct Server {
+pub(super) struct SmtpServer {
     pub host: String,
     pub port: u16,
     pub tls: Tls,
@@ -17,10 +17,10 @@ pub(super) struct Server {
     pub timeout: Duration,
 }
 
-type Login = Option<(Credentials, Vec<Mechanism>)>;
+type SmtpCredentials = Option<(Credentials, Vec<Mechanism>)>;
 
-impl Server {
-    pub(super) async fn send(&self, login: Login, message: &Message) -> Result<(), Error> {
+impl SmtpServer {
+    pub(super) async fn send(&self, login: SmtpCredentials, message: &Message) -> Result<(), Error> {
         let mut connection = self.connect(login).await?;
         connection.send(message.envelope(), &message.formatted()).await?;
         connection.abort().await;
@@ -28,7 +28,7 @@ impl Server {
     }
 
     /// Sends `MAIL` and `RCPT`, and then `RSET` instead of the mail.
-    pub(super) async fn offer(&self, login: Login, envelope: &Envelope) -> Result<(), Error> {
+    pub(super) async fn verify_recipients(&self, login: SmtpCredentials, envelope: &Envelope) -> Result<(), Error> {
         let mut connection = self.connect(login).await?;
         let is_ascii = |address: &Address| AsRef::<str>::as_ref(address).is_ascii();
         let needs_utf8 = !envelope.to().iter().chain(envelope.from()).all(is_ascii);
@@ -42,7 +42,7 @@ impl Server {
         Ok(())
     }
 
-    async fn connect(&self, login: Login) -> Result<AsyncSmtpConnection, Error> {
+    async fn connect(&self, login: SmtpCredentials) -> Result<AsyncSmtpConnection, Error> {
         let wrapper = if let Tls::Wrapper(parameters) = &self.tls { Some(parameters.clone()) } else { None };
         let address = (self.host.as_str(), self.port);
         let mut connection =

@@ -4,7 +4,7 @@ use super::*;
 use detection::Severity;
 use proptest::prelude::*;
 
-fn notice(subject: &str, key: &str) -> Notification {
+fn sample_notification(subject: &str, key: &str) -> Notification {
     Notification {
         key: key.to_owned(),
         topic: Topic::Page,
@@ -18,31 +18,33 @@ fn notice(subject: &str, key: &str) -> Notification {
 }
 
 /// Returns the names of a mail's headers, in order.
-fn headers(notice: &Notification) -> Vec<String> {
+fn header_names(notification: &Notification) -> Vec<String> {
     let from: Mailbox = "Holdfast <soc@example.org>".parse().unwrap();
     let to: Mailbox = "ann@example.org".parse().unwrap();
-    let mail = String::from_utf8(message(notice, &from, &[to]).unwrap().formatted()).unwrap();
+    let mail = String::from_utf8(build_message(notification, &from, &[to]).unwrap().formatted()).unwrap();
     let (head, _) = mail.split_once("\r\n\r\n").unwrap();
     let lines = head.split("\r\n").filter(|line| !line.starts_with([' ', '\t']));
     lines.map(|line| line.split(':').next().unwrap().to_owned()).collect()
 }
 
 #[test]
-fn a_subject_cannot_add_a_header() {
-    let plain = headers(&notice("plain", "k"));
-    assert!(plain.contains(&"Message-ID".to_owned()) && plain.contains(&"Auto-Submitted".to_owned()));
-    for evil in ["x\r\nBcc: eve@example.org", "x\nBcc: eve@example.org", "x\r\n\r\nbody", "é\r\nBcc: e@example.org"] {
-        assert_eq!(headers(&notice(evil, "k")), plain, "{evil:?}");
-        assert_eq!(headers(&notice("plain", evil)), plain, "{evil:?}");
+fn subject_cannot_inject_header() {
+    let expected = header_names(&sample_notification("plain", "k"));
+    assert!(expected.contains(&"Message-ID".to_owned()) && expected.contains(&"Auto-Submitted".to_owned()));
+    for malicious in
+        ["x\r\nBcc: eve@example.org", "x\nBcc: eve@example.org", "x\r\n\r\nbody", "é\r\nBcc: e@example.org"]
+    {
+        assert_eq!(header_names(&sample_notification(malicious, "k")), expected, "{malicious:?}");
+        assert_eq!(header_names(&sample_notification("plain", malicious)), expected, "{malicious:?}");
     }
 }
 
 #[test]
-fn a_call_to_a_webhook_is_not_written_to_whoever_is_written_to_otherwise() {
+fn page_without_addresses_skips_default_recipients() {
     let config = SmtpConfig {
         host: "localhost".to_owned(),
         port: 25,
-        security: Security::None,
+        security: SmtpSecurity::None,
         ca: None,
         username: None,
         password: None,
@@ -52,26 +54,26 @@ fn a_call_to_a_webhook_is_not_written_to_whoever_is_written_to_otherwise() {
         from: "soc@example.org".to_owned(),
         to: vec!["duty@example.org".to_owned()],
         timeout_seconds: 1,
-        wants: Wants::default(),
+        wants: NotificationFilter::default(),
     };
-    let mail = Mail::open("mail", &config).unwrap();
-    let page = notice("s", "k");
-    assert!(!mail.wants(&page));
-    assert!(mail.wants(&Notification { to: vec!["ann@example.org".to_owned()], ..page.clone() }));
-    assert!(mail.wants(&Notification { topic: Topic::Incident, ..page }));
+    let mail = MailSink::open("mail", &config).unwrap();
+    let page = sample_notification("s", "k");
+    assert!(!mail.accepts(&page));
+    assert!(mail.accepts(&Notification { to: vec!["ann@example.org".to_owned()], ..page.clone() }));
+    assert!(mail.accepts(&Notification { topic: Topic::Incident, ..page }));
 }
 
 #[test]
-fn an_address_with_a_line_break_is_none() {
+fn address_with_line_break_is_invalid() {
     assert!("ann@example.org\r\nRCPT TO:<eve@example.org>".parse::<Mailbox>().is_err());
     assert!("ann@example.org>\r\nDATA".parse::<Mailbox>().is_err());
 }
 
 #[test]
-fn one_notice_has_one_message_id() {
+fn message_id_depends_only_on_key() {
     let id = |key: &str| {
         let from: Mailbox = "soc@example.org".parse().unwrap();
-        let mail = message(&notice("s", key), &from, std::slice::from_ref(&from)).unwrap();
+        let mail = build_message(&sample_notification("s", key), &from, std::slice::from_ref(&from)).unwrap();
         mail.headers().get_raw("Message-ID").unwrap().to_owned()
     };
     assert_eq!(id("a"), id("a"));
@@ -81,7 +83,7 @@ fn one_notice_has_one_message_id() {
 
 proptest! {
     #[test]
-    fn no_subject_and_no_key_add_headers(subject in "(?s).{0,300}", key in "(?s).{0,100}") {
-        prop_assert_eq!(headers(&notice(&subject, &key)), headers(&notice("plain", "k")));
+    fn arbitrary_subject_and_key_inject_no_headers(subject in "(?s).{0,300}", key in "(?s).{0,100}") {
+        prop_assert_eq!(header_names(&sample_notification(&subject, &key)), header_names(&sample_notification("plain", "k")));
     }
 }

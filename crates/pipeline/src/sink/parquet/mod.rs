@@ -7,22 +7,22 @@ mod store;
 
 pub use store::BucketConfig;
 
-use super::{Bulk, Notification, Refused, Roll, Sink, Wants};
-use crate::resource::{Invalid, OpenError};
+use super::{BatchLimits, BulkSink, Notification, NotificationFilter, Sink, SinkError};
+use crate::resource::{OpenError, SettingError};
 use archive::export::{self, ExportRow};
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use store::Store;
+use store::ParquetStore;
 
 /// The default number of events after which files are written.
-pub const ROLL_EVENTS: usize = 100_000;
+pub const ROLL_EVENTS_DEFAULT: usize = 100_000;
 /// The default size of events after which files are written, in bytes.
-pub const ROLL_BYTES: usize = 16 * 1024 * 1024;
+pub const ROLL_BYTES_DEFAULT: usize = 16 * 1024 * 1024;
 /// The default time after which files are written, in seconds.
-pub const ROLL_SECONDS: u64 = 60;
+pub const ROLL_SECONDS_DEFAULT: u64 = 60;
 /// The largest size that the topology file may set, in bytes. The events are held in memory, and several times over
 /// while files are created.
 pub const ROLL_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -45,64 +45,64 @@ pub struct ParquetConfig {
     #[serde(default)]
     pub raw: bool,
     /// The number of events after which files are written.
-    #[serde(default = "roll_events")]
+    #[serde(default = "default_roll_events")]
     pub roll_events: usize,
     /// The size of events after which files are written, in bytes.
-    #[serde(default = "roll_bytes")]
+    #[serde(default = "default_roll_bytes")]
     pub roll_bytes: usize,
     /// The time after which files are written, in seconds.
-    #[serde(default = "roll_seconds")]
+    #[serde(default = "default_roll_seconds")]
     pub roll_seconds: u64,
     /// The events that the sink accepts.
     #[serde(default)]
-    pub wants: Wants,
+    pub wants: NotificationFilter,
 }
 
-fn roll_events() -> usize {
-    ROLL_EVENTS
+fn default_roll_events() -> usize {
+    ROLL_EVENTS_DEFAULT
 }
 
-fn roll_bytes() -> usize {
-    ROLL_BYTES
+fn default_roll_bytes() -> usize {
+    ROLL_BYTES_DEFAULT
 }
 
-fn roll_seconds() -> u64 {
-    ROLL_SECONDS
+fn default_roll_seconds() -> u64 {
+    ROLL_SECONDS_DEFAULT
 }
 
 impl ParquetConfig {
     /// Makes relative paths absolute, based on `folder`.
-    pub(super) fn resolve(&mut self, folder: &Path) {
-        self.folder.iter_mut().for_each(|path| crate::resource::resolve(path, folder));
-        self.bucket.iter_mut().for_each(|bucket| bucket.resolve(folder));
+    pub(super) fn resolve_paths(&mut self, folder: &Path) {
+        self.folder.iter_mut().for_each(|path| crate::resource::resolve_path(path, folder));
+        self.bucket.iter_mut().for_each(|bucket| bucket.resolve_paths(folder));
     }
 
     /// Returns all errors in the settings.
-    pub fn problems(&self) -> Vec<Invalid> {
-        let mut problems = Vec::new();
+    pub fn validate(&self) -> Vec<SettingError> {
+        let mut errors = Vec::new();
         if self.folder.is_some() == self.bucket.is_some() {
-            problems.push(Invalid::new("folder", "name either `folder` or `bucket`"));
+            errors.push(SettingError::new("folder", "name either `folder` or `bucket`"));
         }
-        problems.extend(self.bucket.iter().flat_map(BucketConfig::problems));
+        errors.extend(self.bucket.iter().flat_map(BucketConfig::validate));
         if self.roll_events == 0 {
-            problems.push(Invalid::new("roll_events", "write at least 1"));
+            errors.push(SettingError::new("roll_events", "write at least 1"));
         }
         if !(1..=ROLL_BYTES_MAX).contains(&self.roll_bytes) {
-            problems.push(Invalid::new("roll_bytes", format!("write a number from 1 to {ROLL_BYTES_MAX}")));
+            errors.push(SettingError::new("roll_bytes", format!("write a number from 1 to {ROLL_BYTES_MAX}")));
         }
         if !(1..=ROLL_SECONDS_MAX).contains(&self.roll_seconds) {
-            problems.push(Invalid::new("roll_seconds", format!("write a number from 1 to {ROLL_SECONDS_MAX}")));
+            errors.push(SettingError::new("roll_seconds", format!("write a number from 1 to {ROLL_SECONDS_MAX}")));
         }
-        problems
+        errors
     }
 
     /// Returns the error if the time limit is too long without a disk buffer.
-    pub fn problem_unbuffered(&self) -> Option<Invalid> {
+    pub fn validate_unbuffered(&self) -> Option<SettingError> {
         let advice = format!(
             "add buffer = {{ max_bytes = … }}, or write at most {ROLL_SECONDS_UNBUFFERED_MAX}: until a file is written \
              the sources wait"
         );
-        (self.roll_seconds > ROLL_SECONDS_UNBUFFERED_MAX).then(|| Invalid::new("roll_seconds", advice))
+        (self.roll_seconds > ROLL_SECONDS_UNBUFFERED_MAX).then(|| SettingError::new("roll_seconds", advice))
     }
 
     /// Reads the secrets and certificates to check them. Creates nothing.
@@ -111,59 +111,59 @@ impl ParquetConfig {
     }
 }
 
-pub struct Parquet {
+pub struct ParquetSink {
     name: String,
-    store: Store,
-    roll: Roll,
-    raw: bool,
-    wants: Wants,
+    store: ParquetStore,
+    limits: BatchLimits,
+    includes_raw: bool,
+    filter: NotificationFilter,
 }
 
-impl Parquet {
+impl ParquetSink {
     /// Creates the folder, or reads the bucket's secrets. Writes no files yet.
     pub fn open(name: &str, config: &ParquetConfig) -> Result<Self, OpenError> {
         let store = match (&config.folder, &config.bucket) {
-            (Some(folder), None) => store::folder(folder)?,
+            (Some(folder), None) => store::open_folder(folder)?,
             (None, Some(bucket)) => bucket.open()?,
-            _ => return Err(Invalid::new("folder", "name either `folder` or `bucket`").into()),
+            _ => return Err(SettingError::new("folder", "name either `folder` or `bucket`").into()),
         };
-        let roll = Roll {
+        let limits = BatchLimits {
             events: config.roll_events,
             bytes: config.roll_bytes,
-            time: Duration::from_secs(config.roll_seconds),
+            max_age: Duration::from_secs(config.roll_seconds),
         };
-        Ok(Self { name: name.to_owned(), store, roll, raw: config.raw, wants: config.wants.clone() })
+        Ok(Self { name: name.to_owned(), store, limits, includes_raw: config.raw, filter: config.wants.clone() })
     }
 }
 
 #[async_trait]
-impl Sink for Parquet {
+impl Sink for ParquetSink {
     fn name(&self) -> &str {
         &self.name
     }
-    fn wants(&self, notification: &Notification) -> bool {
-        self.wants.admit(notification)
+    fn accepts(&self, notification: &Notification) -> bool {
+        self.filter.matches(notification)
     }
-    async fn deliver(&self, _notifications: &[Notification]) -> (usize, Result<(), Refused>) {
-        (0, Err(Refused::Never("a Parquet sink accepts only events".to_owned())))
+    async fn deliver(&self, _notifications: &[Notification]) -> (usize, Result<(), SinkError>) {
+        (0, Err(SinkError::Permanent("a Parquet sink accepts only events".to_owned())))
     }
-    fn bulk(&self) -> Option<&dyn Bulk> {
+    fn as_bulk(&self) -> Option<&dyn BulkSink> {
         Some(self)
     }
 }
 
 #[async_trait]
-impl Bulk for Parquet {
-    fn roll(&self) -> Roll {
-        self.roll
+impl BulkSink for ParquetSink {
+    fn limits(&self) -> BatchLimits {
+        self.limits
     }
-    async fn put(&self, _owners: &[String], rows: Arc<Vec<ExportRow>>) -> Result<(), Refused> {
-        let with_lines = self.raw;
-        let encoded = tokio::task::spawn_blocking(move || export::encode_files(&rows, with_lines));
+    async fn put(&self, _owners: &[String], rows: Arc<Vec<ExportRow>>) -> Result<(), SinkError> {
+        let includes_raw = self.includes_raw;
+        let encoded = tokio::task::spawn_blocking(move || export::encode_files(&rows, includes_raw));
         let objects = match encoded.await {
             Ok(Ok(objects)) => objects,
-            Ok(Err(error)) => return Err(Refused::Never(error.to_string())),
-            Err(error) => return Err(Refused::Later(error.to_string())),
+            Ok(Err(error)) => return Err(SinkError::Permanent(error.to_string())),
+            Err(error) => return Err(SinkError::Temporary(error.to_string())),
         };
         for object in objects {
             self.store.put(object).await?;

@@ -2,7 +2,7 @@
 //!
 //! Pure. Subjects and names may be chosen by an attacker, so they never become markup.
 
-use super::super::{Notification, Refused, Topic, Wants, message};
+use super::super::{Notification, NotificationFilter, SinkError, Topic, message};
 use detection::Severity;
 use detection::rules::TENANT_FIELD;
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ const DETAILS_BYTES_MAX: usize = 256 * 1024;
 /// The body of a webhook's requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Format {
+pub enum WebhookFormat {
     /// The whole notification.
     #[default]
     Holdfast,
@@ -31,84 +31,95 @@ pub enum Format {
     Pagerduty,
 }
 
-impl Format {
+impl WebhookFormat {
     /// Returns whether a notification is sent in this format. People read Slack and PagerDuty, so those get only the
     /// notable changes of an incident.
-    pub(super) fn reports(self, notification: &Notification) -> bool {
-        let is_routine =
-            |details: Value| !has_news(&details) && (self != Self::Pagerduty || ended_keys(&details).next().is_none());
+    pub(super) fn should_send(self, notification: &Notification) -> bool {
+        let is_routine = |details: Value| {
+            !is_notable(&details) && (self != Self::Pagerduty || ended_keys(&details).next().is_none())
+        };
         self == Self::Holdfast
             || notification.topic != Topic::Incident
             || !serde_json::from_str::<Value>(&notification.body).is_ok_and(is_routine)
     }
 
     /// Returns whether a notification resolves alerts that a sink with this filter may have opened in PagerDuty.
-    pub(super) fn ends_alerts(self, notification: &Notification, wants: &Wants) -> bool {
+    pub(super) fn resolves_alerts(self, notification: &Notification, filter: &NotificationFilter) -> bool {
         if self != Self::Pagerduty || notification.topic != Topic::Incident {
             return false;
         }
         let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
         let Ok(severity) = Severity::deserialize(&details["unmapped"]["alarm_severity"]) else { return false };
-        let admits = |topic| wants.admit(&Notification { topic, severity, ..notification.clone() });
-        admits(Topic::Incident)
-            || admits(Topic::Page) && paged_steps(&details).chain(ended_keys(&details)).next().is_some()
+        let matches_topic = |topic| filter.matches(&Notification { topic, severity, ..notification.clone() });
+        matches_topic(Topic::Incident)
+            || matches_topic(Topic::Page) && paged_steps(&details).chain(ended_keys(&details)).next().is_some()
     }
 
     /// Returns the bodies of a notification's requests.
-    pub(super) fn bodies(
+    pub(super) fn request_bodies(
         self,
         notification: &Notification,
         routing_key: &str,
-        wants: &Wants,
-    ) -> Result<Vec<String>, Refused> {
+        filter: &NotificationFilter,
+    ) -> Result<Vec<String>, SinkError> {
         Ok(match self {
-            Self::Holdfast => vec![message::json(notification)?],
-            Self::Slack => vec![slack(notification).to_string()],
+            Self::Holdfast => vec![message::to_json(notification)?],
+            Self::Slack => vec![slack_message(notification).to_string()],
             Self::Pagerduty => {
-                let others = combined(notification).into_iter().map(|page| pagerduty(&page, routing_key).to_string());
+                let others = combined_pages(notification)
+                    .into_iter()
+                    .map(|page| pagerduty_event(&page, routing_key).to_string());
                 let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
                 let resolve = |key| json!({ "routing_key": routing_key, "event_action": "resolve", "dedup_key": key });
                 let ended = ended_keys(&details).map(|key| resolve(key).to_string());
-                let own = pagerduty(notification, routing_key);
+                let event = pagerduty_event(notification, routing_key);
                 // A sink that gets the notification only for the keys that it ends must not trigger its incident.
-                let is_wanted = has_news(&details) && (own["event_action"] != "trigger" || wants.admit(notification));
+                let is_wanted =
+                    is_notable(&details) && (event["event_action"] != "trigger" || filter.matches(notification));
                 let is_sent = is_wanted || ended_keys(&details).next().is_none();
-                for_all_steps(notification, own).into_iter().filter(|_| is_sent).chain(others).chain(ended).collect()
+                repeat_for_steps(notification, event)
+                    .into_iter()
+                    .filter(|_| is_sent)
+                    .chain(others)
+                    .chain(ended)
+                    .collect()
             }
         })
     }
 
     /// Returns a temporary error if a service reports wrong settings with a success or a permanent error, so that the
     /// notification is retried.
-    pub(super) fn outcome(self, response: Result<Vec<u8>, Refused>) -> Result<(), Refused> {
+    pub(super) fn interpret_response(self, response: Result<Vec<u8>, SinkError>) -> Result<(), SinkError> {
         let has_failed = |body: &[u8]| serde_json::from_slice::<Value>(body).is_ok_and(|body| body["ok"] == false);
         match (self, response) {
-            (Self::Slack, Ok(body)) if has_failed(&body) => {
-                Err(Refused::Later("Slack did not post the message: use the address of an incoming webhook".into()))
-            }
-            (Self::Pagerduty, Err(Refused::Never(why))) if why.replace('_', " ").contains("routing key") => {
-                Err(Refused::Later(why))
+            (Self::Slack, Ok(body)) if has_failed(&body) => Err(SinkError::Temporary(
+                "Slack did not post the message: use the address of an incoming webhook".into(),
+            )),
+            (Self::Pagerduty, Err(SinkError::Permanent(reason)))
+                if reason.replace('_', " ").contains("routing key") =>
+            {
+                Err(SinkError::Temporary(reason))
             }
             (_, response) => response.map(drop),
         }
     }
 }
 
-fn slack(notification: &Notification) -> Value {
+fn slack_message(notification: &Notification) -> Value {
     let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
     let observables = details["observables"].as_array().into_iter().flatten();
-    let about: Vec<&str> = observables.filter_map(|one| one["value"].as_str()).collect();
+    let entities: Vec<&str> = observables.filter_map(|observable| observable["value"].as_str()).collect();
     let Notification { severity, topic, key, .. } = notification;
     let mut facts = vec![format!("{} {}", severity.name(), topic.name())];
     facts.extend(details["unmapped"]["news"].as_str().map(str::to_owned));
-    facts.push(format!("tenant {}", tenants(notification, &details)));
+    facts.push(format!("tenant {}", affected_tenants(notification, &details)));
     facts.extend(details["status"].as_str().map(|status| format!("status {status}")));
     facts.extend(details["assignee"]["name"].as_str().map(|name| format!("assigned to {name}")));
-    facts.extend(time(notification));
+    facts.extend(format_time(notification));
     facts.push(key.clone());
-    let subject = escaped(summary(notification));
-    let event = escaped(event_text(&details).unwrap_or_default());
-    let texts = [subject.clone(), escaped(&facts.join(" · ")), escaped(&about.join(", ")), event];
+    let subject = escape_slack(summary(notification));
+    let event = escape_slack(event_text(&details).unwrap_or_default());
+    let texts = [subject.clone(), escape_slack(&facts.join(" · ")), escape_slack(&entities.join(", ")), event];
     // Slack finds no mentions, links or formatting in plain text. It refuses an empty section.
     let plain = |text: String| json!({ "type": "plain_text", "text": text, "emoji": false });
     let section = |text: String| json!({ "type": "section", "text": plain(text) });
@@ -124,12 +135,12 @@ fn slack(notification: &Notification) -> Value {
 }
 
 /// Escapes Slack's control characters, and defangs URLs, which its clients would turn into links.
-fn escaped(text: &str) -> String {
-    let text = line(text, SECTION_BYTES_MAX);
+fn escape_slack(text: &str) -> String {
+    let text = truncate_line(text, SECTION_BYTES_MAX);
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace("://", "[:]//")
 }
 
-fn pagerduty(notification: &Notification, routing_key: &str) -> Value {
+fn pagerduty_event(notification: &Notification, routing_key: &str) -> Value {
     let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
     // A notification has the incident's current status, so a late retry cannot undo a newer one. The ids are OCSF's.
     let action = match (notification.topic, details["status_id"].as_u64()) {
@@ -152,13 +163,13 @@ fn pagerduty(notification: &Notification, routing_key: &str) -> Value {
     };
     let texts: Vec<&str> = std::iter::once(summary(notification)).chain(event_text(&details)).collect();
     event["payload"] = json!({
-        "summary": line(&texts.join(": "), SUMMARY_BYTES_MAX),
+        "summary": truncate_line(&texts.join(": "), SUMMARY_BYTES_MAX),
         "source": "holdfast",
         "severity": severity,
-        "group": tenants(notification, &details),
+        "group": affected_tenants(notification, &details),
         "class": notification.topic.name(),
     });
-    if let Some(time) = time(notification) {
+    if let Some(time) = format_time(notification) {
         event["payload"]["timestamp"] = time.into();
     }
     if details.is_object() && notification.body.len() <= DETAILS_BYTES_MAX {
@@ -168,12 +179,12 @@ fn pagerduty(notification: &Notification, routing_key: &str) -> Value {
 }
 
 /// Returns an event, and the same for each step of the escalation if it acknowledges or resolves an incident.
-fn for_all_steps(notification: &Notification, mut event: Value) -> Vec<String> {
+fn repeat_for_steps(notification: &Notification, mut event: Value) -> Vec<String> {
     let mut events = vec![event.to_string()];
     if event["event_action"] != "trigger" {
         let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
-        let own = event["dedup_key"].take();
-        for key in paged_steps(&details).filter(|key| **key != own) {
+        let own_key = event["dedup_key"].take();
+        for key in paged_steps(&details).filter(|key| **key != own_key) {
             event["dedup_key"] = key.clone();
             events.push(event.to_string());
         }
@@ -182,7 +193,7 @@ fn for_all_steps(notification: &Notification, mut event: Value) -> Vec<String> {
 }
 
 /// Returns the other pages that a page stands for. In PagerDuty each incident is acknowledged and resolved by itself.
-fn combined(notification: &Notification) -> Vec<Notification> {
+fn combined_pages(notification: &Notification) -> Vec<Notification> {
     let details: Value = serde_json::from_str(&notification.body).unwrap_or_default();
     let others = details["also"].as_array().filter(|_| notification.topic == Topic::Page).into_iter().flatten();
     let page = |other: &Value| {
@@ -207,17 +218,17 @@ fn ended_keys(details: &Value) -> impl Iterator<Item = &Value> {
     details["unmapped"]["ended_keys"].as_array().into_iter().flatten()
 }
 
-fn has_news(details: &Value) -> bool {
+fn is_notable(details: &Value) -> bool {
     !details["unmapped"].get("news").is_some_and(Value::is_null)
 }
 
 /// Returns PagerDuty's key for the reminders of one mark of a deadline, or `None` for another page.
 pub fn reminder_key(page: &Value) -> Option<String> {
-    let [incident, clock, mark, subject] = ["incident", "clock", "mark", "subject"].map(|name| page[name].as_str());
-    Some(within_limit(format!("incident/{}/{}/{}/{}", incident?, clock?, mark?, subject?)))
+    let [incident, deadline, mark, subject] = ["incident", "clock", "mark", "subject"].map(|name| page[name].as_str());
+    Some(shorten_key(format!("incident/{}/{}/{}/{}", incident?, deadline?, mark?, subject?)))
 }
 
-fn within_limit(key: String) -> String {
+fn shorten_key(key: String) -> String {
     if key.len() > DEDUP_KEY_BYTES_MAX { blake3::hash(key.as_bytes()).to_hex().to_string() } else { key }
 }
 
@@ -243,17 +254,18 @@ pub fn dedup_key(notification: &Notification) -> String {
         }
         _ => None,
     };
-    within_limit(shared.unwrap_or_else(|| notification.key.clone()))
+    shorten_key(shared.unwrap_or_else(|| notification.key.clone()))
 }
 
 /// Lists the tenants whose events caused a notification: the platform's rules match events of all tenants. Falls back
 /// to the notification's own tenant.
-fn tenants(notification: &Notification, details: &Value) -> String {
+fn affected_tenants(notification: &Notification, details: &Value) -> String {
     let observables = details["observables"].as_array().into_iter().flatten();
-    let of_finding = observables.filter(|one| one["name"] == TENANT_FIELD).map(|one| &one["value"]);
-    let of_page = details["tenants"].as_array().into_iter().flatten();
-    let names: Vec<&str> = of_finding.chain(of_page).filter_map(Value::as_str).collect();
-    if names.is_empty() { notification.tenant.clone() } else { line(&names.join(", "), TENANTS_BYTES_MAX) }
+    let from_finding =
+        observables.filter(|observable| observable["name"] == TENANT_FIELD).map(|observable| &observable["value"]);
+    let from_page = details["tenants"].as_array().into_iter().flatten();
+    let names: Vec<&str> = from_finding.chain(from_page).filter_map(Value::as_str).collect();
+    if names.is_empty() { notification.tenant.clone() } else { truncate_line(&names.join(", "), TENANTS_BYTES_MAX) }
 }
 
 /// Returns the text of the last event that an alert or incident lists. A rule's title says only the kind of thing.
@@ -269,12 +281,12 @@ fn summary(notification: &Notification) -> &str {
 }
 
 /// Returns the beginning of a text on one line.
-fn line(text: &str, bytes_max: usize) -> String {
-    let fitting = text.char_indices().take_while(|(at, character)| at + character.len_utf8() <= bytes_max);
+fn truncate_line(text: &str, bytes_max: usize) -> String {
+    let fitting = text.char_indices().take_while(|(offset, character)| offset + character.len_utf8() <= bytes_max);
     fitting.map(|(_, character)| if character.is_control() { ' ' } else { character }).collect()
 }
 
-fn time(notification: &Notification) -> Option<String> {
+fn format_time(notification: &Notification) -> Option<String> {
     let time = jiff::Timestamp::from_millisecond(i64::try_from(notification.at_ms).ok()?).ok()?;
     Some(format!("{time:.0}"))
 }
@@ -283,7 +295,7 @@ fn time(notification: &Notification) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn notice(topic: Topic, key: &str, subject: &str, body: &Value) -> Notification {
+    fn sample_notification(topic: Topic, key: &str, subject: &str, body: &Value) -> Notification {
         Notification {
             key: key.to_owned(),
             topic,
@@ -297,41 +309,55 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_ping_or_link_in_slack() {
+    fn slack_message_escapes_mentions_and_links() {
         let name = "<!channel> <https://evil.example|reset>";
-        let message = slack(&notice(Topic::Alert, "alert/1", name, &json!({"observables": [{"value": name}]})));
-        let shown = "&lt;!channel&gt; &lt;https[:]//evil.example|reset&gt;";
-        assert_eq!(message["text"], shown);
-        assert_eq!(message["blocks"][2]["text"], json!({"type": "plain_text", "text": shown, "emoji": false}));
+        let message = slack_message(&sample_notification(
+            Topic::Alert,
+            "alert/1",
+            name,
+            &json!({"observables": [{"value": name}]}),
+        ));
+        let escaped = "&lt;!channel&gt; &lt;https[:]//evil.example|reset&gt;";
+        assert_eq!(message["text"], escaped);
+        assert_eq!(message["blocks"][2]["text"], json!({"type": "plain_text", "text": escaped, "emoji": false}));
         assert_eq!(message["blocks"][1]["text"]["text"], "high alert · tenant acme · 2026-06-15T02:04:59Z · alert/1");
-        assert!(escaped(&"&".repeat(5_000)).len() <= 3_000);
+        assert!(escape_slack(&"&".repeat(5_000)).len() <= 3_000);
     }
 
     #[test]
-    fn a_post_names_the_tenants_concerned_and_says_what_happened() {
+    fn message_includes_tenants_and_event_text() {
         let tenant = |name: &str| json!({"name": TENANT_FIELD, "value": name});
         let events = json!([{"data": {"text": "drop.txt:1: is no list"}}]);
         let body = json!({"observables": [tenant("bolt"), tenant("core")], "unmapped": {"events": events}});
-        let incident = notice(Topic::Incident, "incident/7/a", "Refused", &body);
-        let blocks = slack(&incident)["blocks"].clone();
-        let payload = pagerduty(&incident, "R")["payload"].clone();
+        let incident = sample_notification(Topic::Incident, "incident/7/a", "Refused", &body);
+        let blocks = slack_message(&incident)["blocks"].clone();
+        let payload = pagerduty_event(&incident, "R")["payload"].clone();
         assert!(blocks[1]["text"]["text"].as_str().unwrap().starts_with("high incident · tenant bolt, core · "));
         assert_eq!(blocks[3]["text"]["text"], "drop.txt:1: is no list");
         assert_eq!([&payload["group"], &payload["summary"]], ["bolt, core", "Refused: drop.txt:1: is no list"]);
-        let page = notice(Topic::Page, "page/b", "Refused", &json!({"tenants": ["bolt"]}));
-        assert_eq!(pagerduty(&page, "R")["payload"]["group"], "bolt");
+        let page = sample_notification(Topic::Page, "page/b", "Refused", &json!({"tenants": ["bolt"]}));
+        assert_eq!(pagerduty_event(&page, "R")["payload"]["group"], "bolt");
     }
 
     #[test]
-    fn the_services_get_only_the_news_of_an_incident() {
-        for (news, expected) in [(json!("opened"), [true; 3]), (Value::Null, [true, false, false])] {
-            let change = notice(Topic::Incident, "incident/7/a", "Brute force", &json!({"unmapped": {"news": news}}));
-            assert_eq!([Format::Holdfast, Format::Slack, Format::Pagerduty].map(|one| one.reports(&change)), expected);
+    fn slack_and_pagerduty_skip_routine_incident_changes() {
+        for (notable, expected) in [(json!("opened"), [true; 3]), (Value::Null, [true, false, false])] {
+            let change = sample_notification(
+                Topic::Incident,
+                "incident/7/a",
+                "Brute force",
+                &json!({"unmapped": {"news": notable}}),
+            );
+            assert_eq!(
+                [WebhookFormat::Holdfast, WebhookFormat::Slack, WebhookFormat::Pagerduty]
+                    .map(|format| format.should_send(&change)),
+                expected
+            );
         }
     }
 
     #[test]
-    fn an_incident_is_triggered_acknowledged_and_resolved_under_one_key() {
+    fn incident_lifecycle_uses_one_dedup_key() {
         for (topic, key, body, action) in [
             (Topic::Incident, "incident/7/a", json!({"status_id": 1}), "trigger"),
             (Topic::Page, "page/b", json!({"incident": "7", "round": 1, "step": 1}), "trigger"),
@@ -339,36 +365,40 @@ mod tests {
             (Topic::Incident, "incident/7/d", json!({"status_id": 5}), "resolve"),
             (Topic::Incident, "incident/7/e", json!({"status_id": 1, "unmapped": {"merged_into": "8"}}), "resolve"),
         ] {
-            let event = pagerduty(&notice(topic, key, "Brute force", &body), "R");
+            let event = pagerduty_event(&sample_notification(topic, key, "Brute force", &body), "R");
             assert_eq!((&event["event_action"], &event["dedup_key"]), (&json!(action), &json!("incident/7")), "{key}");
         }
     }
 
     #[test]
-    fn a_combined_page_triggers_each_incident() {
+    fn combined_page_triggers_each_incident() {
         let other =
             json!({"key": "page/c", "incident": "8", "title": "Fraud", "severity": "low", "round": 1, "step": 1});
         let body = json!({"incident": "7", "round": 1, "step": 1, "also": [other]});
-        let bodies = Format::Pagerduty
-            .bodies(&notice(Topic::Page, "page/b", "Brute force", &body), "R", &Wants::default())
+        let bodies = WebhookFormat::Pagerduty
+            .request_bodies(
+                &sample_notification(Topic::Page, "page/b", "Brute force", &body),
+                "R",
+                &NotificationFilter::default(),
+            )
             .unwrap();
         let events: Vec<Value> = bodies.iter().map(|body| serde_json::from_str(body).unwrap()).collect();
-        assert_eq!(events.iter().map(|one| &one["dedup_key"]).collect::<Vec<_>>(), ["incident/7", "incident/8"]);
+        assert_eq!(events.iter().map(|event| &event["dedup_key"]).collect::<Vec<_>>(), ["incident/7", "incident/8"]);
         assert_eq!([&events[1]["payload"]["summary"], &events[1]["payload"]["severity"]], ["Fraud", "info"]);
     }
 
     #[test]
-    fn a_test_page_triggers_nothing() {
+    fn test_page_triggers_nothing() {
         assert_eq!(
-            pagerduty(&notice(Topic::Page, "test/eu/1", "Test", &json!({"test": true})), "R")["event_action"],
+            pagerduty_event(&sample_notification(Topic::Page, "test/eu/1", "Test", &json!({"test": true})), "R")["event_action"],
             "resolve"
         );
     }
 
     #[test]
-    fn an_event_stays_within_the_limits_of_pagerduty() {
+    fn event_stays_within_pagerduty_limits() {
         let long = "é".repeat(300_000);
-        let event = pagerduty(&notice(Topic::Alert, &long, &long, &json!({"text": long})), "R");
+        let event = pagerduty_event(&sample_notification(Topic::Alert, &long, &long, &json!({"text": long})), "R");
         assert_eq!(event["payload"]["summary"], "é".repeat(512));
         assert_eq!(event["payload"]["severity"], "error");
         assert!(event["dedup_key"].as_str().unwrap().len() <= 255 && event.to_string().len() < 2_000);

@@ -3,8 +3,8 @@
 //! Pure. The table begins with the first row that contains all configured column names. Rows above it are ignored, and
 //! it also determines the delimiter. Every later row becomes an event or an error with its line and column.
 
-use crate::moment::TimeParser;
 use crate::source::file;
+use crate::time_parser::TimeParser;
 use events::RejectReason;
 use events::source::badge::{BadgeDirection, BadgeOutcome, BadgeUse};
 use serde::{Deserialize, Serialize};
@@ -13,133 +13,151 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// The maximum number of unconfigured columns that are kept.
-const OTHER_MAX: usize = 64;
+const EXTRA_COLUMNS_MAX: usize = 64;
 /// The maximum number of columns in a table.
 const COLUMNS_MAX: usize = 256;
 
 /// A parser for the rows of badge files. `column_names` has the name in the file of each configured column.
 #[derive(Clone, Debug)]
 pub(super) struct RowParser {
-    names: BTreeMap<Column, String>,
+    column_names: BTreeMap<BadgeColumn, String>,
     delimiter: u8,
-    times: TimeParser,
+    time_parser: TimeParser,
     /// The setting `translate`, with its keys in lower case.
-    words: BTreeMap<String, String>,
+    translations: BTreeMap<String, String>,
 }
 
 /// The header of a table: `indexes` locates the configured columns, and `extra_columns` has index and name of the rest.
 #[derive(Debug)]
-pub(super) struct Header {
+pub(super) struct TableHeader {
     pub(super) line: u64,
     delimiter: u8,
-    indexes: BTreeMap<Column, usize>,
-    other: Vec<(usize, String)>,
+    indexes: BTreeMap<BadgeColumn, usize>,
+    extra_columns: Vec<(usize, String)>,
     row: csv::StringRecord,
 }
 
 impl RowParser {
-    pub(super) fn of(config: &BadgeConfig) -> Result<Self, jiff::Error> {
+    pub(super) fn new(config: &BadgeConfig) -> Result<Self, jiff::Error> {
         Ok(Self {
-            names: config.columns.clone(),
+            column_names: config.columns.clone(),
             delimiter: config.delimiter as u8,
-            times: TimeParser::new(config.time_format.as_deref(), &config.time_zone)?,
-            words: config.translate.iter().map(|(word, meaning)| (word.to_lowercase(), meaning.clone())).collect(),
+            time_parser: TimeParser::new(config.time_format.as_deref(), &config.time_zone)?,
+            translations: config
+                .translate
+                .iter()
+                .map(|(word, translation)| (word.to_lowercase(), translation.clone()))
+                .collect(),
         })
     }
 
     /// Finds the header and the delimiter at the beginning of a file.
     ///
     /// The column that is missing from the first row, if no row contains all of them.
-    pub(super) fn locate(&self, beginning: &[u8]) -> Result<Header, RejectReason> {
-        let found = header::find(beginning, self.delimiter, |row, delimiter, line| self.header(row, delimiter, line));
-        found.map(|(header, _)| header).map_err(|first| first.unwrap_or(RejectReason::Empty))
+    pub(super) fn find_header(&self, beginning: &[u8]) -> Result<TableHeader, RejectReason> {
+        let result =
+            header::find(beginning, self.delimiter, |row, delimiter, line| self.parse_header(row, delimiter, line));
+        result.map(|(header, _)| header).map_err(|first_error| first_error.unwrap_or(RejectReason::Empty))
     }
 
     /// Parses a row as the header.
-    fn header(&self, bytes: &[u8], delimiter: u8, line: u64) -> Result<Header, RejectReason> {
-        let row = row(bytes, delimiter, line)?;
-        let fold = |text: &str| text.trim().to_lowercase();
+    fn parse_header(&self, bytes: &[u8], delimiter: u8, line: u64) -> Result<TableHeader, RejectReason> {
+        let row = split_cells(bytes, delimiter, line)?;
+        let normalise = |text: &str| text.trim().to_lowercase();
         let mut indexes = BTreeMap::new();
-        for (column, name) in &self.names {
-            let index = row.iter().position(|found| fold(found) == fold(name));
+        for (column, name) in &self.column_names {
+            let index = row.iter().position(|cell| normalise(cell) == normalise(name));
             let missing = || RejectReason::BadRow { line, column: name.clone() };
             indexes.insert(*column, index.ok_or_else(missing)?);
         }
         let mapped: Vec<usize> = indexes.values().copied().collect();
-        let other = row.iter().enumerate().filter(|(index, name)| !mapped.contains(index) && !name.trim().is_empty());
-        let other = other.take(OTHER_MAX).map(|(index, name)| (index, fold(name))).collect();
-        Ok(Header { line, delimiter, indexes, other, row })
+        let extra_columns =
+            row.iter().enumerate().filter(|(index, name)| !mapped.contains(index) && !name.trim().is_empty());
+        let extra_columns =
+            extra_columns.take(EXTRA_COLUMNS_MAX).map(|(index, name)| (index, normalise(name))).collect();
+        Ok(TableHeader { line, delimiter, indexes, extra_columns, row })
     }
 
     /// Converts a row. Returns `None` for a repeated header or an empty row. Keeps unknown words unchanged and counts
-    /// them in `unread`.
-    pub(super) fn read(
+    /// them in `unknown_words`.
+    pub(super) fn parse_row(
         &self,
-        header: &Header,
+        header: &TableHeader,
         (bytes, line): (&[u8], u64),
         received_ms: u64,
-        unread: &mut u64,
+        unknown_words: &mut u64,
     ) -> Result<Option<BadgeUse>, RejectReason> {
-        let row = row(bytes, header.delimiter, line)?;
+        let row = split_cells(bytes, header.delimiter, line)?;
         if row == header.row || row.iter().all(|field| field.trim().is_empty()) {
             return Ok(None);
         }
-        let bad = |column: Column| RejectReason::BadRow { line, column: self.names[&column].clone() };
+        let column_error =
+            |column: BadgeColumn| RejectReason::BadRow { line, column: self.column_names[&column].clone() };
         let text = |column| {
             let index = header.indexes.get(&column)?;
             row.get(*index).map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned)
         };
         let word = |column| {
             let word = text(column)?.to_lowercase();
-            Some(self.words.get(&word).cloned().unwrap_or(word))
+            Some(self.translations.get(&word).cloned().unwrap_or(word))
         };
-        let time = match (text(Column::Date), text(Column::Time)) {
+        let time = match (text(BadgeColumn::Date), text(BadgeColumn::Time)) {
             (Some(date), Some(time)) => Some(format!("{date} {time}")),
             (_, time) => time,
         };
-        let time_ms =
-            time.and_then(|time| self.times.read(&time.into(), received_ms)).ok_or_else(|| bad(Column::Time))?;
-        let direction = match word(Column::Direction).as_deref() {
+        let time_ms = time
+            .and_then(|time| self.time_parser.parse(&time.into(), received_ms))
+            .ok_or_else(|| column_error(BadgeColumn::Time))?;
+        let direction = match word(BadgeColumn::Direction).as_deref() {
             Some("in" | "entry" | "enter" | "entered") => Some(BadgeDirection::In),
             Some("out" | "exit" | "left") => Some(BadgeDirection::Out),
             _ => None,
         };
-        let outcome = match word(Column::Outcome).as_deref() {
+        let outcome = match word(BadgeColumn::Outcome).as_deref() {
             Some("granted" | "allowed" | "success" | "ok" | "yes" | "true" | "1") => Some(BadgeOutcome::Granted),
             Some("denied" | "refused" | "rejected" | "failure" | "no" | "false" | "0") => Some(BadgeOutcome::Denied),
             _ => None,
         };
-        let mut other: BTreeMap<String, String> =
-            header.other.iter().filter_map(|(index, name)| Some((name.clone(), row.get(*index)?.into()))).collect();
-        for (column, is_read) in [(Column::Direction, direction.is_some()), (Column::Outcome, outcome.is_some())] {
-            if let Some(word) = text(column).filter(|_| !is_read) {
-                other.insert(self.names[&column].to_lowercase(), word);
-                *unread += 1;
+        let mut other: BTreeMap<String, String> = header
+            .extra_columns
+            .iter()
+            .filter_map(|(index, name)| Some((name.clone(), row.get(*index)?.into())))
+            .collect();
+        for (column, is_known) in
+            [(BadgeColumn::Direction, direction.is_some()), (BadgeColumn::Outcome, outcome.is_some())]
+        {
+            if let Some(word) = text(column).filter(|_| !is_known) {
+                other.insert(self.column_names[&column].to_lowercase(), word);
+                *unknown_words += 1;
             }
         }
         let badge_use = BadgeUse {
             time_ms,
-            badge: text(Column::Badge),
-            person: text(Column::Person),
-            person_kind: word(Column::PersonKind),
-            host: text(Column::Host),
-            door: text(Column::Door),
-            site: text(Column::Site),
-            region: text(Column::Region),
+            badge: text(BadgeColumn::Badge),
+            person: text(BadgeColumn::Person),
+            person_kind: word(BadgeColumn::PersonKind),
+            host: text(BadgeColumn::Host),
+            door: text(BadgeColumn::Door),
+            site: text(BadgeColumn::Site),
+            region: text(BadgeColumn::Region),
             direction,
             outcome,
-            reason: text(Column::Reason),
+            reason: text(BadgeColumn::Reason),
             other,
         };
         if badge_use.badge.is_none() && badge_use.person.is_none() {
-            let named = if self.names.contains_key(&Column::Badge) { Column::Badge } else { Column::Person };
-            return Err(bad(named));
+            let required = if self.column_names.contains_key(&BadgeColumn::Badge) {
+                BadgeColumn::Badge
+            } else {
+                BadgeColumn::Person
+            };
+            return Err(column_error(required));
         }
         Ok(Some(badge_use))
     }
 }
 
-fn row(bytes: &[u8], delimiter: u8, line: u64) -> Result<csv::StringRecord, RejectReason> {
+fn split_cells(bytes: &[u8], delimiter: u8, line: u64) -> Result<csv::StringRecord, RejectReason> {
     let row = header::parse_cells(bytes, delimiter);
     let is_valid = (1..=COLUMNS_MAX).contains(&row.len());
     if is_valid { Ok(row) } else { Err(RejectReason::BadRow { line, column: "all".to_owned() }) }
@@ -148,7 +166,7 @@ fn row(bytes: &[u8], delimiter: u8, line: u64) -> Result<csv::StringRecord, Reje
 /// The meaning of a column, as used by rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Column {
+pub enum BadgeColumn {
     /// The time at which the door was used.
     Time,
     /// The date, if `time` contains only the time of day.
@@ -182,9 +200,9 @@ pub struct BadgeConfig {
     /// The path patterns, such as `/srv/badges/*.csv`.
     pub paths: Vec<PathBuf>,
     /// The name of each column in the file. `time` and one of `badge` and `person` are required.
-    pub columns: BTreeMap<Column, String>,
+    pub columns: BTreeMap<BadgeColumn, String>,
     /// The delimiter. If the header does not match with it, other common delimiters are tried.
-    #[serde(default = "comma")]
+    #[serde(default = "default_delimiter")]
     pub delimiter: char,
     /// The format of timestamps, as for strftime. Without it, all usual unambiguous formats are accepted.
     #[serde(default)]
@@ -193,18 +211,18 @@ pub struct BadgeConfig {
     #[serde(default)]
     pub translate: BTreeMap<String, String>,
     /// The time zone of timestamps that name none, such as `Europe/Berlin`.
-    #[serde(default = "utc")]
+    #[serde(default = "default_time_zone")]
     pub time_zone: String,
     /// The interval between checks for new data, in milliseconds.
-    #[serde(default = "file::poll_milliseconds")]
+    #[serde(default = "file::default_poll_milliseconds")]
     pub poll_milliseconds: u64,
 }
 
-fn comma() -> char {
+fn default_delimiter() -> char {
     ','
 }
 
-fn utc() -> String {
+fn default_time_zone() -> String {
     "UTC".to_owned()
 }
 
@@ -215,60 +233,66 @@ mod tests {
 
     const NOW_MS: u64 = 1_795_508_100_000;
 
-    fn parser(more: &str) -> RowParser {
+    fn test_parser(settings: &str) -> RowParser {
         let config = format!(
-            "paths = ['x.csv']\ncolumns = {{ time = 'When', person = 'Who', badge = 'No', outcome = 'Result' }}\n{more}"
+            "paths = ['x.csv']\ncolumns = {{ time = 'When', person = 'Who', badge = 'No', outcome = 'Result' }}\n{settings}"
         );
-        RowParser::of(&toml::from_str::<BadgeConfig>(&config).unwrap()).unwrap()
+        RowParser::new(&toml::from_str::<BadgeConfig>(&config).unwrap()).unwrap()
     }
 
     impl RowParser {
-        fn one(&self, header: &Header, row: &[u8]) -> Result<Option<BadgeUse>, RejectReason> {
-            self.read(header, (row, 5), NOW_MS, &mut 0)
+        fn parse_test_row(&self, header: &TableHeader, row: &[u8]) -> Result<Option<BadgeUse>, RejectReason> {
+            self.parse_row(header, (row, 5), NOW_MS, &mut 0)
         }
     }
 
     #[test]
     fn quoted_fields_and_unknown_columns_are_read() {
-        let parser = parser("");
-        let header = parser.locate(b"\xef\xbb\xbfwhen, WHO ,No,Result,Floor").unwrap();
+        let parser = test_parser("");
+        let header = parser.find_header(b"\xef\xbb\xbfwhen, WHO ,No,Result,Floor").unwrap();
         let row = b"2026-11-24 08:15:00,\"Lovelace, \"\"Ada\"\"\",7,Denied,\"3\nnorth\"";
-        let used = parser.one(&header, row).unwrap().unwrap();
-        assert_eq!(used.time_ms, 1_795_508_100_000);
-        assert_eq!((used.person.as_deref(), used.badge.as_deref()), (Some("Lovelace, \"Ada\""), Some("7")));
-        assert_eq!((used.outcome, used.other["floor"].as_str()), (Some(BadgeOutcome::Denied), "3\nnorth"));
-        assert_eq!(parser.one(&header, b"when, WHO ,No,Result,Floor").unwrap(), None);
-        assert_eq!(parser.one(&header, b", ,,,").unwrap(), None);
+        let badge_use = parser.parse_test_row(&header, row).unwrap().unwrap();
+        assert_eq!(badge_use.time_ms, 1_795_508_100_000);
+        assert_eq!((badge_use.person.as_deref(), badge_use.badge.as_deref()), (Some("Lovelace, \"Ada\""), Some("7")));
+        assert_eq!((badge_use.outcome, badge_use.other["floor"].as_str()), (Some(BadgeOutcome::Denied), "3\nnorth"));
+        assert_eq!(parser.parse_test_row(&header, b"when, WHO ,No,Result,Floor").unwrap(), None);
+        assert_eq!(parser.parse_test_row(&header, b", ,,,").unwrap(), None);
     }
 
     #[test]
-    fn a_table_begins_with_its_names_whatever_stands_above_them() {
-        let parser = parser("");
-        for (above, between) in [
+    fn header_is_found_below_any_preamble() {
+        let parser = test_parser("");
+        for (preamble, delimiter) in [
             ("", ","),
             ("sep=;\r\n", ";"),
             ("Doors, 24 November\n\n\"printed by\nann\"\n", "\t"),
             ("Use,,Person,\n", "|"),
         ] {
-            let names = ["When", "Who", "No", "Result"].join(between);
-            let header = parser.locate(format!("{above}{names}\n1,2\n").as_bytes()).unwrap();
-            assert_eq!(header.line, above.matches('\n').count() as u64 + 1, "{above}");
-            let row = ["2026-11-24 08:15:00", "M\u{fc}ller", "7", "granted"].join(between);
+            let names = ["When", "Who", "No", "Result"].join(delimiter);
+            let header = parser.find_header(format!("{preamble}{names}\n1,2\n").as_bytes()).unwrap();
+            assert_eq!(header.line, preamble.matches('\n').count() as u64 + 1, "{preamble}");
+            let row = ["2026-11-24 08:15:00", "M\u{fc}ller", "7", "granted"].join(delimiter);
             let row: Vec<u8> = row.chars().map(|character| character as u8).collect();
-            assert_eq!(parser.one(&header, &row).unwrap().unwrap().person.as_deref(), Some("M\u{fc}ller"));
+            assert_eq!(parser.parse_test_row(&header, &row).unwrap().unwrap().person.as_deref(), Some("M\u{fc}ller"));
         }
-        assert_eq!(parser.locate(b"When,Who\n").unwrap_err(), RejectReason::BadRow { line: 1, column: "No".into() });
+        assert_eq!(
+            parser.find_header(b"When,Who\n").unwrap_err(),
+            RejectReason::BadRow { line: 1, column: "No".into() }
+        );
     }
 
     #[test]
-    fn times_are_of_the_zone_unless_they_name_one() {
-        let time = |more: &str, text: &str| {
-            let parser = parser(&format!("time_zone = 'Europe/Berlin'\n{more}"));
-            let header = parser.locate(b"When,Who,No,Result").unwrap();
-            parser.one(&header, format!("{text},ann,7,granted").as_bytes()).ok().map(|used| used.unwrap().time_ms)
+    fn times_default_to_configured_zone() {
+        let time = |settings: &str, text: &str| {
+            let parser = test_parser(&format!("time_zone = 'Europe/Berlin'\n{settings}"));
+            let header = parser.find_header(b"When,Who,No,Result").unwrap();
+            parser
+                .parse_test_row(&header, format!("{text},ann,7,granted").as_bytes())
+                .ok()
+                .map(|badge_use| badge_use.unwrap().time_ms)
         };
         let format = "time_format = '%d/%m/%Y %H:%M'";
-        for (more, text, expect) in [
+        for (settings, text, expected) in [
             (format, "24/11/2026 09:15", Some(1_795_508_100_000)),
             (format, "24/13/2026 09:15", None),
             ("", "24.11.2026 09:15", Some(1_795_508_100_000)),
@@ -278,52 +302,53 @@ mod tests {
             // Either number could be the day.
             ("", "10/11/2026 09:15", None),
         ] {
-            assert_eq!(time(more, text), expect, "{text}");
+            assert_eq!(time(settings, text), expected, "{text}");
         }
     }
 
     #[test]
-    fn date_and_time_may_be_two_columns_and_words_are_those_of_the_table() {
+    fn split_date_columns_and_translations_are_read() {
         let config = "paths = ['x.csv']\ntime_format = '%d/%m/%Y %H:%M'\n\
             columns = { date = 'Datum', time = 'Zeit', person = 'Wer', outcome = 'Ergebnis', direction = 'Weg' }\n\
             translate = { 'Zutritt verweigert' = 'denied', Kommt = 'in' }";
-        let parser = RowParser::of(&toml::from_str(config).unwrap()).unwrap();
-        let header = parser.locate(b"Datum;Zeit;Wer;Ergebnis;Weg").unwrap();
-        let mut unread = 0;
-        let mut read = |row: &str| parser.read(&header, (row.as_bytes(), 5), NOW_MS, &mut unread).unwrap().unwrap();
-        let used = read("12/01/2026;09:15;ann;zutritt verweigert;kommt");
-        assert_eq!((used.time_ms, used.outcome), (1_768_209_300_000, Some(BadgeOutcome::Denied)));
-        assert_eq!(used.direction, Some(BadgeDirection::In));
-        let used = read("12/01/2026;09:15;ann;vielleicht;kommt");
-        assert_eq!((used.outcome, used.other["ergebnis"].as_str(), unread), (None, "vielleicht", 1));
+        let parser = RowParser::new(&toml::from_str(config).unwrap()).unwrap();
+        let header = parser.find_header(b"Datum;Zeit;Wer;Ergebnis;Weg").unwrap();
+        let mut unknown_words = 0;
+        let mut read =
+            |row: &str| parser.parse_row(&header, (row.as_bytes(), 5), NOW_MS, &mut unknown_words).unwrap().unwrap();
+        let badge_use = read("12/01/2026;09:15;ann;zutritt verweigert;kommt");
+        assert_eq!((badge_use.time_ms, badge_use.outcome), (1_768_209_300_000, Some(BadgeOutcome::Denied)));
+        assert_eq!(badge_use.direction, Some(BadgeDirection::In));
+        let badge_use = read("12/01/2026;09:15;ann;vielleicht;kommt");
+        assert_eq!((badge_use.outcome, badge_use.other["ergebnis"].as_str(), unknown_words), (None, "vielleicht", 1));
     }
 
     #[test]
-    fn a_bad_row_says_its_line_and_its_column() {
-        let parser = parser("");
-        let header = parser.locate(b"When,Who,No,Result").unwrap();
-        let bad = |row: &[u8], column: &str| {
-            let expect = RejectReason::BadRow { line: 5, column: column.to_owned() };
-            assert_eq!(parser.one(&header, row).unwrap_err(), expect);
+    fn invalid_row_reports_line_and_column() {
+        let parser = test_parser("");
+        let header = parser.find_header(b"When,Who,No,Result").unwrap();
+        let assert_invalid = |row: &[u8], column: &str| {
+            let expected = RejectReason::BadRow { line: 5, column: column.to_owned() };
+            assert_eq!(parser.parse_test_row(&header, row).unwrap_err(), expected);
         };
-        bad(b"yesterday,ann,7,granted", "When");
-        bad(b"2026-11-24 08:15:00,,,granted", "No");
-        bad(b"2026-11-24", "When");
+        assert_invalid(b"yesterday,ann,7,granted", "When");
+        assert_invalid(b"2026-11-24 08:15:00,,,granted", "No");
+        assert_invalid(b"2026-11-24", "When");
     }
 
     proptest! {
         #[test]
         fn arbitrary_bytes_never_panic(head: Vec<u8>, row: Vec<u8>) {
-            let parser = parser("");
-            let _ = parser.locate(&head);
-            let header = parser.locate(b"When,Who,No,Result").unwrap();
-            let _ = parser.one(&header, &row);
+            let parser = test_parser("");
+            let _ = parser.find_header(&head);
+            let header = parser.find_header(b"When,Who,No,Result").unwrap();
+            let _ = parser.parse_test_row(&header, &row);
         }
         #[test]
         fn arbitrary_times_never_panic(text in "\\PC{0,40}|[0-9:. T+-]{0,40}", format in "\\PC{0,20}|(%[a-zA-Z]){1,8}") {
             for format in [None, Some(format.as_str())] {
-                if let Ok(times) = TimeParser::new(format, "Europe/Berlin") {
-                    times.read(&text.clone().into(), NOW_MS);
+                if let Ok(time_parser) = TimeParser::new(format, "Europe/Berlin") {
+                    time_parser.parse(&text.clone().into(), NOW_MS);
                 }
             }
         }

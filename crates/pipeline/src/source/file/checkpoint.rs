@@ -17,13 +17,15 @@ const SIZE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The state of all files of one source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Checkpoint {
+pub(super) struct FileCheckpoint {
     version: u32,
     /// The time at which the checkpoint was created, in milliseconds since 1970. It is part of the streams' names, so
     /// that a new checkpoint never reuses a stream.
-    pub(super) born_ms: u64,
+    #[serde(rename = "born_ms")]
+    pub(super) created_ms: u64,
     /// The number that the next new file gets.
-    pub(super) next: u64,
+    #[serde(rename = "next")]
+    pub(super) next_number: u64,
     /// The files by number.
     pub(super) files: BTreeMap<u64, FileEntry>,
 }
@@ -38,7 +40,8 @@ pub(super) struct FileEntry {
     /// The size when the file was last checked.
     pub(super) size: u64,
     /// The position up to which all records are durable in the pipeline.
-    pub(super) place: Cursor,
+    #[serde(rename = "place")]
+    pub(super) position: FileCursor,
     /// The offsets after `position` at which joined records end because the file was idle. A source that joins nothing
     /// writes none, so earlier versions read its checkpoint.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -54,46 +57,47 @@ impl FileEntry {
 /// A position in a file, with hashes that identify the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Cursor {
+pub(crate) struct FileCursor {
     pub(super) offset: u64,
     /// The number of lines before the position.
     pub(super) lines: u64,
     /// Whether the position is inside an oversized line, whose rest is skipped.
-    pub(super) skips: bool,
+    #[serde(rename = "skips")]
+    pub(super) is_skipping: bool,
     /// The hash of the file's first bytes.
-    pub(super) head: Digest,
+    pub(super) head: ContentDigest,
     /// The hash of the bytes just before the position.
-    pub(super) tail: Digest,
+    pub(super) tail: ContentDigest,
 }
 
 /// The hash and length of a byte string.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Digest {
+pub(super) struct ContentDigest {
     pub(super) size: u64,
     hash: String,
 }
 
-impl Digest {
-    pub(super) fn of(bytes: &[u8]) -> Self {
+impl ContentDigest {
+    pub(super) fn new(bytes: &[u8]) -> Self {
         Self { size: bytes.len() as u64, hash: hex::encode(&blake3::hash(bytes).as_bytes()[..16]) }
     }
 }
 
-impl Checkpoint {
+impl FileCheckpoint {
     /// Loads a checkpoint. If there is none, creates a new one and returns `true` with it.
     pub(super) fn load(path: &Path, files: &FileCipher, now_ms: u64) -> io::Result<(Self, bool)> {
         let bytes = match std::fs::metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let new = Self { version: VERSION, born_ms: now_ms, next: 0, files: BTreeMap::new() };
-                return Ok((new, true));
+                let checkpoint = Self { version: VERSION, created_ms: now_ms, next_number: 0, files: BTreeMap::new() };
+                return Ok((checkpoint, true));
             }
             Err(error) => return Err(error),
             Ok(metadata) if metadata.len() > SIZE_BYTES_MAX => Vec::new(),
             Ok(_) => files.unseal(std::fs::read(path)?)?,
         };
         match serde_json::from_slice::<Self>(&bytes) {
-            Ok(found) if found.version == VERSION => Ok((found, false)),
+            Ok(stored) if stored.version == VERSION => Ok((stored, false)),
             _ => Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "not a checkpoint of this version: remove it, and all files are read from their beginning",
@@ -102,19 +106,19 @@ impl Checkpoint {
     }
 
     pub(super) fn store(&self, path: &Path, files: &FileCipher) -> io::Result<()> {
-        replace(path, &files.seal(serde_json::to_vec_pretty(self)?))
+        replace_file(path, &files.seal(serde_json::to_vec_pretty(self)?))
     }
 }
 
 /// Writes a file. After a crash, either the old or the new one exists completely.
-pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder)?;
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
+    let temporary = path.with_extension("new");
+    let mut file = File::create(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    std::fs::rename(&new, path)?;
+    std::fs::rename(&temporary, path)?;
     File::open(folder)?.sync_all()
 }
 
@@ -124,19 +128,27 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_is_kept_is_found_and_rubbish_is_refused() {
+    fn checkpoint_round_trips_and_rejects_garbage() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("deeper/a.checkpoint.json");
         let files = encryption::testing::file_cipher(1);
-        let (mut new, is_new) = Checkpoint::load(&path, &files, 7).unwrap();
+        let (mut checkpoint, is_new) = FileCheckpoint::load(&path, &files, 7).unwrap();
         assert!(is_new);
-        let place = Cursor { offset: 3, lines: 1, skips: false, head: Digest::of(b"a\nb"), tail: Digest::of(b"b") };
+        let position = FileCursor {
+            offset: 3,
+            lines: 1,
+            is_skipping: false,
+            head: ContentDigest::new(b"a\nb"),
+            tail: ContentDigest::new(b"b"),
+        };
         let ends = BTreeSet::from([9]);
-        new.files.insert(0, FileEntry { device: 1, inode: 2, path: "/var/log/a".into(), size: 9, place, ends });
-        new.store(&path, &files).unwrap();
-        assert_eq!(Checkpoint::load(&path, &files, 8).unwrap(), (new, false));
+        checkpoint
+            .files
+            .insert(0, FileEntry { device: 1, inode: 2, path: "/var/log/a".into(), size: 9, position, ends });
+        checkpoint.store(&path, &files).unwrap();
+        assert_eq!(FileCheckpoint::load(&path, &files, 8).unwrap(), (checkpoint, false));
         std::fs::write(&path, b"{\"version\":1,").unwrap();
-        assert!(Checkpoint::load(&path, &files, 8).unwrap_err().to_string().contains("remove it"));
+        assert!(FileCheckpoint::load(&path, &files, 8).unwrap_err().to_string().contains("remove it"));
     }
 
     proptest! {
@@ -146,7 +158,7 @@ mod tests {
             let path = folder.path().join("c");
             let files = FileCipher::plain();
             std::fs::write(&path, &bytes).unwrap();
-            let _ = Checkpoint::load(&path, &files, 8);
+            let _ = FileCheckpoint::load(&path, &files, 8);
         }
     }
 }

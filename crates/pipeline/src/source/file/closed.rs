@@ -3,7 +3,7 @@
 //! Their positions are in numbered segments on disk, each written once. Memory has only enough of each file to see
 //! that it is unchanged.
 
-use super::checkpoint::{Cursor, replace};
+use super::checkpoint::{FileCursor, replace_file};
 use encryption::FileCipher;
 use model::codec::{decode, encode};
 use serde::{Deserialize, Serialize};
@@ -15,49 +15,49 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The maximum number of closed files. Further files stay unread until some are removed.
-const CLOSED_MAX: usize = 4_000_000;
+const CLOSED_FILES_MAX: usize = 4_000_000;
 /// The number of segments that are loaded at once.
-const LOADED_MAX: usize = 32;
+const SEGMENTS_PER_LOAD_MAX: usize = 32;
 /// The time for which a missing file is remembered, since its folder may only be unmounted.
-const KEPT: Duration = Duration::from_secs(12 * 3600);
+const MISSING_FILE_RETENTION: Duration = Duration::from_secs(12 * 3600);
 
 #[derive(Serialize, Deserialize)]
-enum Segment {
-    First(Vec<ClosedFile>),
+enum ClosedSegment {
+    V1(Vec<ClosedFile>),
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct ClosedFile {
     id: u64,
-    stamp: u64,
+    change_hash: u64,
     pub(super) number: u64,
-    pub(super) place: Cursor,
+    pub(super) position: FileCursor,
 }
 
 impl ClosedFile {
-    pub(super) fn new(path: &Path, metadata: &Metadata, number: u64, place: Cursor) -> Self {
-        Self { id: id(path, metadata), stamp: stamp(place.offset, metadata), number, place }
+    pub(super) fn new(path: &Path, metadata: &Metadata, number: u64, position: FileCursor) -> Self {
+        Self { id: file_id(path, metadata), change_hash: change_hash(position.offset, metadata), number, position }
     }
 }
 
-struct Known {
-    stamp: u64,
+struct ClosedFileRef {
+    change_hash: u64,
     segment: u32,
     /// Whether the file was found since the last sweep.
     is_seen: bool,
 }
 
-pub(super) struct Closed {
+pub(super) struct ClosedFileIndex {
     folder: PathBuf,
     files: FileCipher,
-    known: BTreeMap<u64, Known>,
+    entries: BTreeMap<u64, ClosedFileRef>,
     /// The number of files that each segment is still needed for.
-    uses: BTreeMap<u32, usize>,
+    reference_counts: BTreeMap<u32, usize>,
     unloaded: BTreeSet<u32>,
-    swept: Option<Duration>,
+    last_sweep: Option<Duration>,
 }
 
-impl Closed {
+impl ClosedFileIndex {
     /// Finds the segments of a checkpoint. If the checkpoint is new, existing segments are stale and are deleted.
     pub(super) fn open(checkpoint: &Path, files: FileCipher, is_new: bool) -> io::Result<Self> {
         let folder = checkpoint.with_extension("closed");
@@ -68,15 +68,22 @@ impl Closed {
         for entry in folder.exists().then(|| std::fs::read_dir(&folder)).transpose()?.into_iter().flatten() {
             unloaded.extend(entry?.file_name().to_string_lossy().parse::<u32>().ok());
         }
-        Ok(Self { folder, files, known: BTreeMap::new(), uses: BTreeMap::new(), unloaded, swept: None })
+        Ok(Self {
+            folder,
+            files,
+            entries: BTreeMap::new(),
+            reference_counts: BTreeMap::new(),
+            unloaded,
+            last_sweep: None,
+        })
     }
 
     /// Loads some segments. Returns whether all are loaded; the index must not be queried before that.
     pub(super) fn load(&mut self) -> bool {
-        for _ in 0..LOADED_MAX {
+        for _ in 0..SEGMENTS_PER_LOAD_MAX {
             let Some(segment) = self.unloaded.pop_first() else { return true };
-            match self.read(segment) {
-                Ok(files) => self.note(segment, &files),
+            match self.read_segment(segment) {
+                Ok(files) => self.index_segment(segment, &files),
                 Err(error) => tracing::error!(%error, segment, "cannot load file positions: the files are read again"),
             }
         }
@@ -84,44 +91,44 @@ impl Closed {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.known.is_empty()
+        self.entries.is_empty()
     }
 
     /// Marks a file as seen. Returns whether it has changed since it was closed, or `None` if it never was closed.
     pub(super) fn has_changed(&mut self, path: &Path, metadata: &Metadata) -> Option<bool> {
-        let known = self.known.get_mut(&id(path, metadata))?;
-        known.is_seen = true;
-        Some(known.stamp != stamp(metadata.len(), metadata))
+        let entry = self.entries.get_mut(&file_id(path, metadata))?;
+        entry.is_seen = true;
+        Some(entry.change_hash != change_hash(metadata.len(), metadata))
     }
 
     pub(super) fn get(&self, path: &Path, metadata: &Metadata) -> io::Result<Option<ClosedFile>> {
-        let id = id(path, metadata);
-        let Some(known) = self.known.get(&id) else { return Ok(None) };
-        Ok(self.read(known.segment)?.into_iter().find(|file| file.id == id))
+        let id = file_id(path, metadata);
+        let Some(entry) = self.entries.get(&id) else { return Ok(None) };
+        Ok(self.read_segment(entry.segment)?.into_iter().find(|file| file.id == id))
     }
 
     /// Adds files durably.
     pub(super) fn add(&mut self, files: Vec<ClosedFile>) -> io::Result<()> {
-        if self.known.len() >= CLOSED_MAX {
-            return Err(io::Error::other(format!("more than {CLOSED_MAX} files match: remove old ones")));
+        if self.entries.len() >= CLOSED_FILES_MAX {
+            return Err(io::Error::other(format!("more than {CLOSED_FILES_MAX} files match: remove old ones")));
         }
-        let number = self.uses.last_key_value().map_or(0, |(last, _)| last + 1);
-        let segment = Segment::First(files);
-        replace(&self.path(number), &self.files.seal(encode(&segment)))?;
-        let Segment::First(files) = segment;
-        self.note(number, &files);
+        let number = self.reference_counts.last_key_value().map_or(0, |(last, _)| last + 1);
+        let segment = ClosedSegment::V1(files);
+        replace_file(&self.path(number), &self.files.seal(encode(&segment)))?;
+        let ClosedSegment::V1(files) = segment;
+        self.index_segment(number, &files);
         Ok(())
     }
 
     /// Forgets the files that were not seen since the last sweep, if a sweep is due or the index is full. Call it after
     /// a complete pass.
     pub(super) fn sweep(&mut self, now: Duration) {
-        if now < *self.swept.get_or_insert(now) + KEPT && self.known.len() < CLOSED_MAX {
+        if now < *self.last_sweep.get_or_insert(now) + MISSING_FILE_RETENTION && self.entries.len() < CLOSED_FILES_MAX {
             return;
         }
-        self.swept = Some(now);
-        let gone = self.known.extract_if(.., |_, known| !std::mem::take(&mut known.is_seen));
-        for segment in gone.map(|(_, known)| known.segment).collect::<Vec<_>>() {
+        self.last_sweep = Some(now);
+        let removed = self.entries.extract_if(.., |_, entry| !std::mem::take(&mut entry.is_seen));
+        for segment in removed.map(|(_, entry)| entry.segment).collect::<Vec<_>>() {
             self.release(segment);
         }
     }
@@ -130,31 +137,33 @@ impl Closed {
         self.folder.join(segment.to_string())
     }
 
-    fn read(&self, segment: u32) -> io::Result<Vec<ClosedFile>> {
+    fn read_segment(&self, segment: u32) -> io::Result<Vec<ClosedFile>> {
         let stored = std::fs::read(self.path(segment))?;
         let stored_bytes = stored.len();
         let bytes = self.files.unseal(stored)?;
-        let Segment::First(files) = decode(&bytes).map_err(io::Error::other)?;
+        let ClosedSegment::V1(files) = decode(&bytes).map_err(io::Error::other)?;
         // The segment is plaintext from before the node had a key, so it is encrypted now. After a failure, the next
         // start tries again.
         if self.files.key().is_some() && bytes.len() == stored_bytes {
-            let _ = replace(&self.path(segment), &self.files.seal(bytes));
+            let _ = replace_file(&self.path(segment), &self.files.seal(bytes));
         }
         Ok(files)
     }
 
-    fn note(&mut self, segment: u32, files: &[ClosedFile]) {
-        self.uses.insert(segment, files.len());
+    fn index_segment(&mut self, segment: u32, files: &[ClosedFile]) {
+        self.reference_counts.insert(segment, files.len());
         for file in files {
-            if let Some(before) = self.known.insert(file.id, Known { stamp: file.stamp, segment, is_seen: true }) {
-                self.release(before.segment);
+            if let Some(previous) =
+                self.entries.insert(file.id, ClosedFileRef { change_hash: file.change_hash, segment, is_seen: true })
+            {
+                self.release(previous.segment);
             }
         }
     }
 
     fn release(&mut self, segment: u32) {
-        if *self.uses.entry(segment).and_modify(|uses| *uses -= 1).or_default() == 0 {
-            self.uses.remove(&segment);
+        if *self.reference_counts.entry(segment).and_modify(|count| *count -= 1).or_default() == 0 {
+            self.reference_counts.remove(&segment);
             // If the removal fails, later segments override this one.
             let _ = std::fs::remove_file(self.path(segment));
         }
@@ -162,15 +171,15 @@ impl Closed {
 }
 
 /// Identifies a file. The inode of a closed file can be reused, so its creation time counts too, or else its path.
-fn id(path: &Path, metadata: &Metadata) -> u64 {
-    let born = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    match born.filter(|born| !born.is_zero()) {
-        Some(born) => hash(metadata.ino(), &born.as_nanos().to_le_bytes()),
+fn file_id(path: &Path, metadata: &Metadata) -> u64 {
+    let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    match created.filter(|created| !created.is_zero()) {
+        Some(created) => hash(metadata.ino(), &created.as_nanos().to_le_bytes()),
         None => hash(metadata.ino(), path.as_os_str().as_encoded_bytes()),
     }
 }
 
-fn stamp(size: u64, metadata: &Metadata) -> u64 {
+fn change_hash(size: u64, metadata: &Metadata) -> u64 {
     hash(size, [metadata.mtime(), metadata.mtime_nsec()].map(i64::to_le_bytes).as_flattened())
 }
 

@@ -18,87 +18,88 @@ const ENTRIES_MAX: usize = 10_000;
 const COPIES_MAX: usize = 4;
 
 /// One pass over the paths of some patterns, in small steps. Unlike `glob`, it never holds the listing of a folder.
-pub(super) struct Walk {
-    stack: Vec<Place>,
+pub(super) struct PatternWalk {
+    stack: Vec<WalkFrame>,
     /// Whether the other files in the folders of matching ones are found too, since rotation may have renamed them.
     with_neighbours: bool,
 }
 
-/// A path that matches the parts of a pattern before `at`.
-struct Place {
+/// A path that matches the parts of a pattern before `depth`.
+struct WalkFrame {
     path: PathBuf,
     parts: Arc<[Pattern]>,
-    at: usize,
+    depth: usize,
     entries: Option<ReadDir>,
 }
 
-pub(super) enum Step {
+pub(super) enum WalkStep {
     File { path: PathBuf, metadata: Metadata, is_match: bool },
     Failed(PathBuf, io::Error),
-    Nothing,
+    Continue,
 }
 
-impl Step {
-    fn of(path: PathBuf, is_match: bool) -> Self {
+impl WalkStep {
+    fn from_path(path: PathBuf, is_match: bool) -> Self {
         match std::fs::metadata(&path) {
             Ok(metadata) if metadata.is_file() => Self::File { path, metadata, is_match },
             Err(error) if is_match => Self::Failed(path, error),
-            _ => Self::Nothing,
+            _ => Self::Continue,
         }
     }
 }
 
-impl Walk {
+impl PatternWalk {
     pub(super) fn new(patterns: &[String], with_neighbours: bool) -> Self {
         // The patterns were checked with the settings.
         let start = |pattern: &String| {
             let parts = Path::new(pattern).iter().map(|part| Pattern::new(part.to_str()?).ok());
-            Some(Place { path: ".".into(), parts: parts.collect::<Option<_>>()?, at: 0, entries: None })
+            Some(WalkFrame { path: ".".into(), parts: parts.collect::<Option<_>>()?, depth: 0, entries: None })
         };
         Self { stack: patterns.iter().rev().filter_map(start).collect(), with_neighbours }
     }
 
-    fn visit(&mut self, Place { path, parts, at, entries }: Place) -> io::Result<Step> {
-        let Some(part) = parts.get(at) else { return Ok(Step::of(path, true)) };
-        let mut push = |path, at, entries| self.stack.push(Place { path, parts: Arc::clone(&parts), at, entries });
-        let is_deep = part.as_str() == "**";
-        let wants_all = self.with_neighbours && at + 1 == parts.len();
+    fn visit(&mut self, WalkFrame { path, parts, depth, entries }: WalkFrame) -> io::Result<WalkStep> {
+        let Some(part) = parts.get(depth) else { return Ok(WalkStep::from_path(path, true)) };
+        let mut push =
+            |path, depth, entries| self.stack.push(WalkFrame { path, parts: Arc::clone(&parts), depth, entries });
+        let is_recursive = part.as_str() == "**";
+        let lists_all = self.with_neighbours && depth + 1 == parts.len();
         let Some(mut entries) = entries else {
-            let is_wild = |part: &Pattern| part.as_str().contains(['*', '?', '[']);
+            let has_wildcard = |part: &Pattern| part.as_str().contains(['*', '?', '[']);
             // A missing file may appear later, but a missing folder is usually a typo.
-            if !parts[..at].iter().any(is_wild) && !path.try_exists()? {
+            if !parts[..depth].iter().any(has_wildcard) && !path.try_exists()? {
                 return Err(io::Error::other("there is no such folder"));
             }
-            if wants_all || is_wild(part) {
-                push(path.clone(), at, Some(std::fs::read_dir(&path)?));
+            if lists_all || has_wildcard(part) {
+                push(path.clone(), depth, Some(std::fs::read_dir(&path)?));
             } else {
-                push(path.join(part.as_str()), at + 1, None);
+                push(path.join(part.as_str()), depth + 1, None);
             }
-            if is_deep {
-                push(path, at + 1, None);
+            if is_recursive {
+                push(path, depth + 1, None);
             }
-            return Ok(Step::Nothing);
+            return Ok(WalkStep::Continue);
         };
-        let Some(entry) = entries.next().transpose()? else { return Ok(Step::Nothing) };
-        push(path, at, Some(entries));
+        let Some(entry) = entries.next().transpose()? else { return Ok(WalkStep::Continue) };
+        push(path, depth, Some(entries));
         let is_match = entry.file_name().to_str().map(|name| part.matches(name));
         match is_match {
-            Some(_) if is_deep && entry.file_type()?.is_file() => {}
-            Some(_) if is_deep => push(entry.path(), at, None),
-            Some(true) if at + 1 < parts.len() => push(entry.path(), at + 1, None),
-            Some(is_match) if is_match || wants_all => return Ok(Step::of(entry.path(), is_match)),
+            Some(_) if is_recursive && entry.file_type()?.is_file() => {}
+            Some(_) if is_recursive => push(entry.path(), depth, None),
+            Some(true) if depth + 1 < parts.len() => push(entry.path(), depth + 1, None),
+            Some(is_match) if is_match || lists_all => return Ok(WalkStep::from_path(entry.path(), is_match)),
             _ => {}
         }
-        Ok(Step::Nothing)
+        Ok(WalkStep::Continue)
     }
 }
 
-impl Iterator for Walk {
-    type Item = Step;
-    fn next(&mut self) -> Option<Step> {
-        let place = self.stack.pop()?;
-        let path = place.path.clone();
-        Some(self.visit(place).unwrap_or_else(|error| Step::Failed(path, error)))
+impl Iterator for PatternWalk {
+    type Item = WalkStep;
+    fn next(&mut self) -> Option<WalkStep> {
+        let frame = self.stack.pop()?;
+        let path = frame.path.clone();
+        Some(self.visit(frame).unwrap_or_else(|error| WalkStep::Failed(path, error)))
     }
 }
 
@@ -115,13 +116,14 @@ pub(super) fn find_copies(path: &Path) -> Vec<PathBuf> {
     let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else { return Vec::new() };
     let entries = std::fs::read_dir(folder).into_iter().flatten().take(ENTRIES_MAX).flatten();
     // Rotation adds a number or a date after the name, or before its extension.
-    let without_number = |name: &OsStr| name.to_string_lossy().replace(|one: char| "0123456789.-_".contains(one), "");
-    let alike = entries.filter(|entry| without_number(&entry.file_name()) == without_number(name));
-    let written = |entry: std::fs::DirEntry| {
+    let without_number =
+        |name: &OsStr| name.to_string_lossy().replace(|character: char| "0123456789.-_".contains(character), "");
+    let similar = entries.filter(|entry| without_number(&entry.file_name()) == without_number(name));
+    let with_mtime = |entry: std::fs::DirEntry| {
         let metadata = entry.metadata().ok().filter(Metadata::is_file)?;
         Some((metadata.modified().ok()?, entry.path()))
     };
-    let mut copies: Vec<_> = alike.filter_map(written).filter(|(_, copy)| copy != path).collect();
+    let mut copies: Vec<_> = similar.filter_map(with_mtime).filter(|(_, copy)| copy != path).collect();
     copies.sort();
     copies.into_iter().rev().take(COPIES_MAX).map(|(_, copy)| copy).collect()
 }

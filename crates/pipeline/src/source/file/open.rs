@@ -1,6 +1,6 @@
 //! One open file: its read position, and the bytes that identify it.
 
-use super::checkpoint::{Cursor, Digest};
+use super::checkpoint::{ContentDigest, FileCursor};
 use bytes::Bytes;
 use events::source::text::Encoding;
 use sheets::framing::Framing;
@@ -22,26 +22,26 @@ pub(super) const TAIL_SIZE_BYTES: usize = 64;
 pub(super) struct OpenFile {
     pub(super) file: File,
     /// The read position. It runs ahead of the durable one, `position` in the checkpoint.
-    pub(super) cursor: Cursor,
+    pub(super) cursor: FileCursor,
     /// The bytes whose hashes are in `cursor`.
     head: Vec<u8>,
     tail: Vec<u8>,
     beginning: Bytes,
     /// The size, and the time since which it has not changed.
-    pub(super) stable: (u64, Duration),
+    pub(super) size_since: (u64, Duration),
     /// The file size at which the last read found no complete record.
     pub(super) stalled_at: Option<u64>,
     /// The time since which the file has been fully read and no pattern has matched it.
-    pub(super) quiet_since: Option<Duration>,
+    pub(super) idle_since: Option<Duration>,
     /// Whether the rest of the file is returned as a record although it has no newline.
-    pub(super) flush: bool,
+    pub(super) should_flush: bool,
     /// The lines at the read position that wait for the rest of their joined record. This copy survives a truncation.
-    pub(super) held: Bytes,
+    pub(super) pending_lines: Bytes,
 }
 
 impl OpenFile {
     /// Continues a file at a position. Returns `None` if the file is not the one that the position belongs to.
-    pub(super) fn at(file: File, cursor: Cursor) -> io::Result<Option<Self>> {
+    pub(super) fn resume_at(file: File, cursor: FileCursor) -> io::Result<Option<Self>> {
         let head = cursor.head.size as usize;
         let tail = cursor.tail.size as usize;
         if head > HEAD_SIZE_BYTES || tail > TAIL_SIZE_BYTES || tail as u64 > cursor.offset {
@@ -49,32 +49,34 @@ impl OpenFile {
         }
         let head = read_at(&file, 0, head)?;
         let tail = read_at(&file, cursor.offset - tail as u64, tail)?;
-        if file.metadata()?.len() < cursor.offset || !(is_match(&head, &cursor.head) && is_match(&tail, &cursor.tail)) {
+        if file.metadata()?.len() < cursor.offset
+            || !(matches_digest(&head, &cursor.head) && matches_digest(&tail, &cursor.tail))
+        {
             return Ok(None);
         }
         let beginning = Bytes::new();
-        let stable = (0, Duration::ZERO);
+        let size_since = (0, Duration::ZERO);
         Ok(Some(Self {
             file,
             cursor,
             head,
             tail,
             beginning,
-            stable,
+            size_since,
             stalled_at: None,
-            quiet_since: None,
-            flush: false,
-            held: Bytes::new(),
+            idle_since: None,
+            should_flush: false,
+            pending_lines: Bytes::new(),
         }))
     }
 
     /// Returns whether the identifying bytes are unchanged.
     pub(super) fn is_same_file(&self) -> io::Result<bool> {
-        let before = self.cursor.offset - self.tail.len() as u64;
+        let tail_offset = self.cursor.offset - self.tail.len() as u64;
         Ok(self.file.metadata()?.len() >= self.cursor.offset
             && read_at(&self.file, 0, self.head.len())? == self.head
-            && read_at(&self.file, before, self.tail.len())? == self.tail
-            && read_at(&self.file, self.cursor.offset, self.held.len())? == self.held[..])
+            && read_at(&self.file, tail_offset, self.tail.len())? == self.tail
+            && read_at(&self.file, self.cursor.offset, self.pending_lines.len())? == self.pending_lines[..])
     }
 
     /// Returns the next of the stored ends of joined records. In UTF-16, part of a character may remain before one.
@@ -84,7 +86,7 @@ impl OpenFile {
     }
 
     /// Advances the position over bytes that were read.
-    pub(super) fn advance(&mut self, bytes: &[u8], lines: u64, skips: bool) {
+    pub(super) fn advance(&mut self, bytes: &[u8], lines: u64, is_skipping: bool) {
         let room = (HEAD_SIZE_BYTES - self.head.len()).min(bytes.len());
         // The head is a prefix of the file, so it grows only while it contains all bytes read so far.
         if self.head.len() as u64 == self.cursor.offset {
@@ -92,22 +94,22 @@ impl OpenFile {
         }
         self.tail.extend_from_slice(&bytes[bytes.len().saturating_sub(TAIL_SIZE_BYTES)..]);
         self.tail.drain(..self.tail.len().saturating_sub(TAIL_SIZE_BYTES));
-        self.cursor = Cursor {
+        self.cursor = FileCursor {
             offset: self.cursor.offset + bytes.len() as u64,
             lines: self.cursor.lines + lines,
-            skips,
-            head: Digest::of(&self.head),
-            tail: Digest::of(&self.tail),
+            is_skipping,
+            head: ContentDigest::new(&self.head),
+            tail: ContentDigest::new(&self.tail),
         };
     }
 
     /// Returns whether the file has not changed for a while although its last record has no newline.
     pub(super) fn is_flush_due(&mut self, now: Duration) -> bool {
         let size = self.file.metadata().map_or(0, |metadata| metadata.len());
-        if self.stable.0 != size {
-            self.stable = (size, now);
+        if self.size_since.0 != size {
+            self.size_since = (size, now);
         }
-        size > self.cursor.offset && now.saturating_sub(self.stable.1) >= FLUSH_AFTER
+        size > self.cursor.offset && now.saturating_sub(self.size_since.1) >= FLUSH_AFTER
     }
 
     pub(super) fn encoding(&self, next: &[u8]) -> Encoding {
@@ -127,19 +129,19 @@ impl OpenFile {
     pub(super) fn prefix(&self, encoding: Encoding, framing: Framing) -> io::Result<Bytes> {
         let tail = encoding.decode(Bytes::copy_from_slice(&self.tail));
         // There is none inside a skipped line, after a line end (in CSV also a carriage return), or at the start.
-        let is_whole = self.cursor.skips || tail.ends_with(b"\n");
-        let is_row = matches!(framing, Framing::Csv { .. }) && tail.ends_with(b"\r");
-        if is_whole || is_row || self.cursor.offset == 0 {
+        let is_at_line_start = self.cursor.is_skipping || tail.ends_with(b"\n");
+        let is_at_row_start = matches!(framing, Framing::Csv { .. }) && tail.ends_with(b"\r");
+        if is_at_line_start || is_at_row_start || self.cursor.offset == 0 {
             return Ok(Bytes::new());
         }
         let size = self.cursor.offset.min(framing.size_bytes_max().min(BEGINNING_SIZE_BYTES) as u64);
-        let before = encoding.decode(read_at(&self.file, self.cursor.offset - size, size as usize)?.into());
-        Ok(before.slice(memchr::memrchr(b'\n', &before).map_or(0, |newline| newline + 1)..))
+        let preceding = encoding.decode(read_at(&self.file, self.cursor.offset - size, size as usize)?.into());
+        Ok(preceding.slice(memchr::memrchr(b'\n', &preceding).map_or(0, |newline| newline + 1)..))
     }
 }
 
-fn is_match(bytes: &[u8], digest: &Digest) -> bool {
-    Digest::of(bytes) == *digest
+fn matches_digest(bytes: &[u8], digest: &ContentDigest) -> bool {
+    ContentDigest::new(bytes) == *digest
 }
 
 /// Reads `size` bytes from an offset, or fewer at the end of the file.

@@ -1,7 +1,7 @@
 //! The records in the bytes of one read, with their positions. Pure.
 
-use super::checkpoint::Cursor;
-use super::join::Joiner;
+use super::checkpoint::FileCursor;
+use super::join::LineJoiner;
 use bytes::Bytes;
 use events::RejectReason;
 use events::source::text::Encoding;
@@ -12,7 +12,7 @@ const RECORDS_MAX: usize = super::super::BATCH_EVENTS_MAX;
 
 /// A record and its offset in the file.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Record {
+pub(crate) struct FileRecord {
     pub(crate) offset: u64,
     /// The number of its first line, from 1.
     pub(crate) line: u64,
@@ -24,68 +24,84 @@ pub(super) struct Splitter {
     pub(super) encoding: Encoding,
     /// The number of bytes processed after decoding to UTF-8. `consumed` counts them as stored in the file (maybe
     /// UTF-16).
-    at: usize,
+    decoded_offset: usize,
     pub(super) consumed: usize,
     pub(super) lines: u64,
-    pub(super) skips: bool,
+    pub(super) is_skipping: bool,
     /// The part of the first record that was returned before.
     pub(super) prefix: Bytes,
-    pub(super) records: Vec<Record>,
+    pub(super) records: Vec<FileRecord>,
     /// The size in the file of the whole lines after `consumed` that wait for the rest of their joined record.
-    pub(super) held: usize,
+    pub(super) pending_bytes: usize,
 }
 
 impl Default for Splitter {
     fn default() -> Self {
         let encoding = Encoding::Bytes;
         let prefix = Bytes::new();
-        Self { encoding, at: 0, consumed: 0, lines: 0, skips: false, prefix, records: Vec::new(), held: 0 }
+        Self {
+            encoding,
+            decoded_offset: 0,
+            consumed: 0,
+            lines: 0,
+            is_skipping: false,
+            prefix,
+            records: Vec::new(),
+            pending_bytes: 0,
+        }
     }
 }
 
 impl Splitter {
-    pub(super) fn new(encoding: Encoding, skips: bool, prefix: Bytes) -> Self {
-        Self { encoding, skips, prefix, ..Self::default() }
+    pub(super) fn new(encoding: Encoding, is_skipping: bool, prefix: Bytes) -> Self {
+        Self { encoding, is_skipping, prefix, ..Self::default() }
     }
 
-    /// Splits decoded bytes that begin at `from`. With `is_last`, an unterminated rest is a record too.
-    pub(super) fn run(&mut self, bytes: &Bytes, framing: Framing, join: Option<&Joiner>, is_last: bool, from: &Cursor) {
-        let max = framing.size_bytes_max();
-        let too_large = RejectReason::TooLarge { limit_bytes: max as u64 };
-        while self.records.len() < RECORDS_MAX && self.at < bytes.len() {
-            let rest = &bytes[self.at..];
-            let offset = from.offset + self.consumed as u64;
-            let line = from.lines + self.lines + 1;
+    /// Splits decoded bytes that begin at `start`. With `is_last`, an unterminated rest is a record too.
+    pub(super) fn split(
+        &mut self,
+        bytes: &Bytes,
+        framing: Framing,
+        join: Option<&LineJoiner>,
+        is_last: bool,
+        start: &FileCursor,
+    ) {
+        let size_bytes_max = framing.size_bytes_max();
+        let too_large = RejectReason::TooLarge { limit_bytes: size_bytes_max as u64 };
+        while self.records.len() < RECORDS_MAX && self.decoded_offset < bytes.len() {
+            let rest = &bytes[self.decoded_offset..];
+            let offset = start.offset + self.consumed as u64;
+            let line = start.lines + self.lines + 1;
             let newline = memchr::memchr(b'\n', rest).map(|end| end + 1);
-            if self.skips {
+            if self.is_skipping {
                 self.consume(&rest[..newline.unwrap_or(rest.len())]);
-                self.skips = newline.is_none();
+                self.is_skipping = newline.is_none();
                 continue;
             }
             // `framing` finds the end of a line, CSV row or JSON object. Blank records are consumed but not returned.
-            let end = join.map_or_else(|| framing.record_end(rest), |join| join.end(rest, is_last));
+            let end = join.map_or_else(|| framing.record_end(rest), |join| join.record_end(rest, is_last));
             match end.or(is_last.then_some(rest.len())) {
                 Some(end) => {
                     let record = trim_line_end(&rest[..end]);
                     let prefix = std::mem::take(&mut self.prefix);
-                    if record.len() > max {
-                        self.records.push(Record { offset, line, bytes: Err(too_large.clone()) });
+                    if record.len() > size_bytes_max {
+                        self.records.push(FileRecord { offset, line, bytes: Err(too_large.clone()) });
                     } else if !record.iter().all(u8::is_ascii_whitespace) {
-                        let whole = || Bytes::from([&prefix, record].concat());
-                        let record = if prefix.is_empty() { bytes.slice_ref(record) } else { whole() };
-                        self.records.push(Record { offset, line, bytes: Ok(record) });
+                        let with_prefix = || Bytes::from([&prefix, record].concat());
+                        let record = if prefix.is_empty() { bytes.slice_ref(record) } else { with_prefix() };
+                        self.records.push(FileRecord { offset, line, bytes: Ok(record) });
                     }
                     self.consume(&rest[..end]);
                 }
                 // The record has no end or an unclosed quote. Only its first line is rejected.
-                None if rest.len() > max => {
-                    self.records.push(Record { offset, line, bytes: Err(too_large.clone()) });
+                None if rest.len() > size_bytes_max => {
+                    self.records.push(FileRecord { offset, line, bytes: Err(too_large.clone()) });
                     self.consume(&rest[..newline.unwrap_or(rest.len())]);
-                    self.skips = newline.is_none();
+                    self.is_skipping = newline.is_none();
                 }
                 None => {
                     let end = memchr::memrchr(b'\n', rest).filter(|_| join.is_some());
-                    self.held = end.map_or(0, |end| self.encoding.encoded_len(&rest[..=end]));
+                    self.pending_bytes = end.map_or(0, |end| self.encoding.encoded_len(&rest[..=end]));
                     return;
                 }
             }
@@ -93,7 +109,7 @@ impl Splitter {
     }
 
     fn consume(&mut self, bytes: &[u8]) {
-        self.at += bytes.len();
+        self.decoded_offset += bytes.len();
         self.consumed += self.encoding.encoded_len(bytes);
         self.lines += line_count(bytes);
     }

@@ -2,10 +2,10 @@
 //!
 //! Nothing of an index is kept: templates, policies and pipelines are confirmed and ignored.
 
-use super::super::handover::Framed;
+use super::super::batcher::FrameResult;
 use super::super::net::Peer;
-use super::intake::{Intake, Posted, Refusal, json_response};
-use super::object::{bad, with_envelope};
+use super::intake::{HttpIntake, HttpIntakeError, ReceivedRequest, json_response};
+use super::object::{reject, with_envelope};
 use events::RejectReason;
 use events::source::text;
 use hyper::body::Incoming;
@@ -18,24 +18,25 @@ use std::collections::BTreeMap;
 use tonic::body::Body;
 
 /// The version reported to shippers: the last of series 8, which those of series 7 to 9 accept.
-const VERSION: &str = "8.19.0";
+const REPORTED_VERSION: &str = "8.19.0";
 /// The maximum length of an index's name in the path, in bytes, as in Elasticsearch.
 const INDEX_BYTES_MAX: usize = 255;
 /// The APIs with which shippers prepare their indexes.
-const SETUP: [&str; 8] =
+const SETUP_APIS: [&str; 8] =
     ["_template", "_index_template", "_component_template", "_ilm", "_ingest", "_data_stream", "_alias", "_cat"];
 /// The members of an action that do not begin with an underscore.
-const OPTIONS: [&str; 6] = ["pipeline", "routing", "version", "version_type", "require_alias", "dynamic_templates"];
+const ACTION_OPTIONS: [&str; 6] =
+    ["pipeline", "routing", "version", "version_type", "require_alias", "dynamic_templates"];
 
-pub(super) enum Route {
+pub(super) enum ElasticRoute {
     /// A bulk request, with the index of its path.
     Bulk(Option<String>),
     /// A request with a fixed response.
     Handshake(Value),
 }
 
-impl Route {
-    pub(super) fn of(method: &Method, path: &str) -> Option<Self> {
+impl ElasticRoute {
+    pub(super) fn parse(method: &Method, path: &str) -> Option<Self> {
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
         let is_read = method == Method::GET || method == Method::HEAD;
         let response = match parts[..] {
@@ -47,13 +48,13 @@ impl Route {
                 "name": "holdfast",
                 "cluster_name": "holdfast",
                 "cluster_uuid": "holdfast",
-                "version": { "number": VERSION, "build_flavor": "default" },
+                "version": { "number": REPORTED_VERSION, "build_flavor": "default" },
                 "tagline": "You Know, for Search",
             }),
             ["_license"] => json!({ "license": { "uid": "holdfast", "type": "basic", "status": "active" } }),
             ["_xpack"] => json!({ "features": { "ilm": { "available": true, "enabled": true } } }),
             ["_cluster", "health"] => json!({ "cluster_name": "holdfast", "status": "green" }),
-            [api, ..] if SETUP.contains(&api) => json!({ "acknowledged": true }),
+            [api, ..] if SETUP_APIS.contains(&api) => json!({ "acknowledged": true }),
             // Every index and alias exists, so that nobody tries to create one.
             [_] if method == Method::HEAD => json!({}),
             _ => return None,
@@ -65,31 +66,31 @@ impl Route {
 /// An action of the request, or its result in the response.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Action<T> {
+enum BulkAction<T> {
     Index(T),
     Create(T),
     Update(T),
     Delete(T),
 }
 
-impl<T> Action<T> {
+impl<T> BulkAction<T> {
     fn inner(&self) -> &T {
         let (Self::Index(inner) | Self::Create(inner) | Self::Update(inner) | Self::Delete(inner)) = self;
         inner
     }
 
-    fn with<U>(&self, other: U) -> Action<U> {
+    fn with_inner<U>(&self, other: U) -> BulkAction<U> {
         match self {
-            Self::Index(_) => Action::Index(other),
-            Self::Create(_) => Action::Create(other),
-            Self::Update(_) => Action::Update(other),
-            Self::Delete(_) => Action::Delete(other),
+            Self::Index(_) => BulkAction::Index(other),
+            Self::Create(_) => BulkAction::Create(other),
+            Self::Update(_) => BulkAction::Update(other),
+            Self::Delete(_) => BulkAction::Delete(other),
         }
     }
 }
 
 #[derive(Deserialize)]
-struct Target {
+struct ActionTarget {
     #[serde(rename = "_index")]
     index: Option<String>,
     #[serde(rename = "_id")]
@@ -97,7 +98,7 @@ struct Target {
 }
 
 #[derive(Serialize)]
-struct Item {
+struct BulkItemResult {
     #[serde(rename = "_index")]
     index: String,
     #[serde(rename = "_id")]
@@ -106,11 +107,11 @@ struct Item {
     #[serde(skip_serializing_if = "Option::is_none")]
     result: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<Cause>,
+    error: Option<ErrorCause>,
 }
 
 #[derive(Serialize)]
-struct Cause {
+struct ErrorCause {
     #[serde(rename = "type")]
     kind: &'static str,
     reason: String,
@@ -118,24 +119,30 @@ struct Cause {
 
 /// The response. The order matters: Fluent Bit looks for `"errors":false,"items":[` in its beginning.
 #[derive(Serialize)]
-struct Results {
+struct BulkResponse {
     took: u64,
     errors: bool,
-    items: Vec<Action<Item>>,
+    items: Vec<BulkAction<BulkItemResult>>,
 }
 
 /// Returns whether a body begins with an action of the bulk API.
 pub fn is_bulk(body: &[u8]) -> bool {
-    let first = serde_json::Deserializer::from_slice(body).into_iter::<Action<BTreeMap<String, IgnoredAny>>>().next();
-    let is_option = |name: &String| name.starts_with('_') || OPTIONS.contains(&name.as_str());
+    let first =
+        serde_json::Deserializer::from_slice(body).into_iter::<BulkAction<BTreeMap<String, IgnoredAny>>>().next();
+    let is_option = |name: &String| name.starts_with('_') || ACTION_OPTIONS.contains(&name.as_str());
     first.and_then(Result::ok).is_some_and(|action| action.inner().keys().all(is_option))
 }
 
-pub(super) async fn respond(intake: &Intake, peer: Peer, route: Route, request: Request<Incoming>) -> Response<Body> {
-    let mut response = handle(intake, peer, route, request).await.unwrap_or_else(|refusal| {
-        let status = refusal.status();
-        let cause = Cause { kind: "request_exception", reason: refusal.to_string() };
-        intake.refuse(status, "Basic realm=\"holdfast\"", &json!({ "error": cause, "status": status.as_u16() }))
+pub(super) async fn respond(
+    intake: &HttpIntake,
+    peer: Peer,
+    route: ElasticRoute,
+    request: Request<Incoming>,
+) -> Response<Body> {
+    let mut response = handle(intake, peer, route, request).await.unwrap_or_else(|error| {
+        let status = error.status();
+        let cause = ErrorCause { kind: "request_exception", reason: error.to_string() };
+        intake.error_response(status, "Basic realm=\"holdfast\"", &json!({ "error": cause, "status": status.as_u16() }))
     });
     // Elastic's clients refuse a server without it.
     response.headers_mut().insert("x-elastic-product", HeaderValue::from_static("Elasticsearch"));
@@ -143,33 +150,37 @@ pub(super) async fn respond(intake: &Intake, peer: Peer, route: Route, request: 
 }
 
 async fn handle(
-    intake: &Intake,
+    intake: &HttpIntake,
     peer: Peer,
-    route: Route,
+    route: ElasticRoute,
     request: Request<Incoming>,
-) -> Result<Response<Body>, Refusal> {
+) -> Result<Response<Body>, HttpIntakeError> {
     intake.authorize(request.headers())?;
     let is_write = request.method() == Method::POST || request.method() == Method::PUT;
     let index = match route {
-        Route::Handshake(response) => {
+        ElasticRoute::Handshake(response) => {
             // An unread body would end the connection.
             if is_write {
-                intake.read(peer, request).await?;
+                intake.read_request(peer, request).await?;
             }
             return Ok(json_response(StatusCode::OK, &response));
         }
-        Route::Bulk(_) if !is_write => return Err(Refusal::Method),
-        Route::Bulk(index) => index,
+        ElasticRoute::Bulk(_) if !is_write => return Err(HttpIntakeError::WrongMethod),
+        ElasticRoute::Bulk(index) => index,
     };
-    let posted = intake.read(peer, request).await?;
-    let (frames, items) = split(intake, &posted, index.as_deref())?;
+    let received = intake.read_request(peer, request).await?;
+    let (frames, items) = parse_bulk_body(intake, &received, index.as_deref())?;
     let errors = frames.iter().any(Result::is_err);
-    intake.submit(&posted, index.as_deref(), frames).await?;
-    Ok(json_response(StatusCode::OK, &Results { took: 0, errors, items }))
+    intake.submit(&received, index.as_deref(), frames).await?;
+    Ok(json_response(StatusCode::OK, &BulkResponse { took: 0, errors, items }))
 }
 
-fn split(intake: &Intake, posted: &Posted, index: Option<&str>) -> Result<(Vec<Framed>, Vec<Action<Item>>), Refusal> {
-    let body = text::decode_line(&posted.body);
+fn parse_bulk_body(
+    intake: &HttpIntake,
+    received: &ReceivedRequest,
+    index: Option<&str>,
+) -> Result<(Vec<FrameResult>, Vec<BulkAction<BulkItemResult>>), HttpIntakeError> {
+    let body = text::decode_line(&received.body);
     let mut lines = (1..).zip(body.lines()).filter(|(_, line)| !line.trim().is_empty());
     let mut items = Vec::new();
     let frames = std::iter::from_fn(|| {
@@ -179,7 +190,7 @@ fn split(intake: &Intake, posted: &Posted, index: Option<&str>) -> Result<(Vec<F
             frame
         }))
     });
-    let frames = intake.collect(posted, frames)?;
+    let frames = intake.collect_frames(received, frames)?;
     Ok((frames, items))
 }
 
@@ -188,30 +199,30 @@ fn split(intake: &Intake, posted: &Posted, index: Option<&str>) -> Result<(Vec<F
 fn next_item<'a>(
     lines: &mut impl Iterator<Item = (u64, &'a str)>,
     index: Option<&str>,
-) -> Result<Option<(Framed, Action<Item>)>, Refusal> {
+) -> Result<Option<(FrameResult, BulkAction<BulkItemResult>)>, HttpIntakeError> {
     let Some((number, line)) = lines.next() else { return Ok(None) };
-    let malformed = |what: &str| Refusal::Malformed(format!("line {number}: {what}"));
-    let action: Action<Target> =
+    let malformed = |detail: &str| HttpIntakeError::Malformed(format!("line {number}: {detail}"));
+    let action: BulkAction<ActionTarget> =
         serde_json::from_str(line).map_err(|_| malformed("expected an action such as {\"index\":{}}"))?;
     let document = match action {
-        Action::Delete(_) => line,
+        BulkAction::Delete(_) => line,
         _ => lines.next().ok_or_else(|| malformed("the action has no document in the next line"))?.1,
     };
     let index = action.inner().index.as_deref().or(index);
     let id = action.inner().id.clone();
-    let (frame, error) = if matches!(action, Action::Index(_) | Action::Create(_)) {
+    let (frame, error) = if matches!(action, BulkAction::Index(_) | BulkAction::Create(_)) {
         let envelope = [("_index".to_owned(), json!(index)), ("_id".to_owned(), json!(id))];
         let frame = with_envelope(document, &Map::from_iter(envelope));
         let error = frame.as_ref().err().map(|invalid| invalid.reason.to_string());
-        (frame, error.map(|reason| Cause { kind: "document_parsing_exception", reason }))
+        (frame, error.map(|reason| ErrorCause { kind: "document_parsing_exception", reason }))
     } else {
         let reason = "events cannot be updated or deleted: send index or create".to_owned();
-        let frame = Err(bad(RejectReason::BadField { field: "index".to_owned() }, document));
-        (frame, Some(Cause { kind: "illegal_argument_exception", reason }))
+        let frame = Err(reject(RejectReason::BadField { field: "index".to_owned() }, document));
+        (frame, Some(ErrorCause { kind: "illegal_argument_exception", reason }))
     };
     let (status, result) = if error.is_some() { (400, None) } else { (201, Some("created")) };
-    let item = Item { index: index.unwrap_or_default().to_owned(), id, status, result, error };
-    Ok(Some((frame, action.with(item))))
+    let item = BulkItemResult { index: index.unwrap_or_default().to_owned(), id, status, result, error };
+    Ok(Some((frame, action.with_inner(item))))
 }
 
 #[cfg(test)]
@@ -220,7 +231,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn an_event_with_a_member_named_like_an_action_is_no_bulk_request() {
+    fn event_resembling_action_is_not_bulk() {
         assert!(is_bulk(b"{\"index\":{}}\n{}\n") && is_bulk(br#"{"create":{"_index":"a","pipeline":"p"}}"#));
         for event in [r#"{"delete":{"user":"ann"}}"#, r#"{"index":{},"a":1}"#, r#"{"index":"main"}"#, "{}", ""] {
             assert!(!is_bulk(event.as_bytes()), "{event}");

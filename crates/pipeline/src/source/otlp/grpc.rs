@@ -2,8 +2,8 @@
 
 use super::super::counters::add;
 use super::super::net::Peer;
-use super::super::web::{BadBody, Metered, Reservation};
-use super::intake::{Format, Intake, Refusal};
+use super::super::web::{BodyError, MeteredBody, Reservation};
+use super::intake::{OtlpEncoding, OtlpIntake, OtlpIntakeError};
 use bytes::{Buf as _, Bytes};
 use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
@@ -22,16 +22,16 @@ use tonic::{Code, Status};
 /// The only method.
 const PATH: &str = "/opentelemetry.proto.collector.logs.v1.LogsService/Export";
 /// The allowance for a message's frame and for compression that enlarges the message, in bytes.
-const FRAME_BYTES_MAX: usize = 64 * 1024;
+const FRAME_OVERHEAD_BYTES_MAX: usize = 64 * 1024;
 
-impl From<Refusal> for Status {
-    fn from(refusal: Refusal) -> Self {
-        Self::new(Code::from_i32(refusal.code()), refusal.to_string())
+impl From<OtlpIntakeError> for Status {
+    fn from(error: OtlpIntakeError) -> Self {
+        Self::new(Code::from_i32(error.grpc_code()), error.to_string())
     }
 }
 
 pub(super) async fn respond(
-    intake: Intake,
+    intake: OtlpIntake,
     peer: Peer,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
@@ -39,7 +39,7 @@ pub(super) async fn respond(
     let response = match request.uri().path() {
         PATH => match reserve(&intake, peer, &request) {
             Ok(reservation) => export(intake, reservation, request).await,
-            Err(refusal) => Status::from(refusal).into_http(),
+            Err(error) => Status::from(error).into_http(),
         },
         _ => Status::unimplemented(format!("unknown method: use {PATH}")).into_http(),
     };
@@ -52,8 +52,8 @@ pub(super) async fn respond(
 
 /// Reserves memory for a request. A compressed message reserves the maximum size before it is read, because its real
 /// size is known only after decompression.
-fn reserve(intake: &Intake, peer: Peer, request: &Request<Incoming>) -> Result<Reservation, Refusal> {
-    let busy = |_| Refusal::BadBody(BadBody::Busy);
+fn reserve(intake: &OtlpIntake, peer: Peer, request: &Request<Incoming>) -> Result<Reservation, OtlpIntakeError> {
+    let busy = |_| OtlpIntakeError::Body(BodyError::Busy);
     let mut reservation = intake.budget.reserve(peer).map_err(busy)?;
     if request.headers().get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {
         reservation.grow(intake.body_size_bytes_max).map_err(busy)?;
@@ -61,23 +61,23 @@ fn reserve(intake: &Intake, peer: Peer, request: &Request<Incoming>) -> Result<R
     Ok(reservation)
 }
 
-async fn export(intake: Intake, reservation: Reservation, request: Request<Incoming>) -> Response<Body> {
+async fn export(intake: OtlpIntake, reservation: Reservation, request: Request<Incoming>) -> Response<Body> {
     let limit = intake.body_size_bytes_max;
     let reservation = Arc::new(Mutex::new(reservation));
     let request = request.map(|body| {
-        let metered = Metered::new(body, limit + FRAME_BYTES_MAX, &reservation);
-        metered.map_err(|error| Status::from(Refusal::BadBody(error)))
+        let metered = MeteredBody::new(body, limit + FRAME_OVERHEAD_BYTES_MAX, &reservation);
+        metered.map_err(|error| Status::from(OtlpIntakeError::Body(error)))
     });
     let mut grpc = Grpc::new(RawCodec).max_decoding_message_size(limit).accept_compressed(CompressionEncoding::Gzip);
-    grpc.unary(Export { intake, reservation }, request).await
+    grpc.unary(ExportService { intake, reservation }, request).await
 }
 
-struct Export {
-    intake: Intake,
+struct ExportService {
+    intake: OtlpIntake,
     reservation: Arc<Mutex<Reservation>>,
 }
 
-impl UnaryService<Bytes> for Export {
+impl UnaryService<Bytes> for ExportService {
     type Response = ExportLogsServiceResponse;
     type Future = BoxFuture<'static, Result<tonic::Response<ExportLogsServiceResponse>, Status>>;
 
@@ -85,7 +85,7 @@ impl UnaryService<Bytes> for Export {
         let intake = self.intake.clone();
         let reservation = Arc::clone(&self.reservation);
         Box::pin(async move {
-            let response = intake.take(Format::Protobuf, request.into_inner(), &reservation).await?;
+            let response = intake.submit(OtlpEncoding::Protobuf, request.into_inner(), &reservation).await?;
             Ok(tonic::Response::new(response))
         })
     }
@@ -110,15 +110,15 @@ impl Codec for RawCodec {
 impl Encoder for RawCodec {
     type Item = ExportLogsServiceResponse;
     type Error = Status;
-    fn encode(&mut self, response: ExportLogsServiceResponse, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        response.encode(to).map_err(|error| Status::internal(error.to_string()))
+    fn encode(&mut self, response: ExportLogsServiceResponse, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        response.encode(buffer).map_err(|error| Status::internal(error.to_string()))
     }
 }
 
 impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
-    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(from.copy_to_bytes(from.remaining())))
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
 }

@@ -5,8 +5,8 @@
 
 use super::super::counters::add;
 use super::super::net::Peer;
-use super::super::web::{BadBody, read};
-use super::intake::{Format, Intake, PATH, Refusal};
+use super::super::web::{BodyError, read_body};
+use super::intake::{OtlpEncoding, OtlpIntake, OtlpIntakeError, PATH};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -20,24 +20,26 @@ use std::sync::Arc;
 use tonic::body::Body;
 
 /// The value of `Retry-After` in responses to temporary errors, in seconds.
-const RETRY_SECONDS: &str = "5";
+const RETRY_AFTER_SECONDS: &str = "5";
 
-impl Refusal {
+impl OtlpIntakeError {
     fn status(&self) -> StatusCode {
         match self {
-            Self::Path => StatusCode::NOT_FOUND,
-            Self::Method => StatusCode::METHOD_NOT_ALLOWED,
-            Self::Format | Self::Encoding => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            Self::TooMuch(_) | Self::TooMany(_) | Self::BadBody(BadBody::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
-            Self::BadBody(BadBody::Aborted | BadBody::NotGzip) | Self::Malformed => StatusCode::BAD_REQUEST,
-            Self::BadBody(BadBody::Busy | BadBody::Slow) | Self::NotDurable(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Self::UnknownPath => StatusCode::NOT_FOUND,
+            Self::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
+            Self::UnsupportedFormat | Self::UnsupportedEncoding => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            Self::TooMuchMemory(_) | Self::TooManyRecords(_) | Self::Body(BodyError::TooLarge(_)) => {
+                StatusCode::PAYLOAD_TOO_LARGE
+            }
+            Self::Body(BodyError::Aborted | BodyError::NotGzip) | Self::Malformed => StatusCode::BAD_REQUEST,
+            Self::Body(BodyError::Busy | BodyError::TimedOut) | Self::NotDurable(_) => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 }
 
 /// The type `google.rpc.Status`, which the specification requires for errors.
 #[derive(Clone, PartialEq, Message, Serialize)]
-struct Refused {
+struct RpcStatus {
     #[prost(int32, tag = "1")]
     code: i32,
     #[prost(string, tag = "2")]
@@ -45,23 +47,23 @@ struct Refused {
 }
 
 pub(super) async fn respond(
-    intake: Intake,
+    intake: OtlpIntake,
     peer: Peer,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let format = format(&request);
+    let format = request_format(&request);
     let response = match handle(&intake, peer, request, format).await {
         Ok(response) => response,
-        Err(refusal) => {
+        Err(error) => {
             add(&intake.batcher.counters.refused, 1);
-            let refused = Refused { code: refusal.code(), message: refusal.to_string() };
-            let mut response = build_response(format.unwrap_or(Format::Json), &refused);
-            *response.status_mut() = refusal.status();
+            let rpc_status = RpcStatus { code: error.grpc_code(), message: error.to_string() };
+            let mut response = build_response(format.unwrap_or(OtlpEncoding::Json), &rpc_status);
+            *response.status_mut() = error.status();
             let mut set_header =
                 |name: HeaderName, value| response.headers_mut().insert(name, http::HeaderValue::from_static(value));
-            match refusal.status() {
+            match error.status() {
                 StatusCode::METHOD_NOT_ALLOWED => drop(set_header(ALLOW, "POST")),
-                StatusCode::SERVICE_UNAVAILABLE => drop(set_header(RETRY_AFTER, RETRY_SECONDS)),
+                StatusCode::SERVICE_UNAVAILABLE => drop(set_header(RETRY_AFTER, RETRY_AFTER_SECONDS)),
                 _ => {}
             }
             response
@@ -70,45 +72,45 @@ pub(super) async fn respond(
     Ok(response)
 }
 
-fn format(request: &Request<Incoming>) -> Option<Format> {
-    let kind = request.headers().get(CONTENT_TYPE)?.to_str().ok()?.split(';').next()?.trim();
-    match kind {
-        "application/x-protobuf" => Some(Format::Protobuf),
-        "application/json" => Some(Format::Json),
+fn request_format(request: &Request<Incoming>) -> Option<OtlpEncoding> {
+    let content_type = request.headers().get(CONTENT_TYPE)?.to_str().ok()?.split(';').next()?.trim();
+    match content_type {
+        "application/x-protobuf" => Some(OtlpEncoding::Protobuf),
+        "application/json" => Some(OtlpEncoding::Json),
         _ => None,
     }
 }
 
 async fn handle(
-    intake: &Intake,
+    intake: &OtlpIntake,
     peer: Peer,
     request: Request<Incoming>,
-    format: Option<Format>,
-) -> Result<Response<Body>, Refusal> {
+    format: Option<OtlpEncoding>,
+) -> Result<Response<Body>, OtlpIntakeError> {
     if request.uri().path() != PATH {
-        return Err(Refusal::Path);
+        return Err(OtlpIntakeError::UnknownPath);
     }
     if request.method() != Method::POST {
-        return Err(Refusal::Method);
+        return Err(OtlpIntakeError::WrongMethod);
     }
-    let format = format.ok_or(Refusal::Format)?;
+    let format = format.ok_or(OtlpIntakeError::UnsupportedFormat)?;
     let is_gzip = match request.headers().get(CONTENT_ENCODING).map(|value| value.as_bytes()) {
         None | Some(b"identity") => false,
         Some(b"gzip") => true,
-        Some(_) => return Err(Refusal::Encoding),
+        Some(_) => return Err(OtlpIntakeError::UnsupportedEncoding),
     };
-    let reservation = intake.budget.reserve(peer).map_err(BadBody::from)?;
+    let reservation = intake.budget.reserve(peer).map_err(BodyError::from)?;
     let reservation = Arc::new(Mutex::new(reservation));
-    let body = read(request.into_body(), is_gzip, intake.body_size_bytes_max, &reservation).await?;
-    Ok(build_response(format, &intake.take(format, body, &reservation).await?))
+    let body = read_body(request.into_body(), is_gzip, intake.body_size_bytes_max, &reservation).await?;
+    Ok(build_response(format, &intake.submit(format, body, &reservation).await?))
 }
 
-fn build_response(format: Format, response: &(impl Message + Serialize)) -> Response<Body> {
-    let (kind, body) = match format {
-        Format::Protobuf => ("application/x-protobuf", response.encode_to_vec()),
-        Format::Json => ("application/json", serde_json::to_vec(response).unwrap_or_default()),
+fn build_response(format: OtlpEncoding, response: &(impl Message + Serialize)) -> Response<Body> {
+    let (content_type, body) = match format {
+        OtlpEncoding::Protobuf => ("application/x-protobuf", response.encode_to_vec()),
+        OtlpEncoding::Json => ("application/json", serde_json::to_vec(response).unwrap_or_default()),
     };
     let mut response = Response::new(Body::new(Full::new(Bytes::from(body))));
-    response.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(kind));
+    response.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static(content_type));
     response
 }

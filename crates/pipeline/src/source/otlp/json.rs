@@ -8,9 +8,9 @@ use opentelemetry_proto::tonic::logs::v1::SeverityNumber;
 use serde_json::{Map, Value, json};
 
 /// The lists of attributes, whose elements need a key, even an empty one.
-const ATTRIBUTES: [&str; 2] = ["attributes", "values"];
+const ATTRIBUTE_LISTS: [&str; 2] = ["attributes", "values"];
 /// The numbers that may be written as strings.
-const NUMBERS: [&str; 3] = ["droppedAttributesCount", "flags", "severityNumber"];
+const NUMERIC_FIELDS: [&str; 3] = ["droppedAttributesCount", "flags", "severityNumber"];
 
 /// Decodes a request.
 ///
@@ -66,13 +66,13 @@ fn fill_field(name: &str, value: &mut Value) {
             let defaults = json!({ "schemaUrl": "", "type": "", "idKeys": [], "descriptionKeys": [] });
             references.iter_mut().for_each(|reference| fill(reference, defaults.clone()));
         }
-        (name, Value::Array(pairs)) if ATTRIBUTES.contains(&name) => {
+        (name, Value::Array(pairs)) if ATTRIBUTE_LISTS.contains(&name) => {
             let is_pair = |pair: &&mut Value| pair.get("value").is_some();
             pairs.iter_mut().filter(is_pair).for_each(|pair| fill(pair, json!({ "key": "" })));
         }
-        (name, Value::String(text)) if NUMBERS.contains(&name) => {
-            let named = || SeverityNumber::from_str_name(text).map(|number| number as i64);
-            if let Some(number) = text.parse().ok().or_else(named) {
+        (name, Value::String(text)) if NUMERIC_FIELDS.contains(&name) => {
+            let by_name = || SeverityNumber::from_str_name(text).map(|number| number as i64);
+            if let Some(number) = text.parse().ok().or_else(by_name) {
                 *value = number.into();
             }
         }
@@ -85,31 +85,31 @@ mod tests {
     use super::*;
 
     /// Returns the only record of a request as the line that is passed on.
-    fn line(record: &str) -> Value {
+    fn decode_single_record(record: &str) -> Value {
         let body = format!(
             r#"{{"resourceLogs":[{{"resource":{{"attributes":null,"entityRefs":[{{"type":"host","idKeys":["host.id"]}}]}},
             "scopeLogs":[{{"logRecords":[{record}]}}]}}]}}"#
         );
         let request = decode(body.as_bytes()).unwrap();
-        let lines = super::super::record::lines(&request, 1 << 20);
+        let lines = super::super::record::to_lines(&request, 1 << 20);
         serde_json::from_slice::<Value>(lines[0].as_ref().unwrap()).unwrap()
     }
 
     #[test]
-    fn what_protobuf_leaves_out_need_not_be_there() {
-        let line = line(
+    fn default_valued_fields_may_be_omitted() {
+        let line = decode_single_record(
             r#"{"timeUnixNano":"1781489099000000000","severityNumber":"SEVERITY_NUMBER_ERROR","body":{"arrayValue":{}},
                 "attributes":[{"key":"groups","value":{"arrayValue":{}}},{"key":"more","value":{"kvlistValue":{}}},
                 {"key":"load","value":{"doubleValue":"NaN"}},{"key":"half","value":{"doubleValue":"0.5"}},
                 {"key":"none","value":null},{"key":"user","value":{"stringValue":"ann"}}]}"#,
         );
-        let expect = json!({"groups": [], "more": {}, "load": "NaN", "half": 0.5, "none": null, "user": "ann"});
-        assert_eq!((&line["attributes"], &line["body"]), (&expect, &json!([])));
+        let expected = json!({"groups": [], "more": {}, "load": "NaN", "half": 0.5, "none": null, "user": "ann"});
+        assert_eq!((&line["attributes"], &line["body"]), (&expected, &json!([])));
         assert_eq!(line["severity_number"], 17);
     }
 
     #[test]
-    fn what_is_no_request_is_refused() {
+    fn malformed_request_is_rejected() {
         for body in
             ["", "[]x", "7", r#"{"resourceLogs":7}"#, r#"{"resourceLogs":[{"scopeLogs":[{"logRecords":[7]}]}]}"#]
         {

@@ -2,7 +2,7 @@
 //!
 //! Pure. Equal records give equal lines, so that duplicates can be detected. The content is validated later.
 
-use super::super::handover::{BadFrame, Framed};
+use super::super::batcher::{FrameResult, RejectedFrame};
 use events::RejectReason;
 use events::event::RAW_SIZE_BYTES_MAX;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::logs::v1::LogRecord;
 use serde_json::{Map, Value};
 
 /// Returns the lines of a request's records. Rejects those that exceed a total of `size_bytes_max`.
-pub(super) fn lines(request: &ExportLogsServiceRequest, size_bytes_max: usize) -> Vec<Framed> {
+pub(super) fn to_lines(request: &ExportLogsServiceRequest, size_bytes_max: usize) -> Vec<FrameResult> {
     let mut lines = Vec::new();
     let mut remaining = size_bytes_max;
     for group in &request.resource_logs {
@@ -32,13 +32,13 @@ pub(super) fn lines(request: &ExportLogsServiceRequest, size_bytes_max: usize) -
                 let limit = RAW_SIZE_BYTES_MAX.min(remaining);
                 let too_large = RejectReason::TooLarge { limit_bytes: limit as u64 };
                 // If the shared part alone is too large, the line is only needed as a sample for the dead letter.
-                let line = if shared.len() > limit { line(record, "{}") } else { line(record, &shared) };
+                let line = if shared.len() > limit { format_line(record, "{}") } else { format_line(record, &shared) };
                 lines.push(match shared.len() <= limit && line.len() <= limit {
                     true => {
                         remaining -= line.len();
                         Ok(line.into())
                     }
-                    false => Err(BadFrame::of(too_large, &line.into())),
+                    false => Err(RejectedFrame::new(too_large, &line.into())),
                 });
             }
         }
@@ -47,7 +47,7 @@ pub(super) fn lines(request: &ExportLogsServiceRequest, size_bytes_max: usize) -
 }
 
 /// Merges a record with the object that its group shares.
-fn line(record: &LogRecord, shared: &str) -> String {
+fn format_line(record: &LogRecord, shared: &str) -> String {
     let mut fields = Map::new();
     for (name, number) in [
         ("time_unix_nano", record.time_unix_nano),
@@ -63,15 +63,15 @@ fn line(record: &LogRecord, shared: &str) -> String {
     insert_text(&mut fields, "trace_id", &hex::encode(&record.trace_id));
     insert_text(&mut fields, "span_id", &hex::encode(&record.span_id));
     if let Some(body) = &record.body {
-        fields.insert("body".to_owned(), value(body));
+        fields.insert("body".to_owned(), to_json(body));
     }
     insert_object(&mut fields, "attributes", to_map(&record.attributes));
-    let own = Value::Object(fields).to_string();
+    let record_json = Value::Object(fields).to_string();
     // Joins the texts of two JSON objects: `{a}` and `{b}` give `{a,b}`.
-    match (own.as_str(), shared) {
-        (own, "{}") => own.to_owned(),
+    match (record_json.as_str(), shared) {
+        (record_json, "{}") => record_json.to_owned(),
         ("{}", shared) => shared.to_owned(),
-        (own, shared) => format!("{},{}", &own[..own.len() - 1], &shared[1..]),
+        (record_json, shared) => format!("{},{}", &record_json[..record_json.len() - 1], &shared[1..]),
     }
 }
 
@@ -89,14 +89,14 @@ fn insert_object(fields: &mut Map<String, Value>, name: &str, value: Map<String,
 
 fn to_map(attributes: &[KeyValue]) -> Map<String, Value> {
     let pair = |attribute: &KeyValue| {
-        let value = attribute.value.as_ref().map_or(Value::Null, value);
+        let value = attribute.value.as_ref().map_or(Value::Null, to_json);
         (attribute.key.clone(), value)
     };
     attributes.iter().map(pair).collect()
 }
 
 /// Converts a value into JSON. The decoders limit its nesting (100 in protobuf, 128 in JSON).
-fn value(any: &AnyValue) -> Value {
+fn to_json(any: &AnyValue) -> Value {
     match &any.value {
         None => Value::Null,
         Some(any_value::Value::StringValue(text)) => text.as_str().into(),
@@ -104,7 +104,7 @@ fn value(any: &AnyValue) -> Value {
         Some(any_value::Value::IntValue(number)) => (*number).into(),
         // NaN and infinity become null, because JSON cannot express them.
         Some(any_value::Value::DoubleValue(number)) => (*number).into(),
-        Some(any_value::Value::ArrayValue(array)) => array.values.iter().map(value).collect(),
+        Some(any_value::Value::ArrayValue(array)) => array.values.iter().map(to_json).collect(),
         Some(any_value::Value::KvlistValue(list)) => Value::Object(to_map(&list.values)),
         Some(any_value::Value::BytesValue(bytes)) => hex::encode(bytes).into(),
         // Only profiles use tables of strings.
@@ -135,18 +135,18 @@ mod tests {
     }
 
     #[test]
-    fn a_record_carries_its_resource_and_is_normalised() {
+    fn line_includes_record_and_resource() {
         let record = LogRecord {
             time_unix_nano: 1_795_467_600_000_000_001,
             severity_number: 9,
             attributes: vec![attribute("user.name", "ann")],
             ..LogRecord::default()
         };
-        let lines = lines(&request(vec![attribute("host.name", "h1")], vec![record, LogRecord::default()]), 1 << 20);
+        let lines = to_lines(&request(vec![attribute("host.name", "h1")], vec![record, LogRecord::default()]), 1 << 20);
         // Parsed, so that the order of fields does not matter.
-        let read = |line: &Result<Bytes, _>| serde_json::from_slice::<Value>(line.as_ref().ok()?).ok();
+        let parse = |line: &Result<Bytes, _>| serde_json::from_slice::<Value>(line.as_ref().ok()?).ok();
         assert_eq!(
-            lines.iter().map(read).collect::<Vec<_>>(),
+            lines.iter().map(parse).collect::<Vec<_>>(),
             [
                 Some(json!({"attributes": {"user.name": "ann"}, "severity_number": 9,
                     "time_unix_nano": 1_795_467_600_000_000_001_u64, "resource": {"host.name": "h1"}})),
@@ -156,9 +156,9 @@ mod tests {
     }
 
     #[test]
-    fn a_large_resource_is_not_multiplied_without_bound() {
+    fn repeated_resource_respects_size_limit() {
         let resource = vec![attribute("a", &"x".repeat(1_000))];
-        let lines = lines(&request(resource, vec![LogRecord::default(); 100]), 10_240);
+        let lines = to_lines(&request(resource, vec![LogRecord::default(); 100]), 10_240);
         assert_eq!(lines.iter().filter(|line| line.is_ok()).count(), 10);
         assert!(lines.iter().flatten().map(Bytes::len).sum::<usize>() <= 10_240);
     }
@@ -167,21 +167,21 @@ mod tests {
         #[test]
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             if let Ok(request) = ExportLogsServiceRequest::decode(bytes.as_slice()) {
-                lines(&request, 1 << 20);
+                to_lines(&request, 1 << 20);
             }
             if let Ok(request) = serde_json::from_slice::<ExportLogsServiceRequest>(&bytes) {
-                lines(&request, 1 << 20);
+                to_lines(&request, 1 << 20);
             }
         }
         #[test]
-        fn bytes_near_a_request_never_panic(at: prop::sample::Index, byte: u8) {
+        fn mutated_request_never_panics(index: prop::sample::Index, byte: u8) {
             let mut record = LogRecord { attributes: vec![attribute("a", "b"); 3], ..LogRecord::default() };
             record.body = attribute("", "x").value;
             let mut bytes = request(vec![attribute("h", "i")], vec![record; 3]).encode_to_vec();
-            let at = at.index(bytes.len());
-            bytes[at] = byte;
+            let index = index.index(bytes.len());
+            bytes[index] = byte;
             if let Ok(request) = ExportLogsServiceRequest::decode(bytes.as_slice()) {
-                for line in lines(&request, 1 << 20) {
+                for line in to_lines(&request, 1 << 20) {
                     let line: Value = serde_json::from_slice(&line.unwrap()).unwrap();
                     prop_assert!(line.is_object());
                 }

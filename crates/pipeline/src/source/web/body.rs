@@ -1,8 +1,8 @@
 //! Request bodies: read within limits of time and size, and charged to the sender's memory budget.
 
-use super::READ_TIME_MAX;
-use super::budget::{Exhausted, Reservation};
-use crate::resource::Invalid;
+use super::READ_TIMEOUT;
+use super::budget::{BudgetExhaustedError, Reservation};
+use crate::resource::SettingError;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -15,32 +15,32 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 
 /// The default limit for the size of a request after decompression, in bytes.
-pub const BODY_SIZE_BYTES: usize = 4 * 1024 * 1024;
+pub const BODY_SIZE_BYTES_DEFAULT: usize = 4 * 1024 * 1024;
 /// The largest size limit that the topology file may set, in bytes.
 pub const BODY_SIZE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The time limit for reading a whole body, even if it arrives steadily.
-const BODY_TIME_MAX: Duration = Duration::from_secs(300);
+const BODY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The smallest size limit that the topology file may set, in bytes.
 const BODY_SIZE_BYTES_MIN: usize = 1024;
 
-pub(in super::super) fn body_size_bytes_max() -> usize {
-    BODY_SIZE_BYTES
+pub(in super::super) fn default_body_size_bytes_max() -> usize {
+    BODY_SIZE_BYTES_DEFAULT
 }
 
 /// Returns the error if the size limit of a request is out of range.
-pub(in super::super) fn body_problem(body_size_bytes_max: usize) -> Option<Invalid> {
-    let fits = (BODY_SIZE_BYTES_MIN..=BODY_SIZE_BYTES_MAX).contains(&body_size_bytes_max);
+pub(in super::super) fn validate_body_size(body_size_bytes_max: usize) -> Option<SettingError> {
+    let is_valid = (BODY_SIZE_BYTES_MIN..=BODY_SIZE_BYTES_MAX).contains(&body_size_bytes_max);
     let advice = format!("write a number from {BODY_SIZE_BYTES_MIN} to {BODY_SIZE_BYTES_MAX}");
-    (!fits).then(|| Invalid::new("body_size_bytes_max", advice))
+    (!is_valid).then(|| SettingError::new("body_size_bytes_max", advice))
 }
 
 /// The reason why a body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(in super::super) enum BadBody {
+pub(in super::super) enum BodyError {
     #[error("the body is larger than {0} bytes")]
     TooLarge(usize),
     #[error("timed out reading the body")]
-    Slow,
+    TimedOut,
     #[error("too many concurrent requests: send it again")]
     Busy,
     #[error("the body is incomplete")]
@@ -49,52 +49,61 @@ pub(in super::super) enum BadBody {
     NotGzip,
 }
 
-impl From<Exhausted> for BadBody {
-    fn from(_: Exhausted) -> Self {
+impl From<BudgetExhaustedError> for BodyError {
+    fn from(_: BudgetExhaustedError) -> Self {
         Self::Busy
     }
 }
 
 /// A body with limits for its size and time.
-pub(in super::super) struct Metered {
+pub(in super::super) struct MeteredBody {
     body: Incoming,
-    left: usize,
+    remaining: usize,
     limit: usize,
     /// The deadline for the next frame. It is never later than that of the whole body.
-    until: Pin<Box<Sleep>>,
-    end: Instant,
+    frame_deadline: Pin<Box<Sleep>>,
+    body_deadline: Instant,
     reservation: Arc<Mutex<Reservation>>,
 }
 
-impl Metered {
+impl MeteredBody {
     /// Creates a body of at most `limit` bytes, charged to a reservation.
-    pub(in super::super) fn new(body: Incoming, limit: usize, memory: &Arc<Mutex<Reservation>>) -> Self {
-        let until = Box::pin(tokio::time::sleep(READ_TIME_MAX));
-        Self { body, left: limit, limit, until, end: Instant::now() + BODY_TIME_MAX, reservation: Arc::clone(memory) }
+    pub(in super::super) fn new(body: Incoming, limit: usize, reservation: &Arc<Mutex<Reservation>>) -> Self {
+        let frame_deadline = Box::pin(tokio::time::sleep(READ_TIMEOUT));
+        Self {
+            body,
+            remaining: limit,
+            limit,
+            frame_deadline,
+            body_deadline: Instant::now() + BODY_TIMEOUT,
+            reservation: Arc::clone(reservation),
+        }
     }
 }
 
-impl Body for Metered {
+impl Body for MeteredBody {
     type Data = Bytes;
-    type Error = BadBody;
+    type Error = BodyError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BadBody>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let frame = match Pin::new(&mut self.body).poll_frame(cx) {
-            Poll::Pending if self.until.as_mut().poll(cx).is_ready() => return Poll::Ready(Some(Err(BadBody::Slow))),
+            Poll::Pending if self.frame_deadline.as_mut().poll(cx).is_ready() => {
+                return Poll::Ready(Some(Err(BodyError::TimedOut)));
+            }
             Poll::Pending => return Poll::Pending,
             Poll::Ready(None) => return Poll::Ready(None),
-            Poll::Ready(Some(Err(_))) => return Poll::Ready(Some(Err(BadBody::Aborted))),
+            Poll::Ready(Some(Err(_))) => return Poll::Ready(Some(Err(BodyError::Aborted))),
             Poll::Ready(Some(Ok(frame))) => frame,
         };
         let size = frame.data_ref().map_or(0, Bytes::len);
-        let Some(left) = self.left.checked_sub(size) else {
-            return Poll::Ready(Some(Err(BadBody::TooLarge(self.limit))));
+        let Some(remaining) = self.remaining.checked_sub(size) else {
+            return Poll::Ready(Some(Err(BodyError::TooLarge(self.limit))));
         };
-        self.left = left;
-        let until = (Instant::now() + READ_TIME_MAX).min(self.end);
-        self.until.as_mut().reset(until);
+        self.remaining = remaining;
+        let frame_deadline = (Instant::now() + READ_TIMEOUT).min(self.body_deadline);
+        self.frame_deadline.as_mut().reset(frame_deadline);
         let reserved = self.reservation.lock().grow(size);
-        Poll::Ready(Some(reserved.map(|()| frame).map_err(BadBody::from)))
+        Poll::Ready(Some(reserved.map(|()| frame).map_err(BodyError::from)))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -107,16 +116,16 @@ impl Body for Metered {
 }
 
 /// Reads a whole body, decompresses it if necessary, and limits both sizes.
-pub(in super::super) async fn read(
+pub(in super::super) async fn read_body(
     body: Incoming,
     is_gzip: bool,
     limit: usize,
     reservation: &Arc<Mutex<Reservation>>,
-) -> Result<Bytes, BadBody> {
+) -> Result<Bytes, BodyError> {
     if body.size_hint().lower() > limit as u64 {
-        return Err(BadBody::TooLarge(limit));
+        return Err(BodyError::TooLarge(limit));
     }
-    let bytes = Metered::new(body, limit, reservation).collect().await?.to_bytes();
+    let bytes = MeteredBody::new(body, limit, reservation).collect().await?.to_bytes();
     if !is_gzip {
         return Ok(bytes);
     }
@@ -128,11 +137,11 @@ pub(in super::super) async fn read(
 }
 
 /// Decompresses a body of at most `limit` bytes.
-fn gunzip(body: &[u8], limit: usize) -> Result<Vec<u8>, BadBody> {
+fn gunzip(body: &[u8], limit: usize) -> Result<Vec<u8>, BodyError> {
     let mut bytes = Vec::new();
     let mut reader = flate2::read::MultiGzDecoder::new(body).take(limit as u64 + 1);
-    reader.read_to_end(&mut bytes).map_err(|_| BadBody::NotGzip)?;
-    if bytes.len() > limit { Err(BadBody::TooLarge(limit)) } else { Ok(bytes) }
+    reader.read_to_end(&mut bytes).map_err(|_| BodyError::NotGzip)?;
+    if bytes.len() > limit { Err(BodyError::TooLarge(limit)) } else { Ok(bytes) }
 }
 
 #[cfg(test)]
@@ -148,10 +157,10 @@ mod tests {
     }
 
     #[test]
-    fn a_bomb_is_refused_before_it_goes_off() {
+    fn gzip_bomb_is_rejected_at_limit() {
         let bomb = gzip(&vec![0; 64 << 20]);
         assert!(bomb.len() < 100_000);
-        assert_eq!(gunzip(&bomb, 1 << 20), Err(BadBody::TooLarge(1 << 20)));
+        assert_eq!(gunzip(&bomb, 1 << 20), Err(BodyError::TooLarge(1 << 20)));
         assert_eq!(gunzip(&gzip(b"small"), 5).unwrap(), b"small");
     }
 

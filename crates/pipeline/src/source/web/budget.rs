@@ -11,25 +11,25 @@ use std::sync::Arc;
 /// The divisor that gives the share of one peer.
 const PEER_DIVISOR: usize = 3;
 /// The memory of a request in addition to its body, in bytes.
-const REQUEST_BYTES: usize = 8 * 1024;
+const REQUEST_OVERHEAD_BYTES: usize = 8 * 1024;
 
 /// The memory budget of one source.
-pub(in super::super) struct Budget {
+pub(in super::super) struct RequestMemoryBudget {
     bytes_max: usize,
-    used: Mutex<Used>,
+    used: Mutex<BudgetUsage>,
 }
 
 #[derive(Default)]
-struct Used {
-    all: usize,
+struct BudgetUsage {
+    total: usize,
     peers: BTreeMap<Peer, usize>,
 }
 
 /// The error if there is not enough memory now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in super::super) struct Exhausted;
+pub(in super::super) struct BudgetExhaustedError;
 
-impl Budget {
+impl RequestMemoryBudget {
     pub(in super::super) fn new(bytes_max: usize) -> Arc<Self> {
         Arc::new(Self { bytes_max, used: Mutex::default() })
     }
@@ -40,29 +40,29 @@ impl Budget {
     }
 
     /// Reserves memory for a new request.
-    pub(in super::super) fn reserve(self: &Arc<Self>, peer: Peer) -> Result<Reservation, Exhausted> {
+    pub(in super::super) fn reserve(self: &Arc<Self>, peer: Peer) -> Result<Reservation, BudgetExhaustedError> {
         let mut reservation = Reservation { budget: Arc::clone(self), peer, bytes: 0 };
-        reservation.grow(REQUEST_BYTES)?;
+        reservation.grow(REQUEST_OVERHEAD_BYTES)?;
         Ok(reservation)
     }
 }
 
 /// The memory reserved by one request, released on drop.
 pub(in super::super) struct Reservation {
-    budget: Arc<Budget>,
+    budget: Arc<RequestMemoryBudget>,
     peer: Peer,
     bytes: usize,
 }
 
 impl Reservation {
     /// Reserves more memory.
-    pub(in super::super) fn grow(&mut self, bytes: usize) -> Result<(), Exhausted> {
+    pub(in super::super) fn grow(&mut self, bytes: usize) -> Result<(), BudgetExhaustedError> {
         let mut used = self.budget.used.lock();
         let peer_bytes = used.peers.get(&self.peer).copied().unwrap_or(0);
-        if used.all + bytes > self.budget.bytes_max || peer_bytes + bytes > self.budget.peer_bytes_max() {
-            return Err(Exhausted);
+        if used.total + bytes > self.budget.bytes_max || peer_bytes + bytes > self.budget.peer_bytes_max() {
+            return Err(BudgetExhaustedError);
         }
-        used.all += bytes;
+        used.total += bytes;
         *used.peers.entry(self.peer).or_default() += bytes;
         self.bytes += bytes;
         Ok(())
@@ -70,7 +70,7 @@ impl Reservation {
 
     /// Releases all memory except for `bytes` and the request's overhead.
     pub(in super::super) fn shrink_to(&mut self, bytes: usize) {
-        let excess = self.bytes.saturating_sub(bytes.saturating_add(REQUEST_BYTES));
+        let excess = self.bytes.saturating_sub(bytes.saturating_add(REQUEST_OVERHEAD_BYTES));
         self.release(excess);
     }
 
@@ -81,7 +81,7 @@ impl Reservation {
 
     fn release(&mut self, bytes: usize) {
         let mut used = self.budget.used.lock();
-        used.all -= bytes;
+        used.total -= bytes;
         self.bytes -= bytes;
         if let Some(peer_bytes) = used.peers.get_mut(&self.peer) {
             *peer_bytes -= bytes;
@@ -103,11 +103,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_peer_leaves_room_for_others_and_what_ends_is_given_back() {
-        let budget = Budget::new(300 * 1024);
-        let peer = |last: u8| Peer::of([192, 0, 2, last].into());
+    fn peer_share_is_capped_and_released() {
+        let budget = RequestMemoryBudget::new(300 * 1024);
+        let peer = |octet: u8| Peer::new([192, 0, 2, octet].into());
         let mut greedy = budget.reserve(peer(1)).unwrap();
-        assert_eq!(greedy.grow(100 * 1024), Err(Exhausted), "more than a third");
+        assert_eq!(greedy.grow(100 * 1024), Err(BudgetExhaustedError), "more than a third");
         greedy.grow(90 * 1024).unwrap();
         assert!(budget.reserve(peer(1)).is_err(), "a second request exceeds the peer's third");
         let mut other = budget.reserve(peer(2)).unwrap();
@@ -116,14 +116,14 @@ mod tests {
         let second = budget.reserve(peer(1)).unwrap();
         drop((greedy, second, other));
         let used = budget.used.lock();
-        assert_eq!((used.all, used.peers.len()), (0, 0));
+        assert_eq!((used.total, used.peers.len()), (0, 0));
     }
 
     #[test]
-    fn all_peers_together_have_a_bound() {
-        let budget = Budget::new(300 * 1024);
-        let shares: Vec<Reservation> =
-            (0..).map_while(|last| budget.reserve(Peer::of([192, 0, 2, last].into())).ok()).collect();
-        assert_eq!(shares.len(), 37);
+    fn total_budget_limits_all_peers() {
+        let budget = RequestMemoryBudget::new(300 * 1024);
+        let reservations: Vec<Reservation> =
+            (0..).map_while(|octet| budget.reserve(Peer::new([192, 0, 2, octet].into())).ok()).collect();
+        assert_eq!(reservations.len(), 37);
     }
 }

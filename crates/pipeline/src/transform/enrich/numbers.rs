@@ -1,6 +1,6 @@
 //! Numbers in the cells of a list. The decimal mark is decided for a column, never for a cell. Pure.
 
-use super::shape::{BadLine, quoted};
+use super::settings::{ListLineError, quote_excerpt};
 use serde_json::{Number, Value};
 
 /// The maximum number of digits before the decimal mark. A longer number is a code.
@@ -10,14 +10,14 @@ const PLACEHOLDERS: [&str; 13] = ["-", "--", "–", "—", "?", "n/a", "#n/a", "
 
 /// A decimal mark. The other one separates thousands.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Mark {
+pub(super) enum DecimalMark {
     Point,
     Comma,
 }
 
-impl Mark {
+impl DecimalMark {
     /// Reads a decimal number, perhaps with the sign of a currency. Texts such as `007`, `+49` and `12e4` are codes.
-    pub(super) fn read(self, text: &str) -> Option<Number> {
+    pub(super) fn parse(self, text: &str) -> Option<Number> {
         let (decimal, thousands) = match self {
             Self::Point => ('.', ','),
             Self::Comma => (',', '.'),
@@ -28,12 +28,12 @@ impl Mark {
             return None;
         }
         let (whole, fraction) = text.split_at(text.find(decimal).unwrap_or(text.len()));
-        let is_grouped_well = whole.split_once(thousands).is_none_or(|(first, rest)| {
-            let is_first = (1..=3).contains(&first.len()) && !first.starts_with('0');
-            is_first && rest.split(thousands).all(|group| group.len() == 3)
+        let has_valid_groups = whole.split_once(thousands).is_none_or(|(first, rest)| {
+            let is_first_valid = (1..=3).contains(&first.len()) && !first.starts_with('0');
+            is_first_valid && rest.split(thousands).all(|group| group.len() == 3)
         });
         let whole = if whole.is_empty() { "0".to_owned() } else { whole.replace(thousands, "") };
-        if !is_grouped_well || whole.len() > WHOLE_DIGITS_MAX {
+        if !has_valid_groups || whole.len() > WHOLE_DIGITS_MAX {
             return None;
         }
         serde_json::from_str(&format!("{sign}{whole}{}", fraction.replace(decimal, "."))).ok()
@@ -42,11 +42,11 @@ impl Mark {
 
 /// Statistics on a column's cells, from which its decimal mark is inferred.
 #[derive(Default)]
-pub(super) struct Column {
-    point: Reading,
-    comma: Reading,
+pub(super) struct ColumnStats {
+    point: MarkStats,
+    comma: MarkStats,
     /// The first cell such as `1,250`, which both marks read.
-    doubtful: Option<BadLine>,
+    first_ambiguous: Option<ListLineError>,
     pub(super) has_number: bool,
     pub(super) has_fraction: bool,
     /// Whether a number has a comma.
@@ -54,14 +54,14 @@ pub(super) struct Column {
 }
 
 #[derive(Default)]
-struct Reading {
+struct MarkStats {
     /// The number of cells that a mark reads.
     count: u32,
     /// The first cell that it does not read.
-    misfit: Option<BadLine>,
+    first_invalid: Option<ListLineError>,
 }
 
-impl Column {
+impl ColumnStats {
     pub(super) fn add(&mut self, line: u64, value: &Value) {
         self.has_number |= value.is_number();
         self.has_fraction |= value.is_f64();
@@ -69,17 +69,17 @@ impl Column {
         if PLACEHOLDERS.iter().any(|placeholder| text.eq_ignore_ascii_case(placeholder)) {
             return;
         }
-        let point = Mark::Point.read(text);
-        let comma = Mark::Comma.read(text);
+        let point = DecimalMark::Point.parse(text);
+        let comma = DecimalMark::Comma.parse(text);
         if point.is_some() && comma.is_some() && text.contains(',') {
-            self.doubtful.get_or_insert_with(|| (line, quoted(text)));
+            self.first_ambiguous.get_or_insert_with(|| (line, quote_excerpt(text)));
         }
-        for (reading, number) in [(&mut self.point, point), (&mut self.comma, comma)] {
+        for (stats, number) in [(&mut self.point, point), (&mut self.comma, comma)] {
             let Some(number) = number else {
-                reading.misfit.get_or_insert_with(|| (line, quoted(text)));
+                stats.first_invalid.get_or_insert_with(|| (line, quote_excerpt(text)));
                 continue;
             };
-            reading.count += 1;
+            stats.count += 1;
             self.has_number = true;
             self.has_fraction |= number.is_f64();
             self.has_comma |= text.contains(',');
@@ -87,16 +87,23 @@ impl Column {
     }
 
     /// Returns the mark that parses all cells, or else the cell to correct. Semicolons between cells suggest the comma.
-    pub(super) fn mark(&self, name: &str, has_semicolons: bool) -> Result<Mark, BadLine> {
-        let bad = |(line, cell): &BadLine, why: &str| (*line, format!("{cell} in the column {} {why}", quoted(name)));
-        match (&self.point.misfit, &self.comma.misfit, &self.doubtful) {
-            (None, None, Some(_)) if has_semicolons => Ok(Mark::Comma),
-            (None, None, Some(cell)) => Err(bad(cell, "may have decimals or thousands: write it with a decimal point")),
-            (None, ..) => Ok(Mark::Point),
-            (Some(_), None, _) if self.has_comma => Ok(Mark::Comma),
+    pub(super) fn infer_mark(&self, name: &str, has_semicolons: bool) -> Result<DecimalMark, ListLineError> {
+        let cell_error = |(line, cell): &ListLineError, reason: &str| {
+            (*line, format!("{cell} in the column {} {reason}", quote_excerpt(name)))
+        };
+        match (&self.point.first_invalid, &self.comma.first_invalid, &self.first_ambiguous) {
+            (None, None, Some(_)) if has_semicolons => Ok(DecimalMark::Comma),
+            (None, None, Some(cell)) => {
+                Err(cell_error(cell, "may have decimals or thousands: write it with a decimal point"))
+            }
+            (None, ..) => Ok(DecimalMark::Point),
+            (Some(_), None, _) if self.has_comma => Ok(DecimalMark::Comma),
             (Some(point), comma, _) => {
                 let comma = comma.as_ref().filter(|_| self.has_comma && self.comma.count > self.point.count);
-                Err(bad(comma.unwrap_or(point), "is not a number like the others: correct it, or leave the cell empty"))
+                Err(cell_error(
+                    comma.unwrap_or(point),
+                    "is not a number like the others: correct it, or leave the cell empty",
+                ))
             }
         }
     }

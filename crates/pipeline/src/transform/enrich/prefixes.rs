@@ -1,6 +1,6 @@
 //! Telephone numbers, and their beginnings as the cells of a list have them. Pure.
 
-use super::shape::quoted;
+use super::settings::quote_excerpt;
 use std::ops::RangeInclusive;
 
 /// The maximum number of digits in a prefix, as in a whole number of E.164.
@@ -9,7 +9,7 @@ pub(super) const DIGITS_MAX: usize = 15;
 const RANGE_PREFIXES_MAX: u64 = 10_000;
 
 /// Returns the digits of a telephone number without `+` or `00`, and whether it had one of them.
-pub(super) fn digits(text: &str) -> Option<(String, bool)> {
+pub(super) fn parse_digits(text: &str) -> Option<(String, bool)> {
     let mut text = text.replace("(0)", "");
     text.retain(|character| !character.is_whitespace() && !"-–./()".contains(character));
     let rest = text.strip_prefix('+').or_else(|| text.strip_prefix("00"));
@@ -19,22 +19,22 @@ pub(super) fn digits(text: &str) -> Option<(String, bool)> {
 }
 
 /// Returns whether a number as it was dialled can be looked up: it has a `+`, or a `0` that no calling code has.
-pub(super) fn is_unmistakable(number: &str) -> bool {
-    number.starts_with('+') || digits(number).is_some_and(|(digits, _)| digits.starts_with('0'))
+pub(super) fn is_unambiguous(number: &str) -> bool {
+    number.starts_with('+') || parse_digits(number).is_some_and(|(digits, _)| digits.starts_with('0'))
 }
 
 /// Passes each prefix of a cell to `add`. A cell has prefixes and ranges, separated by commas or the like.
-pub(super) fn read(cell: &str, mut add: impl FnMut(String) -> Result<(), String>) -> Result<(), String> {
+pub(super) fn for_each_prefix(cell: &str, mut add: impl FnMut(String) -> Result<(), String>) -> Result<(), String> {
     let mut zone = None;
     for part in cell.trim_end_matches([',', ';']).split([',', ';', '|', '\n']) {
-        let range = range(part)?;
+        let range = parse_range(part)?;
         let start = range.as_ref().map_or(part, |(start, _)| *start);
-        let (first, is_international) =
-            prefix(start).ok_or_else(|| format!("{} is not the beginning of a telephone number", quoted(cell)))?;
+        let (first, is_international) = parse_prefix(start)
+            .ok_or_else(|| format!("{} is not the beginning of a telephone number", quote_excerpt(cell)))?;
         // `1 809, 829` leaves a calling code out, and `1,876` is a spreadsheet's 1876.
-        let own = first.chars().next();
-        if *zone.get_or_insert(own) != own && !is_international {
-            return Err(format!("{} may be one number or several: begin each prefix with +", quoted(cell)));
+        let first_digit = first.chars().next();
+        if *zone.get_or_insert(first_digit) != first_digit && !is_international {
+            return Err(format!("{} may be one number or several: begin each prefix with +", quote_excerpt(cell)));
         }
         let width = first.len();
         match range {
@@ -45,14 +45,14 @@ pub(super) fn read(cell: &str, mut add: impl FnMut(String) -> Result<(), String>
     Ok(())
 }
 
-fn prefix(text: &str) -> Option<(String, bool)> {
-    digits(text.trim().trim_end_matches('*')).filter(|(digits, _)| digits.len() <= DIGITS_MAX)
+fn parse_prefix(text: &str) -> Option<(String, bool)> {
+    parse_digits(text.trim().trim_end_matches('*')).filter(|(digits, _)| digits.len() <= DIGITS_MAX)
 }
 
 /// Returns the text before the dash and the prefixes, if the dash makes a range and is not punctuation.
-fn range(text: &str) -> Result<Option<(&str, RangeInclusive<u64>)>, String> {
+fn parse_range(text: &str) -> Result<Option<(&str, RangeInclusive<u64>)>, String> {
     let Some((start, end)) = text.split_once(['-', '–']) else { return Ok(None) };
-    let (Some((first, has_plus)), Some((last, has_second_plus))) = (prefix(start), prefix(end)) else {
+    let (Some((first, has_plus)), Some((last, has_second_plus))) = (parse_prefix(start), parse_prefix(end)) else {
         return Ok(None);
     };
     let (Ok(from), Ok(to)) = (first.parse::<u64>(), last.parse::<u64>()) else { return Ok(None) };
@@ -65,11 +65,14 @@ fn range(text: &str) -> Result<Option<(&str, RangeInclusive<u64>)>, String> {
         return if has_plus || first.starts_with('0') || from >= to {
             Ok(None)
         } else {
-            Err(format!("{} may be a prefix or a range: write +{first}{last} or +{first}-+{last}", quoted(text)))
+            Err(format!("{} may be a prefix or a range: write +{first}{last} or +{first}-+{last}", quote_excerpt(text)))
         };
     }
     if from > to || to - from >= RANGE_PREFIXES_MAX {
-        return Err(format!("{} is not an ascending range of at most {RANGE_PREFIXES_MAX} prefixes", quoted(text)));
+        return Err(format!(
+            "{} is not an ascending range of at most {RANGE_PREFIXES_MAX} prefixes",
+            quote_excerpt(text)
+        ));
     }
     Ok(Some((start, from..=to)))
 }
@@ -78,17 +81,17 @@ fn range(text: &str) -> Result<Option<(&str, RangeInclusive<u64>)>, String> {
 mod tests {
     use super::*;
 
-    fn all(cell: &str) -> Result<String, String> {
-        let mut found = Vec::new();
-        read(cell, |prefix| {
-            found.push(prefix);
+    fn expand(cell: &str) -> Result<String, String> {
+        let mut prefixes = Vec::new();
+        for_each_prefix(cell, |prefix| {
+            prefixes.push(prefix);
             Ok(())
         })?;
-        Ok(found.join(" "))
+        Ok(prefixes.join(" "))
     }
 
     #[test]
-    fn a_cell_has_prefixes_and_ranges_or_is_refused() {
+    fn cell_expands_to_prefixes_or_is_rejected() {
         for (cell, prefixes) in [
             ("4915-4917", "4915 4916 4917"),
             ("+49 15 – +49 16", "4915 4916"),
@@ -100,10 +103,10 @@ mod tests {
             ("+49-89", "4989"),
             ("0900-1234", "09001234"),
         ] {
-            assert_eq!(all(cell).as_deref(), Ok(prefixes));
+            assert_eq!(expand(cell).as_deref(), Ok(prefixes));
         }
         for cell in ["91-98", "4917-4915", "4900000-4999999", "1 809, 829", "1,876", "4,47701E+11", ""] {
-            assert!(all(cell).is_err(), "{cell}");
+            assert!(expand(cell).is_err(), "{cell}");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The recent calls of a pipeline. Also joins the records that have passed no transform `exchange`, on their way to
 //! detection.
 
-use super::join::{Calls, JOINED};
-use crate::last_good::LastGood;
+use super::join::{CallTracker, JOINED_FIELD};
+use crate::last_good::LastGoodStore;
 use crate::record::Record;
 use events::SourceKind;
 use events::event::Fields;
@@ -12,69 +12,71 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 /// Every record of a call has one of these: a line of CSV or SQL the first two, and an object the others.
-static MARKS: LazyLock<[Finder<'static>; 4]> =
+static CALL_RECORD_MARKERS: LazyLock<[Finder<'static>; 4]> =
     LazyLock::new(|| ["\",\"", "\", \"", "illsec", "illableSeconds"].map(Finder::new));
 
 /// The name under which a stop saves the calls.
-const COPY: &str = "calls";
+const SAVED_STATE_NAME: &str = "calls";
 
 /// The channels of recent calls, by source or transform, since two exchanges use the same names for theirs.
 #[derive(Default)]
-pub struct Joiner(Mutex<BTreeMap<String, Arc<Mutex<Calls>>>>);
+pub struct CallJoiner(Mutex<BTreeMap<String, Arc<Mutex<CallTracker>>>>);
 
-impl Joiner {
+impl CallJoiner {
     /// Continues the calls that [`Self::save`] has left. Deletes the copy, since it is outdated after a crash. Blocks.
-    pub(crate) fn load(copies: &LastGood) -> Self {
-        let saved = copies.read(COPY).map(|json| serde_json::from_slice::<BTreeMap<String, Calls>>(&json));
-        copies.retain(&[]);
+    pub(crate) fn load(store: &LastGoodStore) -> Self {
+        let saved =
+            store.read(SAVED_STATE_NAME).map(|json| serde_json::from_slice::<BTreeMap<String, CallTracker>>(&json));
+        store.retain(&[]);
         let saved = saved.transpose().inspect_err(|error| tracing::warn!(%error, "cannot read the saved calls"));
         let saved = saved.ok().flatten().unwrap_or_default().into_iter();
         Self(Mutex::new(saved.map(|(name, calls)| (name, Arc::new(Mutex::new(calls)))).collect()))
     }
 
     /// Saves the calls of the components that are in use. Blocks.
-    pub(crate) fn save(&self, copies: &LastGood, is_in_use: impl Fn(&str) -> bool) {
-        let all = std::mem::take(&mut *self.0.lock()).into_iter().filter(|(name, _)| is_in_use(name));
-        let all = BTreeMap::from_iter(all.map(|(name, calls)| (name, std::mem::take(&mut *calls.lock()))));
-        if !all.is_empty() {
-            copies.keep(COPY, serde_json::to_vec(&all).expect("all keys are numbers or texts"));
+    pub(crate) fn save(&self, store: &LastGoodStore, is_in_use: impl Fn(&str) -> bool) {
+        let trackers = std::mem::take(&mut *self.0.lock()).into_iter().filter(|(name, _)| is_in_use(name));
+        let trackers = BTreeMap::from_iter(trackers.map(|(name, calls)| (name, std::mem::take(&mut *calls.lock()))));
+        if !trackers.is_empty() {
+            store.save(SAVED_STATE_NAME, serde_json::to_vec(&trackers).expect("all keys are numbers or texts"));
         }
     }
 
-    pub(super) fn calls_of(&self, component: &str) -> Arc<Mutex<Calls>> {
+    pub(super) fn tracker_for(&self, component: &str) -> Arc<Mutex<CallTracker>> {
         Arc::clone(self.0.lock().entry(component.to_owned()).or_default())
     }
 
     /// Joins the records of calls in a batch, and leaves all others as they are.
     pub fn join(&self, source: &str, records: &mut [Record]) {
-        let mut found = Vec::new();
+        let mut call_records = Vec::new();
         for record in records.iter_mut().filter(|record| may_be_call(record)) {
             let view = record.view();
             if is_unjoined(&view) {
                 record.fields = Some(view.into_owned());
-                found.push(record);
+                call_records.push(record);
             }
         }
-        if found.is_empty() {
+        if call_records.is_empty() {
             return;
         }
-        let calls = self.calls_of(source);
+        let calls = self.tracker_for(source);
         let mut calls = calls.lock();
-        found.iter().for_each(|record| calls.observe(record));
-        found.into_iter().for_each(|record| calls.complete(record));
+        call_records.iter().for_each(|record| calls.observe(record));
+        call_records.into_iter().for_each(|record| calls.complete(record));
     }
 }
 
 /// Returns whether an event is a record of a call that rules would count as a call of its own.
 pub fn is_unjoined(fields: &Fields) -> bool {
-    fields.contains_key("call.channel") && !fields.contains_key(JOINED)
+    fields.contains_key("call.channel") && !fields.contains_key(JOINED_FIELD)
 }
 
 /// Rules out most other events by their bytes, so that they are not parsed twice.
 fn may_be_call(record: &Record) -> bool {
-    let marks = if record.source == SourceKind::Syslog { &MARKS[..] } else { &MARKS[2..] };
+    let markers =
+        if record.source == SourceKind::Syslog { &CALL_RECORD_MARKERS[..] } else { &CALL_RECORD_MARKERS[2..] };
     record.fields().contains_key("call.channel")
-        || marks.iter().any(|mark| mark.find(&record.raw).is_some())
+        || markers.iter().any(|marker| marker.find(&record.raw).is_some())
         // A shipper escapes the line that it carries.
         || record.source != SourceKind::Syslog && memchr::memmem::find(&record.raw, b"\\\",\\\"").is_some()
 }

@@ -3,18 +3,19 @@
 //!
 //! Text before `LEEF:`, such as a syslog header, is skipped.
 
-use crate::transform::refusal::Refusal;
+use crate::transform::reason::DeadLetterReason;
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields};
 
-const HEADER: [&str; 5] = ["version", "vendor", "product", "product_version", "event_id"];
+const HEADER_FIELDS: [&str; 5] = ["version", "vendor", "product", "product_version", "event_id"];
 
-pub(super) fn parse(text: &str) -> Result<Fields, Refusal> {
-    let start = text.find("LEEF:").ok_or(Refusal::NotLeef("LEEF: is missing"))?;
+pub(super) fn parse(text: &str) -> Result<Fields, DeadLetterReason> {
+    let start = text.find("LEEF:").ok_or(DeadLetterReason::NotLeef("LEEF: is missing"))?;
     let mut rest = &text[start + "LEEF:".len()..];
     let mut fields = Fields::new();
-    for name in HEADER {
-        let (value, after) = rest.split_once('|').ok_or(Refusal::NotLeef("the header has fewer than five fields"))?;
+    for name in HEADER_FIELDS {
+        let (value, after) =
+            rest.split_once('|').ok_or(DeadLetterReason::NotLeef("the header has fewer than five fields"))?;
         fields.insert(format!("leef.{name}"), value.trim().into());
         rest = after;
     }
@@ -23,7 +24,7 @@ pub(super) fn parse(text: &str) -> Result<Fields, Refusal> {
     if fields["leef.version"].as_str().is_some_and(|version| version.starts_with('2'))
         && let Some((field, after)) = rest.split_once('|').filter(|(field, _)| !field.contains('='))
     {
-        separator = delimiter(field).unwrap_or(separator);
+        separator = parse_delimiter(field).unwrap_or(separator);
         rest = after;
     }
     for pair in rest.split(separator) {
@@ -37,10 +38,10 @@ pub(super) fn parse(text: &str) -> Result<Fields, Refusal> {
 }
 
 /// Parses a delimiter: the character itself, such as `^`, or its code, such as `x5E` or `0x5E`.
-fn delimiter(field: &str) -> Option<char> {
+fn parse_delimiter(field: &str) -> Option<char> {
     let mut characters = field.chars();
     match (characters.next(), characters.next()) {
-        (one, None) => one,
+        (single, None) => single,
         _ => {
             let digits = field.trim_start_matches('0').strip_prefix(['x', 'X'])?;
             u32::from_str_radix(digits, 16).ok().and_then(char::from_u32)
@@ -54,7 +55,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn pairs_are_found_between_whatever_the_header_names() {
+    fn pairs_split_at_header_delimiter() {
         for line in [
             "<13>Jun 15 02:04:59 h LEEF:1.0|Acme|Wall|1.0|100|src=192.0.2.7\tmsg=a = b c\tempty=",
             "LEEF:2.0|Acme|Wall|1.0|100|^|src=192.0.2.7^msg=a = b c^empty=",
@@ -65,9 +66,9 @@ mod tests {
         ] {
             let mut fields = json!(parse(line).unwrap());
             fields["leef.version"].take();
-            let expect = json!({"leef.version": null, "leef.vendor": "Acme", "leef.product": "Wall",
+            let expected = json!({"leef.version": null, "leef.vendor": "Acme", "leef.product": "Wall",
                 "leef.product_version": "1.0", "leef.event_id": "100", "src": "192.0.2.7", "msg": "a = b c", "empty": ""});
-            assert_eq!(fields, expect, "{line}");
+            assert_eq!(fields, expected, "{line}");
         }
         assert!(parse("LEEF:1.0|Acme|Wall|1.0").is_err() && parse("CEF:0|a|b|c|d|e|5|").is_err());
     }

@@ -1,13 +1,13 @@
 //! A parser for key-value pairs: `user=ann action="log in"`. Skips words without a value, a syslog priority, and
 //! brackets around the whole text.
 
-use crate::transform::refusal::Refusal;
+use crate::transform::reason::DeadLetterReason;
 use events::RejectReason;
 use events::event::{FIELDS_MAX, Fields};
 use events::source::syslog::split_priority;
 
 /// A space as `pair_separator` stands for any white space. With another one, unquoted values may contain spaces.
-pub(super) fn parse(text: &str, pair_separator: char, key_separator: char) -> Result<Fields, Refusal> {
+pub(super) fn parse(text: &str, pair_separator: char, key_separator: char) -> Result<Fields, DeadLetterReason> {
     let mut fields = Fields::new();
     let is_gap = |character: char| character == pair_separator || character.is_whitespace();
     let ends_value = |character: char| {
@@ -17,9 +17,9 @@ pub(super) fn parse(text: &str, pair_separator: char, key_separator: char) -> Re
     let text = text.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(text);
     let mut rest = text.trim_start_matches(is_gap);
     while !rest.is_empty() {
-        let stop = rest.find(|character| character == key_separator || ends_value(character));
-        let Some(stop) = stop else { break };
-        let (key, after) = rest.split_at(stop);
+        let key_end = rest.find(|character| character == key_separator || ends_value(character));
+        let Some(key_end) = key_end else { break };
+        let (key, after) = rest.split_at(key_end);
         // The word ended before a key separator, so it has no value.
         let Some(after) = after.strip_prefix(key_separator) else {
             rest = after.trim_start_matches(is_gap);
@@ -42,7 +42,7 @@ pub(super) fn parse(text: &str, pair_separator: char, key_separator: char) -> Re
         }
         rest = after.trim_start_matches(is_gap);
     }
-    if fields.is_empty() { Err(Refusal::NoPairs) } else { Ok(fields) }
+    if fields.is_empty() { Err(DeadLetterReason::NoPairs) } else { Ok(fields) }
 }
 
 /// Returns the text up to the closing quote, or all of it if there is none, and the rest.
@@ -69,12 +69,12 @@ mod tests {
     use serde_json::json;
 
     #[track_caller]
-    fn check(text: &str, pair: char, value: char, expect: serde_json::Value) {
-        assert_eq!(json!(parse(text, pair, value).unwrap()), expect, "{text}");
+    fn check(text: &str, pair_separator: char, key_separator: char, expected: serde_json::Value) {
+        assert_eq!(json!(parse(text, pair_separator, key_separator).unwrap()), expected, "{text}");
     }
 
     #[test]
-    fn pairs_are_found_quoted_or_not() {
+    fn quoted_and_unquoted_pairs_parse() {
         check(
             r#"login user=ann action="log \"in\"" empty= n=1"#,
             ' ',

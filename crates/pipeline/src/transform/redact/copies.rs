@@ -14,9 +14,9 @@ const VALUES_MAX: usize = 256;
 
 /// The values to hide in one event, each with its replacement.
 #[derive(Default)]
-pub(super) struct Copies(Vec<(String, String)>);
+pub(super) struct Replacements(Vec<(String, String)>);
 
-impl Copies {
+impl Replacements {
     /// Records a value and the text that stands for it. A list stands for its items.
     pub(super) fn add(&mut self, value: &Value, replace: &dyn Fn(&Value) -> String) {
         let text = match value {
@@ -40,29 +40,29 @@ impl Copies {
     }
 
     /// Replaces the values where they stand as whole words.
-    pub(super) fn hide(&self, value: &mut Value) {
+    pub(super) fn apply(&self, value: &mut Value) {
         match value {
-            Value::Array(values) => values.iter_mut().for_each(|value| self.hide(value)),
-            Value::String(text) => self.0.iter().for_each(|(word, by)| replace_word(text, word, by)),
+            Value::Array(values) => values.iter_mut().for_each(|value| self.apply(value)),
+            Value::String(text) => self.0.iter().for_each(|(word, replacement)| replace_word(text, word, replacement)),
             _ => {}
         }
     }
 }
 
-fn replace_word(text: &mut String, word: &str, by: &str) {
-    let is_edge = |outside: Option<char>, inside: Option<char>| {
+fn replace_word(text: &mut String, word: &str, replacement: &str) {
+    let is_word_boundary = |outside: Option<char>, inside: Option<char>| {
         !(outside.is_some_and(char::is_alphanumeric) && inside.is_some_and(char::is_alphanumeric))
     };
     let mut replaced = String::new();
     let mut copied = 0;
-    for (at, _) in text.match_indices(word) {
-        let before = &text[..at];
-        let after = &text[at + word.len()..];
-        if is_edge(before.chars().next_back(), word.chars().next())
-            && is_edge(after.chars().next(), word.chars().next_back())
+    for (offset, _) in text.match_indices(word) {
+        let before = &text[..offset];
+        let after = &text[offset + word.len()..];
+        if is_word_boundary(before.chars().next_back(), word.chars().next())
+            && is_word_boundary(after.chars().next(), word.chars().next_back())
         {
-            replaced.extend([&text[copied..at], by]);
-            copied = at + word.len();
+            replaced.extend([&text[copied..offset], replacement]);
+            copied = offset + word.len();
         }
     }
     if copied > 0 {
@@ -72,7 +72,7 @@ fn replace_word(text: &mut String, word: &str, by: &str) {
 
 /// Returns whether a built-in parser has derived fields from others.
 pub(super) fn has_derived(fields: &Fields) -> bool {
-    fields.get(PARSER_FIELD).is_some_and(|parser| parser != super::super::normalise::PARSER)
+    fields.get(PARSER_FIELD).is_some_and(|parser| parser != super::super::normalise::PARSER_NAME)
 }
 
 /// Returns whether a message is a JSON object, from which detection would take a removed field again.
@@ -90,7 +90,7 @@ pub(super) fn may_hold_copy(name: &str, has_derived: bool) -> bool {
 
 /// Returns the expression for `NAME=value` and `"NAME": "value"` in a text. Its first
 /// group is the part before the value.
-pub(super) fn pairs<'a>(names: impl Iterator<Item = &'a String>) -> Option<Regex> {
+pub(super) fn pair_regex<'a>(names: impl Iterator<Item = &'a String>) -> Option<Regex> {
     let names = names.filter(|name| !name.ends_with(".*")).map(|name| regex::escape(name.trim_start_matches("*.")));
     let names: Vec<String> = names.collect();
     let value = r#"(?:"(?:[^"\\]|\\.)*"|'[^']*'|(?:Bearer|Basic|Token) +\S+|Digest .*|[^\s"'&]\S*)"#;
@@ -98,11 +98,11 @@ pub(super) fn pairs<'a>(names: impl Iterator<Item = &'a String>) -> Option<Regex
     Regex::new(&pattern).ok().filter(|_| !names.is_empty())
 }
 
-/// Masks the values of [`pairs`] in a text or a list.
-pub(super) fn hide_pairs(pairs: &Regex, value: &mut Value) {
+/// Masks the values of [`pair_regex`] in a text or a list.
+pub(super) fn mask_pairs(pattern: &Regex, value: &mut Value) {
     match value {
-        Value::Array(values) => values.iter_mut().for_each(|value| hide_pairs(pairs, value)),
-        Value::String(text) => *text = pairs.replace_all(text, format!("${{1}}{MASK}")).into_owned(),
+        Value::Array(values) => values.iter_mut().for_each(|value| mask_pairs(pattern, value)),
+        Value::String(text) => *text = pattern.replace_all(text, format!("${{1}}{MASK}")).into_owned(),
         _ => {}
     }
 }

@@ -1,6 +1,6 @@
 //! An HTTP receiver whose behaviour tests determine: it responds, waits or closes the connection.
 
-use super::tls::Authority;
+use super::tls::TestAuthority;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -10,51 +10,51 @@ use tokio::task::JoinSet;
 
 /// The response to a request.
 #[derive(Clone)]
-pub enum Deed {
-    Answer(u16, Vec<u8>),
+pub enum MockAction {
+    Respond(u16, Vec<u8>),
     /// Responds with an additional header.
-    AnswerWith(u16, &'static str, Vec<u8>),
+    RespondWithHeader(u16, &'static str, Vec<u8>),
     Redirect(String),
     /// Reads the request and never responds.
-    Wait,
+    Stall,
     /// Reads the request and closes the connection.
     HangUp,
 }
 
 /// A received request.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct ReceivedHttpRequest {
     pub line: String,
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
 }
 
-pub struct Receiver {
+pub struct MockHttpServer {
     pub address: SocketAddr,
-    pub requests: Arc<Mutex<Vec<Request>>>,
+    pub requests: Arc<Mutex<Vec<ReceivedHttpRequest>>>,
     _tasks: JoinSet<()>,
 }
 
-impl Receiver {
-    /// Starts a receiver that treats each request as the next element of `deeds` says. Further requests get the status
+impl MockHttpServer {
+    /// Starts a receiver that treats each request as the next element of `script` says. Further requests get the status
     /// 200.
-    pub async fn start(authority: &Authority, deeds: Vec<Deed>) -> Self {
+    pub async fn start(authority: &TestAuthority, script: Vec<MockAction>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let requests: Arc<Mutex<Vec<Request>>> = Arc::default();
+        let requests: Arc<Mutex<Vec<ReceivedHttpRequest>>> = Arc::default();
         let acceptor = authority.acceptor();
-        let seen = Arc::clone(&requests);
-        let deeds = Arc::new(Mutex::new(VecDeque::from(deeds)));
+        let received = Arc::clone(&requests);
+        let script = Arc::new(Mutex::new(VecDeque::from(script)));
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((tcp, _)) = listener.accept().await {
                 let acceptor = acceptor.clone();
-                let seen = Arc::clone(&seen);
-                let deeds = Arc::clone(&deeds);
+                let received = Arc::clone(&received);
+                let script = Arc::clone(&script);
                 connections.spawn(async move {
                     if let Ok(stream) = acceptor.accept(tcp).await {
-                        serve(stream, &seen, &deeds).await;
+                        serve(stream, &received, &script).await;
                     }
                 });
             }
@@ -66,25 +66,27 @@ impl Receiver {
         format!("https://localhost:{}{path}", self.address.port())
     }
 
-    pub fn requests(&self) -> Vec<Request> {
+    pub fn requests(&self) -> Vec<ReceivedHttpRequest> {
         self.requests.lock().unwrap().clone()
     }
 }
 
 async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
-    seen: &Mutex<Vec<Request>>,
-    deeds: &Mutex<VecDeque<Deed>>,
+    received: &Mutex<Vec<ReceivedHttpRequest>>,
+    script: &Mutex<VecDeque<MockAction>>,
 ) {
-    while let Some(request) = read(&mut stream).await {
-        seen.lock().unwrap().push(request);
-        let deed = deeds.lock().unwrap().pop_front().unwrap_or(Deed::Answer(200, Vec::new()));
-        let (head, body) = match deed {
-            Deed::Answer(status, body) => (format!("HTTP/1.1 {status} x\r\n"), body),
-            Deed::AnswerWith(status, header, body) => (format!("HTTP/1.1 {status} x\r\n{header}\r\n"), body),
-            Deed::Redirect(to) => (format!("HTTP/1.1 307 x\r\nlocation: {to}\r\n"), Vec::new()),
-            Deed::Wait => std::future::pending().await,
-            Deed::HangUp => return,
+    while let Some(request) = read_request(&mut stream).await {
+        received.lock().unwrap().push(request);
+        let action = script.lock().unwrap().pop_front().unwrap_or(MockAction::Respond(200, Vec::new()));
+        let (head, body) = match action {
+            MockAction::Respond(status, body) => (format!("HTTP/1.1 {status} x\r\n"), body),
+            MockAction::RespondWithHeader(status, header, body) => {
+                (format!("HTTP/1.1 {status} x\r\n{header}\r\n"), body)
+            }
+            MockAction::Redirect(location) => (format!("HTTP/1.1 307 x\r\nlocation: {location}\r\n"), Vec::new()),
+            MockAction::Stall => std::future::pending().await,
+            MockAction::HangUp => return,
         };
         let head = format!("{head}content-length: {}\r\n\r\n", body.len());
         if stream.write_all(&[head.as_bytes(), &body].concat()).await.is_err() {
@@ -93,7 +95,7 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-async fn read<S: AsyncRead + Unpin>(stream: &mut S) -> Option<Request> {
+async fn read_request<S: AsyncRead + Unpin>(stream: &mut S) -> Option<ReceivedHttpRequest> {
     let mut bytes = Vec::new();
     let end = loop {
         if let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") {
@@ -116,5 +118,5 @@ async fn read<S: AsyncRead + Unpin>(stream: &mut S) -> Option<Request> {
             return None;
         }
     }
-    Some(Request { line, headers, body: bytes[end..end + size].to_vec() })
+    Some(ReceivedHttpRequest { line, headers, body: bytes[end..end + size].to_vec() })
 }

@@ -5,12 +5,12 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use std::path::PathBuf;
 
 /// A certificate authority with a folder for its certificates.
-pub struct Authority {
+pub struct TestAuthority {
     folder: tempfile::TempDir,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl TestAuthority {
     pub fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -33,22 +33,26 @@ impl Authority {
         std::fs::write(self.path(&format!("{name}.pem")), certificate.pem()).unwrap();
     }
 
-    /// Returns the files of a server. If `clients` is set, clients need a certificate of this authority.
-    pub fn server(&self, clients: bool) -> ServerTls {
+    /// Returns the files of a server. If `verifies_clients` is set, clients need a certificate of this authority.
+    pub fn server_tls(&self, verifies_clients: bool) -> ServerTls {
         self.issue("server");
-        let client_ca = clients.then(|| self.path("ca.pem"));
+        let client_ca = verifies_clients.then(|| self.path("ca.pem"));
         ServerTls { certificate: self.path("server.pem"), key: self.path("server.key"), client_ca }
     }
 
-    /// Returns the files of a client. If `identified` is set, it has a certificate.
-    pub fn client(&self, identified: bool) -> ClientTls {
+    /// Returns the files of a client. If `has_certificate` is set, it has a certificate.
+    pub fn client_tls(&self, has_certificate: bool) -> ClientTls {
         self.issue("client");
-        let own = |name: &str| identified.then(|| self.path(name));
-        ClientTls { ca: Some(self.path("ca.pem")), certificate: own("client.pem"), key: own("client.key") }
+        let client_file = |name: &str| has_certificate.then(|| self.path(name));
+        ClientTls {
+            ca: Some(self.path("ca.pem")),
+            certificate: client_file("client.pem"),
+            key: client_file("client.key"),
+        }
     }
 
     /// Returns a TLS acceptor with the server's certificate.
     pub fn acceptor(&self) -> tokio_rustls::TlsAcceptor {
-        std::sync::Arc::new(self.server(false).load(&[]).unwrap()).into()
+        std::sync::Arc::new(self.server_tls(false).load(&[]).unwrap()).into()
     }
 }

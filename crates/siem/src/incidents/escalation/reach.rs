@@ -14,7 +14,7 @@ pub(crate) fn unreached(config: &EscalationConfig, sinks: &[Arc<dyn Sink>]) -> V
         for (target, channel) in config.reachable_channels(policy) {
             let is_served = probes(policy, &channel)
                 .iter()
-                .all(|probe| sinks.iter().any(|sink| sink.can_page() && sink.wants(probe)));
+                .all(|probe| sinks.iter().any(|sink| sink.can_page() && sink.accepts(probe)));
             if !is_served {
                 found.push((policy.name.to_string(), format!("{target} by {}", channel_name(&channel))));
             }
@@ -28,7 +28,7 @@ pub(crate) fn served(config: &EscalationConfig, sink: &dyn Sink) -> Option<Vec<S
     let all = config.policies.iter().flat_map(|policy| {
         config.reachable_channels(policy).into_iter().flat_map(move |(_, channel)| probes(policy, &channel))
     });
-    let wanted: Vec<Notification> = all.filter(|probe| sink.can_page() && sink.wants(probe)).collect();
+    let wanted: Vec<Notification> = all.filter(|probe| sink.can_page() && sink.accepts(probe)).collect();
     let addresses: BTreeSet<&String> = wanted.iter().flat_map(|probe| &probe.to).collect();
     (!wanted.is_empty()).then(|| addresses.into_iter().cloned().collect())
 }
@@ -79,7 +79,7 @@ pub(super) fn recipients(channel: &Channel) -> (Vec<String>, serde_json::Value) 
 mod tests {
     use super::*;
     use async_trait::async_trait;
-    use pipeline::sink::Refused;
+    use pipeline::sink::SinkError;
 
     struct Takes {
         calls: bool,
@@ -91,13 +91,13 @@ mod tests {
         fn name(&self) -> &'static str {
             "takes"
         }
-        fn wants(&self, notice: &Notification) -> bool {
+        fn accepts(&self, notice: &Notification) -> bool {
             (self.wants)(notice)
         }
         fn can_page(&self) -> bool {
             self.calls
         }
-        async fn deliver(&self, notices: &[Notification]) -> (usize, Result<(), Refused>) {
+        async fn deliver(&self, notices: &[Notification]) -> (usize, Result<(), SinkError>) {
             (notices.len(), Ok(()))
         }
     }

@@ -31,7 +31,7 @@ use machine::control::platform;
 use model::duration::format as span;
 use model::{RegionId, TenantId, VersionVector};
 use pipeline::sink::{Notification, Topic};
-use pipeline::switch::Outlets;
+use pipeline::switch::NotificationSinks;
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
@@ -58,7 +58,7 @@ const NAMED_MAX: usize = 8;
 
 pub struct Escalation {
     pub(crate) cache: Arc<Cache>,
-    pub(crate) sinks: Outlets,
+    pub(crate) sinks: NotificationSinks,
 }
 
 #[async_trait]

@@ -29,10 +29,10 @@ impl Forms {
     fn of_alert(alert: &Alert) -> Self {
         // The record has only the events that raised the alert, and none of a burst that followed.
         let shared = shared_with(alert, alert.events.len() as u64 + alert.events_left_out).map(|tenant| {
-            let theirs = Notification::of_alert(&Alert { tenant: tenant.into(), ..alert.clone() });
+            let theirs = Notification::from_alert(&Alert { tenant: tenant.into(), ..alert.clone() });
             Notification { key: format!("{}/shared", theirs.key), ..theirs }
         });
-        Self { own: Notification::of_alert(alert), shared }
+        Self { own: Notification::from_alert(alert), shared }
     }
 
     fn wanted(self, wants: impl Fn(&Notification) -> bool) -> Option<Notification> {
@@ -130,7 +130,7 @@ fn also_changed<'a>(engine: &'a IncidentEngine, incident: &'a Incident, entry: &
 
 /// Returns the notification of a change, with what a pager needs to know.
 fn of_incident(node: &Node, engine: &IncidentEngine, incident: &Incident, entry: &HistoryEntry) -> ApiResult<Forms> {
-    let mut notification = Notification::of_incident(incident, entry);
+    let mut notification = Notification::from_incident(incident, entry);
     super::pager::add_keys(node, engine, incident, entry, &mut notification)?;
     Ok(Forms::only(notification))
 }

@@ -20,7 +20,7 @@ use machine::command::{Row, Transact};
 use machine::control::platform;
 use model::codec::{decode, encode};
 use model::{TenantId, VersionVector};
-use pipeline::sink::{Notification, Refused, Sink, Topic};
+use pipeline::sink::{Notification, Sink, SinkError, Topic};
 use replica::Node;
 use replica::audit_log::record::draft;
 use replica::leases::handle::{LeaseHandle, LeaseLost, LeasedTask};
@@ -55,7 +55,7 @@ impl Outbox {
     }
 
     fn wants(&self, notification: &Notification) -> bool {
-        self.sends(notification) && self.sink.wants(notification)
+        self.sends(notification) && self.sink.accepts(notification)
     }
 
     /// Returns whether this lane sends a notification, if the sink wants it.
@@ -261,7 +261,7 @@ impl<'a> NotificationSender<'a> {
         let item = rest.remove(0);
         self.queue.put_back(rest);
         match refused {
-            Refused::Never(reason) => self.on_rejected(&node, item.with_reason(reason)),
+            SinkError::Permanent(reason) => self.on_rejected(&node, item.with_reason(reason)),
             refused => self.postpone(&node, vec![item], &refused),
         }
     }
@@ -275,7 +275,7 @@ impl<'a> NotificationSender<'a> {
                 items.iter().for_each(|item| self.on_accepted(node, item));
             }
             Ok(()) => self.queue.put_back(items),
-            Err(Refused::Never(reason)) => {
+            Err(SinkError::Permanent(reason)) => {
                 items.into_iter().for_each(|item| self.on_rejected(node, item.with_reason(reason.clone())));
             }
             Err(refused) => self.postpone(node, items, &refused),
@@ -283,9 +283,9 @@ impl<'a> NotificationSender<'a> {
     }
 
     /// Postpones notifications that the sink does not accept now. The lane backs off too, unless only these failed.
-    fn postpone(&mut self, node: &Node, items: Vec<Item>, refused: &Refused) {
-        let Some((wait, reason)) = refused.wait() else { return };
-        let is_only_these = matches!(refused, Refused::Aside(_));
+    fn postpone(&mut self, node: &Node, items: Vec<Item>, refused: &SinkError) {
+        let Some((wait, reason)) = refused.retry_hint() else { return };
+        let is_only_these = matches!(refused, SinkError::TemporaryForItem(_));
         if is_only_these {
             self.queue.reset_backoff()
         } else {

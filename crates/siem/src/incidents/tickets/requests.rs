@@ -147,7 +147,7 @@ impl Incidents {
         let update =
             ticket_notification(&self.cache, &ticket, &format!("{:x}-{}", when.bits(), self.node.region.id.get()))
                 .await?;
-        let wants = |sink: &&Arc<dyn Sink>| sink.wants(&update);
+        let wants = |sink: &&Arc<dyn Sink>| sink.accepts(&update);
         let sinks = self.sinks.current().iter().filter(wants).map(|sink| sink.name().to_owned()).collect();
         let condition = head.version.map_or(Condition::BeAbsent, |version| Condition::BeAt(vec![version]));
         let head = Head { last: when, sinks, ..Head::default() };

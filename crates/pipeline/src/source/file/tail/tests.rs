@@ -1,35 +1,35 @@
 //! Tests with rotation, truncation, crashes and lost batches in any order.
 
-use super::super::Join;
+use super::super::MultilinePattern;
 use super::super::open::FLUSH_AFTER;
 use super::*;
 use proptest::prelude::*;
 use std::io::Write;
 
-const QUIET: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const LINE_SIZE_BYTES_MAX: usize = 64 * 1024;
 
 /// A folder with a log file, its writer and its reader.
-struct World {
+struct TailFixture {
     folder: tempfile::TempDir,
     framing: Framing,
-    join: Option<Joiner>,
+    join: Option<LineJoiner>,
     pattern: &'static str,
-    tail: Option<Tail>,
+    tail: Option<FileTailer>,
     now: Duration,
     rotations: u64,
     /// The number of lines written.
-    written: u64,
+    lines_written: u64,
     /// The durable records by position.
-    taken: BTreeMap<(Arc<str>, u64), String>,
+    durable: BTreeMap<(Arc<str>, u64), String>,
     /// The records returned but not yet durable.
-    pending: Vec<Chunk>,
+    pending: Vec<FileChunk>,
 }
 
-impl World {
+impl TailFixture {
     fn new(pattern: &'static str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let taken = BTreeMap::new();
+        let durable = BTreeMap::new();
         let pending = Vec::new();
         let now = Duration::ZERO;
         Self {
@@ -40,50 +40,50 @@ impl World {
             tail: None,
             now,
             rotations: 0,
-            written: 0,
-            taken,
+            lines_written: 0,
+            durable,
             pending,
         }
     }
     /// Returns a fixture in which a record begins with the line `header`.
-    fn joining() -> Self {
-        Self { join: Some(Join::Starts("^header".into()).compile().unwrap()), ..Self::new("log") }
+    fn with_multiline() -> Self {
+        Self { join: Some(MultilinePattern::Starts("^header".into()).compile().unwrap()), ..Self::new("log") }
     }
     fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
-    fn tail(&mut self) -> &mut Tail {
-        let settings = Settings {
+    fn tail(&mut self) -> &mut FileTailer {
+        let settings = TailSettings {
             name: "t".into(),
             patterns: vec![self.path(self.pattern).to_str().unwrap().to_owned()],
             framing: self.framing,
             join: self.join.clone(),
             from_end: false,
-            quiet: QUIET,
+            idle_timeout: IDLE_TIMEOUT,
             checkpoint: self.path("checkpoint"),
             files: FileCipher::plain(),
         };
-        self.tail.get_or_insert_with(|| Tail::open(settings, 1).unwrap())
+        self.tail.get_or_insert_with(|| FileTailer::open(settings, 1).unwrap())
     }
     fn append(&mut self, bytes: &[u8]) {
         let path = self.path("log");
         File::options().append(true).create(true).open(path).unwrap().write_all(bytes).unwrap();
     }
-    fn line(&mut self) {
-        self.written += 1;
+    fn write_line(&mut self) {
+        self.lines_written += 1;
         // All files begin with the same line, so that the content alone does not distinguish them.
-        let line = format!("header\nline {}\n", self.written);
+        let line = format!("header\nline {}\n", self.lines_written);
         self.append(line.as_bytes());
     }
     /// Returns whether the reader has found the current file.
-    fn is_known(&self) -> bool {
+    fn is_tracked(&self) -> bool {
         let Ok(metadata) = std::fs::metadata(self.path("log")) else { return true };
-        let stored = || Checkpoint::load(&self.path("checkpoint"), &FileCipher::plain(), 1).unwrap().0;
-        let state = self.tail.as_ref().map_or_else(stored, |tail| tail.state.clone());
-        state.files.values().any(|mark| mark.inode == metadata.ino())
+        let stored = || FileCheckpoint::load(&self.path("checkpoint"), &FileCipher::plain(), 1).unwrap().0;
+        let checkpoint = self.tail.as_ref().map_or_else(stored, |tail| tail.checkpoint.clone());
+        checkpoint.files.values().any(|entry| entry.inode == metadata.ino())
     }
     fn rename(&mut self) {
-        if !self.is_known() {
+        if !self.is_tracked() {
             // A file must exist long enough for the reader to find it before it is renamed.
             self.read(0);
             self.store();
@@ -100,35 +100,35 @@ impl World {
         let now = self.now;
         self.tail().scan(now, u64::MAX);
         for _ in 0..chunks {
-            match self.tail().next().unwrap() {
+            match self.tail().next_chunk().unwrap() {
                 Some(chunk) => self.pending.push(chunk),
                 None => break,
             }
         }
     }
-    fn take(&mut self) {
+    fn acknowledge_pending(&mut self) {
         for chunk in std::mem::take(&mut self.pending) {
             for record in chunk.records {
                 let text = String::from_utf8(record.bytes.unwrap().to_vec()).unwrap();
                 let position = (chunk.stream.clone(), record.offset);
-                let before = self.taken.insert(position.clone(), text.clone());
-                assert!(before.is_none_or(|before| before == text), "{position:?} was another line");
+                let previous = self.durable.insert(position.clone(), text.clone());
+                assert!(previous.is_none_or(|previous| previous == text), "{position:?} was another line");
             }
             self.tail().acknowledge(chunk.file, chunk.end);
         }
     }
     fn store(&mut self) {
-        self.tail().store().unwrap();
+        self.tail().store_checkpoint().unwrap();
     }
-    /// Simulates a crash. If `reached` is set, the returned records became durable without an acknowledgement.
-    fn crash(&mut self, reached: bool) {
-        if reached {
-            self.take();
+    /// Simulates a crash. If `is_delivered` is set, the returned records became durable without an acknowledgement.
+    fn crash(&mut self, is_delivered: bool) {
+        if is_delivered {
+            self.acknowledge_pending();
         }
         self.pending.clear();
         self.tail = None;
     }
-    fn refuse(&mut self) {
+    fn reject_pending(&mut self) {
         let files: BTreeSet<u64> = self.pending.drain(..).map(|chunk| chunk.file).collect();
         files.into_iter().for_each(|file| self.tail().rewind(file));
     }
@@ -137,45 +137,45 @@ impl World {
         // A truncated file first gets a new number and is read with the next check.
         for _ in 0..3 {
             self.read(usize::MAX);
-            self.take();
+            self.acknowledge_pending();
         }
         self.store();
     }
     /// Returns the numbers of all durable lines, including duplicates.
-    fn lines(&self) -> Vec<u64> {
-        let all = self.taken.values().flat_map(|record| record.lines());
-        let mut lines: Vec<u64> = all.filter_map(|line| line.strip_prefix("line ")?.parse().ok()).collect();
+    fn durable_line_numbers(&self) -> Vec<u64> {
+        let all_lines = self.durable.values().flat_map(|record| record.lines());
+        let mut lines: Vec<u64> = all_lines.filter_map(|line| line.strip_prefix("line ")?.parse().ok()).collect();
         lines.sort_unstable();
         lines
     }
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum TailAction {
     Write(u8),
     Partial,
     Rename,
     Truncate,
     Read(usize),
-    Take,
+    Acknowledge,
     Store,
-    Refuse,
-    Crash { reached: bool },
+    Reject,
+    Crash { is_delivered: bool },
     Wait,
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn arbitrary_steps() -> impl Strategy<Value = Vec<TailAction>> {
     let step = prop_oneof![
-        6 => (1..40_u8).prop_map(Step::Write),
-        1 => Just(Step::Partial),
-        2 => Just(Step::Rename),
-        2 => Just(Step::Truncate),
-        4 => (1..4_usize).prop_map(Step::Read),
-        3 => Just(Step::Take),
-        2 => Just(Step::Store),
-        1 => Just(Step::Refuse),
-        2 => any::<bool>().prop_map(|reached| Step::Crash { reached }),
-        1 => Just(Step::Wait),
+        6 => (1..40_u8).prop_map(TailAction::Write),
+        1 => Just(TailAction::Partial),
+        2 => Just(TailAction::Rename),
+        2 => Just(TailAction::Truncate),
+        4 => (1..4_usize).prop_map(TailAction::Read),
+        3 => Just(TailAction::Acknowledge),
+        2 => Just(TailAction::Store),
+        1 => Just(TailAction::Reject),
+        2 => any::<bool>().prop_map(|is_delivered| TailAction::Crash { is_delivered }),
+        1 => Just(TailAction::Wait),
     ];
     proptest::collection::vec(step, 1..60)
 }
@@ -183,269 +183,269 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
     #[test]
-    fn every_line_is_taken_at_one_position_whatever_happens_to_files_and_readers(steps in steps()) {
-        let mut world = World::new("log");
+    fn lines_arrive_once_despite_rotation_and_crashes(steps in arbitrary_steps()) {
+        let mut fixture = TailFixture::new("log");
         for step in steps {
             match step {
-                Step::Write(count) => (0..count).for_each(|_| world.line()),
+                TailAction::Write(count) => (0..count).for_each(|_| fixture.write_line()),
                 // The end of the line is written later, or to another file.
-                Step::Partial => {
-                    world.append(b"half ");
-                    world.read(1);
-                    world.append(b"whole\n");
+                TailAction::Partial => {
+                    fixture.append(b"half ");
+                    fixture.read(1);
+                    fixture.append(b"whole\n");
                 }
-                Step::Rename => world.rename(),
-                Step::Truncate => {
+                TailAction::Rename => fixture.rename(),
+                TailAction::Truncate => {
                     // Copying and truncating loses unread lines, so the reader reads all of them first.
-                    world.drain();
-                    world.truncate();
-                    if world.written.is_multiple_of(2) {
+                    fixture.drain();
+                    fixture.truncate();
+                    if fixture.lines_written.is_multiple_of(2) {
                         // Restores the old length immediately, so that the size does not reveal the truncation.
-                        world.line();
+                        fixture.write_line();
                     }
                 }
-                Step::Read(chunks) => world.read(chunks),
-                Step::Take => world.take(),
-                Step::Store => world.store(),
-                Step::Refuse => world.refuse(),
-                Step::Crash { reached } => {
+                TailAction::Read(chunks) => fixture.read(chunks),
+                TailAction::Acknowledge => fixture.acknowledge_pending(),
+                TailAction::Store => fixture.store(),
+                TailAction::Reject => fixture.reject_pending(),
+                TailAction::Crash { is_delivered } => {
                     // The reader finds a file by its inode, even if it was renamed twice in the meantime.
-                    world.crash(reached);
+                    fixture.crash(is_delivered);
                 }
-                Step::Wait => world.now += QUIET / 3,
+                TailAction::Wait => fixture.now += IDLE_TIMEOUT / 3,
             }
         }
-        world.drain();
-        let lines = world.lines();
-        prop_assert_eq!(lines, (1..=world.written).collect::<Vec<_>>());
+        fixture.drain();
+        let lines = fixture.durable_line_numbers();
+        prop_assert_eq!(lines, (1..=fixture.lines_written).collect::<Vec<_>>());
     }
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, ..ProptestConfig::default() })]
     #[test]
-    fn every_joined_line_is_taken_once_whatever_happens_to_files_and_readers(steps in steps()) {
-        let mut world = World::joining();
+    fn joined_lines_arrive_once_despite_rotation_and_crashes(steps in arbitrary_steps()) {
+        let mut fixture = TailFixture::with_multiline();
         for step in steps {
             match step {
-                Step::Write(count) => (0..count).for_each(|_| world.line()),
+                TailAction::Write(count) => (0..count).for_each(|_| fixture.write_line()),
                 // The last record goes on, perhaps after it was returned.
-                Step::Partial | Step::Truncate => {
-                    world.written += 1;
-                    world.append(format!("line {}\n", world.written).as_bytes());
+                TailAction::Partial | TailAction::Truncate => {
+                    fixture.lines_written += 1;
+                    fixture.append(format!("line {}\n", fixture.lines_written).as_bytes());
                 }
-                Step::Rename => world.rename(),
-                Step::Read(chunks) => world.read(chunks),
-                Step::Take => world.take(),
-                Step::Store => world.store(),
-                Step::Refuse => world.refuse(),
-                Step::Crash { reached } => world.crash(reached),
-                Step::Wait => {
-                    world.now += FLUSH_AFTER;
-                    world.read(1);
+                TailAction::Rename => fixture.rename(),
+                TailAction::Read(chunks) => fixture.read(chunks),
+                TailAction::Acknowledge => fixture.acknowledge_pending(),
+                TailAction::Store => fixture.store(),
+                TailAction::Reject => fixture.reject_pending(),
+                TailAction::Crash { is_delivered } => fixture.crash(is_delivered),
+                TailAction::Wait => {
+                    fixture.now += FLUSH_AFTER;
+                    fixture.read(1);
                 }
             }
         }
         // Each stored end takes a round.
         for _ in 0..3 {
-            world.drain();
-            world.now += FLUSH_AFTER;
+            fixture.drain();
+            fixture.now += FLUSH_AFTER;
         }
-        prop_assert_eq!(world.lines(), (1..=world.written).collect::<Vec<_>>());
+        prop_assert_eq!(fixture.durable_line_numbers(), (1..=fixture.lines_written).collect::<Vec<_>>());
     }
 }
 
 #[test]
-fn a_joined_record_that_waited_has_the_same_lines_after_a_crash() {
-    let mut world = World::joining();
-    world.append(b"header\n a\nheader\n b\n");
-    world.drain();
-    assert_eq!(world.taken.len(), 1, "the second record may continue");
-    world.now += FLUSH_AFTER;
-    world.read(9);
-    world.crash(true);
-    world.append(b" c\nheader\n");
-    world.drain();
-    let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
+fn flushed_joined_record_is_stable_across_crash() {
+    let mut fixture = TailFixture::with_multiline();
+    fixture.append(b"header\n a\nheader\n b\n");
+    fixture.drain();
+    assert_eq!(fixture.durable.len(), 1, "the second record may continue");
+    fixture.now += FLUSH_AFTER;
+    fixture.read(9);
+    fixture.crash(true);
+    fixture.append(b" c\nheader\n");
+    fixture.drain();
+    let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
     assert_eq!(texts, ["header\n a", "header\n b", " c"]);
 }
 
 #[test]
-fn lines_that_wait_to_be_joined_outlast_a_truncation() {
-    let mut world = World::joining();
+fn pending_joined_lines_survive_truncation() {
+    let mut fixture = TailFixture::with_multiline();
     for text in ["header\n a\n", "header\n b\nheader\n c\n"] {
-        world.append(text.as_bytes());
-        world.drain();
-        world.truncate();
+        fixture.append(text.as_bytes());
+        fixture.drain();
+        fixture.truncate();
     }
-    world.drain();
-    let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
+    fixture.drain();
+    let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
     assert_eq!(texts, ["header\n a", "header\n b", "header\n c"]);
-    assert_eq!(world.tail().lost, 0);
+    assert_eq!(fixture.tail().lost_files, 0);
 }
 
 #[test]
-fn a_file_written_over_to_the_same_length_is_another_file() {
-    let mut world = World::new("log");
-    world.append(b"header\nfirst\n");
-    world.drain();
-    world.truncate();
-    world.append(b"header\nother\n");
-    world.drain();
-    let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
+fn same_length_overwrite_counts_as_new_file() {
+    let mut fixture = TailFixture::new("log");
+    fixture.append(b"header\nfirst\n");
+    fixture.drain();
+    fixture.truncate();
+    fixture.append(b"header\nother\n");
+    fixture.drain();
+    let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
     assert_eq!(texts, ["header", "first", "header", "other"]);
 }
 
 #[test]
-fn the_last_line_of_a_renamed_file_needs_no_newline_once_nobody_writes() {
-    let mut world = World::new("log");
-    world.append(b"a\nb");
-    world.drain();
-    world.rename();
-    world.drain();
-    assert_eq!(world.taken.len(), 1);
-    world.now += QUIET;
-    world.drain();
-    let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
+fn idle_renamed_file_flushes_unterminated_line() {
+    let mut fixture = TailFixture::new("log");
+    fixture.append(b"a\nb");
+    fixture.drain();
+    fixture.rename();
+    fixture.drain();
+    assert_eq!(fixture.durable.len(), 1);
+    fixture.now += IDLE_TIMEOUT;
+    fixture.drain();
+    let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
     assert_eq!(texts, ["a", "b"]);
-    assert_eq!(world.tail().count(), 0, "a finished file is closed");
+    assert_eq!(fixture.tail().open_count(), 0, "a finished file is closed");
 }
 
 #[test]
-fn the_last_line_of_a_file_counts_once_nobody_writes_and_whole_if_it_goes_on() {
-    let mut world = World::new("log");
-    world.append(b"a\nb");
-    world.drain();
-    assert_eq!(world.taken.len(), 1, "somebody may be writing it");
-    world.now += FLUSH_AFTER;
-    world.drain();
+fn flushed_line_is_resent_whole_when_continued() {
+    let mut fixture = TailFixture::new("log");
+    fixture.append(b"a\nb");
+    fixture.drain();
+    assert_eq!(fixture.durable.len(), 1, "somebody may be writing it");
+    fixture.now += FLUSH_AFTER;
+    fixture.drain();
     // The record is not lost, even after a restart.
-    world.crash(false);
-    world.append(b"c");
-    world.drain();
-    world.append(b"d\ne\n");
-    world.drain();
-    let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
+    fixture.crash(false);
+    fixture.append(b"c");
+    fixture.drain();
+    fixture.append(b"d\ne\n");
+    fixture.drain();
+    let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
     assert_eq!(texts, ["a", "b", "bcd", "e"]);
-    world.append(b"f");
-    world.drain();
-    world.now += FLUSH_AFTER;
-    world.drain();
-    world.append(b"\r\ng\n");
-    world.drain();
-    let texts: Vec<&str> = world.taken.values().skip(4).map(String::as_str).collect();
+    fixture.append(b"f");
+    fixture.drain();
+    fixture.now += FLUSH_AFTER;
+    fixture.drain();
+    fixture.append(b"\r\ng\n");
+    fixture.drain();
+    let texts: Vec<&str> = fixture.durable.values().skip(4).map(String::as_str).collect();
     assert_eq!(texts, ["f", "g"]);
 }
 
 #[test]
-fn files_in_utf_16_are_read_line_by_line() {
-    for (unit, mark) in
+fn utf_16_files_split_into_lines() {
+    for (to_bytes, bom) in
         [(u16::to_le_bytes as fn(u16) -> [u8; 2], "\u{feff}"), (u16::to_be_bytes, "\u{feff}"), (u16::to_le_bytes, "")]
     {
-        let mut world = World::new("log");
-        let text = format!("{mark}first Müller\r\nsecond 😀 ").encode_utf16().flat_map(unit).collect::<Vec<u8>>();
-        world.append(&text[..text.len() - 1]);
-        world.drain();
-        world.append(&text[text.len() - 1..]);
-        world.append(&"line\n".encode_utf16().flat_map(unit).collect::<Vec<u8>>());
-        world.drain();
-        let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
-        assert_eq!(texts, [format!("{mark}first Müller").as_str(), "second 😀 line"]);
-        let second = 2 * format!("{mark}first Müller\r\n").encode_utf16().count() as u64;
-        assert_eq!(world.taken.keys().nth(1).unwrap().1, second);
+        let mut fixture = TailFixture::new("log");
+        let text = format!("{bom}first Müller\r\nsecond 😀 ").encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>();
+        fixture.append(&text[..text.len() - 1]);
+        fixture.drain();
+        fixture.append(&text[text.len() - 1..]);
+        fixture.append(&"line\n".encode_utf16().flat_map(to_bytes).collect::<Vec<u8>>());
+        fixture.drain();
+        let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
+        assert_eq!(texts, [format!("{bom}first Müller").as_str(), "second 😀 line"]);
+        let second = 2 * format!("{bom}first Müller\r\n").encode_utf16().count() as u64;
+        assert_eq!(fixture.durable.keys().nth(1).unwrap().1, second);
     }
 }
 
 #[test]
-fn an_object_over_many_lines_or_megabytes_is_one_record() {
-    let mut world = World::new("log");
-    world.framing = Framing::Json;
+fn multiline_or_large_object_is_one_record() {
+    let mut fixture = TailFixture::new("log");
+    fixture.framing = Framing::Json;
     let record = format!("{{\"a\":\"{}\"}}", "x".repeat(1000));
     let large = format!("{{\"Records\":[{}]}}\n", vec![record; 3000].join(","));
-    world.append(large.as_bytes());
-    world.append(b"{\n  \"b\": {\n");
-    world.drain();
-    world.append(b"}\n}\n");
-    world.drain();
-    let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
+    fixture.append(large.as_bytes());
+    fixture.append(b"{\n  \"b\": {\n");
+    fixture.drain();
+    fixture.append(b"}\n}\n");
+    fixture.drain();
+    let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
     assert_eq!(texts, [large.trim_end(), "{\n  \"b\": {\n}\n}"]);
 }
 
 #[test]
-fn a_line_too_long_is_rejected_alone_and_over_a_restart() {
-    let mut world = World::new("log");
-    world.append(b"a\n");
-    world.append(&vec![b'x'; 5 * LINE_SIZE_BYTES_MAX]);
-    world.read(9);
-    let records = world.pending.iter().flat_map(|chunk| &chunk.records);
-    let reasons: Vec<bool> = records.map(|record| record.bytes.is_ok()).collect();
-    assert_eq!(reasons, [true, false]);
-    let ends: Vec<(u64, Cursor)> = world.pending.drain(..).map(|chunk| (chunk.file, chunk.end)).collect();
-    ends.into_iter().for_each(|(file, end)| world.tail().acknowledge(file, end));
-    world.store();
-    world.crash(false);
-    world.append(b"still x\nb\n");
-    world.drain();
-    let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
+fn overlong_line_is_skipped_across_restart() {
+    let mut fixture = TailFixture::new("log");
+    fixture.append(b"a\n");
+    fixture.append(&vec![b'x'; 5 * LINE_SIZE_BYTES_MAX]);
+    fixture.read(9);
+    let records = fixture.pending.iter().flat_map(|chunk| &chunk.records);
+    let is_valid: Vec<bool> = records.map(|record| record.bytes.is_ok()).collect();
+    assert_eq!(is_valid, [true, false]);
+    let ends: Vec<(u64, FileCursor)> = fixture.pending.drain(..).map(|chunk| (chunk.file, chunk.end)).collect();
+    ends.into_iter().for_each(|(file, end)| fixture.tail().acknowledge(file, end));
+    fixture.store();
+    fixture.crash(false);
+    fixture.append(b"still x\nb\n");
+    fixture.drain();
+    let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
     assert_eq!(texts, ["b"]);
-    assert_eq!(world.taken.keys().next().unwrap().1, (5 * LINE_SIZE_BYTES_MAX + 10) as u64);
+    assert_eq!(fixture.durable.keys().next().unwrap().1, (5 * LINE_SIZE_BYTES_MAX + 10) as u64);
 }
 
 #[test]
-fn a_quote_that_is_never_closed_costs_one_line() {
-    let mut world = World::new("log");
-    world.framing = Framing::Csv { delimiter: b',' };
-    world.append(b"time,badge\n1,\"open\n");
+fn unclosed_quote_rejects_one_line() {
+    let mut fixture = TailFixture::new("log");
+    fixture.framing = Framing::Csv { delimiter: b',' };
+    fixture.append(b"time,badge\n1,\"open\n");
     let row = b"2,b\n";
-    (0..=LINE_SIZE_BYTES_MAX / row.len()).for_each(|_| world.append(row));
-    world.read(usize::MAX);
-    let records: Vec<&Record> = world.pending.iter().flat_map(|chunk| &chunk.records).collect();
+    (0..=LINE_SIZE_BYTES_MAX / row.len()).for_each(|_| fixture.append(row));
+    fixture.read(usize::MAX);
+    let records: Vec<&FileRecord> = fixture.pending.iter().flat_map(|chunk| &chunk.records).collect();
     assert_eq!((records[0].line, records[1].line, records[2].line), (1, 2, 3));
     assert!(records[1].bytes.is_err() && records[2].bytes.is_ok());
-    assert!(world.pending[0].beginning.starts_with(b"time,badge\n1,\"open\n2,b\n"));
+    assert!(fixture.pending[0].beginning.starts_with(b"time,badge\n1,\"open\n2,b\n"));
 }
 
 #[test]
-fn reading_from_the_end_begins_with_the_next_whole_line() {
-    let mut world = World::new("log");
-    world.append(b"old\nhal");
-    let patterns = world.tail().settings.patterns.clone();
-    world.tail = None;
-    let settings = Settings {
+fn from_end_starts_at_next_complete_line() {
+    let mut fixture = TailFixture::new("log");
+    fixture.append(b"old\nhal");
+    let patterns = fixture.tail().settings.patterns.clone();
+    fixture.tail = None;
+    let settings = TailSettings {
         name: "t".into(),
         patterns,
         framing: Framing::Lines,
         join: None,
         from_end: true,
-        quiet: QUIET,
-        checkpoint: world.path("other"),
+        idle_timeout: IDLE_TIMEOUT,
+        checkpoint: fixture.path("other"),
         files: FileCipher::plain(),
     };
-    world.tail = Some(Tail::open(settings, 1).unwrap());
-    world.read(9);
-    world.append(b"f\nnew\n");
-    world.drain();
-    let texts: Vec<&str> = world.taken.values().map(String::as_str).collect();
+    fixture.tail = Some(FileTailer::open(settings, 1).unwrap());
+    fixture.read(9);
+    fixture.append(b"f\nnew\n");
+    fixture.drain();
+    let texts: Vec<&str> = fixture.durable.values().map(String::as_str).collect();
     assert_eq!(texts, ["new"]);
 }
 
 #[test]
-fn two_patterns_and_a_link_to_one_file_read_it_once() {
-    let mut world = World::new("*");
-    world.append(b"a\n");
-    std::os::unix::fs::symlink(world.path("log"), world.path("link")).unwrap();
-    world.read(9);
-    assert_eq!(world.pending.iter().flat_map(|chunk| &chunk.records).count(), 1);
+fn symlinked_file_is_read_once() {
+    let mut fixture = TailFixture::new("*");
+    fixture.append(b"a\n");
+    std::os::unix::fs::symlink(fixture.path("log"), fixture.path("link")).unwrap();
+    fixture.read(9);
+    assert_eq!(fixture.pending.iter().flat_map(|chunk| &chunk.records).count(), 1);
 }
 
-impl World {
+impl TailFixture {
     /// Writes `count` files of one line without a newline, as a telephone system does for calls, dated a second apart.
-    fn calls(&mut self, count: usize) {
+    fn write_call_files(&mut self, count: usize) {
         for _ in 0..count {
-            self.written += 1;
-            let mut file = File::create(self.path(&format!("{}.log", self.written))).unwrap();
-            write!(file, "line {}", self.written).unwrap();
-            file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(self.written)).unwrap();
+            self.lines_written += 1;
+            let mut file = File::create(self.path(&format!("{}.log", self.lines_written))).unwrap();
+            write!(file, "line {}", self.lines_written).unwrap();
+            file.set_modified(std::time::UNIX_EPOCH + Duration::from_secs(self.lines_written)).unwrap();
         }
     }
     /// Reads until no file waits. Returns the number of records, including duplicates.
@@ -455,10 +455,10 @@ impl World {
         while idle < 4 {
             self.now += FLUSH_AFTER;
             self.read(usize::MAX);
-            assert!(self.tail().count() <= FILES_MAX as u64);
+            assert!(self.tail().open_count() <= FILES_MAX as u64);
             idle = if self.pending.is_empty() { idle + 1 } else { 0 };
             records += self.pending.iter().map(|chunk| chunk.records.len()).sum::<usize>();
-            self.take();
+            self.acknowledge_pending();
         }
         self.store();
         records
@@ -466,77 +466,77 @@ impl World {
 }
 
 #[test]
-fn a_file_for_each_call_is_read_once_and_oldest_first_across_crashes() {
-    let mut world = World::new("**/*.log");
-    world.calls(STEPS_MAX);
+fn many_files_are_read_once_oldest_first() {
+    let mut fixture = TailFixture::new("**/*.log");
+    fixture.write_call_files(SCAN_STEPS_MAX);
     for round in 0..40 {
-        world.now += FLUSH_AFTER;
-        world.read(100);
-        if round % 9 == 6 { world.crash(round % 2 == 0) } else { world.take() }
+        fixture.now += FLUSH_AFTER;
+        fixture.read(100);
+        if round % 9 == 6 { fixture.crash(round % 2 == 0) } else { fixture.acknowledge_pending() }
     }
-    let lines = world.lines();
+    let lines = fixture.durable_line_numbers();
     assert!(lines.len() > FILES_MAX && lines.iter().all(|line| *line as usize <= lines.len() + FILES_MAX));
-    assert!(world.tail().unread() > 0);
-    world.catch_up();
-    world.crash(false);
-    world.calls(3);
-    assert_eq!((world.catch_up(), world.tail().unread(), world.tail().lost), (3, 0, 0));
-    assert_eq!(world.lines(), (1..=world.written).collect::<Vec<_>>());
+    assert!(fixture.tail().unread_count() > 0);
+    fixture.catch_up();
+    fixture.crash(false);
+    fixture.write_call_files(3);
+    assert_eq!((fixture.catch_up(), fixture.tail().unread_count(), fixture.tail().lost_files), (3, 0, 0));
+    assert_eq!(fixture.durable_line_numbers(), (1..=fixture.lines_written).collect::<Vec<_>>());
 }
 
 #[test]
-fn a_closed_file_goes_on_where_it_ended_even_if_it_was_rotated() {
-    let mut world = World::new("*.log");
-    world.calls(2 * FILES_MAX);
-    world.catch_up();
-    world.crash(false);
-    for (name, more) in [("1.log", "\nline 513\n"), ("2.log", "\nline 514\n")] {
-        File::options().append(true).open(world.path(name)).unwrap().write_all(more.as_bytes()).unwrap();
+fn closed_file_resumes_even_after_rotation() {
+    let mut fixture = TailFixture::new("*.log");
+    fixture.write_call_files(2 * FILES_MAX);
+    fixture.catch_up();
+    fixture.crash(false);
+    for (name, appended) in [("1.log", "\nline 513\n"), ("2.log", "\nline 514\n")] {
+        File::options().append(true).open(fixture.path(name)).unwrap().write_all(appended.as_bytes()).unwrap();
     }
-    std::fs::rename(world.path("2.log"), world.path("2.old")).unwrap();
-    std::fs::write(world.path("3.log"), "line 515\n").unwrap();
-    assert_eq!((world.catch_up(), world.catch_up()), (3, 0));
-    assert_eq!(world.lines(), (1..=515).collect::<Vec<_>>());
+    std::fs::rename(fixture.path("2.log"), fixture.path("2.old")).unwrap();
+    std::fs::write(fixture.path("3.log"), "line 515\n").unwrap();
+    assert_eq!((fixture.catch_up(), fixture.catch_up()), (3, 0));
+    assert_eq!(fixture.durable_line_numbers(), (1..=515).collect::<Vec<_>>());
 }
 
 #[test]
-fn all_files_of_the_first_start_are_skipped_from_the_end_and_forgotten_once_they_are_gone() {
-    let mut world = World::new("*.log");
-    world.calls(3 * FILES_MAX);
-    world.tail().settings.from_end = true;
-    assert_eq!(world.catch_up(), 0);
-    world.calls(1);
-    assert_eq!(world.catch_up(), 1);
-    (1..=world.written).for_each(|call| std::fs::remove_file(world.path(&format!("{call}.log"))).unwrap());
+fn from_end_skips_existing_files_and_forgets_deleted() {
+    let mut fixture = TailFixture::new("*.log");
+    fixture.write_call_files(3 * FILES_MAX);
+    fixture.tail().settings.from_end = true;
+    assert_eq!(fixture.catch_up(), 0);
+    fixture.write_call_files(1);
+    assert_eq!(fixture.catch_up(), 1);
+    (1..=fixture.lines_written).for_each(|call| std::fs::remove_file(fixture.path(&format!("{call}.log"))).unwrap());
     for _ in 0..3 {
-        world.catch_up();
-        world.now += Duration::from_secs(24 * 3600);
+        fixture.catch_up();
+        fixture.now += Duration::from_secs(24 * 3600);
     }
-    assert_eq!(std::fs::read_dir(world.path("checkpoint.closed")).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(fixture.path("checkpoint.closed")).unwrap().count(), 0);
 }
 
 #[test]
-fn a_path_that_cannot_be_read_counts_as_unread() {
-    let mut world = World::new("*.log");
-    std::os::unix::fs::symlink("loop.log", world.path("loop.log")).unwrap();
-    world.drain();
-    assert_eq!(world.tail().unread(), 1);
+fn unreadable_path_counts_as_unread() {
+    let mut fixture = TailFixture::new("*.log");
+    std::os::unix::fs::symlink("loop.log", fixture.path("loop.log")).unwrap();
+    fixture.drain();
+    assert_eq!(fixture.tail().unread_count(), 1);
 }
 
 #[test]
-fn unread_lines_are_read_from_the_copy_after_a_truncation() {
+fn copytruncate_rotation_loses_no_unread_lines() {
     for is_down in [false, true] {
-        let mut world = World::new("log");
-        world.line();
-        world.drain();
+        let mut fixture = TailFixture::new("log");
+        fixture.write_line();
+        fixture.drain();
         if is_down {
-            world.crash(false);
+            fixture.crash(false);
         }
-        world.line();
-        std::fs::copy(world.path("log"), world.path("log.1")).unwrap();
-        world.truncate();
-        world.line();
-        world.drain();
-        assert_eq!((world.lines(), world.tail().lost), (vec![1, 2, 3], 0));
+        fixture.write_line();
+        std::fs::copy(fixture.path("log"), fixture.path("log.1")).unwrap();
+        fixture.truncate();
+        fixture.write_line();
+        fixture.drain();
+        assert_eq!((fixture.durable_line_numbers(), fixture.tail().lost_files), (vec![1, 2, 3], 0));
     }
 }

@@ -23,9 +23,9 @@ pub const fn severity_id(severity: Severity) -> u32 {
 }
 
 impl Notification {
-    pub fn of_alert(alert: &Alert) -> Self {
+    pub fn from_alert(alert: &Alert) -> Self {
         let listed = &alert.events[..alert.events.len().min(EVENTS_LISTED_MAX)];
-        let mut body = finding(2004, 1, alert.last_ms, alert.severity, &alert.tenant);
+        let mut body = base_finding(2004, 1, alert.last_ms, alert.severity, &alert.tenant);
         body["finding_info"] = json!({
             "uid": alert.id.to_string(),
             "title": alert.rule.title,
@@ -36,7 +36,7 @@ impl Notification {
         });
         body["count"] = alert.events.len().into();
         body["evidences"] = evidences(listed);
-        body["observables"] = alert.entities.iter().map(observable).collect();
+        body["observables"] = alert.entities.iter().map(to_observable).collect();
         body["unmapped"] = json!({ "group_key": alert.group_key, "late": alert.late });
         Self {
             key: format!("alert/{}", alert.id),
@@ -50,7 +50,7 @@ impl Notification {
         }
     }
 
-    pub fn of_incident(incident: &Incident, change: &HistoryEntry) -> Self {
+    pub fn from_incident(incident: &Incident, change: &HistoryEntry) -> Self {
         let at_ms = change.change.at_ms();
         // OCSF activities: 1 is Create, 2 Update, 3 Close.
         let activity_id = match (change.revision, incident.status) {
@@ -59,15 +59,15 @@ impl Notification {
             _ => 2,
         };
         let listed = &incident.events[..incident.events.len().min(EVENTS_LISTED_MAX)];
-        let mut body = finding(2005, activity_id, at_ms, incident.severity, &incident.tenant);
+        let mut body = base_finding(2005, activity_id, at_ms, incident.severity, &incident.tenant);
         body["finding_info_list"] =
-            incident.alerts.iter().map(|(id, line)| alert_line(&id.to_string(), line)).collect();
+            incident.alerts.iter().map(|(id, line)| alert_finding_info(&id.to_string(), line)).collect();
         body["desc"] = json!(incident.title);
         body["status_id"] = incident.status.ocsf_id().into();
         body["status"] = json!(incident.status);
         body["start_time"] = incident.first_ms.into();
         body["end_time"] = incident.last_ms.into();
-        body["observables"] = incident.entities.iter().map(observable).collect();
+        body["observables"] = incident.entities.iter().map(to_observable).collect();
         // OCSF requires one of the two.
         match &incident.assignee {
             Some(assignee) => body["assignee"] = json!({ "name": assignee }),
@@ -81,7 +81,7 @@ impl Notification {
             "event_count": incident.events.len(),
             "events": evidences(listed),
             "change": change,
-            "news": news(incident, change),
+            "news": notable_change(incident, change),
         });
         Self {
             key: format!("incident/{}/{}", incident.id, change.id),
@@ -98,23 +98,24 @@ impl Notification {
 
 /// Names a change that people should be notified of. Returns `None` for any other, such as a further alert or a
 /// comment.
-fn news(incident: &Incident, change: &HistoryEntry) -> Option<&'static str> {
+fn notable_change(incident: &Incident, change: &HistoryEntry) -> Option<&'static str> {
     match &change.change.kind {
         _ if change.void.is_some() => None,
         _ if change.reopens => Some("reopened"),
         ChangeKind::Opened { .. } => Some("opened"),
         ChangeKind::AlertJoined { summary: line, .. } => {
             let earlier = incident.history.iter().take_while(|entry| entry.id != change.id);
-            let before = earlier.filter(|entry| entry.void.is_none()).filter_map(|entry| match &entry.change.kind {
-                ChangeKind::Opened { summary: line, .. } | ChangeKind::AlertJoined { summary: line, .. } => {
-                    Some(line.severity)
-                }
-                _ => None,
-            });
+            let earlier_severities =
+                earlier.filter(|entry| entry.void.is_none()).filter_map(|entry| match &entry.change.kind {
+                    ChangeKind::Opened { summary: line, .. } | ChangeKind::AlertJoined { summary: line, .. } => {
+                        Some(line.severity)
+                    }
+                    _ => None,
+                });
             // A notification carries the current severity, so a rise that a later one has superseded would be a
             // duplicate.
-            let decides = incident.severity_set.is_none() && line.severity == incident.severity;
-            (decides && before.max() < Some(line.severity)).then_some("severity raised")
+            let sets_severity = incident.severity_set.is_none() && line.severity == incident.severity;
+            (sets_severity && earlier_severities.max() < Some(line.severity)).then_some("severity raised")
         }
         ChangeKind::SeveritySet { .. } => Some("severity changed"),
         ChangeKind::Acknowledged => Some("acknowledged"),
@@ -127,7 +128,7 @@ fn news(incident: &Incident, change: &HistoryEntry) -> Option<&'static str> {
 }
 
 /// Returns the fields that all findings have.
-fn finding(class_uid: u32, activity_id: u32, time_ms: u64, severity: Severity, tenant: &str) -> Value {
+fn base_finding(class_uid: u32, activity_id: u32, time_ms: u64, severity: Severity, tenant: &str) -> Value {
     json!({
         "class_uid": class_uid,
         "category_uid": 2,
@@ -144,7 +145,7 @@ fn finding(class_uid: u32, activity_id: u32, time_ms: u64, severity: Severity, t
     })
 }
 
-fn alert_line(id: &str, line: &AlertSummary) -> Value {
+fn alert_finding_info(id: &str, line: &AlertSummary) -> Value {
     json!({
         "uid": id,
         "title": line.title,
@@ -171,7 +172,7 @@ fn evidences(events: &[Arc<EventSummary>]) -> Value {
 }
 
 /// Converts an entity into an OCSF observable. Types: 1 is Hostname, 2 IP Address, 4 User Name, 99 Other.
-fn observable(entity: &Entity) -> Value {
+fn to_observable(entity: &Entity) -> Value {
     let (type_id, name) = match entity.kind {
         EntityKind::User => (4, "user.name"),
         EntityKind::Address => match entity.name.parse::<std::net::IpAddr>() {

@@ -1,7 +1,7 @@
 //! Properties of sources that only the topology needs.
 
 use crate::source::SourceConfig;
-use crate::source::file::Format;
+use crate::source::file::LogFormat;
 use events::SourceKind;
 
 /// Returns the source's type as written in topology files.
@@ -16,7 +16,7 @@ pub(crate) fn source_type(config: &SourceConfig) -> &'static str {
 }
 
 /// Returns whether the source reads unacknowledged events again after a crash, under the same positions.
-pub(crate) fn is_read_again(config: &SourceConfig) -> bool {
+pub(crate) fn is_replayable(config: &SourceConfig) -> bool {
     match config {
         SourceConfig::File(_) | SourceConfig::BadgeCsv(_) => true,
         SourceConfig::Syslog(_) | SourceConfig::Otlp(_) | SourceConfig::Http(_) => false,
@@ -28,8 +28,8 @@ pub(crate) fn source_kind(config: &SourceConfig) -> SourceKind {
     match config {
         SourceConfig::Syslog(_) => SourceKind::Syslog,
         SourceConfig::File(file) => match file.format {
-            Format::Syslog => SourceKind::Syslog,
-            Format::Ndjson => SourceKind::Ndjson,
+            LogFormat::Syslog => SourceKind::Syslog,
+            LogFormat::Ndjson => SourceKind::Ndjson,
         },
         SourceConfig::Otlp(_) => SourceKind::Otlp,
         SourceConfig::Http(_) => SourceKind::Ndjson,

@@ -2,15 +2,15 @@
 //!
 //! Pure: tests run the same computation as a node, without network access. Only the list files of transforms are read.
 
-pub use crate::topology::parts::{CASES_MAX, Case};
+pub use crate::topology::types::{TEST_CASES_MAX, TopologyTest};
 
-use crate::plan::{Entry, Plan, Processed};
-use crate::record::{Record, labelled, nested};
-use crate::source::Last;
+use crate::plan::{EntryPoint, Plan, PlanOutput};
+use crate::record::{Record, event_fields, nest_fields};
+use crate::source::RepeatExpander;
 use crate::source::SourceConfig;
-use crate::topology::Finding;
-use crate::topology::described::source_kind;
-use crate::topology::parts::{ALERTS, AUDIT, DETECTOR, INCIDENTS, Topology};
+use crate::topology::TopologyFinding;
+use crate::topology::properties::source_kind;
+use crate::topology::types::{ALERTS, AUDIT, DETECTOR, INCIDENTS, Topology};
 use crate::validate::validate;
 use events::SourceKind;
 use events::event::Fields;
@@ -22,14 +22,14 @@ use std::sync::Arc;
 
 /// The results of a test run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Report {
+pub struct TopologyTestReport {
     pub passed: usize,
     pub failed: usize,
-    pub failures: Vec<Failure>,
+    pub failures: Vec<TopologyTestFailure>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Failure {
+pub struct TopologyTestFailure {
     pub name: String,
     /// The line of the test in its file.
     pub line: u32,
@@ -37,16 +37,16 @@ pub struct Failure {
     pub differences: Vec<String>,
 }
 
-impl Case {
+impl TopologyTest {
     /// Returns the names of all components that the test mentions.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn component_names(&self) -> impl Iterator<Item = &str> {
         std::iter::once(&*self.input)
             .chain(self.expect.keys().map(AsRef::as_ref))
             .chain(self.dead_letters.keys().map(AsRef::as_ref))
     }
 
     /// Runs the test. Returns the differences from the expected results; none if it passes.
-    fn differences(&self, topology: &Topology, plan: &Plan) -> Vec<String> {
+    fn run(&self, topology: &Topology, plan: &Plan) -> Vec<String> {
         let source = topology.sources.iter().find(|source| source.name == self.input);
         // Built-in sources (audit, alerts, incidents) have no entry in `sources`.
         let kind = source.map_or(SourceKind::Ndjson, |source| source_kind(&source.config));
@@ -54,14 +54,14 @@ impl Case {
         // Conditions can read the fields of alerts and incidents, which are JSON objects, as they do in notifications.
         let is_notification = [ALERTS, INCIDENTS].contains(&&*self.input);
         let mut records = Vec::new();
-        let mut last = Last::default();
+        let mut splitter = RepeatExpander::default();
         let lines = match source.map(|source| &source.config) {
-            Some(SourceConfig::File(file)) => file.records(&self.lines),
+            Some(SourceConfig::File(file)) => file.join_lines(&self.lines),
             _ => self.lines.clone(),
         };
         for line in &lines {
             // As in a real source, a line may give several events: a JSON list, or a repeated syslog message.
-            last.events(kind, line.clone().into(), |raw| {
+            splitter.for_each_event(kind, line.clone().into(), |raw| {
                 records.push(Record {
                     source: kind,
                     received_ms: self.received_ms,
@@ -72,47 +72,47 @@ impl Case {
                 });
             });
         }
-        let Some(mut processed) = plan.run(&Entry::From(Arc::clone(&self.input)), records) else {
+        let Some(mut output) = plan.run(&EntryPoint::After(Arc::clone(&self.input)), records) else {
             return vec![format!("there is no source '{}'", self.input)];
         };
-        refuse_invalid(&mut processed);
+        dead_letter_invalid(&mut output);
         let mut differences = Vec::new();
-        let nothing = Vec::new();
+        let empty = Vec::new();
         for sink in plan.sinks() {
-            let arrived = processed.arrived.get(sink).unwrap_or(&nothing);
+            let arrived = output.by_sink.get(sink).unwrap_or(&empty);
             match self.expect.get(sink) {
                 Some(expected) => compare(sink, expected, arrived, &mut differences),
                 None if arrived.is_empty() => {}
                 None => differences.push(format!("{sink}: {} events arrived, none were expected", arrived.len())),
             }
         }
-        let mut dead: BTreeMap<Arc<str>, Vec<String>> = BTreeMap::new();
-        for (component, _, refusal) in &processed.refused {
-            dead.entry(Arc::clone(component)).or_default().push(refusal.label().to_owned());
+        let mut dead_letters: BTreeMap<Arc<str>, Vec<String>> = BTreeMap::new();
+        for (component, _, reason) in &output.rejected {
+            dead_letters.entry(Arc::clone(component)).or_default().push(reason.label().to_owned());
         }
-        if dead != self.dead_letters {
-            differences.push(format!("dead letters are {dead:?}, expected {:?}", self.dead_letters));
+        if dead_letters != self.dead_letters {
+            differences.push(format!("dead letters are {dead_letters:?}, expected {:?}", self.dead_letters));
         }
         differences
     }
 }
 
 /// Turns events that detection would reject into dead letters. `DETECTOR` is the built-in sink that detection reads.
-fn refuse_invalid(processed: &mut Processed) {
-    let Some(arrived) = processed.arrived.get_mut(DETECTOR) else { return };
+fn dead_letter_invalid(output: &mut PlanOutput) {
+    let Some(arrived) = output.by_sink.get_mut(DETECTOR) else { return };
     for record in std::mem::take(arrived) {
         match validate(&record) {
             Ok(_) => arrived.push(with_detector_fields(record)),
-            Err(refusal) => processed.refused.push((DETECTOR.into(), record, refusal)),
+            Err(reason) => output.rejected.push((DETECTOR.into(), record, reason)),
         }
     }
 }
 
 /// Gives a record the fields that rules see in it.
 fn with_detector_fields(record: Record) -> Record {
-    let Ok((_, event, unread)) = record.event() else { return record };
+    let Ok((_, event, unread)) = record.to_event() else { return record };
     let time_ms = event.time_ms;
-    let mut fields = labelled(event, unread);
+    let mut fields = event_fields(event, unread);
     fields.entry("time".to_owned()).or_insert(time_ms.into());
     Record { fields: Some(fields), ..record }
 }
@@ -131,7 +131,7 @@ fn compare(sink: &str, expected: &[Map<String, Value>], arrived: &[Record], diff
         for (field, value) in expected {
             let actual = match (field.as_str(), &record.fields) {
                 ("raw", _) => Some(text::decode_line(&record.raw).into()),
-                (field, Some(fields)) => fields.get(field).cloned().or_else(|| nested(fields).remove(field)),
+                (field, Some(fields)) => fields.get(field).cloned().or_else(|| nest_fields(fields).remove(field)),
                 (_, None) => None,
             };
             if actual.as_ref() != Some(value) {
@@ -146,22 +146,22 @@ fn compare(sink: &str, expected: &[Map<String, Value>], arrived: &[Record], diff
 ///
 /// # Errors
 /// A transform cannot be opened.
-pub fn run(topology: &Topology, cases: &[Case]) -> Result<Report, crate::plan::PlanError> {
+pub fn run(topology: &Topology, cases: &[TopologyTest]) -> Result<TopologyTestReport, crate::plan::PlanError> {
     let plan = Plan::new(topology)?;
-    let mut report = Report::default();
+    let mut report = TopologyTestReport::default();
     for case in cases {
-        let differences = case.differences(topology, &plan);
+        let differences = case.run(topology, &plan);
         if differences.is_empty() {
             report.passed += 1;
         } else {
             report.failed += 1;
-            report.failures.push(Failure { name: case.name.clone(), line: case.line, differences });
+            report.failures.push(TopologyTestFailure { name: case.name.clone(), line: case.line, differences });
         }
     }
     Ok(report)
 }
 
 /// Reads a file that contains only tests.
-pub fn read(file: &str, text: &str) -> (Vec<Case>, Vec<Finding>) {
-    crate::topology::tests(file, text)
+pub fn read(file: &str, text: &str) -> (Vec<TopologyTest>, Vec<TopologyFinding>) {
+    crate::topology::read_tests(file, text)
 }

@@ -26,7 +26,7 @@ impl TimeParser {
     }
 
     /// Parses a value into milliseconds since 1970.
-    pub(crate) fn read(&self, value: &Value, received_ms: u64) -> Option<u64> {
+    pub(crate) fn parse(&self, value: &Value, received_ms: u64) -> Option<u64> {
         match (&self.format, value) {
             (Some(format), Value::String(text)) => self.parse_formatted(format, text),
             _ => time::parse_value(value, TimeContext { received_ms, zone: Some(&self.zone) }),

@@ -8,19 +8,19 @@ use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use prost::encoding::{WireType, decode_key, decode_varint};
 
 /// The maximum ratio of a growing list's memory to the size of its elements.
-const GROWTH: usize = 2;
+const GROWTH_FACTOR: usize = 2;
 /// The initial capacity of a list, in elements.
 const CAPACITY_MIN: usize = 4;
 /// The maximum nesting of messages, which is also the decoder's limit.
 const DEPTH_MAX: usize = 100;
 /// The memory of a string or byte list in addition to its bytes.
-const TEXT_BYTES: usize = GROWTH * size_of::<String>();
+const STRING_OVERHEAD_BYTES: usize = GROWTH_FACTOR * size_of::<String>();
 /// The maximum memory of a JSON object or array. The largest type that it can become is a record.
-const JSON_BYTES: usize = GROWTH * size_of::<LogRecord>();
+const JSON_CONTAINER_BYTES: usize = GROWTH_FACTOR * size_of::<LogRecord>();
 
 /// A message type of the protocol.
 #[derive(Clone, Copy)]
-enum Kind {
+enum ProtoMessageKind {
     Request,
     ResourceLogs,
     Resource,
@@ -34,10 +34,10 @@ enum Kind {
     List,
 }
 
-impl Kind {
+impl ProtoMessageKind {
     /// Returns the message type of a field by its protobuf number; `None` for strings and for unknown fields, which are
     /// skipped.
-    const fn field(self, number: u32) -> Option<Self> {
+    const fn field_kind(self, number: u32) -> Option<Self> {
         match (self, number) {
             (Self::Request, 1) => Some(Self::ResourceLogs),
             (Self::ResourceLogs, 1) => Some(Self::Resource),
@@ -68,15 +68,15 @@ impl Kind {
 }
 
 /// Estimates the memory of a protobuf request after decoding, in bytes. Returns `None` if the request is invalid.
-pub(super) fn protobuf(bytes: &[u8]) -> Option<usize> {
+pub(super) fn protobuf_memory(bytes: &[u8]) -> Option<usize> {
     let mut sum = bytes.len();
-    message(Kind::Request, bytes, DEPTH_MAX, &mut sum)?;
+    add_message_memory(ProtoMessageKind::Request, bytes, DEPTH_MAX, &mut sum)?;
     Some(sum)
 }
 
 /// Adds the memory of a message to `sum`. `depth` is the nesting that is still allowed.
-fn message(kind: Kind, mut bytes: &[u8], depth: usize, sum: &mut usize) -> Option<()> {
-    let deeper = depth.checked_sub(1)?;
+fn add_message_memory(kind: ProtoMessageKind, mut bytes: &[u8], depth: usize, sum: &mut usize) -> Option<()> {
+    let remaining_depth = depth.checked_sub(1)?;
     // A bit for each kind of element that this message has had.
     let mut seen_lists = 0_u16;
     while !bytes.is_empty() {
@@ -89,17 +89,17 @@ fn message(kind: Kind, mut bytes: &[u8], depth: usize, sum: &mut usize) -> Optio
                 let size = usize::try_from(decode_varint(&mut bytes).ok()?).ok()?;
                 let (inner, rest) = bytes.split_at_checked(size)?;
                 bytes = rest;
-                match kind.field(number) {
+                match kind.field_kind(number) {
                     Some(element) => {
                         // The first element of a list allocates the initial capacity.
                         let bytes = kind.element_bytes(element);
                         let list = 1 << element as u16;
                         let initial = if seen_lists & list == 0 { CAPACITY_MIN } else { 0 };
                         seen_lists |= list;
-                        *sum = sum.saturating_add(bytes * (GROWTH + initial));
-                        message(element, inner, deeper, sum)?;
+                        *sum = sum.saturating_add(bytes * (GROWTH_FACTOR + initial));
+                        add_message_memory(element, inner, remaining_depth, sum)?;
                     }
-                    None => *sum = sum.saturating_add(TEXT_BYTES),
+                    None => *sum = sum.saturating_add(STRING_OVERHEAD_BYTES),
                 }
             }
             // The protocol does not use groups.
@@ -110,19 +110,19 @@ fn message(kind: Kind, mut bytes: &[u8], depth: usize, sum: &mut usize) -> Optio
 }
 
 /// Estimates the memory of a JSON request after decoding, in bytes. Does not check whether the request is valid.
-pub(super) fn json(bytes: &[u8]) -> usize {
-    let mut is_text = false;
+pub(super) fn json_memory(bytes: &[u8]) -> usize {
+    let mut in_string = false;
     let mut is_escaped = false;
     let mut sum = bytes.len();
     for byte in bytes {
         match byte {
             _ if is_escaped => is_escaped = false,
-            b'\\' if is_text => is_escaped = true,
+            b'\\' if in_string => is_escaped = true,
             b'"' => {
-                is_text = !is_text;
-                sum = sum.saturating_add(TEXT_BYTES / 2);
+                in_string = !in_string;
+                sum = sum.saturating_add(STRING_OVERHEAD_BYTES / 2);
             }
-            b'{' | b'[' if !is_text => sum = sum.saturating_add(JSON_BYTES),
+            b'{' | b'[' if !in_string => sum = sum.saturating_add(JSON_CONTAINER_BYTES),
             _ => {}
         }
     }
@@ -138,7 +138,7 @@ mod tests {
     use proptest::prelude::*;
     use prost::Message;
 
-    fn text(text: &str) -> AnyValue {
+    fn string_value(text: &str) -> AnyValue {
         AnyValue { value: Some(Value::StringValue(text.to_owned())) }
     }
 
@@ -152,52 +152,52 @@ mod tests {
     }
 
     #[test]
-    fn two_bytes_weigh_as_much_as_the_record_that_they_become() {
+    fn empty_record_counts_at_decoded_size() {
         let count = 100_000;
-        let record = size_of::<LogRecord>();
+        let record_bytes = size_of::<LogRecord>();
         let bomb = request(vec![LogRecord::default(); count]).encode_to_vec();
         assert!(bomb.len() < 2 * count + 32);
-        assert!(protobuf(&bomb).unwrap() >= count * record);
+        assert!(protobuf_memory(&bomb).unwrap() >= count * record_bytes);
         let scopes =
             format!(r#"{{"resourceLogs":[{{"scopeLogs":[{{"logRecords":[{}{{}}]}}]}}]}}"#, "{},".repeat(count));
-        assert!(json(scopes.as_bytes()) >= count * record);
+        assert!(json_memory(scopes.as_bytes()) >= count * record_bytes);
         // The decoder also accepts structures written as lists.
-        assert!(json(scopes.replace("{}", "[]").as_bytes()) >= count * record);
+        assert!(json_memory(scopes.replace("{}", "[]").as_bytes()) >= count * record_bytes);
     }
 
     #[test]
-    fn values_inside_values_are_weighed_and_braces_in_texts_are_not() {
+    fn nested_values_count_but_quoted_braces_do_not() {
         let many = ArrayValue { values: vec![AnyValue::default(); 10_000] };
         let list = KeyValueList { values: vec![attribute(AnyValue { value: Some(Value::ArrayValue(many)) })] };
         let body = Some(AnyValue { value: Some(Value::KvlistValue(list)) });
         let bytes = request(vec![LogRecord { body, ..LogRecord::default() }]).encode_to_vec();
-        assert!(protobuf(&bytes).unwrap() >= 10_000 * size_of::<AnyValue>());
-        assert!(json(br#""{{{{[[[[\"{{""#) < JSON_BYTES);
+        assert!(protobuf_memory(&bytes).unwrap() >= 10_000 * size_of::<AnyValue>());
+        assert!(json_memory(br#""{{{{[[[[\"{{""#) < JSON_CONTAINER_BYTES);
     }
 
     #[test]
-    fn an_ordinary_request_weighs_a_few_times_its_bytes() {
-        let attributes = vec![attribute(text("GET /index.html")); 6];
-        let body = Some(text("10.0.0.1 - - [24/Nov/2026] GET /index.html HTTP/1.1 200 4711"));
+    fn typical_request_estimate_stays_proportionate() {
+        let attributes = vec![attribute(string_value("GET /index.html")); 6];
+        let body = Some(string_value("10.0.0.1 - - [24/Nov/2026] GET /index.html HTTP/1.1 200 4711"));
         let bytes = request(vec![LogRecord { body, attributes, ..LogRecord::default() }; 1_000]).encode_to_vec();
-        let memory = protobuf(&bytes).unwrap();
+        let memory = protobuf_memory(&bytes).unwrap();
         let size = bytes.len();
         assert!(memory < 16 * size, "{memory} for {size} bytes exceeds sixteen times the body");
         let line =
             r#"{"body":{"stringValue":"x"},"attributes":[{"key":"http.method","value":{"stringValue":"GET"}}]},"#;
-        assert!(json(line.as_bytes()) < 32 * line.len());
+        assert!(json_memory(line.as_bytes()) < 32 * line.len());
     }
 
     proptest! {
         #[test]
-        fn what_the_decoder_takes_is_weighed(bytes: Vec<u8>, at: prop::sample::Index, byte: u8) {
-            let attributes = vec![attribute(text("b")); 3];
-            let mut near = request(vec![LogRecord { attributes, ..LogRecord::default() }; 3]).encode_to_vec();
-            let at = at.index(near.len());
-            near[at] = byte;
-            for bytes in [bytes, near] {
-                json(&bytes);
-                let memory = protobuf(&bytes);
+        fn estimate_covers_every_decodable_request(bytes: Vec<u8>, index: prop::sample::Index, byte: u8) {
+            let attributes = vec![attribute(string_value("b")); 3];
+            let mut mutated = request(vec![LogRecord { attributes, ..LogRecord::default() }; 3]).encode_to_vec();
+            let index = index.index(mutated.len());
+            mutated[index] = byte;
+            for bytes in [bytes, mutated] {
+                json_memory(&bytes);
+                let memory = protobuf_memory(&bytes);
                 let has_group = bytes.iter().any(|byte| matches!(byte & 7, 3 | 4));
                 if let Ok(request) = ExportLogsServiceRequest::decode(bytes.as_slice()) {
                     let records = request.resource_logs.iter().flat_map(|group| &group.scope_logs);

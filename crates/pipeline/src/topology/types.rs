@@ -3,8 +3,8 @@
 use crate::buffer::BufferConfig;
 use crate::sink::SinkConfig;
 use crate::source::SourceConfig;
-use crate::transform::enrich::Lists;
-use crate::transform::{BadTransform, Transform, TransformConfig};
+use crate::transform::enrich::ListRegistry;
+use crate::transform::{Transform, TransformConfig, TransformOpenError};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -43,16 +43,16 @@ pub struct Topology {
     /// Whether the detector joins the records of calls; `None` leaves that to the cluster.
     pub join_calls: Option<bool>,
     /// The user's tests in the same file.
-    pub tests: Vec<Case>,
+    pub tests: Vec<TopologyTest>,
     /// The lists that its transforms have opened. Clones share them.
-    pub lists: Lists,
+    pub lists: ListRegistry,
 }
 
 impl Topology {
     /// Compiles a transform of this topology.
-    pub(crate) fn open(&self, transform: &TransformEntry) -> Result<Box<dyn Transform>, BadTransform> {
+    pub(crate) fn open_transform(&self, transform: &TransformEntry) -> Result<Box<dyn Transform>, TransformOpenError> {
         match &transform.config {
-            TransformConfig::Enrich(config) => Ok(Box::new(config.open_in(&self.folder, &self.lists)?)),
+            TransformConfig::Enrich(config) => Ok(Box::new(config.open_with_lists(&self.folder, &self.lists)?)),
             config => config.open(&self.folder),
         }
     }
@@ -69,7 +69,7 @@ pub struct SourceEntry {
     /// The tenant that owns the source's events; `None` for the platform's tenant. A tenant that an event names is
     /// ignored.
     pub tenant: Option<Arc<str>>,
-    pub(crate) lines: Lines,
+    pub(crate) lines: SettingLines,
 }
 
 #[derive(Clone, Debug)]
@@ -77,9 +77,9 @@ pub struct TransformEntry {
     pub name: Arc<str>,
     /// The line of its table in the file.
     pub line: u32,
-    pub inputs: Vec<Input>,
+    pub inputs: Vec<ComponentInput>,
     pub config: TransformConfig,
-    pub(crate) lines: Lines,
+    pub(crate) lines: SettingLines,
 }
 
 /// A configured or built-in sink.
@@ -88,26 +88,26 @@ pub struct SinkEntry {
     pub name: Arc<str>,
     /// The line of its table in the file; 0 if it has none.
     pub line: u32,
-    pub inputs: Vec<Input>,
+    pub inputs: Vec<ComponentInput>,
     /// Its type and settings; `None` for built-in sinks.
     pub config: Option<SinkConfig>,
     /// The disk buffer in front of the sink.
     pub buffer: Option<BufferConfig>,
     /// The entry of the register of recipients that gets its data.
     pub recipient: Option<String>,
-    pub(crate) lines: Lines,
+    pub(crate) lines: SettingLines,
 }
 
 /// A connection from another component.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Input {
+pub struct ComponentInput {
     /// The component's name, or `component.output`.
     pub name: Arc<str>,
     /// The line of the input; 0 if it was added by default.
     pub line: u32,
 }
 
-impl Input {
+impl ComponentInput {
     /// Returns the component's name without the output.
     pub fn component(&self) -> &str {
         self.name.split_once('.').map_or(&self.name, |(component, _)| component)
@@ -115,11 +115,11 @@ impl Input {
 }
 
 /// The line of each setting of a component, by key.
-pub(crate) type Lines = BTreeMap<String, u32>;
+pub(crate) type SettingLines = BTreeMap<String, u32>;
 
 /// The kind of a component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ComponentKind {
     /// A source configured in the file.
     Source,
     BuiltinSource,
@@ -128,20 +128,20 @@ pub enum Kind {
 }
 
 /// The maximum number of tests in a file.
-pub const CASES_MAX: usize = 1_000;
+pub const TEST_CASES_MAX: usize = 1_000;
 /// The default time of receipt: 2026-01-01.
-const RECEIVED_MS: u64 = 1_767_225_600_000;
+const RECEIVED_MS_DEFAULT: u64 = 1_767_225_600_000;
 
-/// A test of the topology, which [`crate::cases`] runs.
+/// A test of the topology, which [`crate::test_cases`] runs.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Case {
+pub struct TopologyTest {
     pub name: String,
     /// The source that receives the lines.
     pub(crate) input: Arc<str>,
     pub(crate) lines: Vec<String>,
     /// The time of receipt, in milliseconds since 1970.
-    #[serde(default = "received_ms")]
+    #[serde(default = "default_received_ms")]
     pub(crate) received_ms: u64,
     /// For each sink, the exact sequence of events. Each event must have at least the listed fields.
     #[serde(default)]
@@ -154,6 +154,6 @@ pub struct Case {
     pub(crate) line: u32,
 }
 
-pub(crate) fn received_ms() -> u64 {
-    RECEIVED_MS
+pub(crate) fn default_received_ms() -> u64 {
+    RECEIVED_MS_DEFAULT
 }

@@ -9,8 +9,8 @@
 //! - `acts/`: a file for each operation that the node has not yet written to the audit log.
 //! - `replay/`: copies of letters that the node has not yet processed again.
 
-use crate::record::{Record, Stored};
-use crate::transform::Refusal;
+use crate::record::{Record, StoredRecord};
+use crate::transform::DeadLetterReason;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use encryption::{FileCipher, RecordCipher};
@@ -26,15 +26,15 @@ use std::sync::Arc;
 /// The default limit for the size of all dead letters, in bytes.
 pub const BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// The number of full files that the size limit has room for.
-const FILES: u64 = 16;
+const FILES_PER_LIMIT: u64 = 16;
 /// The maximum length of a stored line, in bytes; encryption adds a third. Longer lines cannot be read back.
 const LINE_BYTES_MAX: u64 = 6 * 1024 * 1024;
 /// The maximum number of letter ids in an operation's record. The record also has the total count.
-const ACT_IDS_MAX: usize = 100;
-const EXPIRED: &[u8] = b"-";
-const GONE: &str = "gone";
-const ACTS: &str = "acts";
-const REPLAY: &str = "replay";
+const OPERATION_IDS_MAX: usize = 100;
+const EXPIRED_LINE: &[u8] = b"-";
+const REMOVED_FILE: &str = "gone";
+const OPERATIONS_FOLDER: &str = "acts";
+const REPLAY_FOLDER: &str = "replay";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DeadLetter {
@@ -45,7 +45,7 @@ pub struct DeadLetter {
     /// A short stable code for the reason.
     pub code: String,
     pub reason: String,
-    pub event: Stored,
+    pub event: StoredRecord,
     /// Only the beginning of the event was kept, so it cannot be replayed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_sample: bool,
@@ -53,30 +53,30 @@ pub struct DeadLetter {
 
 impl DeadLetter {
     /// Creates a dead letter from a whole record.
-    pub fn of(at_ms: u64, component: &Arc<str>, record: &Record, refusal: &Refusal) -> Self {
+    pub fn new(at_ms: u64, component: &Arc<str>, record: &Record, reason: &DeadLetterReason) -> Self {
         Self {
             at_ms,
             component: Arc::clone(component),
-            code: refusal.label().to_owned(),
-            reason: refusal.to_string(),
-            event: Stored::from(record),
+            code: reason.label().to_owned(),
+            reason: reason.to_string(),
+            event: StoredRecord::from(record),
             is_sample: false,
         }
     }
 
     /// Creates a dead letter from input that could not be split into events; it holds only a sample.
-    pub fn of_reject(at_ms: u64, component: &Arc<str>, reject: RejectedEvent) -> Self {
+    pub fn from_reject(at_ms: u64, component: &Arc<str>, reject: RejectedEvent) -> Self {
         let RejectedEvent { source, received_ms, position, reason, sample } = reject;
         let record = Record { source, received_ms, position, tenant: None, raw: sample, fields: None };
-        Self { is_sample: true, ..Self::of(at_ms, component, &record, &Refusal::Rejected(reason)) }
+        Self { is_sample: true, ..Self::new(at_ms, component, &record, &DeadLetterReason::Rejected(reason)) }
     }
 
     /// Creates a dead letter for damage in a buffer. The event itself is lost.
-    pub fn of_damage(at_ms: u64, component: &Arc<str>, refusal: &Refusal) -> Self {
+    pub fn from_damage(at_ms: u64, component: &Arc<str>, reason: &DeadLetterReason) -> Self {
         let raw = Default::default();
         let record =
             Record { source: SourceKind::Ndjson, received_ms: at_ms, position: None, tenant: None, raw, fields: None };
-        Self { is_sample: true, ..Self::of(at_ms, component, &record, refusal) }
+        Self { is_sample: true, ..Self::new(at_ms, component, &record, reason) }
     }
 }
 
@@ -96,7 +96,7 @@ impl std::fmt::Display for LetterId {
 /// An operation on dead letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Doing {
+pub enum LetterOperationKind {
     Drop,
     /// The letters are processed again.
     Replay,
@@ -104,7 +104,7 @@ pub enum Doing {
     View,
 }
 
-impl Doing {
+impl LetterOperationKind {
     const fn name(self) -> &'static str {
         match self {
             Self::Drop => "drop",
@@ -116,8 +116,9 @@ impl Doing {
 
 /// The record of an operation on dead letters; kept until the node has written it to the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Act {
-    pub doing: Doing,
+pub struct LetterOperation {
+    #[serde(rename = "doing")]
+    pub kind: LetterOperationKind,
     /// The user: a login name, or the uid of the process that ran the command.
     pub by: String,
     pub count: usize,
@@ -127,13 +128,16 @@ pub struct Act {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid dead letter id: expected two numbers, such as 3-17")]
-pub struct NotALetter;
+pub struct ParseLetterIdError;
 
 impl FromStr for LetterId {
-    type Err = NotALetter;
-    fn from_str(text: &str) -> Result<Self, NotALetter> {
-        let (file, line) = text.split_once('-').ok_or(NotALetter)?;
-        Ok(Self { file: file.parse().map_err(|_| NotALetter)?, line: line.parse().map_err(|_| NotALetter)? })
+    type Err = ParseLetterIdError;
+    fn from_str(text: &str) -> Result<Self, ParseLetterIdError> {
+        let (file, line) = text.split_once('-').ok_or(ParseLetterIdError)?;
+        Ok(Self {
+            file: file.parse().map_err(|_| ParseLetterIdError)?,
+            line: line.parse().map_err(|_| ParseLetterIdError)?,
+        })
     }
 }
 
@@ -145,7 +149,7 @@ impl Serialize for LetterId {
 
 /// A filter for letters. A letter must match all fields that are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct LetterFilter {
     pub ids: Option<BTreeSet<LetterId>>,
     /// The component that could not process the event.
     pub component: Option<String>,
@@ -153,9 +157,9 @@ pub struct Wanted {
     pub code: Option<String>,
 }
 
-impl Wanted {
+impl LetterFilter {
     /// Returns whether a letter matches.
-    pub fn has(&self, (id, letter): &(LetterId, DeadLetter)) -> bool {
+    pub fn matches(&self, (id, letter): &(LetterId, DeadLetter)) -> bool {
         self.ids.as_ref().is_none_or(|ids| ids.contains(id))
             && self.component.as_ref().is_none_or(|component| **component == *letter.component)
             && self.code.as_ref().is_none_or(|code| *code == letter.code)
@@ -164,7 +168,7 @@ impl Wanted {
 
 /// The folder of dead letters, opened for writing by the node.
 #[derive(Debug)]
-pub struct DeadLetters {
+pub struct DeadLetterStore {
     folder: PathBuf,
     keys: FileCipher,
     max_bytes: u64,
@@ -182,18 +186,18 @@ struct LetterFile {
     oldest_ms: Option<BTreeMap<Arc<str>, u64>>,
 }
 
-impl DeadLetters {
+impl DeadLetterStore {
     /// Opens or creates the folder. Truncates an incomplete last line, and encrypts plaintext letters.
     pub fn open(folder: &Path, keys: &FileCipher, max_bytes: u64) -> io::Result<Self> {
-        std::fs::create_dir_all(folder.join(REPLAY))?;
-        std::fs::create_dir_all(folder.join(ACTS))?;
+        std::fs::create_dir_all(folder.join(REPLAY_FOLDER))?;
+        std::fs::create_dir_all(folder.join(OPERATIONS_FOLDER))?;
         let mut files = BTreeMap::new();
         for number in list_files(folder)? {
             let path = file_path(folder, number);
-            let codec = LineCodec::of(keys, number);
+            let codec = LineCodec::new(keys, number);
             let mut bytes = std::fs::read(&path)?;
             if let Some(encrypted) = codec.encrypt(&bytes) {
-                replace(&path, &encrypted)?;
+                replace_file(&path, &encrypted)?;
                 bytes = encrypted;
             }
             let size_bytes = bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1) as u64;
@@ -206,10 +210,10 @@ impl DeadLetters {
                 LetterFile { tenant: first.and_then(|letter| letter.event.tenant), size_bytes, oldest_ms: None },
             );
         }
-        let mut letters = Self { folder: folder.to_owned(), keys: keys.clone(), max_bytes, files, lost_files: 0 };
-        letters.prune()?;
-        letters.compact_gone()?;
-        Ok(letters)
+        let mut store = Self { folder: folder.to_owned(), keys: keys.clone(), max_bytes, files, lost_files: 0 };
+        store.prune()?;
+        store.compact_removed_ids()?;
+        Ok(store)
     }
 
     /// Appends letters. They are synced to disk when this returns.
@@ -218,7 +222,7 @@ impl DeadLetters {
         let mut touched = Vec::new();
         letters.iter().for_each(|letter| by_tenant.entry(&letter.event.tenant).or_default().push(letter));
         let written = by_tenant.into_iter().try_for_each(|(tenant, letters)| {
-            let (number, lines) = self.place(tenant, &letters)?;
+            let (number, lines) = self.choose_file(tenant, &letters)?;
             let mut out = OpenOptions::new().create(true).append(true).open(file_path(&self.folder, number))?;
             let file = self.files.entry(number).or_default();
             touched.push((number, file.size_bytes));
@@ -226,7 +230,9 @@ impl DeadLetters {
             file.size_bytes += lines.len() as u64;
             // Invalidates the cached times if this is the tenant's first letter in the file, so that expiry reads it
             // again.
-            file.oldest_ms.take_if(|known| tenant.as_ref().is_some_and(|tenant| !known.contains_key(tenant)));
+            file.oldest_ms.take_if(|oldest_by_tenant| {
+                tenant.as_ref().is_some_and(|tenant| !oldest_by_tenant.contains_key(tenant))
+            });
             out.write_all(&lines).and_then(|()| out.sync_data())
         });
         // After an error the caller retries all letters, so the partial writes are rolled back.
@@ -238,19 +244,19 @@ impl DeadLetters {
     }
 
     /// Chooses the file for letters of one tenant. Returns its number, and their lines.
-    fn place(&mut self, tenant: &Option<Arc<str>>, letters: &[&DeadLetter]) -> io::Result<(u64, Vec<u8>)> {
+    fn choose_file(&mut self, tenant: &Option<Arc<str>>, letters: &[&DeadLetter]) -> io::Result<(u64, Vec<u8>)> {
         if let Some((number, file)) = self.files.iter().rfind(|(_, file)| file.tenant == *tenant) {
-            let lines = self.lines(*number, letters)?;
-            if file.size_bytes + lines.len() as u64 <= self.max_bytes / FILES {
+            let lines = self.encode_lines(*number, letters)?;
+            if file.size_bytes + lines.len() as u64 <= self.max_bytes / FILES_PER_LIMIT {
                 return Ok((*number, lines));
             }
         }
-        let number = self.empty_file()?;
-        Ok((number, self.lines(number, letters)?))
+        let number = self.create_empty_file()?;
+        Ok((number, self.encode_lines(number, letters)?))
     }
 
     /// Makes sure that the last file is an empty one, and returns its number.
-    fn empty_file(&mut self) -> io::Result<u64> {
+    fn create_empty_file(&mut self) -> io::Result<u64> {
         let number = self.files.last_key_value().map_or(1, |(last, file)| last + u64::from(file.size_bytes > 0));
         File::create(file_path(&self.folder, number))?;
         File::open(&self.folder)?.sync_all()?;
@@ -259,22 +265,26 @@ impl DeadLetters {
     }
 
     /// Encodes letters as lines of the file `number`, which determines the key.
-    fn lines(&self, number: u64, letters: &[&DeadLetter]) -> io::Result<Vec<u8>> {
-        let format = LineCodec::of(&self.keys, number);
+    fn encode_lines(&self, number: u64, letters: &[&DeadLetter]) -> io::Result<Vec<u8>> {
+        let codec = LineCodec::new(&self.keys, number);
         let mut lines = Vec::new();
-        letters.iter().try_for_each(|letter| format.write(&mut lines, letter))?;
+        letters.iter().try_for_each(|letter| codec.write(&mut lines, letter))?;
         Ok(lines)
     }
 
     /// Erases each letter that is older than the `cutoff_ms` of its tenant, including letters that were dropped.
     pub fn expire(&mut self, cutoff_ms: impl Fn(&str) -> u64) -> io::Result<()> {
         for (number, file) in &mut self.files {
-            if file.oldest_ms.as_ref().is_some_and(|all| all.iter().all(|(tenant, ms)| *ms >= cutoff_ms(tenant))) {
+            if file
+                .oldest_ms
+                .as_ref()
+                .is_some_and(|oldest_by_tenant| oldest_by_tenant.iter().all(|(tenant, ms)| *ms >= cutoff_ms(tenant)))
+            {
                 continue;
             }
             let path = file_path(&self.folder, *number);
-            let codec = LineCodec::of(&self.keys, *number);
-            let mut kept = Vec::new();
+            let codec = LineCodec::new(&self.keys, *number);
+            let mut retained = Vec::new();
             let mut expired = Vec::new();
             let mut oldest_ms = BTreeMap::new();
             for (line, text) in (1..).zip(std::fs::read(&path)?.split_inclusive(|byte| *byte == b'\n')) {
@@ -282,7 +292,7 @@ impl DeadLetters {
                 match letter.and_then(|letter| Some((letter.event.tenant?, letter.at_ms))) {
                     Some((tenant, at_ms)) if at_ms < cutoff_ms(&tenant) => {
                         expired.push(LetterId { file: *number, line });
-                        kept.extend(EXPIRED.iter().chain(b"\n"));
+                        retained.extend(EXPIRED_LINE.iter().chain(b"\n"));
                         continue;
                     }
                     Some((tenant, at_ms)) => {
@@ -291,12 +301,12 @@ impl DeadLetters {
                     }
                     None => {}
                 }
-                kept.extend(text);
+                retained.extend(text);
             }
             if !expired.is_empty() {
                 drop_letters(&self.folder, &self.keys, &expired, "holdfast:retention")?;
-                replace(&path, &kept)?;
-                file.size_bytes = kept.len() as u64;
+                replace_file(&path, &retained)?;
+                file.size_bytes = retained.len() as u64;
             }
             file.oldest_ms = Some(oldest_ms);
         }
@@ -313,15 +323,15 @@ impl DeadLetters {
         self.files.values().map(|file| file.size_bytes).sum()
     }
 
-    /// Removes the ids of letters in deleted files from `gone`.
-    fn compact_gone(&self) -> io::Result<()> {
-        let gone = read_gone(&self.folder)?;
-        let kept: String =
-            gone.iter().filter(|id| self.files.contains_key(&id.file)).map(|id| format!("{id}\n")).collect();
-        if gone.iter().any(|id| !self.files.contains_key(&id.file)) {
+    /// Removes the ids of letters in deleted files from `removed`.
+    fn compact_removed_ids(&self) -> io::Result<()> {
+        let removed = read_removed_ids(&self.folder)?;
+        let retained: String =
+            removed.iter().filter(|id| self.files.contains_key(&id.file)).map(|id| format!("{id}\n")).collect();
+        if removed.iter().any(|id| !self.files.contains_key(&id.file)) {
             let temporary = self.folder.join("gone.new");
-            std::fs::write(&temporary, kept)?;
-            std::fs::rename(temporary, self.folder.join(GONE))?;
+            std::fs::write(&temporary, retained)?;
+            std::fs::rename(temporary, self.folder.join(REMOVED_FILE))?;
         }
         Ok(())
     }
@@ -330,13 +340,13 @@ impl DeadLetters {
     fn prune(&mut self) -> io::Result<()> {
         while self.size_bytes() > self.max_bytes && self.files.values().filter(|file| file.size_bytes > 0).count() > 1 {
             // The bytes of each tenant, and its oldest file.
-            let mut shares = BTreeMap::new();
+            let mut usage_by_tenant = BTreeMap::new();
             for (number, file) in self.files.iter().filter(|(_, file)| file.size_bytes > 0) {
-                shares.entry(&file.tenant).or_insert((0, *number)).0 += file.size_bytes;
+                usage_by_tenant.entry(&file.tenant).or_insert((0, *number)).0 += file.size_bytes;
             }
-            let (_, number) = shares.into_values().max().expect("a file has letters");
+            let (_, number) = usage_by_tenant.into_values().max().expect("a file has letters");
             if self.files.keys().next_back() == Some(&number) {
-                self.empty_file()?;
+                self.create_empty_file()?;
             }
             self.files.remove(&number);
             std::fs::remove_file(file_path(&self.folder, number))?;
@@ -351,19 +361,19 @@ impl DeadLetters {
 /// # Errors
 /// An I/O error, or they are encrypted and there is no key.
 pub fn list(folder: &Path, keys: &FileCipher) -> io::Result<(Vec<(LetterId, DeadLetter)>, u64)> {
-    let gone = read_gone(folder)?;
+    let removed = read_removed_ids(folder)?;
     let mut letters = Vec::new();
     let mut unreadable = 0;
     for number in list_files(folder)? {
         let mut reader = BufReader::new(File::open(file_path(folder, number))?);
-        let format = LineCodec::of(keys, number);
+        let codec = LineCodec::new(keys, number);
         for line in 1.. {
             let Some(text) = next_line(&mut reader)? else { break };
             let id = LetterId { file: number, line };
-            match format.read(&text)? {
-                Some(letter) if !gone.contains(&id) => letters.push((id, letter)),
+            match codec.read(&text)? {
+                Some(letter) if !removed.contains(&id) => letters.push((id, letter)),
                 Some(_) => {}
-                None => unreadable += u64::from(text != EXPIRED),
+                None => unreadable += u64::from(text != EXPIRED_LINE),
             }
         }
     }
@@ -373,14 +383,14 @@ pub fn list(folder: &Path, keys: &FileCipher) -> io::Result<(Vec<(LetterId, Dead
 
 /// Returns the number of letters that were not dropped, also unreadable ones. Much faster than [`list`].
 pub fn count(folder: &Path) -> io::Result<u64> {
-    let gone = read_gone(folder)?;
+    let removed = read_removed_ids(folder)?;
     let mut count = 0;
     for file in list_files(folder)? {
         let mut reader = BufReader::new(File::open(file_path(folder, file))?);
         let mut line = 0;
         while reader.skip_until(b'\n')? > 0 {
             line += 1;
-            count += u64::from(!gone.contains(&LetterId { file, line }));
+            count += u64::from(!removed.contains(&LetterId { file, line }));
         }
     }
     Ok(count)
@@ -402,20 +412,26 @@ fn next_line(reader: &mut impl io::BufRead) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Writes an operation to `acts/`. Callers do this before they execute it.
-fn record_act(folder: &Path, keys: &FileCipher, doing: Doing, by: &str, ids: &[LetterId]) -> io::Result<()> {
+fn record_operation(
+    folder: &Path,
+    keys: &FileCipher,
+    kind: LetterOperationKind,
+    user: &str,
+    ids: &[LetterId],
+) -> io::Result<()> {
     let Some(first) = ids.first() else { return Ok(()) };
-    let letters = ids.iter().take(ACT_IDS_MAX).map(ToString::to_string).collect();
-    let act = Act { doing, by: by.to_owned(), count: ids.len(), letters };
-    let acts = folder.join(ACTS);
-    std::fs::create_dir_all(&acts)?;
+    let letters = ids.iter().take(OPERATION_IDS_MAX).map(ToString::to_string).collect();
+    let operation = LetterOperation { kind, by: user.to_owned(), count: ids.len(), letters };
+    let operations_folder = folder.join(OPERATIONS_FOLDER);
+    std::fs::create_dir_all(&operations_folder)?;
     // Letters are dropped or replayed once, but shown to several people, whose records must not replace each other.
-    let suffix = if doing == Doing::View { format!("-{}", std::process::id()) } else { String::new() };
-    let name = format!("{}-{first}{suffix}", doing.name());
-    replace(&acts.join(format!("{name}.json")), &keys.seal(serde_json::to_vec(&act)?))
+    let suffix = if kind == LetterOperationKind::View { format!("-{}", std::process::id()) } else { String::new() };
+    let name = format!("{}-{first}{suffix}", kind.name());
+    replace_file(&operations_folder.join(format!("{name}.json")), &keys.seal(serde_json::to_vec(&operation)?))
 }
 
 /// Creates or replaces a file atomically.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("new");
     let mut file = File::create(&temporary)?;
     file.write_all(bytes)?;
@@ -424,95 +440,95 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Returns the operations that are not in the audit log yet, with their files.
-pub fn acts(folder: &Path, keys: &FileCipher) -> io::Result<Vec<(PathBuf, Act)>> {
-    let mut acts = Vec::new();
-    for entry in std::fs::read_dir(folder.join(ACTS))? {
+pub fn pending_operations(folder: &Path, keys: &FileCipher) -> io::Result<Vec<(PathBuf, LetterOperation)>> {
+    let mut operations = Vec::new();
+    for entry in std::fs::read_dir(folder.join(OPERATIONS_FOLDER))? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "json")
-            && let Ok(act) = serde_json::from_slice(&keys.unseal(std::fs::read(&path)?)?)
+            && let Ok(operation) = serde_json::from_slice(&keys.unseal(std::fs::read(&path)?)?)
         {
-            acts.push((path, act));
+            operations.push((path, operation));
         }
     }
-    Ok(acts)
+    Ok(operations)
 }
 
 /// Records that letters are shown. The caller must not show them if this fails.
-pub fn show(folder: &Path, keys: &FileCipher, letters: &[(LetterId, DeadLetter)], by: &str) -> io::Result<()> {
+pub fn record_view(folder: &Path, keys: &FileCipher, letters: &[(LetterId, DeadLetter)], user: &str) -> io::Result<()> {
     let ids: Vec<LetterId> = letters.iter().map(|(id, _)| *id).collect();
-    record_act(folder, keys, Doing::View, by, &ids)
+    record_operation(folder, keys, LetterOperationKind::View, user, &ids)
 }
 
 /// Drops letters.
-pub fn drop_letters(folder: &Path, keys: &FileCipher, ids: &[LetterId], by: &str) -> io::Result<()> {
-    record_act(folder, keys, Doing::Drop, by, ids)?;
-    mark_gone(folder, ids)
+pub fn drop_letters(folder: &Path, keys: &FileCipher, ids: &[LetterId], user: &str) -> io::Result<()> {
+    record_operation(folder, keys, LetterOperationKind::Drop, user, ids)?;
+    mark_removed(folder, ids)
 }
 
 /// Appends ids to `gone`, which hides their letters from [`list`].
-fn mark_gone(folder: &Path, ids: &[LetterId]) -> io::Result<()> {
+fn mark_removed(folder: &Path, ids: &[LetterId]) -> io::Result<()> {
     let lines: String = ids.iter().map(|id| format!("{id}\n")).collect();
-    let mut file = OpenOptions::new().create(true).append(true).open(folder.join(GONE))?;
+    let mut file = OpenOptions::new().create(true).append(true).open(folder.join(REMOVED_FILE))?;
     file.write_all(lines.as_bytes())?;
     file.sync_data()
 }
 
 /// Hands letters to the node, so that the component that failed processes them again, and drops them here. Samples
 /// stay. Returns the number of letters handed over.
-pub fn replay(folder: &Path, keys: &FileCipher, letters: &[(LetterId, DeadLetter)], by: &str) -> io::Result<usize> {
+pub fn replay(folder: &Path, keys: &FileCipher, letters: &[(LetterId, DeadLetter)], user: &str) -> io::Result<usize> {
     let replayable: Vec<_> = letters.iter().filter(|(_, letter)| !letter.is_sample).collect();
     let Some((first, _)) = replayable.first() else { return Ok(0) };
     let ids: Vec<LetterId> = replayable.iter().map(|(id, _)| *id).collect();
-    record_act(folder, keys, Doing::Replay, by, &ids)?;
+    record_operation(folder, keys, LetterOperationKind::Replay, user, &ids)?;
     let mut lines = Vec::new();
     for (_, letter) in &replayable {
         serde_json::to_writer(&mut lines, letter).map_err(io::Error::other)?;
         lines.push(b'\n');
     }
-    let replay_folder = folder.join(REPLAY);
+    let replay_folder = folder.join(REPLAY_FOLDER);
     std::fs::create_dir_all(&replay_folder)?;
-    replace(&replay_folder.join(format!("{first}.ndjson")), &keys.seal(lines))?;
+    replace_file(&replay_folder.join(format!("{first}.ndjson")), &keys.seal(lines))?;
     // Last, so that a crash in between duplicates letters instead of losing them.
-    mark_gone(folder, &ids)?;
+    mark_removed(folder, &ids)?;
     Ok(ids.len())
 }
 
 /// A file of letters that wait for replay.
 #[derive(Debug, Default)]
-pub struct Replay {
+pub struct ReplayFile {
     pub letters: Vec<DeadLetter>,
     /// The number of lines that cannot be decoded.
     pub unreadable: usize,
 }
 
 /// Returns the files that wait for replay with their letters, sorted by name.
-pub fn replays(folder: &Path, keys: &FileCipher) -> io::Result<Vec<(PathBuf, Replay)>> {
+pub fn pending_replays(folder: &Path, keys: &FileCipher) -> io::Result<Vec<(PathBuf, ReplayFile)>> {
     let mut paths: Vec<PathBuf> = Vec::new();
-    for entry in std::fs::read_dir(folder.join(REPLAY))? {
+    for entry in std::fs::read_dir(folder.join(REPLAY_FOLDER))? {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "ndjson") {
             paths.push(path);
         }
     }
     paths.sort();
-    let mut found = Vec::new();
+    let mut files = Vec::new();
     for path in paths {
         let text = keys.unseal(std::fs::read(&path)?)?;
         let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        let mut replay = Replay::default();
+        let mut replay = ReplayFile::default();
         for line in lines {
             match serde_json::from_slice(line) {
                 Ok(letter) => replay.letters.push(letter),
                 Err(_) => replay.unreadable += 1,
             }
         }
-        found.push((path, replay));
+        files.push((path, replay));
     }
-    Ok(found)
+    Ok(files)
 }
 
-fn read_gone(folder: &Path) -> io::Result<BTreeSet<LetterId>> {
-    match std::fs::read_to_string(folder.join(GONE)) {
+fn read_removed_ids(folder: &Path) -> io::Result<BTreeSet<LetterId>> {
+    match std::fs::read_to_string(folder.join(REMOVED_FILE)) {
         Ok(text) => Ok(text.lines().filter_map(|line| line.parse().ok()).collect()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
         Err(error) => Err(error),
@@ -544,7 +560,7 @@ mod tests;
 struct LineCodec(Option<RecordCipher>);
 
 impl LineCodec {
-    fn of(files: &FileCipher, number: u64) -> Self {
+    fn new(files: &FileCipher, number: u64) -> Self {
         Self(files.record_cipher(&format!("dead letters {number}")))
     }
 
@@ -574,7 +590,7 @@ impl LineCodec {
         let Some(sealed) = STANDARD.decode(line).ok().filter(|sealed| RecordCipher::looks_sealed(sealed)) else {
             return Ok(None);
         };
-        let records = self.0.as_ref().ok_or_else(no_key)?;
+        let records = self.0.as_ref().ok_or_else(missing_key_error)?;
         Ok(records.open(0, &sealed).ok().and_then(|text| serde_json::from_slice(&text).ok()))
     }
 
@@ -592,6 +608,6 @@ impl LineCodec {
     }
 }
 
-fn no_key() -> io::Error {
+fn missing_key_error() -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, "they are encrypted, and no root key was given")
 }

@@ -8,12 +8,12 @@ use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
 /// The time for which a source keeps reading after its shutdown was requested.
-const GRACE: Duration = Duration::from_millis(300);
+const GRACE_PERIOD: Duration = Duration::from_millis(300);
 /// The longest wait for a source. One that waits for a sink, or is not running, never finishes.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
+enum ShutdownPhase {
     #[default]
     Open,
     Requested,
@@ -22,9 +22,9 @@ enum Phase {
 
 /// The sockets of closed sources, by their names. The kernel queues datagrams in them until a successor takes over.
 #[derive(Clone, Default)]
-pub(crate) struct Parked(Arc<Mutex<Vec<(String, UdpSocket)>>>);
+pub(crate) struct ParkedSockets(Arc<Mutex<Vec<(String, UdpSocket)>>>);
 
-impl Parked {
+impl ParkedSockets {
     pub(crate) fn clear(&self) {
         self.0.lock().clear();
     }
@@ -32,39 +32,39 @@ impl Parked {
 
 /// The signal between a pipeline and one source. Clones share it.
 #[derive(Clone, Default)]
-pub struct Closing {
-    phase: watch::Sender<Phase>,
-    parked: Parked,
+pub struct SourceShutdown {
+    phase: watch::Sender<ShutdownPhase>,
+    parked: ParkedSockets,
 }
 
-impl Closing {
-    pub(crate) fn new(parked: &Parked) -> Self {
+impl SourceShutdown {
+    pub(crate) fn new(parked: &ParkedSockets) -> Self {
         Self { phase: watch::Sender::default(), parked: parked.clone() }
     }
 
     /// Requests the shutdown, and waits until the source has read the data in flight.
     pub(crate) async fn close(&self) {
-        self.phase.send_modify(|phase| *phase = Phase::Requested.max(*phase));
-        let _ = tokio::time::timeout(WAIT_MAX, self.reached(Phase::Finished)).await;
+        self.phase.send_modify(|phase| *phase = ShutdownPhase::Requested.max(*phase));
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.wait_for_phase(ShutdownPhase::Finished)).await;
     }
 
-    async fn reached(&self, wanted: Phase) {
-        let _ = self.phase.subscribe().wait_for(|phase| *phase >= wanted).await;
+    async fn wait_for_phase(&self, target: ShutdownPhase) {
+        let _ = self.phase.subscribe().wait_for(|phase| *phase >= target).await;
     }
 
-    pub(super) async fn requested(&self) {
-        self.reached(Phase::Requested).await;
+    pub(super) async fn wait_for_request(&self) {
+        self.wait_for_phase(ShutdownPhase::Requested).await;
     }
 
     /// Returns when the source has to stop reading.
-    pub(super) async fn due(&self) {
-        self.requested().await;
-        tokio::time::sleep(GRACE).await;
+    pub(super) async fn wait_for_deadline(&self) {
+        self.wait_for_request().await;
+        tokio::time::sleep(GRACE_PERIOD).await;
     }
 
     /// Reports that the shutdown is complete, and never returns, because the supervisor reopens a source that does.
     pub(super) async fn finish<T>(&self) -> T {
-        self.phase.send_replace(Phase::Finished);
+        self.phase.send_replace(ShutdownPhase::Finished);
         std::future::pending().await
     }
 
@@ -76,9 +76,9 @@ impl Closing {
     /// because its queued lines may belong to another tenant.
     pub(super) fn take_parked(&self, name: &str, address: SocketAddr) -> Option<UdpSocket> {
         let mut parked = self.parked.0.lock();
-        let has_port = |socket: &UdpSocket| socket.local_addr().is_ok_and(|own| own.port() == address.port());
+        let has_port = |socket: &UdpSocket| socket.local_addr().is_ok_and(|local| local.port() == address.port());
         let on_port: Vec<_> = parked.extract_if(.., |(_, socket)| has_port(socket)).collect();
-        let is_own = |(of, socket): &(String, UdpSocket)| of == name && socket.local_addr().ok() == Some(address);
+        let is_own = |(owner, socket): &(String, UdpSocket)| owner == name && socket.local_addr().ok() == Some(address);
         on_port.into_iter().find(is_own).map(|(_, socket)| socket)
     }
 }

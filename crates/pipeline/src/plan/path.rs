@@ -35,9 +35,9 @@ impl PathId {
 
 /// Stream names by path and original stream.
 #[derive(Default)]
-pub(super) struct Streams(BTreeMap<(PathId, Arc<str>), Arc<str>>);
+pub(super) struct StreamNames(BTreeMap<(PathId, Arc<str>), Arc<str>>);
 
-impl Streams {
+impl StreamNames {
     /// Renames the record's stream, so that each path has its own.
     pub(super) fn rename(&mut self, path: PathId, mut record: Record) -> Record {
         if let Some(Position { stream, .. }) = &mut record.position {

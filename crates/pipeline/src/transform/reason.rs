@@ -3,7 +3,7 @@
 use events::RejectReason;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum DeadLetterReason {
     /// The event could not be extracted or parsed.
     #[error(transparent)]
     Rejected(#[from] RejectReason),
@@ -17,12 +17,12 @@ pub enum Refusal {
     NoPairs,
     /// The field to parse is missing or not a text.
     #[error("field {0} is missing or not a text")]
-    NoText(String),
+    MissingText(String),
     #[error("the event cannot be read, so its fields cannot be redacted")]
     NotParsed,
     /// An attribute that the OCSF class requires is missing or has the wrong type.
-    #[error("class {class_uid} of OCSF: {attribute} {why}")]
-    NotOcsf { class_uid: u32, attribute: String, why: &'static str },
+    #[error("class {class_uid} of OCSF: {attribute} {reason}")]
+    NotOcsf { class_uid: u32, attribute: String, reason: &'static str },
     /// A sink has rejected the record permanently.
     #[error("{0}")]
     Sink(String),
@@ -36,7 +36,7 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
+impl DeadLetterReason {
     /// Returns a short stable code, which is also used as a metric label.
     pub fn label(&self) -> &'static str {
         match self {
@@ -45,7 +45,7 @@ impl Refusal {
             Self::NotCef(_) => "not_cef",
             Self::NotLeef(_) => "not_leef",
             Self::NoPairs => "no_pairs",
-            Self::NoText(_) | Self::NotParsed => "no_text",
+            Self::MissingText(_) | Self::NotParsed => "no_text",
             Self::NotOcsf { .. } => "not_ocsf",
             Self::Sink(_) => "sink_refused",
             Self::Damaged { .. } => "damaged",

@@ -34,85 +34,87 @@ fn alert() -> Alert {
 }
 
 /// Checks a finding against OCSF's schema and the properties that all findings share.
-fn check(notice: &Notification, class_uid: u64, activity_id: u64) -> Value {
-    let body: Value = serde_json::from_str(&notice.body).unwrap();
+fn check_finding(notification: &Notification, class_uid: u64, activity_id: u64) -> Value {
+    let body: Value = serde_json::from_str(&notification.body).unwrap();
     assert_eq!(body["class_uid"], class_uid);
     assert_eq!(body["category_uid"], 2);
     assert_eq!(body["activity_id"], activity_id);
     assert_eq!(body["type_uid"], class_uid * 100 + activity_id);
     assert_eq!(body["severity_id"], 4);
     assert_eq!(body["metadata"]["version"], OCSF_VERSION);
-    assert_eq!(ocsf::faults(&body), Vec::<String>::new(), "{body:#}");
+    assert_eq!(ocsf::schema_errors(&body), Vec::<String>::new(), "{body:#}");
     assert!(body["time"].is_u64() && body["metadata"]["product"]["vendor_name"].is_string());
     assert_eq!(body["observables"][0]["value"], "203.0.113.9");
     assert_eq!(
-        (notice.tenant.as_str(), notice.severity, notice.subject.as_str()),
+        (notification.tenant.as_str(), notification.severity, notification.subject.as_str()),
         ("acme", Severity::High, "Brute force")
     );
     body
 }
 
 #[test]
-fn an_alert_is_a_detection_finding() {
-    let notice = Notification::of_alert(&alert());
-    let body = check(&notice, 2004, 1);
-    assert_eq!((notice.topic, notice.clone()), (Topic::Alert, Notification::of_alert(&alert())));
+fn alert_becomes_detection_finding() {
+    let notification = Notification::from_alert(&alert());
+    let body = check_finding(&notification, 2004, 1);
+    assert_eq!((notification.topic, notification.clone()), (Topic::Alert, Notification::from_alert(&alert())));
     assert_eq!(body["finding_info"]["analytic"]["uid"], "r-1");
     assert_eq!((body["count"].as_u64(), body["evidences"].as_array().unwrap().len()), (Some(60), 50));
 }
 
 #[test]
-fn each_change_of_an_incident_is_an_incident_finding_under_a_key_of_its_own() {
-    let mut desk = IncidentEngine::new(EngineOptions::default());
-    let mut notices = Vec::new();
+fn incident_changes_become_findings_with_unique_keys() {
+    let mut engine = IncidentEngine::new(EngineOptions::default());
+    let mut notifications = Vec::new();
     let mut step = |input: IncidentInput| {
         let mut effects = Vec::new();
-        desk.step(NOW_MS, input, &mut effects);
+        engine.step(NOW_MS, input, &mut effects);
         for effect in effects {
             if let IncidentEffect::Changed { incident, change } = effect {
                 assert_eq!(
-                    Notification::of_incident(&incident, &change),
-                    Notification::of_incident(&incident, &change)
+                    Notification::from_incident(&incident, &change),
+                    Notification::from_incident(&incident, &change)
                 );
-                notices.push((incident.id, Notification::of_incident(&incident, &change)));
+                notifications.push((incident.id, Notification::from_incident(&incident, &change)));
             }
         }
-        notices.last().unwrap().0
+        notifications.last().unwrap().0
     };
     let incident = step(IncidentInput::Alert(alert()));
     let command =
         |command| IncidentInput::Command { incident, by: "ann".into(), reason: None, command, expected_versions: None };
     step(command(IncidentCommand::Acknowledge));
     step(command(IncidentCommand::Close { post_mortem: "a script; its address is blocked".into() }));
-    let bodies: Vec<Value> =
-        (0..).zip([1, 2, 3]).map(|(place, activity): (usize, u64)| check(&notices[place].1, 2005, activity)).collect();
+    let bodies: Vec<Value> = (0..)
+        .zip([1, 2, 3])
+        .map(|(index, activity): (usize, u64)| check_finding(&notifications[index].1, 2005, activity))
+        .collect();
     assert_eq!(bodies.iter().map(|body| body["status_id"].as_u64().unwrap()).collect::<Vec<_>>(), [1, 2, 5]);
     assert_eq!(bodies[0]["finding_info_list"][0]["title"], "Brute force");
     assert_eq!(bodies[2]["unmapped"]["revision"], 3);
-    let mut keys: Vec<&str> = notices.iter().map(|(_, notice)| notice.key.as_str()).collect();
+    let mut keys: Vec<&str> = notifications.iter().map(|(_, notification)| notification.key.as_str()).collect();
     keys.dedup();
     assert_eq!(keys.len(), 3);
     assert!(keys.iter().all(|key| key.bytes().all(|byte| byte.is_ascii_graphic())), "a key is a header: {keys:?}");
 }
 
 #[test]
-fn a_further_alert_is_news_only_if_it_raises_the_severity() {
-    let mut desk = IncidentEngine::new(EngineOptions::default());
+fn further_alert_is_notable_only_if_severity_rises() {
+    let mut engine = IncidentEngine::new(EngineOptions::default());
     let mut step = |input: IncidentInput| {
         let mut effects = Vec::new();
-        desk.step(NOW_MS, input, &mut effects);
+        engine.step(NOW_MS, input, &mut effects);
         let Some(IncidentEffect::Changed { incident, change }) = effects.pop() else { panic!("nothing has changed") };
-        let body: Value = serde_json::from_str(&Notification::of_incident(&incident, &change).body).unwrap();
+        let body: Value = serde_json::from_str(&Notification::from_incident(&incident, &change).body).unwrap();
         (incident.id, body["unmapped"]["news"].clone())
     };
-    let further = |number: u8, severity: Severity| {
+    let further_alert = |number: u8, severity: Severity| {
         IncidentInput::Alert(Alert { id: detection::AlertId::from_bytes([number; 32]), severity, ..alert() })
     };
-    let (incident, news) = step(IncidentInput::Alert(alert()));
-    assert_eq!(news, "opened");
-    assert_eq!(step(further(1, Severity::High)).1, Value::Null);
-    assert_eq!(step(further(2, Severity::Critical)).1, "severity raised");
-    assert_eq!(step(further(3, Severity::Critical)).1, Value::Null);
+    let (incident, notable) = step(IncidentInput::Alert(alert()));
+    assert_eq!(notable, "opened");
+    assert_eq!(step(further_alert(1, Severity::High)).1, Value::Null);
+    assert_eq!(step(further_alert(2, Severity::Critical)).1, "severity raised");
+    assert_eq!(step(further_alert(3, Severity::Critical)).1, Value::Null);
     let command =
         |command| IncidentInput::Command { incident, by: "ann".into(), reason: None, command, expected_versions: None };
     assert_eq!(step(command(IncidentCommand::Acknowledge)).1, "acknowledged");
