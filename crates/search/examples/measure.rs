@@ -12,32 +12,32 @@ use std::sync::atomic::Ordering;
 
 const START_MS: u64 = 1_795_467_600_000;
 
-fn raw(sequence: u64) -> RawEvent {
+fn generate_event(sequence: u64) -> RawEvent {
     let time_ms = START_MS + sequence;
     // The numbers are scattered, but the same in every run.
-    let mixed = sequence.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20;
-    let action = ["login", "record.view", "record.put", "login.failed"][usize::try_from(mixed % 4).unwrap_or(0)];
+    let hash = sequence.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20;
+    let action = ["login", "record.view", "record.put", "login.failed"][usize::try_from(hash % 4).unwrap_or(0)];
     let line = format!(
-        r#"{{"v":1,"time_ms":{time_ms},"region":"eu","node":"eu-{}","group":{},"action":"{action}","outcome":"success","tenant":"acme","user":"user-{}","session":"{mixed:016x}","address":"10.{}.{}.{}","resource":"tenants/acme/tables/orders/records/o-{}","fields":["state","total"],"request_id":"{:032x}"}}"#,
-        mixed % 3 + 1,
-        mixed % 4,
-        mixed % 1000,
-        mixed % 10_000 / 2500,
-        mixed % 10_000 / 50 % 50,
-        mixed % 50,
-        mixed % 100_000,
-        u128::from(mixed) << 40 | u128::from(sequence),
+        r#"{{"v":1,"time_ms":{time_ms},"region":"eu","node":"eu-{}","group":{},"action":"{action}","outcome":"success","tenant":"acme","user":"user-{}","session":"{hash:016x}","address":"10.{}.{}.{}","resource":"tenants/acme/tables/orders/records/o-{}","fields":["state","total"],"request_id":"{:032x}"}}"#,
+        hash % 3 + 1,
+        hash % 4,
+        hash % 1000,
+        hash % 10_000 / 2500,
+        hash % 10_000 / 50 % 50,
+        hash % 50,
+        hash % 100_000,
+        u128::from(hash) << 40 | u128::from(sequence),
     );
     let position = Some(Position { stream: "audit/eu-0".into(), sequence });
     RawEvent { source: SourceKind::Audit, received_ms: time_ms, position, bytes: line.into() }
 }
 
 #[expect(clippy::disallowed_methods, reason = "a measurement reads a clock")]
-fn timed<T>(what: &str, work: impl FnOnce() -> T) -> (T, f64) {
-    let begun = std::time::Instant::now();
+fn timed<T>(label: &str, work: impl FnOnce() -> T) -> (T, f64) {
+    let started = std::time::Instant::now();
     let value = work();
-    let seconds = begun.elapsed().as_secs_f64();
-    println!("{what:<60} {seconds:9.3} s");
+    let seconds = started.elapsed().as_secs_f64();
+    println!("{label:<60} {seconds:9.3} s");
     (value, seconds)
 }
 
@@ -48,7 +48,7 @@ fn main() {
     let (raw_bytes, seconds) = timed(&format!("{count} events: normalise, sort, compress, sync"), || {
         let mut raw_bytes = 0;
         for sequence in 0..count {
-            let raw = raw(sequence);
+            let raw = generate_event(sequence);
             raw_bytes += raw.bytes.len() as u64;
             let event = normalise(&raw).expect("cannot parse the generated event");
             archive.append(
@@ -65,16 +65,16 @@ fn main() {
         raw_bytes
     });
     println!("{:<60} {:9.0} events/s", "", count as f64 / seconds);
-    let size = |archive: &Archive| archive.size_bytes() as f64 / count as f64;
+    let bytes_per_event = |archive: &Archive| archive.size_bytes() as f64 / count as f64;
     println!(
         "raw {:.0} bytes an event, in {} files {:.0}",
         raw_bytes as f64 / count as f64,
         archive.files().len(),
-        size(&archive)
+        bytes_per_event(&archive)
     );
     timed("compact", || archive.compact(u64::MAX / 4, || true).expect("cannot compact the archive"));
-    println!("in {} files {:.0} bytes an event", archive.files().len(), size(&archive));
-    for ask in [
+    println!("in {} files {:.0} bytes an event", archive.files().len(), bytes_per_event(&archive));
+    for text in [
         QueryText::Text("address:10.3.7.1".into()),
         QueryText::Text("address:192.0.2.1".into()),
         QueryText::Text("user:user-77 operation:login.failed".into()),
@@ -86,23 +86,18 @@ fn main() {
         ),
     ] {
         let progress = Arc::new(SearchProgress::default());
-        let question = SearchQuery {
+        let query = SearchQuery {
             tenants: Tenants::one("acme"),
             audit: Tenants::All.into(),
             span: Span::ALL,
-            text: ask.clone(),
+            text: text.clone(),
             rows_max: 1000,
         };
-        let (answer, _) = timed(&format!("{ask:?}").chars().take(58).collect::<String>(), || {
-            search::run(
-                archive.snapshot(&question.tenants, question.span),
-                &question,
-                SearchLimits::default(),
-                &progress,
-            )
-            .expect("search failed")
+        let (result, _) = timed(&format!("{text:?}").chars().take(58).collect::<String>(), || {
+            search::run(archive.snapshot(&query.tenants, query.span), &query, SearchLimits::default(), &progress)
+                .expect("search failed")
         });
-        println!("    {} rows, {} read", answer.rows.len(), progress.rows_read.load(Ordering::Relaxed));
+        println!("    {} rows, {} read", result.rows.len(), progress.rows_read.load(Ordering::Relaxed));
     }
     drop(archive);
     std::fs::remove_dir_all(&folder).expect("cannot remove the archive folder");

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Selects the matching rows of files. It is prepared once for all files.
 #[derive(Debug)]
-pub(crate) struct Filter {
+pub(crate) struct RowFilter {
     expr: Arc<dyn PhysicalExpr>,
     columns: Vec<usize>,
     /// `expr` rewritten for batches that have only `columns`.
@@ -25,7 +25,7 @@ pub(crate) struct Filter {
     error: Mutex<Option<String>>,
 }
 
-impl Filter {
+impl RowFilter {
     /// Creates the filter from an expression over the archive's columns.
     pub(crate) fn new(expr: Arc<dyn PhysicalExpr>) -> datafusion::error::Result<Self> {
         let mut columns: Vec<usize> = collect_columns(&expr).iter().map(|column| column.index()).collect();
@@ -49,35 +49,35 @@ impl Filter {
     }
 }
 
-impl Predicate for Filter {
+impl Predicate for RowFilter {
     fn columns(&self) -> &[usize] {
         &self.columns
     }
     fn evaluate(&self, batch: &RecordBatch) -> Result<BooleanArray, ArrowError> {
         evaluate(&self.projected_expr, batch).inspect_err(|error| *self.error.lock() = Some(error.to_string()))
     }
-    fn prune(&self, groups: &Statistics<'_>) -> Result<Vec<bool>, ArrowError> {
+    fn prune(&self, statistics: &Statistics<'_>) -> Result<Vec<bool>, ArrowError> {
         match &self.pruning {
-            Some(pruning) => pruning.prune(&Groups(groups)).map_err(arrow_error),
-            None => Ok(vec![true; groups.len()]),
+            Some(pruning) => pruning.prune(&RowGroupStatistics(statistics)).map_err(to_arrow_error),
+            None => Ok(vec![true; statistics.len()]),
         }
     }
 }
 
 fn evaluate(expr: &Arc<dyn PhysicalExpr>, batch: &RecordBatch) -> Result<BooleanArray, ArrowError> {
-    let column = expr.evaluate(batch).and_then(|value| value.into_array(batch.num_rows())).map_err(arrow_error)?;
+    let column = expr.evaluate(batch).and_then(|value| value.into_array(batch.num_rows())).map_err(to_arrow_error)?;
     let column = column.as_any().downcast_ref::<BooleanArray>().cloned();
     column.ok_or_else(|| ArrowError::InvalidArgumentError("filter expression is not boolean".into()))
 }
 
-fn arrow_error(error: DataFusionError) -> ArrowError {
+fn to_arrow_error(error: DataFusionError) -> ArrowError {
     ArrowError::ExternalError(Box::new(error))
 }
 
 /// Adapts the statistics of a file's row groups to DataFusion's pruning.
-struct Groups<'a>(&'a Statistics<'a>);
+struct RowGroupStatistics<'a>(&'a Statistics<'a>);
 
-impl PruningStatistics for Groups<'_> {
+impl PruningStatistics for RowGroupStatistics<'_> {
     fn min_values(&self, column: &Column) -> Option<ArrayRef> {
         self.0.minima(&column.name)
     }
@@ -96,7 +96,7 @@ impl PruningStatistics for Groups<'_> {
     fn contained(&self, column: &Column, values: &HashSet<ScalarValue>) -> Option<BooleanArray> {
         // Bloom filters cover texts only, and can only prove absence. Everything else is unknown (null).
         let texts: Option<Vec<&str>> = values.iter().map(|value| value.try_as_str().flatten()).collect();
-        let found = self.0.may_contain(&column.name, &texts?)?;
-        Some(found.into_iter().map(|found| (found == Some(false)).then_some(false)).collect())
+        let may_contain = self.0.may_contain(&column.name, &texts?)?;
+        Some(may_contain.into_iter().map(|may_contain| (may_contain == Some(false)).then_some(false)).collect())
     }
 }

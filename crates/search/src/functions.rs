@@ -19,44 +19,44 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub(super) fn all() -> Vec<Arc<ScalarUDF>> {
-    [field(), matches(), in_network()].map(Arc::new).to_vec()
+pub(super) fn all_udfs() -> Vec<Arc<ScalarUDF>> {
+    [field_udf(), matches_udf(), in_network_udf()].map(Arc::new).to_vec()
 }
 
 /// Creates `field(fields, name)`.
-pub(super) fn field() -> ScalarUDF {
-    ScalarUDF::from(Function::new(Kind::Field, 2))
+pub(super) fn field_udf() -> ScalarUDF {
+    ScalarUDF::from(EventFunction::new(FunctionKind::Field, 2))
 }
 /// Creates `matches(fields, name, pattern)`.
-pub(super) fn matches() -> ScalarUDF {
-    ScalarUDF::from(Function::new(Kind::Matches, 3))
+pub(super) fn matches_udf() -> ScalarUDF {
+    ScalarUDF::from(EventFunction::new(FunctionKind::Matches, 3))
 }
 /// Creates `in_network(address, network)`.
-pub(super) fn in_network() -> ScalarUDF {
-    ScalarUDF::from(Function::new(Kind::InNetwork, 2))
+pub(super) fn in_network_udf() -> ScalarUDF {
+    ScalarUDF::from(EventFunction::new(FunctionKind::InNetwork, 2))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum FunctionKind {
     Field,
     Matches,
     InNetwork,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Function {
-    kind: Kind,
+struct EventFunction {
+    kind: FunctionKind,
     signature: Signature,
 }
 
-impl Function {
-    fn new(kind: Kind, arguments: usize) -> Self {
-        let signature = Signature::new(TypeSignature::Exact(vec![DataType::Utf8; arguments]), Volatility::Immutable);
+impl EventFunction {
+    fn new(kind: FunctionKind, arity: usize) -> Self {
+        let signature = Signature::new(TypeSignature::Exact(vec![DataType::Utf8; arity]), Volatility::Immutable);
         Self { kind, signature }
     }
 }
 
-fn constant(value: &ColumnarValue) -> Result<String> {
+fn constant_text(value: &ColumnarValue) -> Result<String> {
     match value {
         ColumnarValue::Scalar(scalar) => match scalar.try_as_str() {
             Some(Some(text)) => Ok(text.to_owned()),
@@ -66,43 +66,44 @@ fn constant(value: &ColumnarValue) -> Result<String> {
     }
 }
 
-impl ScalarUDFImpl for Function {
+impl ScalarUDFImpl for EventFunction {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Field => "field",
-            Kind::Matches => "matches",
-            Kind::InNetwork => "in_network",
+            FunctionKind::Field => "field",
+            FunctionKind::Matches => "matches",
+            FunctionKind::InNetwork => "in_network",
         }
     }
     fn signature(&self) -> &Signature {
         &self.signature
     }
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {
-        Ok(if self.kind == Kind::Field { DataType::Utf8 } else { DataType::Boolean })
+        Ok(if self.kind == FunctionKind::Field { DataType::Utf8 } else { DataType::Boolean })
     }
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [subject, others @ ..] = args.args.as_slice() else {
+        let [input, constants @ ..] = args.args.as_slice() else {
             return Err(refusal("arguments are missing"));
         };
-        let is_scalar = matches!(subject, ColumnarValue::Scalar(_));
-        let subject = subject.to_array(if is_scalar { 1 } else { args.number_rows })?;
-        let texts = subject.as_string_opt::<i32>().ok_or_else(|| refusal("the first argument must be text"))?;
-        let others = others.iter().map(constant).collect::<Result<Vec<String>>>()?;
-        let result: ArrayRef = match (self.kind, others.as_slice()) {
-            (Kind::Field, [name]) => {
-                let finder = Finder::new(name);
-                Arc::new(texts.iter().map(|text| finder.text(text?)).collect::<StringArray>())
+        let is_scalar = matches!(input, ColumnarValue::Scalar(_));
+        let input = input.to_array(if is_scalar { 1 } else { args.number_rows })?;
+        let texts = input.as_string_opt::<i32>().ok_or_else(|| refusal("the first argument must be text"))?;
+        let constants = constants.iter().map(constant_text).collect::<Result<Vec<String>>>()?;
+        let result: ArrayRef = match (self.kind, constants.as_slice()) {
+            (FunctionKind::Field, [name]) => {
+                let finder = FieldFinder::new(name);
+                Arc::new(texts.iter().map(|text| finder.find_text(text?)).collect::<StringArray>())
             }
-            (Kind::Matches, [name, pattern]) => {
-                let finder = Finder::new(name);
-                let pattern = Pattern::new(pattern);
-                let evaluate = |text: Option<&str>| finder.value(text?).map(|value| pattern.matches_any(&value));
+            (FunctionKind::Matches, [name, pattern]) => {
+                let finder = FieldFinder::new(name);
+                let pattern = WildcardPattern::new(pattern);
+                let evaluate = |text: Option<&str>| finder.find_value(text?).map(|value| pattern.matches_value(&value));
                 Arc::new(texts.iter().map(evaluate).collect::<BooleanArray>())
             }
-            (Kind::InNetwork, [network]) => {
+            (FunctionKind::InNetwork, [network]) => {
                 let network = Network::parse_cidr(network)
                     .ok_or_else(|| refusal(format!("'{network}' is not a network like 10.0.0.0/8")))?;
-                let evaluate = |text: Option<&str>| text?.parse().ok().map(|address| is_in(network, address));
+                let evaluate =
+                    |text: Option<&str>| text?.parse().ok().map(|address| network_contains(network, address));
                 Arc::new(texts.iter().map(evaluate).collect::<BooleanArray>())
             }
             _ => return Err(refusal("wrong number of arguments")),
@@ -115,30 +116,30 @@ impl ScalarUDFImpl for Function {
 }
 
 /// Returns whether an address is in a network. As in rules, `::ffff:10.0.0.1` is also in `10.0.0.0/8`.
-fn is_in(network: Network, address: IpAddr) -> bool {
+fn network_contains(network: Network, address: IpAddr) -> bool {
     network.contains(address) || network.contains(address.to_canonical())
 }
 
 /// Finds one field in the JSON object of all fields.
-struct Finder {
+struct FieldFinder {
     name: String,
-    quoted: String,
+    quoted_name: String,
 }
 
-impl Finder {
+impl FieldFinder {
     fn new(name: &str) -> Self {
-        Self { name: name.to_owned(), quoted: Value::from(name).to_string() }
+        Self { name: name.to_owned(), quoted_name: Value::from(name).to_string() }
     }
-    fn value(&self, fields: &str) -> Option<Value> {
+    fn find_value(&self, fields: &str) -> Option<Value> {
         // Most events lack most fields, and then need no parsing.
-        if !fields.contains(&self.quoted) {
+        if !fields.contains(&self.quoted_name) {
             return None;
         }
         let mut parser = serde_json::Deserializer::from_str(fields);
-        Field(&self.name).deserialize(&mut parser).ok().flatten()
+        FieldVisitor(&self.name).deserialize(&mut parser).ok().flatten()
     }
-    fn text(&self, fields: &str) -> Option<String> {
-        match self.value(fields)? {
+    fn find_text(&self, fields: &str) -> Option<String> {
+        match self.find_value(fields)? {
             Value::Null => None,
             Value::String(text) => Some(text),
             other => Some(other.to_string()),
@@ -147,74 +148,79 @@ impl Finder {
 }
 
 /// Reads an object and keeps one of its values.
-struct Field<'a>(&'a str);
+struct FieldVisitor<'a>(&'a str);
 
-impl<'de> DeserializeSeed<'de> for Field<'_> {
+impl<'de> DeserializeSeed<'de> for FieldVisitor<'_> {
     type Value = Option<Value>;
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
         deserializer.deserialize_map(self)
     }
 }
 
-impl<'de> Visitor<'de> for Field<'_> {
+impl<'de> Visitor<'de> for FieldVisitor<'_> {
     type Value = Option<Value>;
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut found = None;
+        let mut value = None;
         while let Some(key) = map.next_key::<Cow<'de, str>>()? {
             if key == self.0 {
-                found = Some(map.next_value()?);
+                value = Some(map.next_value()?);
             } else {
                 map.next_value::<IgnoredAny>()?;
             }
         }
-        Ok(found)
+        Ok(value)
     }
 }
 
 /// A pattern in which `*` matches any text and `?` any character. Case does not matter. A network also matches its
 /// addresses.
-struct Pattern(Vec<char>, Option<Network>);
+struct WildcardPattern(Vec<char>, Option<Network>);
 
-impl Pattern {
+impl WildcardPattern {
     fn new(text: &str) -> Self {
         Self(text.to_lowercase().chars().collect(), Network::parse_cidr(text))
     }
-    fn matches_any(&self, value: &Value) -> bool {
+    fn matches_value(&self, value: &Value) -> bool {
         match value {
             Value::String(text) => {
-                self.matches(text) || self.1.is_some_and(|network| text.parse().is_ok_and(|one| is_in(network, one)))
+                self.matches(text)
+                    || self
+                        .1
+                        .is_some_and(|network| text.parse().is_ok_and(|address| network_contains(network, address)))
             }
-            Value::Array(values) => values.iter().any(|value| !value.is_array() && self.matches_any(value)),
+            Value::Array(values) => values.iter().any(|value| !value.is_array() && self.matches_value(value)),
             other => self.matches(&other.to_string()),
         }
     }
     /// Matches greedily; on a mismatch the last `*` takes one more character. The time is O(pattern * text).
     fn matches(&self, text: &str) -> bool {
         let text: Vec<char> = text.to_lowercase().chars().collect();
-        let mut index = 0;
-        let mut at = 0;
+        let mut pattern_index = 0;
+        let mut text_index = 0;
         let mut backtrack = None;
-        while at < text.len() {
-            match self.0.get(index) {
+        while text_index < text.len() {
+            match self.0.get(pattern_index) {
                 Some('*') => {
-                    backtrack = Some((index + 1, at));
-                    index += 1;
+                    backtrack = Some((pattern_index + 1, text_index));
+                    pattern_index += 1;
                 }
-                Some(wanted) if *wanted == '?' || *wanted == text[at] => (index, at) = (index + 1, at + 1),
+                Some(expected) if *expected == '?' || *expected == text[text_index] => {
+                    (pattern_index, text_index) = (pattern_index + 1, text_index + 1)
+                }
                 _ => match backtrack {
-                    Some((after, from)) => {
-                        index = after;
-                        at = from + 1;
-                        backtrack = Some((after, from + 1));
+                    Some((pattern_resume, text_resume)) => {
+                        pattern_index = pattern_resume;
+                        text_index = text_resume + 1;
+                        backtrack = Some((pattern_resume, text_resume + 1));
                     }
                     None => return false,
                 },
             }
         }
-        self.0[index..].iter().all(|rest| *rest == '*')
+        self.0[pattern_index..].iter().all(|character| *character == '*')
     }
 }
 
@@ -224,8 +230,8 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn patterns_compare_as_sigma_does() {
-        for (pattern, text, fits) in [
+    fn wildcards_match_like_sigma() {
+        for (pattern, text, expected) in [
             ("adm*", "Administrator", true),
             ("*SH?", "/bin/shx", true),
             ("a?c", "ac", false),
@@ -234,33 +240,39 @@ mod tests {
             ("ab", "abc", false),
             ("*a*b*", "xxaxxbxx", true),
         ] {
-            assert_eq!(Pattern::new(pattern).matches(text), fits, "{pattern} on {text}");
+            assert_eq!(WildcardPattern::new(pattern).matches(text), expected, "{pattern} on {text}");
         }
     }
 
     #[test]
-    fn a_network_matches_its_addresses_and_its_own_text() {
-        let fits = |value: Value| Pattern::new("10.0.0.0/8").matches_any(&value);
-        assert!(fits("10.0.0.0/8".into()) && fits(vec!["192.0.2.1", "10.1.2.3"].into()) && !fits("11.0.0.1".into()));
+    fn network_pattern_matches_addresses_and_itself() {
+        let is_match = |value: Value| WildcardPattern::new("10.0.0.0/8").matches_value(&value);
+        assert!(
+            is_match("10.0.0.0/8".into())
+                && is_match(vec!["192.0.2.1", "10.1.2.3"].into())
+                && !is_match("11.0.0.1".into())
+        );
     }
 
     #[test]
-    fn a_field_is_found_however_it_is_written() {
+    fn finder_reads_fields_of_any_type() {
         let fields = r#"{"a.b":"x","list":["One",2],"n":5,"u":null,"wanted":"\"n\":"}"#;
-        assert_eq!(Finder::new("n").text(fields).as_deref(), Some("5"));
-        assert_eq!(Finder::new("u").text(fields), None);
-        assert_eq!(Finder::new("missing").text(fields), None);
-        let list = Finder::new("list").value(fields).unwrap();
-        assert!(Pattern::new("one").matches_any(&list) && Pattern::new("2").matches_any(&list));
+        assert_eq!(FieldFinder::new("n").find_text(fields).as_deref(), Some("5"));
+        assert_eq!(FieldFinder::new("u").find_text(fields), None);
+        assert_eq!(FieldFinder::new("missing").find_text(fields), None);
+        let list = FieldFinder::new("list").find_value(fields).unwrap();
+        assert!(WildcardPattern::new("one").matches_value(&list) && WildcardPattern::new("2").matches_value(&list));
     }
 
     #[test]
-    fn networks_have_their_addresses() {
-        let has = |network: &str, address: &str| is_in(Network::parse_cidr(network).unwrap(), address.parse().unwrap());
-        assert!(has("10.0.0.0/8", "::ffff:10.0.0.1") && !has("10.0.0.0/8", "::ffff:11.0.0.1"));
-        assert!(has("10.0.0.0/8", "10.255.0.1") && !has("10.0.0.0/8", "11.0.0.1"));
-        assert!(has("0.0.0.0/0", "1.2.3.4") && has("::/0", "::1") && !has("::/0", "1.2.3.4"));
-        assert!(has("2001:db8::/32", "2001:db8::1") && !has("2001:db8::/32", "2001:db9::1"));
+    fn network_contains_only_its_addresses() {
+        let contains = |network: &str, address: &str| {
+            network_contains(Network::parse_cidr(network).unwrap(), address.parse().unwrap())
+        };
+        assert!(contains("10.0.0.0/8", "::ffff:10.0.0.1") && !contains("10.0.0.0/8", "::ffff:11.0.0.1"));
+        assert!(contains("10.0.0.0/8", "10.255.0.1") && !contains("10.0.0.0/8", "11.0.0.1"));
+        assert!(contains("0.0.0.0/0", "1.2.3.4") && contains("::/0", "::1") && !contains("::/0", "1.2.3.4"));
+        assert!(contains("2001:db8::/32", "2001:db8::1") && !contains("2001:db8::/32", "2001:db9::1"));
         assert!(Network::parse_cidr("10.0.0.0/33").is_none());
     }
 
@@ -269,28 +281,29 @@ mod tests {
         fn arbitrary_texts_never_panic(
             name in "\\PC{0,12}", fields in "\\PC{0,80}", pattern in "[a*?]{0,12}", text in "[aA]{0,20}"
         ) {
-            let _ = Finder::new(&name).value(&fields);
+            let _ = FieldFinder::new(&name).find_value(&fields);
             let _ = Network::parse_cidr(&text);
-            let regex = regex_of(&pattern);
-            let expected = regex_fits(&regex, &text.to_lowercase());
-            prop_assert_eq!(Pattern::new(&pattern).matches(&text), expected);
+            let pattern_chars = to_chars(&pattern);
+            let expected = reference_matches(&pattern_chars, &text.to_lowercase());
+            prop_assert_eq!(WildcardPattern::new(&pattern).matches(&text), expected);
         }
     }
 
-    fn regex_of(pattern: &str) -> Vec<char> {
+    fn to_chars(pattern: &str) -> Vec<char> {
         pattern.chars().collect()
     }
     /// A simple recursive implementation of wildcards, to compare with.
-    fn regex_fits(pattern: &[char], text: &str) -> bool {
+    fn reference_matches(pattern: &[char], text: &str) -> bool {
         match (pattern.first(), text.chars().next()) {
             (None, None) => true,
             (None, Some(_)) => false,
             (Some('*'), next) => {
-                regex_fits(&pattern[1..], text) || next.is_some_and(|c| regex_fits(pattern, &text[c.len_utf8()..]))
+                reference_matches(&pattern[1..], text)
+                    || next.is_some_and(|c| reference_matches(pattern, &text[c.len_utf8()..]))
             }
             (Some(_), None) => false,
-            (Some(wanted), Some(c)) => {
-                (*wanted == '?' || *wanted == c) && regex_fits(&pattern[1..], &text[c.len_utf8()..])
+            (Some(expected), Some(c)) => {
+                (*expected == '?' || *expected == c) && reference_matches(&pattern[1..], &text[c.len_utf8()..])
             }
         }
     }

@@ -9,10 +9,10 @@
 //!
 //! [`tables`] runs the queries over a tenant's records.
 
-mod ask;
 mod filter;
 mod functions;
 mod hints;
+mod query_language;
 mod scan;
 mod session;
 mod sql;
@@ -36,12 +36,12 @@ use model::sql::Dialect;
 use scan::EventsTable;
 use serde_json::Value;
 use session::map_error;
-use sql::Environment;
+use sql::QueryEnvironment;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-pub use ask::parse as parse_query;
+pub use query_language::parse as parse_query;
 
 /// The timeout for finding hints about likely mistakes in a query.
 const HINTS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,11 +51,11 @@ const STEP_HOURS: (usize, usize) = (1, 48);
 /// Runs a query over the events of a snapshot. Blocks the thread until it is done, cancelled or out of time.
 pub fn run(
     snapshot: Snapshot,
-    question: &SearchQuery,
+    query: &SearchQuery,
     limits: SearchLimits,
     progress: &Arc<SearchProgress>,
 ) -> Result<SearchResult, ArchiveError> {
-    let text = match &question.text {
+    let text = match &query.text {
         QueryText::Text(text) | QueryText::Sql(text, _) | QueryText::Histogram(text, _) => text,
     };
     if text.len() > QUERY_BYTES_MAX {
@@ -67,23 +67,25 @@ pub fn run(
     let runtime = runtime.map_err(|error| ArchiveError::Disk { path: "a thread".into(), error })?;
     progress.set_timeout(limits.time);
     runtime.block_on(async {
-        match &question.text {
+        match &query.text {
             QueryText::Text(text) => {
-                let mut answer = newest(snapshot.clone(), question, ask::parse(text)?, limits, progress).await?;
+                let mut result =
+                    search_newest(snapshot.clone(), query, query_language::parse(text)?, limits, progress).await?;
                 let progress = Arc::new(SearchProgress::default());
                 progress.set_timeout(HINTS_TIMEOUT);
-                let notes = hints::find(&snapshot, question, text, &answer.rows, limits, &progress).await;
-                answer.notes = notes.unwrap_or_default();
-                Ok(answer)
+                let hints = hints::find(&snapshot, query, text, &result.rows, limits, &progress).await;
+                result.notes = hints.unwrap_or_default();
+                Ok(result)
             }
-            QueryText::Sql(text, dialect) => run_sql(snapshot, question, (text, *dialect), limits, progress).await,
+            QueryText::Sql(text, dialect) => run_sql(snapshot, query, (text, *dialect), limits, progress).await,
             QueryText::Histogram(text, interval_ms) => {
-                let table = EventsTable::new(snapshot, question.span, &question.audit, Arc::clone(progress));
-                let frame = histogram(&session::context(limits)?, table, ask::parse(text)?, *interval_ms);
+                let table = EventsTable::new(snapshot, query.span, &query.audit, Arc::clone(progress));
+                let frame =
+                    plan_histogram(&session::context(limits)?, table, query_language::parse(text)?, *interval_ms);
                 let frame = frame.map_err(|error| map_error(error, limits))?;
-                let mut answer = SearchResult::default();
-                collect(frame, question.rows_max.min(ROWS_MAX), limits, &mut answer, progress).await?;
-                Ok(answer)
+                let mut result = SearchResult::default();
+                collect_rows(frame, query.rows_max.min(ROWS_MAX), limits, &mut result, progress).await?;
+                Ok(result)
             }
         }
     })
@@ -91,45 +93,46 @@ pub fn run(
 
 async fn run_sql(
     snapshot: Snapshot,
-    question: &SearchQuery,
+    query: &SearchQuery,
     (text, dialect): (&str, Dialect),
     limits: SearchLimits,
     progress: &Arc<SearchProgress>,
 ) -> Result<SearchResult, ArchiveError> {
-    let table = EventsTable::new(snapshot, question.span, &question.audit, Arc::clone(progress));
-    let rows_max = question.rows_max.min(ROWS_MAX);
-    let mut answer = SearchResult::default();
-    let frame = plan_sql(text, &environment(table, dialect, rows_max + 1), session::builder(limits)?).await;
-    collect(frame.map_err(|error| map_error(error, limits))?, rows_max, limits, &mut answer, progress).await?;
-    Ok(answer)
+    let table = EventsTable::new(snapshot, query.span, &query.audit, Arc::clone(progress));
+    let rows_max = query.rows_max.min(ROWS_MAX);
+    let mut result = SearchResult::default();
+    let frame = plan_sql(text, &events_environment(table, dialect, rows_max + 1), session::builder(limits)?).await;
+    collect_rows(frame.map_err(|error| map_error(error, limits))?, rows_max, limits, &mut result, progress).await?;
+    Ok(result)
 }
 
-fn environment(table: EventsTable, dialect: Dialect, rows_max: usize) -> Environment<'static> {
+fn events_environment(table: EventsTable, dialect: Dialect, rows_max: usize) -> QueryEnvironment<'static> {
     let tables = [("events".to_owned(), Arc::new(table) as _)].into();
     let zone = "UTC".parse().expect("UTC is a valid time zone");
-    Environment {
+    QueryEnvironment {
         tables,
         parameters: &[],
         dialect,
         zone,
         rows_max,
-        lower_case: &row::BLOOM_COLUMNS,
-        session: None,
-        constants: Vec::new(),
-        inferred: Default::default(),
+        lowercase_columns: &row::BLOOM_COLUMNS,
+        port_session: None,
+        catalog_constants: Vec::new(),
+        inferred_types: Default::default(),
     }
 }
 
 async fn plan_sql(
     text: &str,
-    events: &Environment<'_>,
+    environment: &QueryEnvironment<'_>,
     session: SessionStateBuilder,
 ) -> Result<DataFrame, DataFusionError> {
-    let sql::Planned { frame, mut names, .. } = sql::plan(&*sql::parse(text)?, events, session).await?;
+    let sql::PlannedQuery { frame, column_names: mut names, .. } =
+        sql::plan(&*sql::parse(text)?, environment, session).await?;
     // A row is an object, whose members need distinct names.
-    for at in 0..names.len() {
-        while names[..at].contains(&names[at]) {
-            names[at].push('_');
+    for index in 0..names.len() {
+        while names[..index].contains(&names[index]) {
+            names[index].push('_');
         }
     }
     let columns = frame.schema().columns().into_iter().zip(names);
@@ -137,7 +140,7 @@ async fn plan_sql(
 }
 
 /// Plans the count of matching events in each interval, oldest first.
-fn histogram(
+fn plan_histogram(
     context: &SessionContext,
     table: EventsTable,
     filter: Option<Expr>,
@@ -151,60 +154,60 @@ fn histogram(
 }
 
 /// Finds the newest matching events: reads backwards from the newest hours until there are enough.
-async fn newest(
+async fn search_newest(
     snapshot: Snapshot,
-    question: &SearchQuery,
-    expr: Option<Expr>,
+    query: &SearchQuery,
+    filter: Option<Expr>,
     limits: SearchLimits,
     progress: &Arc<SearchProgress>,
 ) -> Result<SearchResult, ArchiveError> {
     let context = session::context(limits)?;
-    let rows_max = question.rows_max.min(ROWS_MAX);
-    let mut answer = SearchResult::default();
-    for step in steps(&snapshot, question.span) {
+    let rows_max = query.rows_max.min(ROWS_MAX);
+    let mut result = SearchResult::default();
+    for step in split_into_steps(&snapshot, query.span) {
         let (regular, others): (Vec<_>, Vec<_>) =
             snapshot.files.iter().cloned().partition(|file| !file.name.stray && file.may_contain(step));
         // Stray files hold events received long after they happened, from any time, so every step includes them.
         let strays = others.into_iter().filter(|file| file.name.stray);
         let files = regular.into_iter().chain(strays).collect();
-        let part = Snapshot { files, buffered: snapshot.buffered.clone() };
-        let table = EventsTable::new(part, step, &question.audit, Arc::clone(progress));
+        let step_snapshot = Snapshot { files, buffered: snapshot.buffered.clone() };
+        let table = EventsTable::new(step_snapshot, step, &query.audit, Arc::clone(progress));
         let mut frame = context.read_table(Arc::new(table)).map_err(|error| map_error(error, limits))?;
-        if let Some(expr) = expr.clone() {
-            frame = frame.filter(expr).map_err(|error| map_error(error, limits))?;
+        if let Some(filter) = filter.clone() {
+            frame = frame.filter(filter).map_err(|error| map_error(error, limits))?;
         }
         // Newest first. The flags of `sort` are `ascending` and `nulls_first`.
         let order =
             vec![col("time").sort(false, false), col("stream").sort(true, false), col("sequence").sort(false, false)];
         let frame = frame.sort(order).map_err(|error| map_error(error, limits))?;
-        collect(frame, rows_max, limits, &mut answer, progress).await?;
-        if answer.truncated {
+        collect_rows(frame, rows_max, limits, &mut result, progress).await?;
+        if result.truncated {
             break;
         }
     }
-    answer.columns = row::schema().fields().iter().map(|field| field.name().clone()).collect();
-    answer.rows.iter_mut().for_each(parse_fields);
-    Ok(answer)
+    result.columns = row::schema().fields().iter().map(|field| field.name().clone()).collect();
+    result.rows.iter_mut().for_each(parse_fields);
+    Ok(result)
 }
 
 /// Splits the span into adjacent steps, the newest first. Each covers `hours_per_step` hours that have files, and the
 /// last reaches back to the start of the span.
-fn steps(snapshot: &Snapshot, span: Span) -> Vec<Span> {
+fn split_into_steps(snapshot: &Snapshot, span: Span) -> Vec<Span> {
     let regular = snapshot.files.iter().filter(|file| !file.name.stray);
     let mut hours: Vec<u64> = regular.map(|file| file.partition.hour).collect();
     hours.sort_unstable();
     hours.dedup();
     let mut steps = Vec::new();
     let mut to_ms = span.to_ms;
-    let mut width = STEP_HOURS.0;
+    let mut hours_per_step = STEP_HOURS.0;
     while !hours.is_empty() {
-        let newest = hours.split_off(hours.len().saturating_sub(width));
-        let from_ms = if hours.is_empty() { span.from_ms } else { newest[0].saturating_mul(HOUR_MS) };
+        let step_hours = hours.split_off(hours.len().saturating_sub(hours_per_step));
+        let from_ms = if hours.is_empty() { span.from_ms } else { step_hours[0].saturating_mul(HOUR_MS) };
         if from_ms < to_ms {
             steps.push(Span { from_ms: from_ms.max(span.from_ms), to_ms });
             to_ms = from_ms;
         }
-        width = (width * 2).min(STEP_HOURS.1);
+        hours_per_step = (hours_per_step * 2).min(STEP_HOURS.1);
     }
     if to_ms > span.from_ms {
         steps.push(Span { from_ms: span.from_ms, to_ms });
@@ -221,40 +224,40 @@ fn parse_fields(row: &mut Value) {
 }
 
 /// Runs a plan and appends its rows to the result, up to the limits.
-async fn collect(
+async fn collect_rows(
     frame: DataFrame,
     rows_max: usize,
     limits: SearchLimits,
-    answer: &mut SearchResult,
+    result: &mut SearchResult,
     progress: &SearchProgress,
 ) -> Result<(), ArchiveError> {
     let map_error = |error| map_error(error, limits);
-    if answer.columns.is_empty() {
-        answer.columns = frame.schema().fields().iter().map(|field| field.name().clone()).collect();
+    if result.columns.is_empty() {
+        result.columns = frame.schema().fields().iter().map(|field| field.name().clone()).collect();
     }
     // One more row than wanted shows whether there are more.
-    let frame = frame.limit(0, Some(rows_max - answer.rows.len().min(rows_max) + 1)).map_err(map_error)?;
+    let frame = frame.limit(0, Some(rows_max - result.rows.len().min(rows_max) + 1)).map_err(map_error)?;
     let plan = frame.create_physical_plan();
-    let context = Arc::new(session::task(limits)?);
+    let context = Arc::new(session::task_context(limits)?);
     let plan = plan.await.map_err(map_error)?;
     let mut stream = datafusion::physical_plan::execute_stream(plan, context).map_err(map_error)?;
     while let Some(batch) = stream.try_next().await.map_err(map_error)? {
         progress.check()?;
-        for line in json(&batch)?.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-            if answer.rows.len() >= rows_max || answer.size_bytes >= RESULT_BYTES_MAX {
-                answer.truncated = true;
+        for line in encode_json_lines(&batch)?.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+            if result.rows.len() >= rows_max || result.size_bytes >= RESULT_BYTES_MAX {
+                result.truncated = true;
                 return Ok(());
             }
-            answer.size_bytes += line.len();
+            result.size_bytes += line.len();
             let row = serde_json::from_slice(line).map_err(|error| ArchiveError::InvalidQuery(error.to_string()))?;
             SearchProgress::increment(&progress.rows_matched, 1);
-            answer.rows.push(row);
+            result.rows.push(row);
         }
     }
     Ok(())
 }
 
-fn json(batch: &RecordBatch) -> Result<Vec<u8>, ArchiveError> {
+fn encode_json_lines(batch: &RecordBatch) -> Result<Vec<u8>, ArchiveError> {
     let mut writer = LineDelimitedWriter::new(Vec::new());
     let written = writer.write(batch).and_then(|()| writer.finish());
     written.map_err(|error| ArchiveError::InvalidQuery(format!("the result cannot be encoded as JSON: {error}")))?;
@@ -262,13 +265,14 @@ fn json(batch: &RecordBatch) -> Result<Vec<u8>, ArchiveError> {
 }
 
 /// Validates a query without reading any data.
-pub fn check(ask: &QueryText) -> Result<(), ArchiveError> {
+pub fn check(query_text: &QueryText) -> Result<(), ArchiveError> {
     let limits = SearchLimits::default();
-    match ask {
-        QueryText::Text(text) | QueryText::Histogram(text, _) => ask::parse(text).map(|_| ()),
+    match query_text {
+        QueryText::Text(text) | QueryText::Histogram(text, _) => query_language::parse(text).map(|_| ()),
         QueryText::Sql(text, dialect) => {
             let table = EventsTable::new(Snapshot::default(), Span::ALL, &Tenants::All.into(), Arc::default());
-            let checked = sql::parse(text).and_then(|query| sql::check(&query, &environment(table, *dialect, 0)));
+            let checked =
+                sql::parse(text).and_then(|query| sql::check(&query, &events_environment(table, *dialect, 0)));
             checked.map_err(|error| map_error(error, limits))
         }
     }

@@ -1,7 +1,7 @@
 //! The table `events`: events not yet in files, then files, read one after the other and filtered while reading.
 
 use super::SearchProgress;
-use crate::filter::Filter;
+use crate::filter::RowFilter;
 use crate::sql::conjunction;
 use archive::Span;
 use archive::archive::FileEntry;
@@ -36,12 +36,13 @@ pub(super) struct EventsTable {
 
 impl EventsTable {
     pub(super) fn new(mut snapshot: Snapshot, span: Span, audit: &AuditScope, progress: Arc<SearchProgress>) -> Self {
-        let mut restrictions = vec![col("time").gt_eq(timestamp(span.from_ms)), col("time").lt(timestamp(span.to_ms))];
+        let mut restrictions =
+            vec![col("time").gt_eq(timestamp_literal(span.from_ms)), col("time").lt(timestamp_literal(span.to_ms))];
         // Audit log entries need a permission of their own: their tenant is in `audit.full`, or it is in
         // `audit.without_records` and they name no record. Other events pass.
         if audit.full != Tenants::All {
-            let plain = in_tenants(&audit.without_records).and(names_no_record());
-            restrictions.push(col("source").not_eq(lit(AUDIT)).or(in_tenants(&audit.full)).or(plain));
+            let without_records = in_tenants(&audit.without_records).and(names_no_record());
+            restrictions.push(col("source").not_eq(lit(AUDIT)).or(in_tenants(&audit.full)).or(without_records));
         }
         // The newest files come first, so that a query with a limit gets recent events.
         snapshot.files.sort_by_key(|file| std::cmp::Reverse((file.partition.hour, file.name.epoch)));
@@ -53,17 +54,19 @@ impl EventsTable {
 fn in_tenants(tenants: &Tenants) -> Expr {
     match tenants {
         Tenants::All => lit(true),
-        Tenants::Only(names) => names.iter().fold(lit(false), |any, name| any.or(col("tenant").eq(lit(&**name)))),
+        Tenants::Only(names) => {
+            names.iter().fold(lit(false), |condition, name| condition.or(col("tenant").eq(lit(&**name))))
+        }
     }
 }
 
 /// Matches audit entries that are not operations on records (`DATASTORE`) and name no record, as [`AuditScope`] does.
 fn names_no_record() -> Expr {
-    let named = col("resource").like(lit(format!("%{RECORD_MARKER}%")));
-    col("class_uid").not_eq(lit(DATASTORE.cast_signed())).and(named.is_not_true())
+    let names_record = col("resource").like(lit(format!("%{RECORD_MARKER}%")));
+    col("class_uid").not_eq(lit(DATASTORE.cast_signed())).and(names_record.is_not_true())
 }
 
-fn timestamp(time_ms: u64) -> Expr {
+fn timestamp_literal(time_ms: u64) -> Expr {
     let time_ms = i64::try_from(time_ms).unwrap_or(i64::MAX);
     lit(ScalarValue::TimestampMillisecond(Some(time_ms), Some("UTC".into())))
 }
@@ -91,17 +94,17 @@ impl TableProvider for EventsTable {
         let expr = conjunction(self.restrictions.iter().chain(filters).cloned());
         let expr = state.create_physical_expr(expr, &schema().to_dfschema()?)?;
         let columns = projection.cloned().unwrap_or_else(|| (0..schema().fields().len()).collect());
-        let projected = Arc::new(schema().project(&columns)?);
+        let projected_schema = Arc::new(schema().project(&columns)?);
         let properties = Arc::new(PlanProperties::new(
-            EquivalenceProperties::new(projected),
+            EquivalenceProperties::new(projected_schema),
             Partitioning::UnknownPartitioning(1),
             EmissionType::Incremental,
             Boundedness::Bounded,
         ));
-        Ok(Arc::new(ScanExec {
+        Ok(Arc::new(EventScanExec {
             snapshot: self.snapshot.clone(),
             columns,
-            filter: Arc::new(Filter::new(expr)?),
+            filter: Arc::new(RowFilter::new(expr)?),
             limit,
             progress: Arc::clone(&self.progress),
             properties,
@@ -111,22 +114,22 @@ impl TableProvider for EventsTable {
 
 /// The plan node that reads the table.
 #[derive(Debug)]
-struct ScanExec {
+struct EventScanExec {
     snapshot: Snapshot,
     columns: Vec<usize>,
-    filter: Arc<Filter>,
+    filter: Arc<RowFilter>,
     limit: Option<usize>,
     progress: Arc<SearchProgress>,
     properties: Arc<PlanProperties>,
 }
 
-impl DisplayAs for ScanExec {
+impl DisplayAs for EventScanExec {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ScanExec: {} files", self.snapshot.files.len())
     }
 }
 
-impl ExecutionPlan for ScanExec {
+impl ExecutionPlan for EventScanExec {
     fn name(&self) -> &'static str {
         "ScanExec"
     }
@@ -146,14 +149,14 @@ impl ExecutionPlan for ScanExec {
         Ok(self)
     }
     fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let scan = Scan {
+        let scan = EventScan {
             files: self.snapshot.files.iter().cloned().collect(),
-            open: self.snapshot.buffered.iter().cloned().collect(),
+            open_batches: self.snapshot.buffered.iter().cloned().collect(),
             columns: self.columns.clone(),
             filter: Arc::clone(&self.filter),
             rows_left: self.limit.unwrap_or(usize::MAX),
             progress: Arc::clone(&self.progress),
-            file: None,
+            current_file: None,
         };
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), futures::stream::iter(scan))))
     }
@@ -161,31 +164,31 @@ impl ExecutionPlan for ScanExec {
 
 /// A file that is being read: the row groups left that statistics do not rule out, and the batches of the current one.
 struct OpenFile {
-    opened: FileReader,
-    groups: VecDeque<usize>,
+    reader: FileReader,
+    row_groups: VecDeque<usize>,
     batches: Option<Batches>,
 }
 
 /// Iterates over the matching rows in batches.
-struct Scan {
+struct EventScan {
     files: VecDeque<Arc<FileEntry>>,
-    open: VecDeque<RecordBatch>,
+    open_batches: VecDeque<RecordBatch>,
     columns: Vec<usize>,
-    filter: Arc<Filter>,
+    filter: Arc<RowFilter>,
     rows_left: usize,
     progress: Arc<SearchProgress>,
     /// The entry keeps the file from being removed while it is read.
-    file: Option<(Arc<FileEntry>, OpenFile)>,
+    current_file: Option<(Arc<FileEntry>, OpenFile)>,
 }
 
-impl Iterator for Scan {
+impl Iterator for EventScan {
     type Item = Result<RecordBatch>;
     fn next(&mut self) -> Option<Self::Item> {
         while self.rows_left > 0 {
-            if let Err(why) = self.progress.check() {
-                return Some(Err(DataFusionError::External(Box::new(why))));
+            if let Err(error) = self.progress.check() {
+                return Some(Err(DataFusionError::External(Box::new(error))));
             }
-            let batch = match self.step() {
+            let batch = match self.next_batch() {
                 Ok(Some(batch)) => batch,
                 Ok(None) => return None,
                 Err(error) => return Some(Err(error)),
@@ -200,35 +203,35 @@ impl Iterator for Scan {
     }
 }
 
-impl Scan {
+impl EventScan {
     /// Returns the next batch, which may be empty, or `None` at the end. Events not yet in files come first. A file
     /// that cannot be read is recorded in `progress` and skipped; an error of the filter fails the query.
-    fn step(&mut self) -> Result<Option<RecordBatch>> {
-        if let Some(batch) = self.open.pop_front() {
+    fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
+        if let Some(batch) = self.open_batches.pop_front() {
             SearchProgress::increment(&self.progress.rows_read, batch.num_rows());
             return Ok(Some(self.filter.apply(&batch)?.project(&self.columns)?));
         }
-        if self.file.is_none() {
+        if self.current_file.is_none() {
             let Some(entry) = self.files.pop_front() else { return Ok(None) };
             SearchProgress::increment(&self.progress.files_done, 1);
-            match FileReader::open(&entry).and_then(|opened| {
-                let groups = opened.row_groups(Some(&*self.filter))?.into();
-                Ok(OpenFile { opened, groups, batches: None })
+            match FileReader::open(&entry).and_then(|reader| {
+                let row_groups = reader.row_groups(Some(&*self.filter))?.into();
+                Ok(OpenFile { reader, row_groups, batches: None })
             }) {
-                Ok(file) => self.file = Some((entry, file)),
+                Ok(file) => self.current_file = Some((entry, file)),
                 Err(error) => self.progress.record_skipped(&error),
             }
         }
-        let Some((_, file)) = &mut self.file else { return Ok(Some(self.empty_batch())) };
-        match file.next(&self.columns, &self.filter, &self.progress) {
+        let Some((_, file)) = &mut self.current_file else { return Ok(Some(self.empty_batch())) };
+        match file.next_batch(&self.columns, &self.filter, &self.progress) {
             Ok(Some(batch)) => return Ok(Some(batch)),
-            Ok(None) => self.file = None,
+            Ok(None) => self.current_file = None,
             Err(error) => {
-                if let Some(fault) = self.filter.take_error() {
-                    return Err(DataFusionError::Execution(fault));
+                if let Some(filter_error) = self.filter.take_error() {
+                    return Err(DataFusionError::Execution(filter_error));
                 }
                 self.progress.record_skipped(&error);
-                self.file = None;
+                self.current_file = None;
             }
         }
         Ok(Some(self.empty_batch()))
@@ -241,26 +244,26 @@ impl Scan {
 }
 
 impl OpenFile {
-    fn next(
+    fn next_batch(
         &mut self,
         columns: &[usize],
-        filter: &Arc<Filter>,
+        filter: &Arc<RowFilter>,
         progress: &SearchProgress,
     ) -> std::result::Result<Option<RecordBatch>, archive::ArchiveError> {
         loop {
             if let Some(batch) = self.batches.as_mut().and_then(Iterator::next) {
-                return batch.map(|batch| Some(ordered(batch, columns)));
+                return batch.map(|batch| Some(reorder_columns(batch, columns)));
             }
-            let Some(group) = self.groups.pop_front() else { return Ok(None) };
-            let rows = usize::try_from(self.opened.row_count(group)).unwrap_or(usize::MAX);
-            SearchProgress::increment(&progress.rows_read, rows);
-            self.batches = Some(self.opened.read(group, columns, Some(Arc::clone(filter) as _))?);
+            let Some(row_group) = self.row_groups.pop_front() else { return Ok(None) };
+            let row_count = usize::try_from(self.reader.row_count(row_group)).unwrap_or(usize::MAX);
+            SearchProgress::increment(&progress.rows_read, row_count);
+            self.batches = Some(self.reader.read(row_group, columns, Some(Arc::clone(filter) as _))?);
         }
     }
 }
 
 /// Puts columns into the requested order. Files return them in schema order.
-fn ordered(batch: RecordBatch, columns: &[usize]) -> RecordBatch {
+fn reorder_columns(batch: RecordBatch, columns: &[usize]) -> RecordBatch {
     if columns.is_sorted() {
         return batch;
     }

@@ -17,7 +17,7 @@ pub(super) fn config() -> SessionConfig {
     config
 }
 
-fn runtime(limits: SearchLimits) -> Result<Arc<RuntimeEnv>, ArchiveError> {
+fn runtime_env(limits: SearchLimits) -> Result<Arc<RuntimeEnv>, ArchiveError> {
     RuntimeEnvBuilder::new()
         .with_memory_pool(Arc::new(GreedyMemoryPool::new(limits.memory_bytes)))
         .with_disk_manager_builder(DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled))
@@ -27,7 +27,7 @@ fn runtime(limits: SearchLimits) -> Result<Arc<RuntimeEnv>, ArchiveError> {
 
 /// Returns a builder for a session without tables, file formats or registered functions.
 pub(super) fn builder(limits: SearchLimits) -> Result<SessionStateBuilder, ArchiveError> {
-    Ok(SessionStateBuilder::new().with_config(config()).with_runtime_env(runtime(limits)?))
+    Ok(SessionStateBuilder::new().with_config(config()).with_runtime_env(runtime_env(limits)?))
 }
 
 /// Creates the session of a search.
@@ -36,19 +36,19 @@ pub(super) fn context(limits: SearchLimits) -> Result<SessionContext, ArchiveErr
 }
 
 /// Creates the context of one plan, with its own memory pool.
-pub(super) fn task(limits: SearchLimits) -> Result<TaskContext, ArchiveError> {
-    Ok(TaskContext::default().with_session_config(config()).with_runtime(runtime(limits)?))
+pub(super) fn task_context(limits: SearchLimits) -> Result<TaskContext, ArchiveError> {
+    Ok(TaskContext::default().with_session_config(config()).with_runtime(runtime_env(limits)?))
 }
 
 /// Converts an error of the engine into one for the caller.
 pub(crate) fn map_error(error: DataFusionError, limits: SearchLimits) -> ArchiveError {
     match error.find_root() {
         DataFusionError::ResourcesExhausted(_) => ArchiveError::OutOfMemory(limits.memory_bytes),
-        root @ DataFusionError::External(why) => match why.downcast_ref() {
+        root @ DataFusionError::External(source) => match source.downcast_ref() {
             Some(ArchiveError::Cancelled) => ArchiveError::Cancelled,
             Some(ArchiveError::Timeout) => ArchiveError::Timeout,
-            _ => ArchiveError::InvalidQuery(refusal::message(root)),
+            _ => ArchiveError::InvalidQuery(refusal::user_message(root)),
         },
-        root => ArchiveError::InvalidQuery(refusal::message(root)),
+        root => ArchiveError::InvalidQuery(refusal::user_message(root)),
     }
 }

@@ -4,7 +4,7 @@
 
 use super::parse::{parse, parse_with};
 use super::scalar::KEYWORDS;
-use super::term::Kind;
+use super::term::SqlType;
 use datafusion::arrow::array::{ArrayRef, Int32Array, RecordBatch, StringArray};
 use datafusion::catalog::TableProvider;
 use datafusion::common::{Result, internal_err};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 const DEFINITIONS: &str = include_str!("catalog.sql");
 /// The OID of the first user table. Each table's OID is followed by those of its key's index and constraint.
 const FIRST_OID: u32 = 16_384;
-const OIDS_OF_TABLE: u32 = 3;
+const OIDS_PER_TABLE: u32 = 3;
 /// The system tables whose OIDs tools look up.
 const SYSTEM_TABLES: [(&str, i32); 6] = [
     ("pg_type", 1247),
@@ -35,29 +35,29 @@ const SYSTEM_TABLES: [(&str, i32); 6] = [
 pub(crate) fn parse_query(text: &str) -> Result<(Box<Query>, bool)> {
     let mut needs_tables = false;
     let query = parse_with(text, |tokens| {
-        let is_of_catalog = |word: &str| {
+        let is_catalog_word = |word: &str| {
             word.starts_with("pg_")
                 || ["information_schema", "regclass", "privilege"].iter().any(|part| word.contains(part))
         };
-        needs_tables = tokens.iter().filter_map(word).any(is_of_catalog);
-        simplify(&tokens)
+        needs_tables = tokens.iter().filter_map(as_word).any(is_catalog_word);
+        strip_catalog_schema(&tokens)
     })?;
     Ok((query, needs_tables))
 }
 
-fn word(token: &TokenWithSpan) -> Option<&str> {
+fn as_word(token: &TokenWithSpan) -> Option<&str> {
     if let Token::Word(word) = &token.token { Some(&word.value) } else { None }
 }
 
 /// Drops the schema `pg_catalog`, and with it the syntax that tools use to be sure of that schema.
-fn simplify(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
-    let tokens: Vec<_> = tokens.iter().filter(|one| !matches!(one.token, Token::Whitespace(_))).cloned().collect();
+fn strip_catalog_schema(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+    let tokens: Vec<_> = tokens.iter().filter(|token| !matches!(token.token, Token::Whitespace(_))).cloned().collect();
     let mut result = Vec::new();
     let mut rest = &tokens[..];
     while let Some(first) = rest.first() {
         let texts: Vec<String> =
-            rest.iter().take(6).map(|one| word(one).map_or_else(|| one.to_string(), str::to_owned)).collect();
-        let (taken, new) = match texts.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            rest.iter().take(6).map(|token| as_word(token).map_or_else(|| token.to_string(), str::to_owned)).collect();
+        let (consumed, replacement) = match texts.iter().map(String::as_str).collect::<Vec<_>>()[..] {
             ["operator", "(", "pg_catalog", ".", _, ")"] => (6, vec![rest[4].token.clone()]),
             ["collate", "pg_catalog", ".", "default" | "C", ..] => (4, Vec::new()),
             ["collate", "default" | "C", ..] | ["pg_catalog", ".", ..] => (2, Vec::new()),
@@ -69,35 +69,38 @@ fn simplify(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             ["current_schema" | "current_role", ..] => (1, vec![first.token.clone(), Token::LParen, Token::RParen]),
             _ => (1, vec![first.token.clone()]),
         };
-        result.extend(new.into_iter().map(|token| TokenWithSpan::new(token, first.span)));
-        rest = &rest[taken..];
+        result.extend(replacement.into_iter().map(|token| TokenWithSpan::new(token, first.span)));
+        rest = &rest[consumed..];
     }
     result
 }
 
 /// Returns the body of a statement in the definitions.
-fn definition(kind: &str, name: &str) -> Option<&'static str> {
-    let mut all =
+fn find_definition(kind: &str, name: &str) -> Option<&'static str> {
+    let mut statements =
         DEFINITIONS.split(";\n").filter_map(|statement| statement.split_once("CREATE ")?.1.strip_prefix(kind));
-    all.find_map(|rest| rest.split_once(" AS").filter(|(names, _)| names.split_whitespace().any(|one| one == name)))
+    statements
+        .find_map(|rest| {
+            rest.split_once(" AS").filter(|(names, _)| names.split_whitespace().any(|candidate| candidate == name))
+        })
         .map(|(_, body)| body)
 }
 
 pub(crate) fn has_table(name: &str) -> bool {
-    definition("VIEW", name).or(definition("TABLE", name)).is_some()
+    find_definition("VIEW", name).or(find_definition("TABLE", name)).is_some()
 }
 
-pub(super) fn table(name: &str) -> Option<Result<Box<Query>>> {
-    if let Some(query) = definition("VIEW", name) {
+pub(super) fn table_query(name: &str) -> Option<Result<Box<Query>>> {
+    if let Some(query) = find_definition("VIEW", name) {
         return Some(parse(query));
     }
-    let columns = definition("TABLE", name)?.split(',').filter_map(|column| column.trim().split_once(' '));
+    let columns = find_definition("TABLE", name)?.split(',').filter_map(|column| column.trim().split_once(' '));
     let columns: Vec<String> = columns.map(|(name, kind)| format!("NULL::{kind} AS {name}")).collect();
     Some(parse(&format!("SELECT {} WHERE false", columns.join(", "))))
 }
 
-pub(super) fn function(name: &str) -> Option<Result<Expr>> {
-    let query = parse(&format!("SELECT {}", definition("FUNCTION", name)?));
+pub(super) fn function_body(name: &str) -> Option<Result<Expr>> {
+    let query = parse(&format!("SELECT {}", find_definition("FUNCTION", name)?));
     Some(query.and_then(|query| match query.body.as_select().map(|select| &select.projection[..]) {
         Some([SelectItem::UnnamedExpr(body)]) => Ok(body.clone()),
         _ => internal_err!("the body of a function is one expression"),
@@ -106,30 +109,31 @@ pub(super) fn function(name: &str) -> Option<Result<Expr>> {
 
 /// Returns the texts that the functions know by name. Most are maps in JSON.
 pub(crate) fn constants(session: &PortSession, tables: &[CatalogTable]) -> Vec<(&'static str, String)> {
-    let relations = tables.iter().map(|table| (table.name.clone(), oid(table)));
+    let relations = tables.iter().map(|table| (table.name.clone(), table_oid(table)));
     let relations: Vec<_> = relations.chain(SYSTEM_TABLES.map(|(name, oid)| (name.to_owned(), oid))).collect();
-    let keys = tables.iter().map(|table| (oid(table).to_string(), table.columns[0].0.clone()));
-    let arrays = types::ALL.iter().map(|one| (format!("{}[]", one.sql_name), one.array_oid));
-    let types: Vec<_> = types::ALL.iter().map(|one| (one.sql_name.to_owned(), one.oid)).chain(arrays).collect();
-    let short_names = types::ALL.iter().map(|one| (one.name.to_owned(), one.oid));
+    let keys = tables.iter().map(|table| (table_oid(table).to_string(), table.columns[0].0.clone()));
+    let arrays = types::ALL.iter().map(|pg_type| (format!("{}[]", pg_type.sql_name), pg_type.array_oid));
+    let types: Vec<_> =
+        types::ALL.iter().map(|pg_type| (pg_type.sql_name.to_owned(), pg_type.oid)).chain(arrays).collect();
+    let short_names = types::ALL.iter().map(|pg_type| (pg_type.name.to_owned(), pg_type.oid));
     vec![
         ("login", session.user.clone()),
         ("tenant", session.database.clone()),
-        ("settings", map(session.settings.clone())),
-        ("table_names", map(relations.iter().map(|(name, oid)| (oid.to_string(), name.clone())))),
-        ("table_oids", map(relations)),
-        ("key_names", map(keys)),
-        ("type_names", map(types.iter().map(|(name, oid)| (oid.to_string(), name.clone())))),
-        ("type_oids", map(types.into_iter().chain(short_names))),
+        ("settings", to_json_map(session.settings.clone())),
+        ("table_names", to_json_map(relations.iter().map(|(name, oid)| (oid.to_string(), name.clone())))),
+        ("table_oids", to_json_map(relations)),
+        ("key_names", to_json_map(keys)),
+        ("type_names", to_json_map(types.iter().map(|(name, oid)| (oid.to_string(), name.clone())))),
+        ("type_oids", to_json_map(types.into_iter().chain(short_names))),
     ]
 }
 
-fn map<V: Into<Value>>(pairs: impl IntoIterator<Item = (String, V)>) -> String {
+fn to_json_map<V: Into<Value>>(pairs: impl IntoIterator<Item = (String, V)>) -> String {
     Value::from(pairs.into_iter().map(|(name, value)| (name, value.into())).collect::<Map<_, _>>()).to_string()
 }
 
-fn oid(table: &CatalogTable) -> i32 {
-    (FIRST_OID + OIDS_OF_TABLE * table.id) as i32
+fn table_oid(table: &CatalogTable) -> i32 {
+    (FIRST_OID + OIDS_PER_TABLE * table.id) as i32
 }
 
 /// Returns the tables that the views read. No tenant's table has a space in its name.
@@ -139,47 +143,51 @@ pub(crate) fn base_tables(
 ) -> Result<Vec<(String, Arc<dyn TableProvider>)>> {
     let columns = tables.iter().flat_map(|table| {
         table.columns.iter().zip(1..).map(move |((name, kind), position)| {
-            let of = types::find(type_of(*kind)).expect("the list has all types of fields");
-            ([oid(table), position, of.oid as i32, of.size_bytes.into()], [&*table.name, name, of.name, of.sql_name])
+            let pg_type = types::find(field_type_oid(*kind)).expect("the list has all types of fields");
+            (
+                [table_oid(table), position, pg_type.oid as i32, pg_type.size_bytes.into()],
+                [&*table.name, name, pg_type.name, pg_type.sql_name],
+            )
         })
     });
-    let types =
-        types::ALL.iter().map(|one| ([one.oid as i32, one.array_oid as i32, one.size_bytes.into()], [one.name]));
+    let types = types::ALL
+        .iter()
+        .map(|pg_type| ([pg_type.oid as i32, pg_type.array_oid as i32, pg_type.size_bytes.into()], [pg_type.name]));
     let settings = session.settings.iter().map(|(name, value)| ([], [name.as_str(), value]));
     Ok(vec![
-        base("all columns", "rel num typ size relname name typname sql_name", columns.collect())?,
-        base("all types", "oid array_oid size name", types.collect())?,
-        base("all settings", "name setting", settings.collect())?,
-        base("all keywords", "word", KEYWORDS.split(' ').map(|word| ([], [word])).collect())?,
+        build_base_table("all columns", "rel num typ size relname name typname sql_name", columns.collect())?,
+        build_base_table("all types", "oid array_oid size name", types.collect())?,
+        build_base_table("all settings", "name setting", settings.collect())?,
+        build_base_table("all keywords", "word", KEYWORDS.split(' ').map(|word| ([], [word])).collect())?,
     ])
 }
 
 /// Builds a table whose rows have numbers, and then texts.
-fn base<const NUMBERS: usize, const TEXTS: usize>(
+fn build_base_table<const NUMBERS: usize, const TEXTS: usize>(
     name: &str,
     columns: &str,
     rows: Vec<([i32; NUMBERS], [&str; TEXTS])>,
 ) -> Result<(String, Arc<dyn TableProvider>)> {
-    let numbers =
-        (0..NUMBERS).map(|at| Arc::new(Int32Array::from_iter_values(rows.iter().map(|row| row.0[at]))) as ArrayRef);
-    let texts =
-        (0..TEXTS).map(|at| Arc::new(StringArray::from_iter_values(rows.iter().map(|row| row.1[at]))) as ArrayRef);
+    let numbers = (0..NUMBERS)
+        .map(|index| Arc::new(Int32Array::from_iter_values(rows.iter().map(|row| row.0[index]))) as ArrayRef);
+    let texts = (0..TEXTS)
+        .map(|index| Arc::new(StringArray::from_iter_values(rows.iter().map(|row| row.1[index]))) as ArrayRef);
     let arrays = columns.split(' ').zip(numbers.chain(texts)).map(|(name, array)| (name, array, true));
     let batch = RecordBatch::try_from_iter_with_nullable(arrays)?;
     Ok((name.to_owned(), Arc::new(MemTable::try_new(batch.schema(), vec![vec![batch]])?)))
 }
 
-fn type_of(field: FieldKind) -> u32 {
+fn field_type_oid(field: FieldKind) -> u32 {
     let kind = match field {
-        FieldKind::Bool => Kind::Bool,
-        FieldKind::Int => Kind::BigInt,
-        FieldKind::Float => Kind::Float,
-        FieldKind::Text => Kind::Text,
-        FieldKind::Bytes => Kind::Bytes,
-        FieldKind::Time => Kind::Instant,
-        FieldKind::Date => Kind::Date,
-        FieldKind::Decimal => Kind::Numeric,
-        FieldKind::List | FieldKind::Map => Kind::Json,
+        FieldKind::Bool => SqlType::Bool,
+        FieldKind::Int => SqlType::BigInt,
+        FieldKind::Float => SqlType::Float,
+        FieldKind::Text => SqlType::Text,
+        FieldKind::Bytes => SqlType::Bytes,
+        FieldKind::Time => SqlType::Instant,
+        FieldKind::Date => SqlType::Date,
+        FieldKind::Decimal => SqlType::Numeric,
+        FieldKind::List | FieldKind::Map => SqlType::Json,
     };
     kind.oid()
 }

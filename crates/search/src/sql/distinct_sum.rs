@@ -8,40 +8,40 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The type in which integers are summed.
-pub(super) const WHOLE: DataType = DataType::Decimal128(38, 0);
+pub(super) const INTEGER_SUM_TYPE: DataType = DataType::Decimal128(38, 0);
 
-pub(super) fn function() -> Arc<AggregateUDF> {
-    let arguments = vec![WHOLE];
+pub(super) fn udaf() -> Arc<AggregateUDF> {
+    let arguments = vec![INTEGER_SUM_TYPE];
     let state = Arc::default();
     create_udaf(
         "distinct sum",
         arguments,
-        WHOLE.into(),
+        INTEGER_SUM_TYPE.into(),
         Volatility::Immutable,
-        Arc::new(|_| Ok(Box::<Frame>::default())),
+        Arc::new(|_| Ok(Box::<DistinctSumAccumulator>::default())),
         state,
     )
     .into()
 }
 
 #[derive(Debug, Default)]
-struct Frame {
+struct DistinctSumAccumulator {
     counts: BTreeMap<i128, i64>,
     sum: i128,
 }
 
-impl Frame {
-    fn add(&mut self, values: &ArrayRef, times: i64) {
+impl DistinctSumAccumulator {
+    fn add(&mut self, values: &ArrayRef, delta: i64) {
         for value in values.as_primitive::<Decimal128Type>().iter().flatten() {
             let before = self.counts.remove(&value).unwrap_or(0);
-            let after = before + times;
+            let after = before + delta;
             self.counts.extend((after > 0).then_some((value, after)));
             self.sum += value * i128::from(after.signum() - before.signum());
         }
     }
 }
 
-impl Accumulator for Frame {
+impl Accumulator for DistinctSumAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.add(&values[0], 1);
         Ok(())
@@ -57,7 +57,7 @@ impl Accumulator for Frame {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        ScalarValue::new_primitive::<Decimal128Type>((!self.counts.is_empty()).then_some(self.sum), &WHOLE)
+        ScalarValue::new_primitive::<Decimal128Type>((!self.counts.is_empty()).then_some(self.sum), &INTEGER_SUM_TYPE)
     }
 
     fn size(&self) -> usize {

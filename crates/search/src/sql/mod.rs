@@ -5,23 +5,23 @@
 //! rewrites of expressions and subqueries give other results than PostgreSQL, and must not be used.
 
 mod bind;
+mod bulk_reads;
 pub(crate) mod catalog;
 mod decorrelate;
 mod distinct_sum;
 mod environment;
-mod generated;
+mod generated_names;
 mod guard;
+mod materialise;
 mod optimise;
 mod order_text;
 mod output;
-mod packing;
 mod parse;
 mod plan;
 mod prune;
 mod recursion;
 pub(crate) mod refusal;
 mod scalar;
-mod shared;
 mod term;
 #[cfg(test)]
 mod tests;
@@ -33,23 +33,23 @@ use datafusion::prelude::DataFrame;
 use datafusion::sql::sqlparser::ast::Query;
 use model::sql::types;
 
-pub(crate) use environment::Environment;
+pub(crate) use environment::QueryEnvironment;
 pub(crate) use guard::conjunction;
 pub(crate) use parse::{parse, table_names};
-pub(crate) use term::{JSON, KEY, Kind, SCALE};
+pub(crate) use term::{JSON_METADATA, KEY_METADATA, NUMERIC_SCALE, SqlType};
 
 /// Checks the names and types of a query, and runs nothing.
-pub(crate) fn check(query: &Query, environment: &Environment<'_>) -> Result<()> {
+pub(crate) fn check(query: &Query, environment: &QueryEnvironment<'_>) -> Result<()> {
     bind::bind(query, environment).map(drop)
 }
 
 /// A query that is ready to run.
-pub(crate) struct Planned {
+pub(crate) struct PlannedQuery {
     pub(crate) frame: DataFrame,
     /// The names of its columns, which need not be distinct.
-    pub(crate) names: Vec<String>,
+    pub(crate) column_names: Vec<String>,
     /// The OID of each column's PostgreSQL type.
-    pub(crate) types: Vec<u32>,
+    pub(crate) column_types: Vec<u32>,
     /// The OIDs of the parameters' types, for a query from the PostgreSQL port.
     pub(crate) parameter_types: Vec<u32>,
     pub(crate) records_per_row: usize,
@@ -57,27 +57,33 @@ pub(crate) struct Planned {
 
 pub(crate) async fn plan(
     query: &Query,
-    environment: &Environment<'_>,
+    environment: &QueryEnvironment<'_>,
     session: SessionStateBuilder,
-) -> Result<Planned> {
+) -> Result<PlannedQuery> {
     let relation = bind::bind(query, environment)?;
-    let names = output::names(query, &relation, environment);
-    let types = relation.attributes.iter().map(|one| one.term.oid()).collect();
-    let session = optimise::session(session);
+    let column_names = output::column_names(query, &relation, environment);
+    let column_types = relation.attributes.iter().map(|attribute| attribute.term.oid()).collect();
+    let session = optimise::build_session(session);
     let mut plan = output::convert(relation, environment)?;
-    let records_per_row = packing::records_per_row(&plan);
-    if !environment.session.is_some_and(|session| session.is_described_only) {
-        let limited =
-            LogicalPlanBuilder::new(shared::run(plan, &session).await?).limit(0, Some(environment.rows_max))?;
+    let records_per_row = bulk_reads::records_per_row(&plan);
+    if !environment.port_session.is_some_and(|session| session.is_described_only) {
+        let limited = LogicalPlanBuilder::new(materialise::shared_subplans(plan, &session).await?)
+            .limit(0, Some(environment.rows_max))?;
         plan = optimise::rewrite(limited.build()?)?;
     }
     let parameter_types = parameter_types(environment);
-    Ok(Planned { frame: DataFrame::new(session, plan), names, types, parameter_types, records_per_row })
+    Ok(PlannedQuery {
+        frame: DataFrame::new(session, plan),
+        column_names,
+        column_types,
+        parameter_types,
+        records_per_row,
+    })
 }
 
-fn parameter_types(environment: &Environment<'_>) -> Vec<u32> {
-    let inferred = environment.inferred.lock();
-    let declared = environment.session.iter().flat_map(|session| &session.parameter_types);
+fn parameter_types(environment: &QueryEnvironment<'_>) -> Vec<u32> {
+    let inferred = environment.inferred_types.lock();
+    let declared = environment.port_session.iter().flat_map(|session| &session.parameter_types);
     let resolve = |(position, oid): (usize, &u32)| match *oid {
         types::UNSPECIFIED => inferred.get(&position).copied().unwrap_or(types::TEXT),
         oid => oid,

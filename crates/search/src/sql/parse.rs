@@ -19,7 +19,7 @@ use std::ops::ControlFlow;
 
 /// The schema of all stored tables.
 pub(super) const SCHEMA: &str = "public";
-const QUALIFIED: &str = "name a table without its tenant: all are in the schema public";
+const QUALIFIED_TABLE_ERROR: &str = "name a table without its tenant: all are in the schema public";
 
 pub(crate) fn parse(text: &str) -> Result<Box<Query>> {
     parse_with(text, |tokens| tokens)
@@ -30,20 +30,22 @@ pub(super) fn parse_with(
     text: &str,
     rewrite: impl FnOnce(Vec<TokenWithSpan>) -> Vec<TokenWithSpan>,
 ) -> Result<Box<Query>> {
-    let statements =
-        tokens(text).and_then(|all| Parser::new(&Grammar).with_tokens_with_locations(rewrite(all)).parse_statements());
+    let statements = tokenize(text)
+        .and_then(|tokens| Parser::new(&ParserDialect).with_tokens_with_locations(rewrite(tokens)).parse_statements());
     let statements = statements.map_err(|error| match error {
         ParserError::RecursionLimitExceeded => refusal("the query is nested too deeply: name its parts in WITH"),
-        ParserError::ParserError(why) if why.contains("found: -") => {
-            refusal(format!("syntax error: {why}; a name with a hyphen needs double quotes, as in \"calls-restored\""))
+        ParserError::ParserError(reason) if reason.contains("found: -") => refusal(format!(
+            "syntax error: {reason}; a name with a hyphen needs double quotes, as in \"calls-restored\""
+        )),
+        ParserError::ParserError(reason) if reason.contains("found: ?") || reason.contains("found: %") => {
+            refusal(format!("syntax error: {reason}; write parameters as $1, $2 and so on"))
         }
-        ParserError::ParserError(why) if why.contains("found: ?") || why.contains("found: %") => {
-            refusal(format!("syntax error: {why}; write parameters as $1, $2 and so on"))
+        ParserError::ParserError(reason) if reason.contains("found: ilike") => {
+            refusal(format!("syntax error: {reason}; in place of * ILIKE, name the columns"))
         }
-        ParserError::ParserError(why) if why.contains("found: ilike") => {
-            refusal(format!("syntax error: {why}; in place of * ILIKE, name the columns"))
+        ParserError::ParserError(reason) | ParserError::TokenizerError(reason) => {
+            refusal(format!("syntax error: {reason}"))
         }
-        ParserError::ParserError(why) | ParserError::TokenizerError(why) => refusal(format!("syntax error: {why}")),
     })?;
     match <[Statement; 1]>::try_from(statements) {
         Ok([Statement::Query(query)]) => Ok(query),
@@ -54,35 +56,43 @@ pub(super) fn parse_with(
 
 /// Returns the stored tables that a query names. A name without a schema may be one that `is_built_in`.
 pub(crate) fn table_names(query: &Query, is_built_in: impl Fn(&str) -> bool) -> Result<Vec<String>> {
-    let mut functions = Functions(Vec::new());
+    let mut functions = TableFunctionCollector(Vec::new());
     let _ = query.visit(&mut functions);
-    let Ok((all, _)) = resolve_table_references(&statement(query), false) else { refuse!("{QUALIFIED}") };
-    if all.iter().any(|one| one.catalog().is_some() || one.schema().is_some_and(|schema| schema != SCHEMA)) {
-        refuse!("{QUALIFIED}");
+    let Ok((references, _)) = resolve_table_references(&to_statement(query), false) else {
+        refuse!("{QUALIFIED_TABLE_ERROR}")
+    };
+    if references
+        .iter()
+        .any(|reference| reference.catalog().is_some() || reference.schema().is_some_and(|schema| schema != SCHEMA))
+    {
+        refuse!("{QUALIFIED_TABLE_ERROR}");
     }
-    let is_other = |name: &str| is_built_in(name) || functions.0.iter().any(|function| function == name);
-    let stored = all.iter().filter(|one| one.schema().is_some() || !is_other(one.table()));
-    Ok(stored.map(|one| one.table().to_owned()).collect::<BTreeSet<_>>().into_iter().collect())
+    let is_not_stored = |name: &str| is_built_in(name) || functions.0.iter().any(|function| function == name);
+    let stored =
+        references.iter().filter(|reference| reference.schema().is_some() || !is_not_stored(reference.table()));
+    Ok(stored.map(|reference| reference.table().to_owned()).collect::<BTreeSet<_>>().into_iter().collect())
 }
 
 /// Returns how often a part of a query names a table without a schema.
-pub(super) fn uses(part: &impl Visit, name: &str) -> usize {
+pub(super) fn count_references(part: &impl Visit, name: &str) -> usize {
     let mut count = 0;
     let _ = visit_relations(part, |ObjectName(parts)| {
-        count += usize::from(matches!(&parts[..], [only] if only.as_ident().is_some_and(|one| one.value == name)));
+        count += usize::from(
+            matches!(&parts[..], [name_part] if name_part.as_ident().is_some_and(|identifier| identifier.value == name)),
+        );
         ControlFlow::<()>::Continue(())
     });
     count
 }
 
-pub(super) fn statement(query: &Query) -> parser::Statement {
+pub(super) fn to_statement(query: &Query) -> parser::Statement {
     parser::Statement::Statement(Box::new(Statement::Query(Box::new(query.clone()))))
 }
 
 /// Collects the functions in `FROM`.
-struct Functions(Vec<String>);
+struct TableFunctionCollector(Vec<String>);
 
-impl Visitor for Functions {
+impl Visitor for TableFunctionCollector {
     type Break = ();
 
     fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
@@ -93,44 +103,45 @@ impl Visitor for Functions {
     }
 }
 
-fn tokens(text: &str) -> Result<Vec<TokenWithSpan>, ParserError> {
+fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, ParserError> {
     let mut tokens: Vec<TokenWithSpan> = Vec::new();
-    for mut one in Tokenizer::new(&Grammar, text).tokenize_with_location()? {
-        match &mut one.token {
-            Token::Placeholder(mark) if mark == "?" => one.token = Token::Question,
+    for mut token in Tokenizer::new(&ParserDialect, text).tokenize_with_location()? {
+        match &mut token.token {
+            Token::Placeholder(mark) if mark == "?" => token.token = Token::Question,
             // The library would take it for the name of a column.
             Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull") => {
-                tokens.push(TokenWithSpan::new(Token::make_keyword("IS"), one.span));
-                one.token = Token::make_keyword("NULL");
+                tokens.push(TokenWithSpan::new(Token::make_keyword("IS"), token.span));
+                token.token = Token::make_keyword("NULL");
             }
             Token::Word(word) if word.quote_style.is_none() => word.value.make_ascii_lowercase(),
             _ => {}
         }
-        tokens.push(one);
+        tokens.push(token);
     }
-    check(&tokens).map_err(|advice| ParserError::ParserError(advice.into()))?;
+    check_tokens(&tokens).map_err(|advice| ParserError::ParserError(advice.into()))?;
     Ok(tokens)
 }
 
 /// Refuses token sequences that sqlparser would partly drop, or misread as an alias.
-fn check(tokens: &[TokenWithSpan]) -> Result<(), &'static str> {
+fn check_tokens(tokens: &[TokenWithSpan]) -> Result<(), &'static str> {
     use Token::{DoubleColon, LParen, Number, RParen, SingleQuotedString as Text, Word};
     // PostgreSQL reads `1_000` and `0b101` as one number.
-    let goes_on =
+    let continues_number =
         |digits: &str, rest: &str| rest.starts_with('_') || digits == "0" && rest.starts_with(['b', 'o', 'x']);
-    if tokens
-        .windows(2)
-        .any(|pair| matches!((&pair[0].token, &pair[1].token), (Number(a, _), Word(b)) if goes_on(a, &b.value)))
-    {
+    if tokens.windows(2).any(
+        |pair| matches!((&pair[0].token, &pair[1].token), (Number(a, _), Word(b)) if continues_number(a, &b.value)),
+    ) {
         return Err("a number is followed by a letter or _: write only digits, and a space before a name");
     }
     let (tokens, spans): (Vec<&Token>, Vec<_>) = tokens
         .iter()
-        .filter(|one| !matches!(one.token, Token::Whitespace(_)))
-        .map(|one| (&one.token, one.span))
+        .filter(|token| !matches!(token.token, Token::Whitespace(_)))
+        .map(|token| (&token.token, token.span))
         .unzip();
-    (0..tokens.len()).try_for_each(|at| match &tokens[at..] {
-        [Text(_) | Token::EscapedStringLiteral(_), Text(_), ..] if spans[at].end.line < spans[at + 1].start.line => {
+    (0..tokens.len()).try_for_each(|index| match &tokens[index..] {
+        [Text(_) | Token::EscapedStringLiteral(_), Text(_), ..]
+            if spans[index].end.line < spans[index + 1].start.line =>
+        {
             Err("a text follows a text: join them with ||, or write a comma or AS between them")
         }
         [Word(name), LParen, Number(..), RParen, Text(_), ..] if name.keyword == INTERVAL => {
@@ -142,7 +153,7 @@ fn check(tokens: &[TokenWithSpan]) -> Result<(), &'static str> {
             Err("a cast to INTERVAL takes no unit: write it in the text, as in '3 days', or AS before a name")
         }
         [Word(name), LParen, Word(side), rest @ ..]
-            if name.keyword == TRIM && [LEADING, TRAILING].contains(&side.keyword) && is_list(rest) =>
+            if name.keyword == TRIM && [LEADING, TRAILING].contains(&side.keyword) && has_top_level_comma(rest) =>
         {
             Err("write trim(LEADING 'x' FROM text), or ltrim(text, 'x') and rtrim(text, 'x')")
         }
@@ -151,23 +162,23 @@ fn check(tokens: &[TokenWithSpan]) -> Result<(), &'static str> {
 }
 
 /// Returns whether a comma comes before the closing parenthesis.
-fn is_list(tokens: &[&Token]) -> bool {
+fn has_top_level_comma(tokens: &[&Token]) -> bool {
     let mut depth = 0;
     let end = tokens.iter().position(|token| {
         depth += i32::from(**token == Token::LParen) - i32::from(**token == Token::RParen);
         depth < 0 || depth == 0 && **token == Token::Comma
     });
-    end.is_some_and(|at| *tokens[at] == Token::Comma)
+    end.is_some_and(|index| *tokens[index] == Token::Comma)
 }
 
 #[derive(Debug)]
-struct Grammar;
+struct ParserDialect;
 
 macro_rules! enable {
     ($($feature:ident)*) => { $(fn $feature(&self) -> bool { true })* };
 }
 
-impl Dialect for Grammar {
+impl Dialect for ParserDialect {
     enable! {
         allow_extract_custom allow_extract_single_quotes supports_array_typedef_with_brackets
         supports_bitwise_shift_operators supports_comma_separated_trim supports_empty_projections
@@ -183,12 +194,12 @@ impl Dialect for Grammar {
         TypeId::of::<GenericDialect>()
     }
 
-    fn is_identifier_start(&self, letter: char) -> bool {
-        PostgreSqlDialect {}.is_identifier_start(letter)
+    fn is_identifier_start(&self, character: char) -> bool {
+        PostgreSqlDialect {}.is_identifier_start(character)
     }
 
-    fn is_identifier_part(&self, letter: char) -> bool {
-        PostgreSqlDialect {}.is_identifier_part(letter)
+    fn is_identifier_part(&self, character: char) -> bool {
+        PostgreSqlDialect {}.is_identifier_part(character)
     }
 
     fn prec_value(&self, precedence: Precedence) -> u8 {
@@ -218,14 +229,14 @@ impl Dialect for Grammar {
         } else if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) {
             Expr::IsNotDistinctFrom
         } else {
-            return parser.maybe_parse(|parser| list_of_subqueries(parser, left)).transpose();
+            return parser.maybe_parse(|parser| parse_in_list_with_subquery(parser, left)).transpose();
         };
         Some(parser.parse_subexpr(precedence).map(|right| build(Box::new(left.clone()), Box::new(right))))
     }
 }
 
 /// Parses `IN ((SELECT …), b)`, which the library would end after the subquery.
-fn list_of_subqueries(parser: &mut Parser<'_>, left: &Expr) -> Result<Expr, ParserError> {
+fn parse_in_list_with_subquery(parser: &mut Parser<'_>, left: &Expr) -> Result<Expr, ParserError> {
     let negated = parser.parse_keyword(NOT);
     if parser.parse_keyword(IN) && parser.consume_token(&Token::LParen) && parser.peek_token() == Token::LParen {
         let list = parser.parse_comma_separated(Parser::parse_expr)?;

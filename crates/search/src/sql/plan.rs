@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 /// Generates unique column names of the form `LABEL#NUMBER`.
 #[derive(Default)]
-pub(super) struct Names(Cell<usize>);
+pub(super) struct NameGenerator(Cell<usize>);
 
-impl Names {
+impl NameGenerator {
     pub(super) fn fresh(&self, label: &str) -> String {
         format!("{label}#{}", self.0.replace(self.0.get() + 1))
     }
@@ -24,7 +24,7 @@ pub(super) fn label(name: &str) -> &str {
     name.rsplit_once('#').map_or(name, |(label, _)| label)
 }
 
-pub(super) fn has(plan: &LogicalPlan, name: &str) -> bool {
+pub(super) fn has_column(plan: &LogicalPlan, name: &str) -> bool {
     plan.schema().has_column_with_unqualified_name(name)
 }
 
@@ -40,9 +40,9 @@ pub(super) fn project(plan: LogicalPlan, exprs: impl IntoIterator<Item = Expr>) 
     Projection::try_new(exprs.into_iter().collect(), plan.into()).map(LogicalPlan::Projection)
 }
 
-pub(super) fn extend(plan: LogicalPlan, more: impl IntoIterator<Item = Expr>) -> Result<LogicalPlan> {
-    let all: Vec<Expr> = columns(&plan).into_iter().chain(more).collect();
-    if all.len() == plan.schema().fields().len() { Ok(plan) } else { project(plan, all) }
+pub(super) fn extend(plan: LogicalPlan, extra: impl IntoIterator<Item = Expr>) -> Result<LogicalPlan> {
+    let exprs: Vec<Expr> = columns(&plan).into_iter().chain(extra).collect();
+    if exprs.len() == plan.schema().fields().len() { Ok(plan) } else { project(plan, exprs) }
 }
 
 pub(super) fn filter(plan: LogicalPlan, conditions: impl IntoIterator<Item = Expr>) -> Result<LogicalPlan> {
@@ -62,11 +62,11 @@ pub(super) fn join(
     Join::try_new(left.into(), right.into(), Vec::new(), condition, kind, on, nulls, false).map(LogicalPlan::Join)
 }
 
-pub(super) fn aggregate(plan: LogicalPlan, keys: Vec<Expr>, totals: Vec<Expr>) -> Result<LogicalPlan> {
-    if keys.is_empty() && totals.is_empty() {
+pub(super) fn aggregate(plan: LogicalPlan, keys: Vec<Expr>, aggregates: Vec<Expr>) -> Result<LogicalPlan> {
+    if keys.is_empty() && aggregates.is_empty() {
         return one_row();
     }
-    Aggregate::try_new(plan.into(), keys, totals).map(LogicalPlan::Aggregate)
+    Aggregate::try_new(plan.into(), keys, aggregates).map(LogicalPlan::Aggregate)
 }
 
 pub(super) fn aggregate_call(definition: &Expr) -> Option<&AggregateFunction> {
@@ -75,9 +75,9 @@ pub(super) fn aggregate_call(definition: &Expr) -> Option<&AggregateFunction> {
 }
 
 /// Returns whether all aggregates take their value from the same row of a group, as for `DISTINCT ON`.
-pub(super) fn picks_one_row(groups: &Aggregate) -> bool {
-    let mut orders = groups.aggr_expr.iter().map(|total| {
-        let AggregateFunction { func, params } = aggregate_call(total)?;
+pub(super) fn picks_one_row(aggregate: &Aggregate) -> bool {
+    let mut orders = aggregate.aggr_expr.iter().map(|definition| {
+        let AggregateFunction { func, params } = aggregate_call(definition)?;
         (func.name() == "first_value" && params.filter.is_none() && params.null_treatment.is_none())
             .then_some(&params.order_by)
     });
@@ -93,16 +93,16 @@ pub(super) fn union(mut plans: Vec<LogicalPlan>) -> Result<LogicalPlan> {
 }
 
 /// Computes the keys as columns first, because the engine cannot tell for every expression that rows are sorted by it.
-pub(super) fn window(plan: LogicalPlan, mut calls: Vec<Expr>, names: &Names) -> Result<LogicalPlan> {
+pub(super) fn window(plan: LogicalPlan, mut calls: Vec<Expr>, names: &NameGenerator) -> Result<LogicalPlan> {
     let mut computed: Vec<(Expr, String)> = Vec::new();
     for call in calls.iter_mut().filter_map(window_call) {
         let keys = call.params.partition_by.iter_mut().chain(call.params.order_by.iter_mut().map(|key| &mut key.expr));
         for key in keys.filter(|key| key.try_as_col().is_none()) {
-            let at = computed.iter().position(|(known, _)| known == key).unwrap_or_else(|| {
+            let index = computed.iter().position(|(existing, _)| existing == key).unwrap_or_else(|| {
                 computed.push((key.clone(), names.fresh("")));
                 computed.len() - 1
             });
-            *key = ident(&computed[at].1);
+            *key = ident(&computed[index].1);
         }
         let mut seen = std::collections::BTreeSet::new();
         call.params.partition_by.retain(|key| seen.insert(key.to_string()));
@@ -117,11 +117,11 @@ pub(super) fn window_call(definition: &mut Expr) -> Option<&mut WindowFunction> 
 }
 
 /// Numbers the rows of each partition. Returns the column of the numbers.
-pub(super) fn number(
+pub(super) fn number_rows(
     plan: LogicalPlan,
     function: Arc<WindowUDF>,
     (partition, order): (Vec<Expr>, Vec<SortExpr>),
-    names: &Names,
+    names: &NameGenerator,
 ) -> Result<(LogicalPlan, Expr)> {
     let mut call = WindowFunction::new(function, Vec::new());
     let name = names.fresh("");

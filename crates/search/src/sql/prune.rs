@@ -9,35 +9,37 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Returns the plan with only the required columns.
-pub(super) fn prune(node: LogicalPlan, wanted: &BTreeSet<Column>) -> Result<LogicalPlan> {
+pub(super) fn prune_columns(node: LogicalPlan, required: &BTreeSet<Column>) -> Result<LogicalPlan> {
     let columns = node.schema().columns();
     // The expressions of an operator define its last columns.
-    let kept = |exprs: Vec<Expr>| -> Vec<Expr> {
+    let retain_required = |exprs: Vec<Expr>| -> Vec<Expr> {
         let names = &columns[columns.len() - exprs.len()..];
-        exprs.into_iter().zip(names).filter(|(_, name)| wanted.contains(name)).map(|(expr, _)| expr).collect()
+        exprs.into_iter().zip(names).filter(|(_, name)| required.contains(name)).map(|(expr, _)| expr).collect()
     };
-    let input = |input: Arc<LogicalPlan>, exprs: &[Expr]| prune(Arc::unwrap_or_clone(input), &used_by(exprs));
+    let input = |input: Arc<LogicalPlan>, exprs: &[Expr]| {
+        prune_columns(Arc::unwrap_or_clone(input), &referenced_columns(exprs))
+    };
     let pruned = match node {
         LogicalPlan::Projection(projection) => {
-            let exprs = kept(projection.expr);
+            let exprs = retain_required(projection.expr);
             plan::project(input(projection.input, &exprs)?, exprs)?
         }
-        LogicalPlan::Aggregate(groups) => {
-            let keys = groups.group_expr;
-            let totals = kept(groups.aggr_expr);
-            plan::aggregate(input(groups.input, &[&keys[..], &totals].concat())?, keys, totals)?
+        LogicalPlan::Aggregate(aggregate) => {
+            let keys = aggregate.group_expr;
+            let aggregates = retain_required(aggregate.aggr_expr);
+            plan::aggregate(input(aggregate.input, &[&keys[..], &aggregates].concat())?, keys, aggregates)?
         }
         LogicalPlan::TableScan(scan) => {
-            let positions = (0..columns.len()).filter(|at| wanted.contains(&columns[*at])).collect();
-            let narrow = TableScanBuilder::new(scan.table_name, scan.source).with_projection(Some(positions));
-            LogicalPlan::TableScan(narrow.with_filters(scan.filters).with_fetch(scan.fetch).build()?)
+            let positions = (0..columns.len()).filter(|index| required.contains(&columns[*index])).collect();
+            let builder = TableScanBuilder::new(scan.table_name, scan.source).with_projection(Some(positions));
+            LogicalPlan::TableScan(builder.with_filters(scan.filters).with_fetch(scan.fetch).build()?)
         }
         other => {
-            let needed = wanted | &used_by(&other.expressions());
-            other.map_children(|child| prune(child, &needed).map(Transformed::yes))?.data.recompute_schema()?
+            let needed = required | &referenced_columns(&other.expressions());
+            other.map_children(|child| prune_columns(child, &needed).map(Transformed::yes))?.data.recompute_schema()?
         }
     };
-    let columns: Vec<Column> = columns.into_iter().filter(|one| wanted.contains(one)).collect();
+    let columns: Vec<Column> = columns.into_iter().filter(|column| required.contains(column)).collect();
     if columns == pruned.schema().columns() {
         Ok(pruned)
     } else {
@@ -45,6 +47,6 @@ pub(super) fn prune(node: LogicalPlan, wanted: &BTreeSet<Column>) -> Result<Logi
     }
 }
 
-fn used_by(exprs: &[Expr]) -> BTreeSet<Column> {
+fn referenced_columns(exprs: &[Expr]) -> BTreeSet<Column> {
     exprs.iter().flat_map(Expr::column_refs).cloned().collect()
 }

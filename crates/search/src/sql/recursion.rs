@@ -1,7 +1,7 @@
 //! Runs a recursive table step by step. The engine's own operator would bypass our rewrites.
 
+use super::materialise;
 use super::refusal::refuse;
-use super::shared;
 use async_trait::async_trait;
 use datafusion::arrow::array::{BooleanArray, RecordBatch};
 use datafusion::arrow::compute::filter_record_batch;
@@ -19,37 +19,43 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 
 /// The prefix of the name under which such a table is scanned.
-pub(super) const LABEL: &str = "recursive table";
+pub(super) const SCAN_LABEL: &str = "recursive table";
 const STEPS_MAX: usize = 5_000;
 
 #[derive(Debug)]
-pub(super) struct Recursion {
+pub(super) struct RecursiveTable {
     /// Both have the table's columns. Any further ones are the keys by which duplicates are dropped.
     seed: LogicalPlan,
     step: LogicalPlan,
     schema: SchemaRef,
     /// The rows of the previous step, which `step` reads. The engine plans several scans at once, so each locks it.
-    previous: Mutex<Arc<MemTable>>,
+    working_table: Mutex<Arc<MemTable>>,
 }
 
-impl Recursion {
-    pub(super) fn new(seed: LogicalPlan, step: LogicalPlan, previous: Arc<MemTable>) -> Self {
-        Self { seed, step, schema: previous.schema(), previous: Mutex::new(previous) }
+impl RecursiveTable {
+    pub(super) fn new(seed: LogicalPlan, step: LogicalPlan, working_table: Arc<MemTable>) -> Self {
+        Self { seed, step, schema: working_table.schema(), working_table: Mutex::new(working_table) }
     }
 
     async fn run(&self, session: &SessionState) -> Result<Vec<RecordBatch>> {
-        let previous = self.previous.lock().await;
-        let memory = MemoryConsumer::new(LABEL).register(&session.runtime_env().memory_pool);
-        let mut all = Vec::new();
+        let working_table = self.working_table.lock().await;
+        let memory = MemoryConsumer::new(SCAN_LABEL).register(&session.runtime_env().memory_pool);
+        let mut result = Vec::new();
         let mut seen = HashSet::new();
         for plan in [&self.seed].into_iter().chain(std::iter::repeat_n(&self.step, STEPS_MAX)) {
-            let batches = shared::collect(shared::run(plan.clone(), session).await?, session, &memory).await?;
-            let new = batches.iter().map(|batch| self.new_rows(batch, &mut seen)).collect::<Result<Vec<_>>>()?;
-            if new.iter().all(|batch| batch.num_rows() == 0) {
-                return Ok(all);
+            let batches = materialise::collect_batches(
+                materialise::shared_subplans(plan.clone(), session).await?,
+                session,
+                &memory,
+            )
+            .await?;
+            let new_batches =
+                batches.iter().map(|batch| self.new_rows(batch, &mut seen)).collect::<Result<Vec<_>>>()?;
+            if new_batches.iter().all(|batch| batch.num_rows() == 0) {
+                return Ok(result);
             }
-            all.extend_from_slice(&new);
-            *previous.batches[0].write().await = new;
+            result.extend_from_slice(&new_batches);
+            *working_table.batches[0].write().await = new_batches;
         }
         refuse!("WITH RECURSIVE takes more than {STEPS_MAX} steps: end it with WHERE, or write generate_series")
     }
@@ -68,7 +74,7 @@ impl Recursion {
 }
 
 #[async_trait]
-impl TableProvider for Recursion {
+impl TableProvider for RecursiveTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }

@@ -7,35 +7,35 @@ use datafusion::logical_expr::{Case, Expr, ident, lit};
 use model::sql::types;
 
 /// The number of digits that a numeric has after the point: those of a product of two fields.
-pub(crate) const SCALE: u8 = 36;
+pub(crate) const NUMERIC_SCALE: u8 = 36;
 /// The key in the metadata of a column of lists or maps.
-pub(crate) const JSON: &str = "json";
+pub(crate) const JSON_METADATA: &str = "json";
 /// The key in the metadata of the column that identifies a table's rows.
-pub(crate) const KEY: &str = "key";
+pub(crate) const KEY_METADATA: &str = "key";
 
 /// If a type has several OIDs, results use the first.
-const OIDS: [(Kind, u32); 16] = [
-    (Kind::Bool, types::BOOL),
-    (Kind::Int, types::INT4),
-    (Kind::Int, types::INT2),
-    (Kind::BigInt, types::INT8),
-    (Kind::BigInt, types::OID),
-    (Kind::Numeric, types::NUMERIC),
-    (Kind::Float, types::FLOAT8),
-    (Kind::Float, types::FLOAT4),
-    (Kind::Date, types::DATE),
-    (Kind::Local, types::TIMESTAMP),
-    (Kind::Instant, types::TIMESTAMPTZ),
-    (Kind::Time, types::TIME),
-    (Kind::Interval, types::INTERVAL),
-    (Kind::Bytes, types::BYTEA),
-    (Kind::Json, types::JSONB),
-    (Kind::Json, types::JSON),
+const TYPE_OIDS: [(SqlType, u32); 16] = [
+    (SqlType::Bool, types::BOOL),
+    (SqlType::Int, types::INT4),
+    (SqlType::Int, types::INT2),
+    (SqlType::BigInt, types::INT8),
+    (SqlType::BigInt, types::OID),
+    (SqlType::Numeric, types::NUMERIC),
+    (SqlType::Float, types::FLOAT8),
+    (SqlType::Float, types::FLOAT4),
+    (SqlType::Date, types::DATE),
+    (SqlType::Local, types::TIMESTAMP),
+    (SqlType::Instant, types::TIMESTAMPTZ),
+    (SqlType::Time, types::TIME),
+    (SqlType::Interval, types::INTERVAL),
+    (SqlType::Bytes, types::BYTEA),
+    (SqlType::Json, types::JSONB),
+    (SqlType::Json, types::JSON),
 ];
 
 /// A type. Among numbers and among points in time, an earlier one converts to a later one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub(crate) enum SqlType {
     /// `NULL` or a quoted constant, which takes the type that its context needs.
     Unknown,
     Bool,
@@ -61,13 +61,13 @@ pub(crate) enum Kind {
     Floats,
 }
 
-impl Kind {
+impl SqlType {
     pub(crate) fn data_type(self) -> DataType {
         match self {
             Self::Unknown | Self::Text | Self::Json | Self::Array => DataType::Utf8,
             Self::Bool => DataType::Boolean,
             Self::Int | Self::BigInt | Self::Time => DataType::Int64,
-            Self::Numeric => DataType::Decimal256(76, SCALE as i8),
+            Self::Numeric => DataType::Decimal256(76, NUMERIC_SCALE as i8),
             Self::Float => DataType::Float64,
             Self::Date => DataType::Date32,
             Self::Local | Self::Instant => DataType::Timestamp(TimeUnit::Microsecond, None),
@@ -99,12 +99,12 @@ impl Kind {
 
     /// Returns the OID of a type that is not an array.
     pub(super) fn oid(self) -> u32 {
-        OIDS.iter().find(|(kind, _)| *kind == self).map_or(types::TEXT, |(_, oid)| *oid)
+        TYPE_OIDS.iter().find(|(kind, _)| *kind == self).map_or(types::TEXT, |(_, oid)| *oid)
     }
 
     /// Returns the type of a parameter. A text takes the type of its context, however the client declares it.
     pub(super) fn from_oid(oid: u32) -> Self {
-        OIDS.iter().find(|(_, known)| *known == oid).map_or(Self::Unknown, |(kind, _)| *kind)
+        TYPE_OIDS.iter().find(|(_, candidate)| *candidate == oid).map_or(Self::Unknown, |(kind, _)| *kind)
     }
 
     pub(super) fn is_integer(self) -> bool {
@@ -123,7 +123,7 @@ impl Kind {
 /// The form of a value in a result, if its type has several. Clients rely on these forms. If the operands of an
 /// expression have different forms, the last one in this list wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Form {
+pub(super) enum OutputForm {
     /// A text or a whole number that the caller has passed as a parameter.
     Parameter,
     /// A timestamp that is whole days after a date.
@@ -142,8 +142,8 @@ pub(super) enum Form {
 
 /// Facts about a value beyond its type, most of which decide how it is formatted.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Style {
-    pub(super) form: Form,
+pub(super) struct ValueStyle {
+    pub(super) form: OutputForm,
     /// The digits of a numeric after the point, if all its values have the same number.
     pub(super) scale: Option<u8>,
     /// The zone of a local time, or the one in which the legacy dialect shows an instant. `None` for the query's zone.
@@ -155,20 +155,21 @@ pub(super) struct Style {
     /// Whether the legacy dialect casts this time or difference to nanoseconds, and not to milliseconds.
     pub(super) has_nanos: bool,
     /// Whether the legacy dialect writes this time without an offset, in a result about events.
-    pub(super) is_bare: bool,
+    pub(super) omits_offset: bool,
     /// The type of the elements of an array or a list, unless they are texts.
-    pub(super) element: Option<Kind>,
+    pub(super) element_kind: Option<SqlType>,
     /// The position of the parameter that this value is.
-    pub(super) parameter: Option<usize>,
+    pub(super) parameter_index: Option<usize>,
 }
 
-impl Style {
+impl ValueStyle {
     /// Returns the style that a result inherits from the operands of its type.
-    pub(super) fn inherited(kind: Kind, operands: &[Term]) -> Self {
-        let styles = operands.iter().filter(|one| one.kind == kind && !one.is_null()).map(|one| one.style);
-        let both = |a: Self, b: Self| Self {
+    pub(super) fn from_operands(kind: SqlType, operands: &[Term]) -> Self {
+        let styles =
+            operands.iter().filter(|operand| operand.kind == kind && !operand.is_null()).map(|operand| operand.style);
+        let merge = |a: Self, b: Self| Self {
             form: match (a.form.min(b.form), a.form.max(b.form)) {
-                (Form::Decimal, Form::Float) => Form::Amount,
+                (OutputForm::Decimal, OutputForm::Float) => OutputForm::Amount,
                 (_, last) => last,
             },
             scale: a.scale.zip(b.scale).map(|(a, b)| a.max(b)),
@@ -176,11 +177,11 @@ impl Style {
             rounds_to_even: a.rounds_to_even || b.rounds_to_even,
             is_stored_json: false,
             has_nanos: a.has_nanos || b.has_nanos,
-            is_bare: a.is_bare && b.is_bare,
-            element: a.element.max(b.element),
-            parameter: None,
+            omits_offset: a.omits_offset && b.omits_offset,
+            element_kind: a.element_kind.max(b.element_kind),
+            parameter_index: None,
         };
-        styles.reduce(both).unwrap_or_default()
+        styles.reduce(merge).unwrap_or_default()
     }
 }
 
@@ -188,66 +189,66 @@ impl Style {
 #[derive(Clone, Debug)]
 pub(super) struct Term {
     pub(super) expr: Expr,
-    pub(super) kind: Kind,
-    pub(super) style: Style,
+    pub(super) kind: SqlType,
+    pub(super) style: ValueStyle,
 }
 
 impl Term {
-    pub(super) fn new(expr: Expr, kind: Kind) -> Self {
-        Self { expr, kind, style: Style::default() }
+    pub(super) fn new(expr: Expr, kind: SqlType) -> Self {
+        Self { expr, kind, style: ValueStyle::default() }
     }
 
-    pub(super) fn null(kind: Kind) -> Self {
+    pub(super) fn null(kind: SqlType) -> Self {
         Self::new(lit(ScalarValue::try_new_null(&kind.data_type()).expect("every SQL type has a null value")), kind)
     }
 
-    pub(super) fn quoted(text: &str) -> Self {
-        Self::new(lit(text), Kind::Unknown)
+    pub(super) fn untyped_literal(text: &str) -> Self {
+        Self::new(lit(text), SqlType::Unknown)
     }
 
     pub(super) fn int(value: i64) -> Self {
-        Self::new(lit(value), if i32::try_from(value).is_ok() { Kind::Int } else { Kind::BigInt })
+        Self::new(lit(value), if i32::try_from(value).is_ok() { SqlType::Int } else { SqlType::BigInt })
     }
 
     pub(super) fn bool(expr: Expr) -> Self {
-        Self::new(expr, Kind::Bool)
+        Self::new(expr, SqlType::Bool)
     }
 
     /// Returns another expression of the same type and style.
-    pub(super) fn with(&self, expr: Expr) -> Self {
+    pub(super) fn with_expr(&self, expr: Expr) -> Self {
         Self { expr, kind: self.kind, style: self.style }
     }
 
-    pub(super) fn in_column(&self, name: &str) -> Self {
-        self.with(ident(name))
+    pub(super) fn with_column(&self, name: &str) -> Self {
+        self.with_expr(ident(name))
     }
 
-    pub(super) fn in_form(mut self, form: Form) -> Self {
+    pub(super) fn with_form(mut self, form: OutputForm) -> Self {
         self.style.form = form;
         self
     }
 
-    pub(super) fn with_elements(mut self, kind: Kind) -> Self {
-        self.style.element = Some(kind).filter(|kind| !matches!(kind, Kind::Unknown | Kind::Text));
+    pub(super) fn with_element_kind(mut self, kind: SqlType) -> Self {
+        self.style.element_kind = Some(kind).filter(|kind| !matches!(kind, SqlType::Unknown | SqlType::Text));
         self
     }
 
-    pub(super) fn element(&self) -> Kind {
-        self.style.element.unwrap_or(Kind::Text)
+    pub(super) fn element_kind(&self) -> SqlType {
+        self.style.element_kind.unwrap_or(SqlType::Text)
     }
 
     /// Returns the type that PostgreSQL has for this value.
-    pub(super) fn postgresql_kind(&self) -> Kind {
+    pub(super) fn postgresql_kind(&self) -> SqlType {
         match self.kind {
-            Kind::Text if self.style.form == Form::Json => Kind::Json,
-            Kind::Numeric if self.style.rounds_to_even => Kind::Float,
-            Kind::Unknown => Kind::Text,
+            SqlType::Text if self.style.form == OutputForm::Json => SqlType::Json,
+            SqlType::Numeric if self.style.rounds_to_even => SqlType::Float,
+            SqlType::Unknown => SqlType::Text,
             kind => kind,
         }
     }
 
     pub(super) fn oid(&self) -> u32 {
-        let array = types::find(self.element().oid()).filter(|_| self.kind == Kind::Array);
+        let array = types::find(self.element_kind().oid()).filter(|_| self.kind == SqlType::Array);
         array.map_or(self.postgresql_kind().oid(), |element| element.array_oid)
     }
 
@@ -275,8 +276,8 @@ pub(super) fn coalesce(first: Expr, second: Expr) -> Expr {
 }
 
 /// Builds `IS NOT DISTINCT FROM` of plain equalities, which a join can hash together with others.
-pub(super) fn same(left: Expr, right: Expr, data_type: &DataType) -> Expr {
-    let filler = lit(ScalarValue::new_default(data_type).expect("every SQL type has a default value"));
+pub(super) fn null_safe_eq(left: Expr, right: Expr, data_type: &DataType) -> Expr {
+    let default = lit(ScalarValue::new_default(data_type).expect("every SQL type has a default value"));
     let nulls = left.clone().is_null().eq(right.clone().is_null());
-    nulls.and(coalesce(left, filler.clone()).eq(coalesce(right, filler)))
+    nulls.and(coalesce(left, default.clone()).eq(coalesce(right, default)))
 }

@@ -1,7 +1,7 @@
 //! Compares random queries with a real PostgreSQL. `tests/generator` generates 100 for each seed.
 
-use super::scalar::{Kernel, overloads};
-use crate::tables::{self, Node};
+use super::scalar::{Kernel, standard_overloads};
+use crate::tables::{self, TableSource};
 use archive::query::SearchLimits;
 use bigdecimal::BigDecimal;
 use datafusion::common::tree_node::{TreeNode as _, TreeNodeRecursion};
@@ -21,24 +21,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The errors that a query may get although PostgreSQL runs it. The manual names each.
-const REFUSALS: [&str; 3] =
+const ALLOWED_REFUSALS: [&str; 3] =
     ["frame ends where the clock changes", "out of range", "only columns of an enclosing query"];
 
 #[derive(Deserialize)]
-struct Seed {
+struct GeneratedSuite {
     seed: u64,
-    tables: BTreeMap<String, Table>,
-    cases: Vec<Case>,
+    tables: BTreeMap<String, GeneratedTable>,
+    cases: Vec<QueryCase>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Table {
+struct GeneratedTable {
     columns: Vec<(String, FieldKind)>,
     rows: Vec<Vec<Json>>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Case {
+struct QueryCase {
     sql: String,
     parameters: Vec<Json>,
     zone: String,
@@ -49,34 +49,36 @@ struct Case {
 
 /// A node that sends small batches, and has an index on every column.
 #[derive(Debug)]
-struct Tables(BTreeMap<String, Table>, Mutex<Vec<String>>);
+struct MockNode(BTreeMap<String, GeneratedTable>, Mutex<Vec<String>>);
 
-impl Node for Tables {
-    fn tables(&self, names: Vec<String>) -> io::Result<Vec<TableSchema>> {
+impl TableSource for MockNode {
+    fn schemas(&self, names: Vec<String>) -> io::Result<Vec<TableSchema>> {
         self.1.lock().clone_from(&names);
-        let schema = |table: &Table| TableSchema { columns: table.columns.clone(), estimated_rows: table.rows.len() };
+        let schema =
+            |table: &GeneratedTable| TableSchema { columns: table.columns.clone(), estimated_rows: table.rows.len() };
         let missing = || io::Error::other(super::refusal::refusal("there is no such table"));
         names.iter().map(|name| self.0.get(name).map(schema).ok_or_else(missing)).collect()
     }
 
-    fn rows(&self, scan: &Scan) -> io::Result<(RowBatch, Vec<u8>)> {
+    fn read_rows(&self, scan: &Scan) -> io::Result<(RowBatch, Vec<u8>)> {
         let table = &self.0[&self.1.lock()[scan.table]];
         let batch = scan.after.as_ref().map_or(0, |after| after[0]);
-        let mut rows = RowCollector::new(scan.columns.iter().map(|at| Some(FieldId::new(*at as u16))).collect(), None);
-        let some = table.rows.chunks(9).nth(batch.into());
-        for row in some.unwrap_or_default() {
+        let mut rows =
+            RowCollector::new(scan.columns.iter().map(|index| Some(FieldId::new(*index as u16))).collect(), None);
+        let chunk = table.rows.chunks(9).nth(batch.into());
+        for row in chunk.unwrap_or_default() {
             let values = row.iter().zip(&table.columns).map(|(json, (_, kind))| Value::from_json(*kind, json).unwrap());
             let values: Vec<Value> = values.collect();
-            if scan.conditions.iter().all(|condition| fulfils(&values[condition.column], condition)) {
+            if scan.conditions.iter().all(|condition| satisfies(&values[condition.column], condition)) {
                 let states = values.into_iter().map(|value| FieldState::Register { value, stamp: Stamp::default() });
                 rows.push("", &Record { fields: (0..).map(FieldId::new).zip(states).collect(), tombstone: None });
             }
         }
-        Ok((RowBatch { rows: rows.count, next_cursor: some.map(|_| vec![batch + 1]) }, rows.cells))
+        Ok((RowBatch { rows: rows.count, next_cursor: chunk.map(|_| vec![batch + 1]) }, rows.cells))
     }
 }
 
-fn fulfils(value: &Value, condition: &ScanCondition) -> bool {
+fn satisfies(value: &Value, condition: &ScanCondition) -> bool {
     condition.values.iter().any(|bound| {
         let order = match (value, bound) {
             (Value::Int(a), Value::Int(b)) | (Value::Time(a), Value::Time(b)) => a.cmp(b),
@@ -90,7 +92,7 @@ fn fulfils(value: &Value, condition: &ScanCondition) -> bool {
     })
 }
 
-fn is_same(value: &Value, kind: FieldKind, expected: Option<&str>) -> bool {
+fn value_matches(value: &Value, kind: FieldKind, expected: Option<&str>) -> bool {
     let Some(expected) = expected else { return *value == Value::Null };
     let is_near = |a: f64| expected.parse().is_ok_and(|b: f64| (a - b).abs() <= 1e-12 * b.abs().max(1.0));
     // Quotients have at least 16 digits, and the last ones depend on the trailing zeros of their operands.
@@ -103,40 +105,57 @@ fn is_same(value: &Value, kind: FieldKind, expected: Option<&str>) -> bool {
         Value::Int(number) => is_exact(&number.to_string()),
         Value::Text(text) if kind == FieldKind::Decimal => is_exact(text),
         Value::Time(time_ms) => {
-            chrono::DateTime::parse_from_rfc3339(expected).is_ok_and(|at| at.timestamp_millis() == *time_ms)
+            chrono::DateTime::parse_from_rfc3339(expected).is_ok_and(|time| time.timestamp_millis() == *time_ms)
         }
         Value::Bool(value) => value.to_string() == expected,
         other => other.to_json() == expected,
     }
 }
 
-fn agrees(answer: &QueryOutput, case: &Case) -> bool {
+fn result_matches(result: &QueryOutput, case: &QueryCase) -> bool {
     let mut expected: Vec<_> = case.rows.iter().flatten().collect();
-    let has_all = answer.rows.iter().all(|row| {
-        let fits = |other: &&Vec<Option<String>>| {
-            let mut cells = row.iter().zip(&answer.columns).zip(*other);
-            row.len() == other.len() && cells.all(|((value, (_, kind)), other)| is_same(value, *kind, other.as_deref()))
+    let all_rows_match = result.rows.iter().all(|row| {
+        let row_matches = |other: &&Vec<Option<String>>| {
+            let mut cells = row.iter().zip(&result.columns).zip(*other);
+            row.len() == other.len()
+                && cells.all(|((value, (_, kind)), other)| value_matches(value, *kind, other.as_deref()))
         };
-        expected.iter().position(fits).filter(|at| *at == 0 || !case.is_ordered).map(|at| expected.remove(at)).is_some()
+        expected
+            .iter()
+            .position(row_matches)
+            .filter(|index| *index == 0 || !case.is_ordered)
+            .map(|index| expected.remove(index))
+            .is_some()
     });
-    has_all && expected.is_empty()
+    all_rows_match && expected.is_empty()
 }
 
 /// Runs the queries of some seeds, and passes on those that agree.
-fn compare_drawn(first: u64, seeds: u64, agreed: impl FnMut(&Query, &Arc<dyn Node>)) {
-    assert!(compare(&["main.py", &first.to_string(), &seeds.to_string()], &REFUSALS, agreed) > seeds * 95);
+fn compare_generated(first_seed: u64, seed_count: u64, on_match: impl FnMut(&Query, &Arc<dyn TableSource>)) {
+    assert!(
+        compare_with_postgresql(
+            &["main.py", &first_seed.to_string(), &seed_count.to_string()],
+            &ALLOWED_REFUSALS,
+            on_match
+        ) > seed_count * 95
+    );
 }
 
 /// Runs the queries that a script prints, and returns how many agree. A refusal must contain one of `refusals`.
-fn compare(script: &[&str], refusals: &[&str], mut agreed: impl FnMut(&Query, &Arc<dyn Node>)) -> u64 {
+fn compare_with_postgresql(
+    script: &[&str],
+    refusals: &[&str],
+    mut on_match: impl FnMut(&Query, &Arc<dyn TableSource>),
+) -> u64 {
     let mut generator = Command::new("python3");
     generator.current_dir("tests/generator").arg("-B").args(script);
     let mut generator = generator.stdout(Stdio::piped()).spawn().expect("python3 is installed");
-    let is_allowed = |why: &str| !why.starts_with("engine") && refusals.iter().any(|one| why.contains(one));
+    let is_allowed =
+        |message: &str| !message.starts_with("engine") && refusals.iter().any(|refusal| message.contains(refusal));
     let mut counts = BTreeMap::<&str, u64>::new();
     for line in BufReader::new(generator.stdout.take().unwrap()).lines() {
-        let Seed { seed, tables, cases } = serde_json::from_str(&line.unwrap()).unwrap();
-        let node: Arc<dyn Node> = Arc::new(Tables(tables, Mutex::default()));
+        let GeneratedSuite { seed, tables, cases } = serde_json::from_str(&line.unwrap()).unwrap();
+        let node: Arc<dyn TableSource> = Arc::new(MockNode(tables, Mutex::default()));
         for case in cases {
             let query = Query {
                 dialect: model::sql::Dialect::Postgresql,
@@ -149,18 +168,18 @@ fn compare(script: &[&str], refusals: &[&str], mut agreed: impl FnMut(&Query, &A
                 result_bytes_max: usize::MAX,
                 session: None,
             };
-            let answer = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| tables::run(&query, &node)));
-            let verdict = match (&answer, &case.rows) {
-                (Ok(Ok(answer)), Some(_)) if agrees(answer, &case) => "agree",
-                (Ok(Err(QueryError::Sql(why))), None) if !why.starts_with("engine") => "refused by both",
+            let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| tables::run(&query, &node)));
+            let verdict = match (&result, &case.rows) {
+                (Ok(Ok(result)), Some(_)) if result_matches(result, &case) => "agree",
+                (Ok(Err(QueryError::Sql(message))), None) if !message.starts_with("engine") => "refused by both",
                 (Ok(Ok(_)), None) if !case.sql.contains("overflows") => "refused by PostgreSQL only",
-                (Ok(Err(QueryError::Sql(why))), _) if is_allowed(why) => "refused",
+                (Ok(Err(QueryError::Sql(message))), _) if is_allowed(message) => "refused",
                 _ => "wrong",
             };
             *counts.entry(verdict).or_default() += 1;
             match verdict {
-                "agree" => agreed(&query, &node),
-                "wrong" => println!("seed {seed}: {case:?}\n  got {answer:?}"),
+                "agree" => on_match(&query, &node),
+                "wrong" => println!("seed {seed}: {case:?}\n  got {result:?}"),
                 _ => {}
             }
         }
@@ -181,44 +200,51 @@ fn binder_source() -> String {
 }
 
 /// Returns the syntax and the functions that the binder's source names.
-fn offered_syntax() -> BTreeSet<String> {
+fn supported_syntax() -> BTreeSet<String> {
     let types = "Sql|Op|Type|Value|UnaryOperator|CastKind|Trim\\w+|Join(?:Operator|Constraint)|TableFactor|Set\\w+|\
         \\w*SelectItem|Distinct|GroupByExpr|LimitClause|Window(?:Type|Frame\\w+)|NamedWindowExpr|\
         FunctionArgumentClause";
-    let offered = Regex::new(&format!(r#"\b(?:{types})::([A-Z]\w*)|^ +\("(\w+)".*=>"#)).unwrap();
+    let syntax_regex = Regex::new(&format!(r#"\b(?:{types})::([A-Z]\w*)|^ +\("(\w+)".*=>"#)).unwrap();
     let source = binder_source();
     let lines = source.lines().filter(|line| !line.contains("=> Err(unsupported"));
-    lines.flat_map(|line| offered.captures_iter(line)).map(|found| found.extract::<1>().1[0].to_owned()).collect()
+    lines
+        .flat_map(|line| syntax_regex.captures_iter(line))
+        .map(|matched| matched.extract::<1>().1[0].to_owned())
+        .collect()
 }
 
 #[test]
-fn all_that_is_offered_agrees_with_postgresql() {
-    let mut syntax = offered_syntax();
-    let mut calls: Vec<_> = overloads().collect();
-    assert!(["SimilarTo", "FullOuter", "Intersect", "median"].iter().all(|one| syntax.contains(*one)));
+fn all_supported_syntax_agrees_with_postgresql() {
+    let mut unused_syntax = supported_syntax();
+    let mut unused_overloads: Vec<_> = standard_overloads().collect();
+    assert!(["SimilarTo", "FullOuter", "Intersect", "median"].iter().all(|item| unused_syntax.contains(*item)));
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let with_members = Regex::new(r"\b([A-Z]\w*) \{ \w+:").unwrap();
+    let struct_regex = Regex::new(r"\b([A-Z]\w*) \{ \w+:").unwrap();
     let mut nodes = BTreeSet::new();
-    compare_drawn(1, 30, |query, node| {
+    compare_generated(1, 30, |query, node| {
         let tree = format!("{:?}", super::parse(&query.sql));
         for word in tree.split(|c: char| !c.is_alphanumeric() && c != '_') {
-            syntax.remove(word);
+            unused_syntax.remove(word);
         }
-        nodes.extend(with_members.captures_iter(&tree).map(|found| found[1].to_owned()));
+        nodes.extend(struct_regex.captures_iter(&tree).map(|matched| matched[1].to_owned()));
         let planned = tables::plan(
             query,
             query.time_zone.parse().unwrap(),
             node,
             crate::session::builder(SearchLimits::default()).unwrap(),
         );
-        let mut note = |expr: &Expr| {
-            Kernel::called(expr).inspect(|(called, _)| calls.retain(|one| !std::ptr::eq(*one, *called)));
+        let mut mark_used = |expr: &Expr| {
+            Kernel::match_call(expr)
+                .inspect(|(called, _)| unused_overloads.retain(|item| !std::ptr::eq(*item, *called)));
             Ok(TreeNodeRecursion::Continue)
         };
         let frame = runtime.block_on(planned).unwrap().frame;
-        frame.logical_plan().apply(|node| node.apply_expressions(|expr| expr.apply(&mut note))).unwrap();
+        frame.logical_plan().apply(|node| node.apply_expressions(|expr| expr.apply(&mut mark_used))).unwrap();
     });
-    assert!(syntax.is_empty() && calls.is_empty(), "supported, but never generated: {syntax:?} {calls:?}");
+    assert!(
+        unused_syntax.is_empty() && unused_overloads.is_empty(),
+        "supported, but never generated: {unused_syntax:?} {unused_overloads:?}"
+    );
     // The compiler checks the members of a pattern, but not those of a node that is only read through its fields.
     let source = binder_source();
     assert!(nodes.contains("OrderByExpr"));
@@ -228,27 +254,27 @@ fn all_that_is_offered_agrees_with_postgresql() {
 }
 
 #[test]
-fn the_binder_names_every_member_of_the_nodes_that_it_reads() {
+fn binder_uses_no_rest_patterns() {
     let source = binder_source();
-    let rest = Regex::new(r".*\.\.\s*\}").unwrap();
-    let found: Vec<&str> = rest.find_iter(&source).map(|found| found.as_str()).collect();
-    assert!(found.is_empty(), "read or refuse the other members: {found:#?}");
+    let rest_regex = Regex::new(r".*\.\.\s*\}").unwrap();
+    let rest_patterns: Vec<&str> = rest_regex.find_iter(&source).map(|rest_patterns| rest_patterns.as_str()).collect();
+    assert!(rest_patterns.is_empty(), "read or refuse the other members: {rest_patterns:#?}");
 }
 
 mod slow {
     /// `HOLDFAST_SQL_SEEDS=FIRST,COUNT` runs others.
     #[test]
     #[ignore = "slow"]
-    fn a_hundred_thousand_queries_agree_with_postgresql() {
-        let seeds = std::env::var_os("HOLDFAST_SQL_SEEDS").unwrap_or("1000,1000".into());
-        let (first, count) = seeds.to_str().unwrap().split_once(',').unwrap();
-        super::compare_drawn(first.parse().unwrap(), count.parse().unwrap(), |_, _| {});
+    fn many_generated_queries_agree_with_postgresql() {
+        let seed_range = std::env::var_os("HOLDFAST_SQL_SEEDS").unwrap_or("1000,1000".into());
+        let (first, count) = seed_range.to_str().unwrap().split_once(',').unwrap();
+        super::compare_generated(first.parse().unwrap(), count.parse().unwrap(), |_, _| {});
     }
 
     /// Any refusal passes here, because these queries use many unsupported features.
     #[test]
     #[ignore = "slow"]
-    fn no_regression_query_of_postgresql_gets_another_answer() {
-        assert!(super::compare(&["regress.py"], &[""], |_, _| {}) > 1_500);
+    fn regression_suite_agrees_with_postgresql() {
+        assert!(super::compare_with_postgresql(&["regress.py"], &[""], |_, _| {}) > 1_500);
     }
 }

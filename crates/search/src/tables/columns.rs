@@ -1,6 +1,6 @@
 //! The types of fields in the engine, and the conversion of the node's cells to its arrays.
 
-use crate::sql::{JSON, Kind, SCALE};
+use crate::sql::{JSON_METADATA, NUMERIC_SCALE, SqlType};
 use datafusion::arrow::array::{
     ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal256Builder, Float64Builder, Int64Builder,
     RecordBatch, RecordBatchOptions, StringBuilder, TimestampMillisecondBuilder,
@@ -11,14 +11,15 @@ use model::cells::Cell;
 use model::{FieldKind, decimal};
 use std::sync::Arc;
 
-const RESCALE: i256 = i256::from_i128(10_i128.pow((SCALE - decimal::SCALE_MAX) as u32));
+const RESCALE_FACTOR: i256 = i256::from_i128(10_i128.pow((NUMERIC_SCALE - decimal::SCALE_MAX) as u32));
 
-pub(super) fn field(name: &str, kind: FieldKind) -> Field {
-    let json = matches!(kind, FieldKind::List | FieldKind::Map).then(|| (JSON.to_owned(), kind.name().to_owned()));
-    Field::new(name, data_type(kind), true).with_metadata(json.into_iter().collect())
+pub(super) fn arrow_field(name: &str, kind: FieldKind) -> Field {
+    let json_metadata =
+        matches!(kind, FieldKind::List | FieldKind::Map).then(|| (JSON_METADATA.to_owned(), kind.name().to_owned()));
+    Field::new(name, arrow_type(kind), true).with_metadata(json_metadata.into_iter().collect())
 }
 
-fn data_type(kind: FieldKind) -> DataType {
+fn arrow_type(kind: FieldKind) -> DataType {
     match kind {
         FieldKind::Bool => DataType::Boolean,
         FieldKind::Int => DataType::Int64,
@@ -27,26 +28,27 @@ fn data_type(kind: FieldKind) -> DataType {
         FieldKind::Bytes => DataType::Binary,
         FieldKind::Time => DataType::Timestamp(TimeUnit::Millisecond, None),
         FieldKind::Date => DataType::Date32,
-        FieldKind::Decimal => Kind::Numeric.data_type(),
+        FieldKind::Decimal => SqlType::Numeric.data_type(),
     }
 }
 
 /// Converts rows of cells with the columns of `schema`.
-pub(super) fn batch(schema: &SchemaRef, rows: usize, mut cells: &[u8]) -> Result<RecordBatch> {
-    let mut columns: Vec<Column> = schema.fields().iter().map(|field| Column::new(field.data_type(), rows)).collect();
-    for _ in 0..rows {
+pub(super) fn decode_batch(schema: &SchemaRef, row_count: usize, mut cells: &[u8]) -> Result<RecordBatch> {
+    let mut columns: Vec<ColumnBuilder> =
+        schema.fields().iter().map(|field| ColumnBuilder::new(field.data_type(), row_count)).collect();
+    for _ in 0..row_count {
         for column in &mut columns {
             let cell = Cell::take(&mut cells).ok_or_else(|| DataFusionError::Internal("malformed cell".into()))?;
             column.push(cell);
         }
     }
-    let arrays = columns.iter_mut().map(Column::finish).collect();
+    let arrays = columns.iter_mut().map(ColumnBuilder::finish).collect();
     // A count needs no column.
-    let options = RecordBatchOptions::new().with_row_count(Some(rows));
+    let options = RecordBatchOptions::new().with_row_count(Some(row_count));
     Ok(RecordBatch::try_new_with_options(Arc::clone(schema), arrays, &options)?)
 }
 
-enum Column {
+enum ColumnBuilder {
     Bool(BooleanBuilder),
     Int(Int64Builder),
     Float(Float64Builder),
@@ -57,21 +59,21 @@ enum Column {
     Decimal(Decimal256Builder),
 }
 
-impl Column {
-    fn new(kind: &DataType, rows: usize) -> Self {
-        match kind {
-            DataType::Boolean => Self::Bool(BooleanBuilder::with_capacity(rows)),
-            DataType::Int64 => Self::Int(Int64Builder::with_capacity(rows)),
-            DataType::Float64 => Self::Float(Float64Builder::with_capacity(rows)),
-            DataType::Binary => Self::Bytes(BinaryBuilder::with_capacity(rows, rows)),
+impl ColumnBuilder {
+    fn new(data_type: &DataType, row_count: usize) -> Self {
+        match data_type {
+            DataType::Boolean => Self::Bool(BooleanBuilder::with_capacity(row_count)),
+            DataType::Int64 => Self::Int(Int64Builder::with_capacity(row_count)),
+            DataType::Float64 => Self::Float(Float64Builder::with_capacity(row_count)),
+            DataType::Binary => Self::Bytes(BinaryBuilder::with_capacity(row_count, row_count)),
             DataType::Timestamp(..) => {
-                Self::Time(TimestampMillisecondBuilder::with_capacity(rows).with_data_type(kind.clone()))
+                Self::Time(TimestampMillisecondBuilder::with_capacity(row_count).with_data_type(data_type.clone()))
             }
-            DataType::Date32 => Self::Date(Date32Builder::with_capacity(rows)),
+            DataType::Date32 => Self::Date(Date32Builder::with_capacity(row_count)),
             DataType::Decimal256(..) => {
-                Self::Decimal(Decimal256Builder::with_capacity(rows).with_data_type(kind.clone()))
+                Self::Decimal(Decimal256Builder::with_capacity(row_count).with_data_type(data_type.clone()))
             }
-            _ => Self::Text(StringBuilder::with_capacity(rows, rows)),
+            _ => Self::Text(StringBuilder::with_capacity(row_count, row_count)),
         }
     }
 
@@ -89,7 +91,7 @@ impl Column {
             (Self::Time(column), Cell::Time(value) | Cell::Int(value)) => column.append_value(value),
             (Self::Date(column), Cell::Date(value)) => column.append_value(value),
             (Self::Decimal(column), Cell::Decimal(value)) => {
-                column.append_value(i256::from_i128(value.sort_key()) * RESCALE)
+                column.append_value(i256::from_i128(value.sort_key()) * RESCALE_FACTOR)
             }
             (Self::Bool(column), _) => column.append_null(),
             (Self::Int(column), _) => column.append_null(),

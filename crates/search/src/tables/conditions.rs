@@ -13,41 +13,43 @@ const DAY_MS: i64 = 86_400_000;
 const MILLISECOND_US: i64 = 1_000;
 
 /// Returns conditions that hold for every row that passes `filter`.
-pub(super) fn of(filter: &Expr, schema: &Schema) -> Vec<ScanCondition> {
+pub(super) fn from_filter(filter: &Expr, schema: &Schema) -> Vec<ScanCondition> {
     match filter {
-        Expr::BinaryExpr(both) if both.op == Operator::And => {
-            [of(&both.left, schema), of(&both.right, schema)].concat()
+        Expr::BinaryExpr(binary) if binary.op == Operator::And => {
+            [from_filter(&binary.left, schema), from_filter(&binary.right, schema)].concat()
         }
-        Expr::BinaryExpr(either) if either.op == Operator::Or => {
-            any_of([of(&either.left, schema), of(&either.right, schema)]).into_iter().collect()
+        Expr::BinaryExpr(binary) if binary.op == Operator::Or => {
+            merge_alternatives([from_filter(&binary.left, schema), from_filter(&binary.right, schema)])
+                .into_iter()
+                .collect()
         }
         Expr::BinaryExpr(binary) => {
-            let swapped = || comparison(&binary.right, binary.op.swap()?, &binary.left, schema);
-            comparison(&binary.left, binary.op, &binary.right, schema).or_else(swapped).unwrap_or_default()
+            let swapped = || from_comparison(&binary.right, binary.op.swap()?, &binary.left, schema);
+            from_comparison(&binary.left, binary.op, &binary.right, schema).or_else(swapped).unwrap_or_default()
         }
         Expr::InList(list) if !list.negated => {
-            let equal = |item: &Expr| comparison(&list.expr, Operator::Eq, item, schema).unwrap_or_default();
-            any_of(list.list.iter().map(equal)).into_iter().collect()
+            let equal = |item: &Expr| from_comparison(&list.expr, Operator::Eq, item, schema).unwrap_or_default();
+            merge_alternatives(list.list.iter().map(equal)).into_iter().collect()
         }
         _ => Vec::new(),
     }
 }
 
 /// Joins alternatives, if each is one equality of the same column.
-fn any_of(alternatives: impl IntoIterator<Item = Vec<ScanCondition>>) -> Option<ScanCondition> {
+fn merge_alternatives(alternatives: impl IntoIterator<Item = Vec<ScanCondition>>) -> Option<ScanCondition> {
     let mut joined: Option<ScanCondition> = None;
     for alternative in alternatives {
-        let [one] = <[ScanCondition; 1]>::try_from(alternative).ok()?;
-        let all = joined.get_or_insert_with(|| ScanCondition { values: Vec::new(), ..one });
-        if one.compare != CompareOp::Equal || one.column != all.column {
+        let [condition] = <[ScanCondition; 1]>::try_from(alternative).ok()?;
+        let merged = joined.get_or_insert_with(|| ScanCondition { values: Vec::new(), ..condition });
+        if condition.compare != CompareOp::Equal || condition.column != merged.column {
             return None;
         }
-        all.values.extend(one.values);
+        merged.values.extend(condition.values);
     }
     joined
 }
 
-fn comparison(left: &Expr, op: Operator, right: &Expr, schema: &Schema) -> Option<Vec<ScanCondition>> {
+fn from_comparison(left: &Expr, op: Operator, right: &Expr, schema: &Schema) -> Option<Vec<ScanCondition>> {
     let Expr::Literal(literal, _) = right else { return None };
     let operand = match (left, literal) {
         // `at::date`, which is a call around the cast that every stored time has.
@@ -60,9 +62,9 @@ fn comparison(left: &Expr, op: Operator, right: &Expr, schema: &Schema) -> Optio
     let Expr::Column(column) = operand else { return None };
     let column = schema.index_of(column.name()).ok()?;
     let (low, high) = match schema.field(column).data_type() {
-        DataType::Timestamp(..) => times(literal).map(|(low, high)| (Value::Time(low), Value::Time(high)))?,
+        DataType::Timestamp(..) => time_range(literal).map(|(low, high)| (Value::Time(low), Value::Time(high)))?,
         _ if operand != left => return None,
-        _ => exact(literal).map(|value| (value.clone(), value))?,
+        _ => to_index_value(literal).map(|value| (value.clone(), value))?,
     };
     let condition = |compare, value| ScanCondition { column, compare, values: vec![value] };
     Some(match op {
@@ -75,7 +77,7 @@ fn comparison(left: &Expr, op: Operator, right: &Expr, schema: &Schema) -> Optio
 }
 
 /// Returns the first and last time, in milliseconds, that can be equal to a literal after a cast to its type.
-fn times(literal: &ScalarValue) -> Option<(i64, i64)> {
+fn time_range(literal: &ScalarValue) -> Option<(i64, i64)> {
     match literal {
         ScalarValue::TimestampMicrosecond(Some(time_us), _) => {
             let time_ms = time_us.div_euclid(MILLISECOND_US);
@@ -88,7 +90,7 @@ fn times(literal: &ScalarValue) -> Option<(i64, i64)> {
 }
 
 /// Converts a literal of a type that the engine and the indexes sort alike.
-fn exact(literal: &ScalarValue) -> Option<Value> {
+fn to_index_value(literal: &ScalarValue) -> Option<Value> {
     match literal {
         ScalarValue::Boolean(value) => value.map(Value::Bool),
         ScalarValue::Int64(value) => value.map(Value::Int),

@@ -1,7 +1,7 @@
 //! A table whose rows the node sends on demand.
 
 use super::{columns, conditions};
-use crate::sql::KEY;
+use crate::sql::KEY_METADATA;
 use async_trait::async_trait;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{Field, Schema as ArrowSchema, SchemaRef};
@@ -23,36 +23,36 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 /// The node that has started the query.
-pub trait Node: fmt::Debug + Send + Sync {
+pub trait TableSource: fmt::Debug + Send + Sync {
     /// Returns all tables that the caller may read.
     fn catalog(&self) -> io::Result<Vec<CatalogTable>> {
         Ok(Vec::new())
     }
     /// Returns the schema of each table.
-    fn tables(&self, names: Vec<String>) -> io::Result<Vec<TableSchema>>;
+    fn schemas(&self, names: Vec<String>) -> io::Result<Vec<TableSchema>>;
     /// Returns the next rows with their cells.
-    fn rows(&self, scan: &Scan) -> io::Result<(RowBatch, Vec<u8>)>;
+    fn read_rows(&self, scan: &Scan) -> io::Result<(RowBatch, Vec<u8>)>;
 }
 
 #[derive(Debug)]
-pub(super) struct Table {
-    number: usize,
+pub(super) struct RemoteTable {
+    index: usize,
     schema: SchemaRef,
-    size_rows: usize,
-    node: Arc<dyn Node>,
+    estimated_rows: usize,
+    node: Arc<dyn TableSource>,
 }
 
-impl Table {
-    pub(super) fn new(number: usize, schema: &TableSchema, node: Arc<dyn Node>) -> Self {
-        let fields = schema.columns.iter().map(|(name, kind)| columns::field(name, *kind));
+impl RemoteTable {
+    pub(super) fn new(index: usize, schema: &TableSchema, node: Arc<dyn TableSource>) -> Self {
+        let fields = schema.columns.iter().map(|(name, kind)| columns::arrow_field(name, *kind));
         let mut fields: Vec<Field> = fields.collect();
-        fields[0].metadata_mut().insert(KEY.to_owned(), String::new());
-        Self { number, schema: Arc::new(ArrowSchema::new(fields)), size_rows: schema.estimated_rows, node }
+        fields[0].metadata_mut().insert(KEY_METADATA.to_owned(), String::new());
+        Self { index, schema: Arc::new(ArrowSchema::new(fields)), estimated_rows: schema.estimated_rows, node }
     }
 }
 
 #[async_trait]
-impl TableProvider for Table {
+impl TableProvider for RemoteTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }
@@ -76,29 +76,34 @@ impl TableProvider for Table {
             EmissionType::Incremental,
             Boundedness::Bounded,
         ));
-        let conditions = filters.iter().flat_map(|filter| conditions::of(filter, &self.schema)).collect();
+        let conditions = filters.iter().flat_map(|filter| conditions::from_filter(filter, &self.schema)).collect();
         let rows_max = limit.unwrap_or(usize::MAX).clamp(1, Scan::BATCH_ROWS.0);
-        let first = Scan { table: self.number, columns, conditions, after: None, rows_max };
-        Ok(Arc::new(ScanExec { first, size_rows: self.size_rows, node: Arc::clone(&self.node), properties }))
+        let first_request = Scan { table: self.index, columns, conditions, after: None, rows_max };
+        Ok(Arc::new(TableScanExec {
+            first_request,
+            estimated_rows: self.estimated_rows,
+            node: Arc::clone(&self.node),
+            properties,
+        }))
     }
 }
 
 /// The plan node that reads the table.
 #[derive(Debug)]
-struct ScanExec {
-    first: Scan,
-    size_rows: usize,
-    node: Arc<dyn Node>,
+struct TableScanExec {
+    first_request: Scan,
+    estimated_rows: usize,
+    node: Arc<dyn TableSource>,
     properties: Arc<PlanProperties>,
 }
 
-impl DisplayAs for ScanExec {
+impl DisplayAs for TableScanExec {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ScanExec: table {}", self.first.table)
+        write!(f, "ScanExec: table {}", self.first_request.table)
     }
 }
 
-impl ExecutionPlan for ScanExec {
+impl ExecutionPlan for TableScanExec {
     fn name(&self) -> &'static str {
         "ScanExec"
     }
@@ -118,20 +123,27 @@ impl ExecutionPlan for ScanExec {
         Ok(self)
     }
     fn statistics_from_inputs(&self, _: &[Arc<Statistics>], _: &StatisticsArgs) -> Result<Arc<Statistics>> {
-        Ok(Arc::new(Statistics::new_unknown(&self.schema()).with_num_rows(Precision::Inexact(self.size_rows))))
+        Ok(Arc::new(Statistics::new_unknown(&self.schema()).with_num_rows(Precision::Inexact(self.estimated_rows))))
     }
     fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let node = Arc::clone(&self.node);
         let schema = self.schema();
-        let mut next = Some(self.first.clone());
-        let batches = std::iter::from_fn(move || next.take().map(|scan| step(&*node, &schema, scan, &mut next)));
+        let mut next_request = Some(self.first_request.clone());
+        let batches = std::iter::from_fn(move || {
+            next_request.take().map(|scan| read_batch(&*node, &schema, scan, &mut next_request))
+        });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), futures::stream::iter(batches))))
     }
 }
 
 /// Reads a batch, and stores the request for the next one.
-fn step(node: &dyn Node, schema: &SchemaRef, scan: Scan, next: &mut Option<Scan>) -> Result<RecordBatch> {
-    let (RowBatch { rows, next_cursor: more }, cells) = node.rows(&scan)?;
-    *next = more.map(|after| scan.next(after));
-    columns::batch(schema, rows, &cells)
+fn read_batch(
+    node: &dyn TableSource,
+    schema: &SchemaRef,
+    scan: Scan,
+    next_request: &mut Option<Scan>,
+) -> Result<RecordBatch> {
+    let (RowBatch { rows, next_cursor }, cells) = node.read_rows(&scan)?;
+    *next_request = next_cursor.map(|after| scan.next(after));
+    columns::decode_batch(schema, rows, &cells)
 }

@@ -12,30 +12,33 @@ use std::time::Duration;
 
 /// Midnight of 2026-12-18 in Berlin.
 const MIDNIGHT_MS: i64 = 1_797_548_400_000;
-const LARGEST: &str = "99999999999999999999.99";
+const LARGEST_DECIMAL: &str = "99999999999999999999.99";
 
 /// A node with the table `calls`, which records the scans.
 #[derive(Debug, Default)]
-struct Calls(Mutex<Vec<Scan>>);
+struct MockCallsNode(Mutex<Vec<Scan>>);
 
-impl Node for Calls {
-    fn tables(&self, names: Vec<String>) -> io::Result<Vec<TableSchema>> {
+impl TableSource for MockCallsNode {
+    fn schemas(&self, names: Vec<String>) -> io::Result<Vec<TableSchema>> {
         let kinds = [FieldKind::Text, FieldKind::Time, FieldKind::Decimal, FieldKind::Int, FieldKind::List];
         let columns = ["key", "at", "price", "secs", "tags"].map(str::to_owned).into_iter().zip(kinds).collect();
         let schema = TableSchema { columns, estimated_rows: 3 };
-        let known = |name: &String| (name == "calls").then(|| schema.clone()).ok_or(io::ErrorKind::NotFound.into());
-        names.iter().map(known).collect()
+        let lookup = |name: &String| (name == "calls").then(|| schema.clone()).ok_or(io::ErrorKind::NotFound.into());
+        names.iter().map(lookup).collect()
     }
 
-    fn rows(&self, scan: &Scan) -> io::Result<(RowBatch, Vec<u8>)> {
+    fn read_rows(&self, scan: &Scan) -> io::Result<(RowBatch, Vec<u8>)> {
         self.0.lock().push(scan.clone());
         let field = |column: &usize| (*column > 0).then(|| FieldId::new(*column as u16));
         let mut rows = RowCollector::new(scan.columns.iter().map(field).collect(), None);
-        let all =
-            [("a", -1, "1234.56", Value::Int(5)), ("b", 0, LARGEST, Value::ABSENT), ("c", 1, LARGEST, Value::Null)];
-        for (key, late_ms, price, secs) in all {
+        let records = [
+            ("a", -1, "1234.56", Value::Int(5)),
+            ("b", 0, LARGEST_DECIMAL, Value::ABSENT),
+            ("c", 1, LARGEST_DECIMAL, Value::Null),
+        ];
+        for (key, offset_ms, price, secs) in records {
             let tags = Value::List(r#"["vip"]"#.into());
-            let values = [Value::Time(MIDNIGHT_MS + late_ms), Value::Decimal(price.parse().unwrap()), secs, tags];
+            let values = [Value::Time(MIDNIGHT_MS + offset_ms), Value::Decimal(price.parse().unwrap()), secs, tags];
             let states = values.map(|value| FieldState::Register { value, stamp: Stamp::default() });
             rows.push(key, &Record { fields: (1..).map(FieldId::new).zip(states).collect(), tombstone: None });
         }
@@ -43,7 +46,7 @@ impl Node for Calls {
     }
 }
 
-fn query(sql: &str) -> Query {
+fn new_query(sql: &str) -> Query {
     let sql = sql.into();
     let time_zone = "Europe/Berlin".into();
     let time = Duration::from_secs(1);
@@ -60,20 +63,20 @@ fn query(sql: &str) -> Query {
     }
 }
 
-fn ask(query: &Query) -> (Result<QueryOutput, QueryError>, Vec<Scan>) {
-    let calls = Arc::new(Calls::default());
-    let answer = run(query, &(Arc::clone(&calls) as Arc<dyn Node>));
-    let scans = calls.0.lock().clone();
-    (answer, scans)
+fn run_query(query: &Query) -> (Result<QueryOutput, QueryError>, Vec<Scan>) {
+    let node = Arc::new(MockCallsNode::default());
+    let result = run(query, &(Arc::clone(&node) as Arc<dyn TableSource>));
+    let scans = node.0.lock().clone();
+    (result, scans)
 }
 
-fn rows(sql: &str) -> serde_json::Value {
-    let answer = ask(&query(sql)).0.unwrap();
-    answer.rows.iter().map(|row| row.iter().map(Value::to_json).collect::<serde_json::Value>()).collect()
+fn query_rows(sql: &str) -> serde_json::Value {
+    let result = run_query(&new_query(sql)).0.unwrap();
+    result.rows.iter().map(|row| row.iter().map(Value::to_json).collect::<serde_json::Value>()).collect()
 }
 
 #[test]
-fn an_answer_says_how_many_records_fit_into_a_row() {
+fn result_reports_records_per_row() {
     let pivot = "max(key) FILTER (WHERE key = 'a') || max(key) FILTER (WHERE key = 'b')";
     for (sql, expected) in [
         ("SELECT * FROM calls ORDER BY at LIMIT 2", 1),
@@ -91,32 +94,36 @@ fn an_answer_says_how_many_records_fit_into_a_row() {
         ("WITH RECURSIVE r (k) AS (SELECT '' UNION SELECT key FROM r, calls) SELECT * FROM r", usize::MAX),
         ("SELECT percentile_disc(0.5) WITHIN GROUP (ORDER BY secs) FROM calls", 1),
     ] {
-        assert_eq!(ask(&query(sql)).0.unwrap().records_per_row, expected, "{sql}");
+        assert_eq!(run_query(&new_query(sql)).0.unwrap().records_per_row, expected, "{sql}");
     }
 }
 
 #[test]
-fn decimals_are_exact_and_absent_values_are_null() {
-    let sums = rows("SELECT sum(price), count(secs), count(*), max(at) - min(at) FROM calls");
+fn decimals_are_exact_and_absent_values_null() {
+    let sums = query_rows("SELECT sum(price), count(secs), count(*), max(at) - min(at) FROM calls");
     assert_eq!(sums, json!([["200000000000000001234.54", 1, 3, 2]]));
-    assert_eq!(rows("SELECT key, price * secs FROM calls WHERE price = 1234.56"), json!([["a", "6172.8"]]));
-    assert_eq!(rows("SELECT price * 1.19 FROM calls WHERE key = 'a'"), json!([[1469.1264]]));
-    assert_eq!(rows("SELECT (max(price) * 1.19)::numeric FROM calls"), json!([["118999999999999999999.9881"]]));
+    assert_eq!(query_rows("SELECT key, price * secs FROM calls WHERE price = 1234.56"), json!([["a", "6172.8"]]));
+    assert_eq!(query_rows("SELECT price * 1.19 FROM calls WHERE key = 'a'"), json!([[1469.1264]]));
+    assert_eq!(query_rows("SELECT (max(price) * 1.19)::numeric FROM calls"), json!([["118999999999999999999.9881"]]));
 }
 
 #[test]
-fn days_begin_in_the_zone_of_the_query() {
+fn days_start_in_query_zone() {
     for day in ["at >= DATE '2026-12-19' - 1", "at >= '2026-12-18'", "CAST(at AS DATE) = '2026-12-18'"] {
-        assert_eq!(rows(&format!("SELECT key FROM calls WHERE {day} ORDER BY key")), json!([["b"], ["c"]]), "{day}");
+        assert_eq!(
+            query_rows(&format!("SELECT key FROM calls WHERE {day} ORDER BY key")),
+            json!([["b"], ["c"]]),
+            "{day}"
+        );
     }
-    let first = rows("SELECT date_trunc('day', at), extract(hour FROM at) FROM calls WHERE key = 'c'");
+    let first = query_rows("SELECT date_trunc('day', at), extract(hour FROM at) FROM calls WHERE key = 'c'");
     assert_eq!(first, json!([[MIDNIGHT_MS, 0]]));
-    let elsewhere = Query { time_zone: "Europe/Atlantis".into(), ..query("SELECT 1") };
-    assert_eq!(ask(&elsewhere).0, Err(QueryError::TimeZone));
+    let unknown_zone = Query { time_zone: "Europe/Atlantis".into(), ..new_query("SELECT 1") };
+    assert_eq!(run_query(&unknown_zone).0, Err(QueryError::TimeZone));
 }
 
 #[test]
-fn every_time_is_in_the_zone_of_the_query() {
+fn time_functions_use_query_zone() {
     let midnights = [
         "CAST(at AS TIMESTAMP)",
         "TIMESTAMP '2026-12-18 00:00'",
@@ -131,21 +138,21 @@ fn every_time_is_in_the_zone_of_the_query() {
     ];
     for time in midnights {
         let sql = format!("SELECT {time} AS t, extract(hour FROM {time}) AS h FROM calls WHERE key = 'b'");
-        assert_eq!(rows(&sql), json!([[MIDNIGHT_MS, 0]]), "{time}");
+        assert_eq!(query_rows(&sql), json!([[MIDNIGHT_MS, 0]]), "{time}");
     }
     let tokyo = "TIMESTAMP '2026-12-18 08:00:00' AT TIME ZONE 'Asia/Tokyo'";
-    assert_eq!(rows(&format!("SELECT {tokyo} AS t, extract(hour FROM {tokyo}) AS h")), json!([[MIDNIGHT_MS, 0]]));
+    assert_eq!(query_rows(&format!("SELECT {tokyo} AS t, extract(hour FROM {tokyo}) AS h")), json!([[MIDNIGHT_MS, 0]]));
     for since in ["at::timestamp >= '2026-12-18'", "at >= '2026-12-18 00:00'", "at >= '2026-12-17T23:00Z'"] {
-        assert_eq!(rows(&format!("SELECT count(*) FROM calls WHERE {since}")), json!([[2]]), "{since}");
+        assert_eq!(query_rows(&format!("SELECT count(*) FROM calls WHERE {since}")), json!([[2]]), "{since}");
     }
     let parts = "SELECT at - DATE '2026-12-18' AS a, at::time AS b, to_char(at, '%F %R') FROM calls WHERE key = 'b'";
-    assert_eq!(rows(parts), json!([[0, "00:00:00", "2026-12-18 00:00"]]));
+    assert_eq!(query_rows(parts), json!([[0, "00:00:00", "2026-12-18 00:00"]]));
     let days = "SELECT date_bin(INTERVAL '1 day', at), count(*) FROM calls GROUP BY 1 ORDER BY 1";
-    assert_eq!(rows(days), json!([[MIDNIGHT_MS - 86_400_000, 1], [MIDNIGHT_MS, 2]]));
+    assert_eq!(query_rows(days), json!([[MIDNIGHT_MS - 86_400_000, 1], [MIDNIGHT_MS, 2]]));
 }
 
 #[test]
-fn bins_follow_the_clock_when_it_changes() {
+fn date_bin_follows_daylight_saving_changes() {
     let bins = [
         ("1 day", "2026-10-25 12:00", "2026-10-25T00:00:00+02:00"),
         ("15 minutes", "2026-10-25T02:20+02:00", "2026-10-25T02:15:00+02:00"),
@@ -154,20 +161,20 @@ fn bins_follow_the_clock_when_it_changes() {
     ];
     for (stride, time, start) in bins {
         let sql = format!("SELECT to_char(date_bin(INTERVAL '{stride}', TIMESTAMPTZ '{time}'), '%FT%T%:z')");
-        assert_eq!(rows(&sql), json!([[start]]), "{sql}");
+        assert_eq!(query_rows(&sql), json!([[start]]), "{sql}");
     }
 }
 
 #[test]
-fn a_constant_beside_a_folded_text_is_folded_too() {
+fn comparison_with_fold_folds_constants() {
     for condition in ["fold(key) = 'Ç'", "fold(key) IN ('Ç', 'X')", "fold(key) LIKE 'Ç%'"] {
-        assert_eq!(rows(&format!("SELECT key FROM calls WHERE {condition}")), json!([["c"]]), "{condition}");
+        assert_eq!(query_rows(&format!("SELECT key FROM calls WHERE {condition}")), json!([["c"]]), "{condition}");
     }
 }
 
 #[test]
-fn a_refusal_says_what_to_write() {
-    let mistakes = [
+fn errors_suggest_alternatives() {
+    let cases = [
         ("SELECT to_char(at, 'HH24 TZ') FROM calls", "write OF"),
         ("SELECT to_char(secs, 'L999') FROM calls", "double quotes"),
         ("SELECT to_date('2026 1', 'YYYY Q')", "%Y-%m-%d"),
@@ -195,16 +202,16 @@ fn a_refusal_says_what_to_write() {
         ("SELECT * FROM calls-restored", "double quotes"),
         ("SELECT key FROM calls WHERE at > '2026-12-18 9'", "09:00:00"),
     ];
-    for (sql, advice) in mistakes {
-        let answer = ask(&query(sql)).0;
-        assert!(matches!(&answer, Err(QueryError::Sql(why)) if why.contains(advice)), "{sql}: {answer:?}");
+    for (sql, advice) in cases {
+        let result = run_query(&new_query(sql)).0;
+        assert!(matches!(&result, Err(QueryError::Sql(message)) if message.contains(advice)), "{sql}: {result:?}");
     }
 }
 
 #[test]
-fn syntax_that_would_be_ignored_or_misread_is_refused() {
-    let outer = |total| format!("(SELECT {total}) FROM calls c");
-    let mistakes = [
+fn ignored_or_misparsed_syntax_is_rejected() {
+    let correlated = |aggregate| format!("(SELECT {aggregate}) FROM calls c");
+    let cases = [
         ("INTERVAL(0) '90 seconds'", "no precision"),
         ("'2'::interval day", "takes no unit"),
         ("1_000", "only digits"),
@@ -224,9 +231,9 @@ fn syntax_that_would_be_ignored_or_misread_is_refused() {
         ("rank() OVER w FROM calls WINDOW w AS (), w AS (ORDER BY at)", "defined twice"),
         ("* FROM (WITH a AS (SELECT 1), a AS (SELECT 2) SELECT * FROM a)", "defined twice"),
         ("1 AS a, 2 AS a UNION BY NAME SELECT 3 AS a", "name of its own"),
-        (&outer("max((SELECT 1 WHERE c.secs = 5))"), "enclosing query"),
-        (&outer("count(c.secs IN (SELECT 5))"), "enclosing query"),
-        (&outer("count(1 ORDER BY c.secs)"), "enclosing query"),
+        (&correlated("max((SELECT 1 WHERE c.secs = 5))"), "enclosing query"),
+        (&correlated("count(c.secs IN (SELECT 5))"), "enclosing query"),
+        (&correlated("count(1 ORDER BY c.secs)"), "enclosing query"),
         ("key FROM calls WHERE tags IN ('vip', 'new')", "not a list"),
         ("'abc'::bytea LIKE '_b_'", "takes texts"),
         ("substring('abc'::bytea FROM 2)", "not (bytea"),
@@ -235,15 +242,15 @@ fn syntax_that_would_be_ignored_or_misread_is_refused() {
         ("'a b' ~ '[[:<:]]b'", "[:class:]"),
         ("20261218::date", "counts days"),
     ];
-    for (sql, advice) in mistakes {
-        let answer = ask(&query(&format!("SELECT {sql}"))).0;
-        assert!(matches!(&answer, Err(QueryError::Sql(why)) if why.contains(advice)), "{sql}: {answer:?}");
+    for (sql, advice) in cases {
+        let result = run_query(&new_query(&format!("SELECT {sql}"))).0;
+        assert!(matches!(&result, Err(QueryError::Sql(message)) if message.contains(advice)), "{sql}: {result:?}");
     }
 }
 
 #[test]
-fn unusual_forms_have_their_right_values() {
-    let forms = [
+fn edge_case_expressions_return_expected_values() {
+    let cases = [
         (r"regexp_replace('0044207946', '^(0|00)(.*)', '+\2')", json!("+44207946")),
         (r"regexp_replace('00442079460101', '^(\+|0|00)(44)?(.*)', '\3')", json!("2079460101")),
         (r"substring('ab123' FROM '.*?(\d+)')", json!("1")),
@@ -275,15 +282,15 @@ fn unusual_forms_have_their_right_values() {
         ("(SELECT max((SELECT i.secs + c.secs)) FROM calls i) FROM calls c WHERE key = 'a'", json!(10)),
         ("lead(secs, 1, length(key)) IGNORE NULLS OVER (ORDER BY key) FROM calls ORDER BY key LIMIT 1", json!(1)),
     ];
-    for (sql, expected) in forms {
-        assert_eq!(rows(&format!("SELECT {sql}")), json!([[expected]]), "{sql}");
+    for (sql, expected) in cases {
+        assert_eq!(query_rows(&format!("SELECT {sql}")), json!([[expected]]), "{sql}");
     }
 }
 
 #[test]
-fn the_legacy_dialect_has_the_results_of_the_third_release() {
+fn legacy_dialect_matches_third_release() {
     let tokyo = "(at AT TIME ZONE 'Asia/Tokyo')";
-    let forms = [
+    let cases = [
         ("sum(secs) / 2", json!(2)),
         ("avg(secs)::text", json!("5.0")),
         ("count(key, secs)", json!(1)),
@@ -313,95 +320,104 @@ fn the_legacy_dialect_has_the_results_of_the_third_release() {
         // Wrong results of that release are not reproduced.
         ("'sales' SIMILAR TO 's%' AND secs ^ 2 = 25 AND 'sales'::char(3) = 'sal'", json!(true)),
     ];
-    for (expr, expected) in forms {
+    for (expr, expected) in cases {
         let sql = format!("SELECT {expr} FROM calls WHERE key = 'a'");
-        let answer = ask(&Query { dialect: Dialect::Legacy, ..query(&sql) }).0;
-        assert_eq!(answer.map(|answer| answer.rows[0][0].to_json()), Ok(expected), "{expr}");
+        let result = run_query(&Query { dialect: Dialect::Legacy, ..new_query(&sql) }).0;
+        assert_eq!(result.map(|result| result.rows[0][0].to_json()), Ok(expected), "{expr}");
     }
 }
 
 #[test]
-fn a_parameter_finds_the_time_that_was_written_with_it() {
+fn time_parameter_matches_stored_precision() {
     let keys = |condition: &str, parameter: serde_json::Value| {
         let sql = format!("SELECT key FROM calls WHERE {condition}");
-        ask(&Query { parameters: vec![parameter.to_string()], ..query(&sql) }).0.map(|answer| answer.rows)
+        run_query(&Query { parameters: vec![parameter.to_string()], ..new_query(&sql) }).0.map(|result| result.rows)
     };
-    let last = Ok(vec![vec![Value::Text("c".into())]]);
+    let last_row = Ok(vec![vec![Value::Text("c".into())]]);
     for time in ["2026-12-17T23:00:00.001789+00:00", "2026-12-17T23:00:00.001999999Z"] {
         assert_eq!(Value::from_json(FieldKind::Time, &json!(time)), Ok(Value::Time(MIDNIGHT_MS + 1)));
         for condition in
             ["at = $1", "at >= $1", "at >= $1::timestamptz", "at IN ($1, now())", "at = coalesce($1, now())"]
         {
-            assert_eq!(keys(condition, json!(time)), last, "{condition}");
+            assert_eq!(keys(condition, json!(time)), last_row, "{condition}");
         }
-        assert_eq!(keys("at = ANY ($1)", json!([time, "2000-01-01"])), last);
+        assert_eq!(keys("at = ANY ($1)", json!([time, "2000-01-01"])), last_row);
     }
-    assert_eq!(keys("at = to_timestamp_millis($1)", json!(MIDNIGHT_MS + 1)), last);
-    assert_eq!(keys("at > $1::timestamptz", json!(MIDNIGHT_MS / 1_000)), last);
-    assert_eq!(keys("at < $1::timestamptz AND key = 'c'", json!(253_402_300_799_i64)), last);
+    assert_eq!(keys("at = to_timestamp_millis($1)", json!(MIDNIGHT_MS + 1)), last_row);
+    assert_eq!(keys("at > $1::timestamptz", json!(MIDNIGHT_MS / 1_000)), last_row);
+    assert_eq!(keys("at < $1::timestamptz AND key = 'c'", json!(253_402_300_799_i64)), last_row);
     for ms_in_1975_or_1965 in [157_766_400_000_i64, -157_766_400_000] {
-        let answer = keys("at >= $1::timestamptz", json!(ms_in_1975_or_1965));
-        assert!(matches!(&answer, Err(QueryError::Sql(why)) if why.contains("to_timestamp_millis")), "{answer:?}");
+        let result = keys("at >= $1::timestamptz", json!(ms_in_1975_or_1965));
+        assert!(
+            matches!(&result, Err(QueryError::Sql(message)) if message.contains("to_timestamp_millis")),
+            "{result:?}"
+        );
     }
     for condition in ["at >= $1", "at >= $1::timestamptz", "at >= to_timestamp($1)"] {
-        let answer = keys(condition, json!(MIDNIGHT_MS));
-        assert!(matches!(&answer, Err(QueryError::Sql(why)) if why.contains("to_timestamp_millis")), "{answer:?}");
+        let result = keys(condition, json!(MIDNIGHT_MS));
+        assert!(
+            matches!(&result, Err(QueryError::Sql(message)) if message.contains("to_timestamp_millis")),
+            "{result:?}"
+        );
     }
 }
 
 #[test]
-fn an_error_quotes_no_stored_value() {
+fn errors_never_quote_stored_values() {
     let failing =
         ["x::int", "x::date", "x::bool", "x::interval", "'a' ~ ('(' || x)", "to_date(x, '%F')", "now() AT TIME ZONE x"];
     for expr in failing {
-        let answer = ask(&query(&format!("SELECT {expr} FROM (SELECT price::text AS x FROM calls)"))).0;
-        assert!(matches!(&answer, Err(QueryError::Sql(why)) if !why.contains("1234")), "{expr}: {answer:?}");
+        let result = run_query(&new_query(&format!("SELECT {expr} FROM (SELECT price::text AS x FROM calls)"))).0;
+        assert!(matches!(&result, Err(QueryError::Sql(message)) if !message.contains("1234")), "{expr}: {result:?}");
     }
 }
 
 #[test]
-fn columns_have_the_names_and_kinds_that_programs_rely_on() {
+fn column_names_and_types_are_stable() {
     use FieldKind::{Date, Decimal, Float, Int};
     let sql = "SELECT count(*), sum(secs), avg(secs), sum(price), sum(secs) / 60.0 AS a, max(at) - min(at) AS b, \
         coalesce(max(price), 0.0) AS c, DATE '2026-12-18' + INTERVAL '1 day' AS d FROM calls";
-    let (names, kinds): (Vec<_>, Vec<_>) = ask(&query(sql)).0.unwrap().columns.into_iter().unzip();
+    let (names, kinds): (Vec<_>, Vec<_>) = run_query(&new_query(sql)).0.unwrap().columns.into_iter().unzip();
     assert_eq!(names[..4], ["count(*)", "sum(calls.secs)", "avg(calls.secs)", "sum(calls.price)"]);
     assert_eq!(kinds, [Int, Int, Float, Decimal, Float, Int, Decimal, Date]);
 }
 
 #[test]
-fn a_constant_is_none_after_an_outer_join() {
+fn constant_column_is_nullable_after_outer_join() {
     let joined = "calls LEFT JOIN (SELECT key, 3 AS x FROM calls WHERE key = 'b') some USING (key)";
-    assert_eq!(rows(&format!("SELECT x FROM {joined} ORDER BY x DESC")), json!([[null], [null], [3]]));
-    assert_eq!(rows(&format!("SELECT x, count(*) FROM {joined} GROUP BY x ORDER BY x")), json!([[3, 1], [null, 2]]));
+    assert_eq!(query_rows(&format!("SELECT x FROM {joined} ORDER BY x DESC")), json!([[null], [null], [3]]));
+    assert_eq!(
+        query_rows(&format!("SELECT x, count(*) FROM {joined} GROUP BY x ORDER BY x")),
+        json!([[3, 1], [null, 2]])
+    );
 }
 
 #[test]
-fn rows_that_a_limit_picks_are_picked_once() {
-    let (answer, scans) =
-        ask(&query("WITH one AS (SELECT key FROM calls LIMIT 1) SELECT a.key = b.key FROM one a, one b"));
-    assert_eq!((answer.unwrap().rows, scans.len()), (vec![vec![Value::Bool(true)]], 1));
+fn cte_with_limit_is_evaluated_once() {
+    let (result, scans) =
+        run_query(&new_query("WITH one AS (SELECT key FROM calls LIMIT 1) SELECT a.key = b.key FROM one a, one b"));
+    assert_eq!((result.unwrap().rows, scans.len()), (vec![vec![Value::Bool(true)]], 1));
 }
 
 #[test]
-fn the_node_gets_the_needed_columns_and_the_simple_conditions() {
+fn scan_pushes_down_columns_and_simple_conditions() {
     let sql =
         "SELECT count(*) FROM calls WHERE at >= DATE '2026-12-18' AND secs IN (4, 5) AND (secs > 1 OR at IS NULL)";
-    let scan = ask(&query(sql)).1.remove(0);
+    let scan = run_query(&new_query(sql)).1.remove(0);
     assert_eq!(scan.columns, [1, 3]);
     let since = ScanCondition { column: 1, compare: CompareOp::GreaterOrEqual, values: vec![Value::Time(MIDNIGHT_MS)] };
-    let either = ScanCondition { column: 3, compare: CompareOp::Equal, values: vec![Value::Int(4), Value::Int(5)] };
-    let found = scan.conditions;
-    assert!(found.len() == 2 && found.contains(&since) && found.contains(&either), "{found:?}");
+    let in_list = ScanCondition { column: 3, compare: CompareOp::Equal, values: vec![Value::Int(4), Value::Int(5)] };
+    let conditions = scan.conditions;
+    assert!(conditions.len() == 2 && conditions.contains(&since) && conditions.contains(&in_list), "{conditions:?}");
     for indexed in ["at::date = '2026-12-18'", "at > now() - INTERVAL '1 day'", "key = ANY (ARRAY['a', 'b'])"] {
-        let scan = ask(&query(&format!("SELECT count(*) FROM calls WHERE {indexed}"))).1.remove(0);
+        let scan = run_query(&new_query(&format!("SELECT count(*) FROM calls WHERE {indexed}"))).1.remove(0);
         assert!(!scan.conditions.is_empty(), "{indexed}");
     }
 }
 
 #[test]
-fn only_one_select_over_the_tables_of_the_node_runs() {
-    let others = [
+fn only_single_select_over_tenant_tables_runs() {
+    let statements = [
         "DELETE FROM calls",
         "SELECT 1; SELECT 2",
         "SELECT * INTO other FROM calls",
@@ -411,40 +427,40 @@ fn only_one_select_over_the_tables_of_the_node_runs() {
         "SELECT * FROM 'Cargo.toml'",
         "SELECT * FROM information_schema.tables",
     ];
-    for sql in others {
-        let (answer, scans) = ask(&query(sql));
-        assert!(matches!(answer, Err(QueryError::Sql(_))) && scans.is_empty(), "{sql}: {answer:?}");
+    for sql in statements {
+        let (result, scans) = run_query(&new_query(sql));
+        assert!(matches!(result, Err(QueryError::Sql(_))) && scans.is_empty(), "{sql}: {result:?}");
     }
 }
 
 #[test]
 fn results_and_memory_are_limited() {
     let pairs = "SELECT a.key, b.key FROM calls a, calls b ORDER BY 1, 2";
-    let size = |query: Query| ask(&query).0.map(|answer| (answer.rows.len(), answer.is_truncated));
-    assert_eq!(size(Query { rows_max: 9, ..query(pairs) }), Ok((9, false)));
-    assert_eq!(size(Query { rows_max: 8, ..query(pairs) }), Ok((8, true)));
-    assert_eq!(size(Query { result_bytes_max: 9, ..query(pairs) }), Ok((2, true)));
-    assert_eq!(size(Query { memory_bytes: 1, ..query(pairs) }), Err(QueryError::Memory));
+    let size = |query: Query| run_query(&query).0.map(|result| (result.rows.len(), result.is_truncated));
+    assert_eq!(size(Query { rows_max: 9, ..new_query(pairs) }), Ok((9, false)));
+    assert_eq!(size(Query { rows_max: 8, ..new_query(pairs) }), Ok((8, true)));
+    assert_eq!(size(Query { result_bytes_max: 9, ..new_query(pairs) }), Ok((2, true)));
+    assert_eq!(size(Query { memory_bytes: 1, ..new_query(pairs) }), Err(QueryError::Memory));
 }
 
 #[test]
-fn memory_grows_with_the_groups_and_not_with_the_rows() {
-    let many = "WITH ten AS (SELECT unnest AS x FROM unnest('[0,1,2,3,4,5,6,7,8,9]')), \
+fn memory_grows_with_groups_not_rows() {
+    let ctes = "WITH ten AS (SELECT unnest AS x FROM unnest('[0,1,2,3,4,5,6,7,8,9]')), \
         few AS (SELECT a.x || b.x || c.x AS x FROM ten a, ten b, ten c), \
         many AS (SELECT a.x, rpad(few.x, 400) AS y FROM few, ten a, ten b)";
-    let reports = [
+    let queries = [
         "SELECT count(DISTINCT x), count(*) FROM few GROUP BY x",
         "SELECT DISTINCT ON (x) y FROM many ORDER BY x, y",
         "SELECT max(y) FROM many WHERE EXISTS (SELECT FROM few)",
     ];
-    for report in reports {
-        let answer = ask(&Query { memory_bytes: 4 << 20, ..query(&format!("{many} {report}")) }).0;
-        assert!(answer.is_ok(), "{report}: {answer:?}");
+    for sql in queries {
+        let result = run_query(&Query { memory_bytes: 4 << 20, ..new_query(&format!("{ctes} {sql}")) }).0;
+        assert!(result.is_ok(), "{sql}: {result:?}");
     }
 }
 
 #[test]
-fn a_brace_without_a_count_stands_for_itself() {
+fn regex_brace_without_count_is_literal() {
     let sql = r"SELECT '{a}' SIMILAR TO '{%', 'x{a}' ~ 'x{a}', 'aa' ~ '^a{2}$', 'A' ~ '\p{Lu}', 'a' ~ 'a{,2}'";
-    assert_eq!(rows(sql), json!([[true, true, true, true, false]]));
+    assert_eq!(query_rows(sql), json!([[true, true, true, true, false]]));
 }

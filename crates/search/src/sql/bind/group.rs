@@ -1,11 +1,11 @@
 //! `GROUP BY`, with grouping sets.
 
-use super::stage::Stage;
-use super::{Attribute, Binder, Pending, find};
+use super::stage::ClauseInput;
+use super::{Attribute, Binder, PendingColumn, find_attribute};
 use crate::sql::decorrelate::outer_columns;
 use crate::sql::plan;
 use crate::sql::refusal::{refuse, unsupported};
-use crate::sql::term::{Kind, Term, case};
+use crate::sql::term::{SqlType, Term, case};
 use datafusion::common::{JoinType, Result};
 use datafusion::functions_aggregate::expr_fn::min;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, ident, lit};
@@ -13,9 +13,9 @@ use datafusion::sql::sqlparser::ast::{Expr as Sql, GroupByExpr};
 use std::collections::BTreeSet;
 
 /// PostgreSQL's limit too.
-const SETS_MAX: usize = 4_096;
+const GROUPING_SETS_MAX: usize = 4_096;
 
-pub(super) struct Grouping {
+pub(super) struct GroupingSets {
     keys: Vec<Term>,
     /// The positions of each set's keys.
     sets: Vec<Vec<usize>>,
@@ -23,164 +23,181 @@ pub(super) struct Grouping {
 
 impl Binder<'_> {
     /// Returns `None` if the clauses that are bound so far do not group the rows.
-    pub(super) fn grouping(
+    pub(super) fn bind_group_by(
         &mut self,
-        by: &GroupByExpr,
+        group_by: &GroupByExpr,
         items: &[Attribute],
         has_having: bool,
-    ) -> Result<Option<Grouping>> {
-        let mut grouping = Grouping { keys: Vec::new(), sets: vec![Vec::new()] };
-        let is_total = |one: &Pending| matches!(one, Pending::Aggregate(_) | Pending::Grouping(_));
-        let parts = match by {
+    ) -> Result<Option<GroupingSets>> {
+        let mut grouping = GroupingSets { keys: Vec::new(), sets: vec![Vec::new()] };
+        let is_aggregate =
+            |item: &PendingColumn| matches!(item, PendingColumn::Aggregate(_) | PendingColumn::Grouping(_));
+        let parts = match group_by {
             GroupByExpr::Expressions(parts, modifiers) if modifiers.is_empty() => parts,
             GroupByExpr::All(modifiers) if modifiers.is_empty() => {
                 let is_key = |term: &&Term| {
                     let mut pending =
-                        term.expr.column_refs().into_iter().filter_map(|one| self.scope.pending.get(&one.name));
-                    !pending.any(|one| is_total(one) || matches!(one, Pending::Window(_)))
+                        term.expr.column_refs().into_iter().filter_map(|item| self.scope.pending.get(&item.name));
+                    !pending.any(|item| is_aggregate(item) || matches!(item, PendingColumn::Window(_)))
                 };
                 grouping.sets[0] =
-                    items.iter().map(|one| &one.term).filter(is_key).map(|one| grouping.add(one)).collect();
+                    items.iter().map(|item| &item.term).filter(is_key).map(|item| grouping.add_key(item)).collect();
                 return Ok(Some(grouping));
             }
-            _ => return Err(unsupported(by, "write GROUP BY ROLLUP (…)")),
+            _ => return Err(unsupported(group_by, "write GROUP BY ROLLUP (…)")),
         };
         for part in parts {
-            let choices = self.sets(part, items, &mut grouping)?;
-            grouping.sets = product(&grouping.sets, &choices)?;
+            let choices = self.bind_grouping_sets(part, items, &mut grouping)?;
+            grouping.sets = cross_product(&grouping.sets, &choices)?;
         }
-        let is_optional = |at: usize| grouping.sets.iter().any(|set| !set.contains(&at));
-        if grouping.keys.iter().enumerate().any(|(at, key)| key.expr.as_literal().is_some() && is_optional(at)) {
+        let is_optional = |index: usize| grouping.sets.iter().any(|set| !set.contains(&index));
+        if grouping.keys.iter().enumerate().any(|(index, key)| key.expr.as_literal().is_some() && is_optional(index)) {
             refuse!("ROLLUP, CUBE and GROUPING SETS take no constants: select them in a subquery");
         }
-        Ok((has_having || !parts.is_empty() || self.scope.pending.values().any(is_total)).then_some(grouping))
+        Ok((has_having || !parts.is_empty() || self.scope.pending.values().any(is_aggregate)).then_some(grouping))
     }
 
     /// Returns whether a table has such a column, and only aggregates can use it.
-    pub(super) fn drops(&self, grouping: &Grouping, name: &str) -> bool {
-        let Ok(Some(column)) = find(&self.scope.attributes, None, name) else { return false };
-        if self.dependents(grouping).any(|one| one.expr == column.term.expr) {
+    pub(super) fn is_ungrouped(&self, grouping: &GroupingSets, name: &str) -> bool {
+        let Ok(Some(column)) = find_attribute(&self.scope.attributes, None, name) else { return false };
+        if self.dependent_fields(grouping).any(|other| other.expr == column.term.expr) {
             return false;
         }
         let mut used = grouping.keys.iter().flat_map(|key| key.expr.column_refs());
-        !used.any(|one| column.term.expr.try_as_col() == Some(one) || self.scope.pending.contains_key(&one.name))
+        !used.any(|other| column.term.expr.try_as_col() == Some(other) || self.scope.pending.contains_key(&other.name))
     }
 
     /// Returns the fields of the tables whose key is in every set. Each has one value in a group.
-    fn dependents(&self, grouping: &Grouping) -> impl Iterator<Item = &Term> {
+    fn dependent_fields(&self, grouping: &GroupingSets) -> impl Iterator<Item = &Term> {
         let is_grouped =
-            |key: &Term| grouping.sets.iter().all(|set| set.iter().any(|at| grouping.keys[*at].expr == key.expr));
-        let rows: Vec<_> = self.keyed_rows.iter().filter(|row| is_grouped(&row[0])).collect();
-        rows.into_iter().flat_map(|row| &row[1..])
+            |key: &Term| grouping.sets.iter().all(|set| set.iter().any(|index| grouping.keys[*index].expr == key.expr));
+        let tables: Vec<_> = self.keyed_tables.iter().filter(|columns| is_grouped(&columns[0])).collect();
+        tables.into_iter().flat_map(|columns| &columns[1..])
     }
 
     /// Groups also by the dependent fields that the later clauses use.
-    pub(super) fn add_dependents<'e>(
+    pub(super) fn add_dependent_fields<'e>(
         &self,
-        grouping: &mut Grouping,
+        grouping: &mut GroupingSets,
         exprs: impl Iterator<Item = &'e Expr>,
     ) -> Result<()> {
-        let names = |expr: &Expr| expr.column_refs().into_iter().map(|one| one.name.clone()).collect::<Vec<_>>();
-        let mut used: BTreeSet<String> = exprs.flat_map(names).collect();
+        let column_names =
+            |expr: &Expr| expr.column_refs().into_iter().map(|column| column.name.clone()).collect::<Vec<_>>();
+        let mut used: BTreeSet<String> = exprs.flat_map(column_names).collect();
         for pending in self.scope.pending.values() {
             match pending {
-                Pending::Window(expr) | Pending::Rows(expr) => used.extend(names(expr)),
-                Pending::Single(plan, _) => used.extend(outer_columns(plan)?.into_keys()),
-                Pending::Exists(plan, condition) => {
-                    used.extend(outer_columns(plan)?.into_keys().chain(condition.iter().flat_map(names)));
+                PendingColumn::Window(expr) | PendingColumn::Unnest(expr) => used.extend(column_names(expr)),
+                PendingColumn::ScalarSubquery(plan, _) => used.extend(outer_columns(plan)?.into_keys()),
+                PendingColumn::Exists(plan, condition) => {
+                    used.extend(outer_columns(plan)?.into_keys().chain(condition.iter().flat_map(column_names)));
                 }
-                Pending::Aggregate(_) | Pending::Grouping(_) => {}
+                PendingColumn::Aggregate(_) | PendingColumn::Grouping(_) => {}
             }
         }
         let is_used = |field: &&Term| field.expr.try_as_col().is_some_and(|column| used.contains(&column.name));
-        for field in self.dependents(grouping).filter(is_used).cloned().collect::<Vec<_>>() {
-            let count = grouping.keys.len();
-            if grouping.add(&field) == count {
-                grouping.sets.iter_mut().for_each(|set| set.push(count));
+        for field in self.dependent_fields(grouping).filter(is_used).cloned().collect::<Vec<_>>() {
+            let new_index = grouping.keys.len();
+            if grouping.add_key(&field) == new_index {
+                grouping.sets.iter_mut().for_each(|set| set.push(new_index));
             }
         }
         Ok(())
     }
 
-    fn sets(&mut self, part: &Sql, items: &[Attribute], grouping: &mut Grouping) -> Result<Vec<Vec<usize>>> {
-        let mut key = |sql: &Sql| {
+    fn bind_grouping_sets(
+        &mut self,
+        part: &Sql,
+        items: &[Attribute],
+        grouping: &mut GroupingSets,
+    ) -> Result<Vec<Vec<usize>>> {
+        let mut bind_key = |sql: &Sql| {
             // Unlike in `ORDER BY`, a column of a table wins over one of the result.
-            let is_input =
-                matches!(sql, Sql::Identifier(name) if find(&self.scope.attributes, None, &name.value)?.is_some());
-            Ok(grouping.add(&self.item_or_expr(sql, if is_input { &[] } else { items })?))
+            let is_input = matches!(sql, Sql::Identifier(name) if find_attribute(&self.scope.attributes, None, &name.value)?.is_some());
+            Ok(grouping.add_key(&self.bind_item_or_expr(sql, if is_input { &[] } else { items })?))
         };
-        let mut bind = |lists: &[Vec<Sql>]| -> Result<Vec<Vec<usize>>> {
-            lists.iter().map(|list| list.iter().map(&mut key).collect()).collect()
+        let mut bind_lists = |lists: &[Vec<Sql>]| -> Result<Vec<Vec<usize>>> {
+            lists.iter().map(|list| list.iter().map(&mut bind_key).collect()).collect()
         };
         match part {
-            Sql::GroupingSets(lists) => bind(lists),
-            Sql::Rollup(lists) => bind(lists).map(|all| (0..=all.len()).map(|count| all[..count].concat()).collect()),
-            Sql::Cube(lists) => {
-                bind(lists)?.into_iter().try_fold(vec![vec![]], |sets, one| product(&sets, &[one, vec![]]))
-            }
-            Sql::Tuple(list) => bind(std::slice::from_ref(list)),
-            single => bind(&[vec![single.clone()]]),
+            Sql::GroupingSets(lists) => bind_lists(lists),
+            Sql::Rollup(lists) => bind_lists(lists)
+                .map(|key_lists| (0..=key_lists.len()).map(|count| key_lists[..count].concat()).collect()),
+            Sql::Cube(lists) => bind_lists(lists)?
+                .into_iter()
+                .try_fold(vec![vec![]], |sets, keys| cross_product(&sets, &[keys, vec![]])),
+            Sql::Tuple(list) => bind_lists(std::slice::from_ref(list)),
+            single => bind_lists(&[vec![single.clone()]]),
         }
     }
 
     /// Adds the aggregation to the plan. Each row is repeated for each set, with nulls for the keys that are not in the
     /// set.
-    pub(super) fn group(&self, mut stage: Stage, Grouping { keys, sets }: &Grouping) -> Result<Stage> {
-        let mut totals = Vec::new();
+    pub(super) fn plan_grouping(
+        &self,
+        mut stage: ClauseInput,
+        GroupingSets { keys, sets }: &GroupingSets,
+    ) -> Result<ClauseInput> {
+        let mut aggregates = Vec::new();
         let mut results = Vec::new();
         for (name, pending) in &self.scope.pending {
-            if let Pending::Aggregate(total) = pending {
-                totals.push(self.provide(&mut stage, total.clone())?.alias(name));
+            if let PendingColumn::Aggregate(aggregate) = pending {
+                aggregates.push(self.resolve_pending(&mut stage, aggregate.clone())?.alias(name));
                 results.push(ident(name));
             }
         }
         let mut values = Vec::new();
-        stage.lists = Some(Vec::new());
+        stage.unnest_lists = Some(Vec::new());
         for key in keys {
-            values.push(key.with(self.provide(&mut stage, key.expr.clone())?));
+            values.push(key.with_expr(self.resolve_pending(&mut stage, key.expr.clone())?));
         }
         stage.unnest()?;
         // A column keeps its name, by which subqueries refer to it.
         let name =
             |key: &Term| key.expr.try_as_col().map_or_else(|| self.names.fresh(""), |column| column.name.clone());
         let names: Vec<String> = keys.iter().map(name).chain([self.names.fresh("")]).collect();
-        let output = |plan, keys: Vec<Expr>| {
+        let project_output = |plan, keys: Vec<Expr>| {
             plan::project(plan, keys.into_iter().zip(&names).map(|(key, name)| key.alias(name)).chain(results.clone()))
         };
-        let numbers = |is_wanted: &dyn Fn(&Vec<usize>) -> bool| -> Vec<Expr> {
+        let set_numbers = |is_wanted: &dyn Fn(&Vec<usize>) -> bool| -> Vec<Expr> {
             (0_i64..).zip(sets).filter(|(_, set)| is_wanted(set)).map(|(number, _)| lit(number)).collect()
         };
-        let has_key = |set: Expr, key: usize| set.in_list(numbers(&|set| set.contains(&key)), false);
+        let has_key = |set: Expr, key: usize| set.in_list(set_numbers(&|set| set.contains(&key)), false);
         let mut branches = Vec::new();
-        let filled = numbers(&|set| !set.is_empty());
-        if let [only] = filled.as_slice() {
-            let (plan, keys) = self.distinct(stage.plan.clone(), values, totals.clone())?;
-            branches.push(output(plan, [keys, vec![only.clone()]].concat())?);
-        } else if !filled.is_empty() {
+        let non_empty_sets = set_numbers(&|set| !set.is_empty());
+        if let [set_number] = non_empty_sets.as_slice() {
+            let (plan, keys) = self.plan_distinct(stage.plan.clone(), values, aggregates.clone())?;
+            branches.push(project_output(plan, [keys, vec![set_number.clone()]].concat())?);
+        } else if !non_empty_sets.is_empty() {
             let mut set = ident("column1");
-            let all = LogicalPlanBuilder::values(filled.into_iter().map(|one| vec![one]).collect())?.build()?;
-            let all = plan::project(all, [self.rename(&mut set, "")])?;
-            let masked =
-                |(at, key): (usize, &Term)| key.with(case([(has_key(set.clone(), at), key.expr.clone())], None));
-            let keys = values.iter().enumerate().map(masked).chain([Term::new(set.clone(), Kind::Int)]).collect();
-            let repeated = plan::join(all, JoinType::Inner, stage.plan.clone(), None)?;
-            branches.push(self.distinct(repeated, keys, totals.clone()).and_then(|(plan, keys)| output(plan, keys))?);
+            let set_table =
+                LogicalPlanBuilder::values(non_empty_sets.into_iter().map(|expr| vec![expr]).collect())?.build()?;
+            let set_table = plan::project(set_table, [self.alias_as_column(&mut set, "")])?;
+            let mask_key = |(index, key): (usize, &Term)| {
+                key.with_expr(case([(has_key(set.clone(), index), key.expr.clone())], None))
+            };
+            let keys = values.iter().enumerate().map(mask_key).chain([Term::new(set.clone(), SqlType::Int)]).collect();
+            let repeated = plan::join(set_table, JoinType::Inner, stage.plan.clone(), None)?;
+            branches.push(
+                self.plan_distinct(repeated, keys, aggregates.clone())
+                    .and_then(|(plan, keys)| project_output(plan, keys))?,
+            );
         }
         // An empty set has a row even for no input.
-        for number in numbers(&Vec::is_empty) {
+        for number in set_numbers(&Vec::is_empty) {
             let nulls = keys.iter().map(|key| Term::null(key.kind).expr).chain([number]).collect();
-            branches.push(output(plan::aggregate(stage.plan.clone(), Vec::new(), totals.clone())?, nulls)?);
+            branches.push(project_output(plan::aggregate(stage.plan.clone(), Vec::new(), aggregates.clone())?, nulls)?);
         }
-        let mut grouped = Stage::new(plan::union(branches)?);
+        let mut grouped = ClauseInput::new(plan::union(branches)?);
         let varying = keys.iter().zip(&names).filter(|(key, _)| key.expr.as_literal().is_none());
         grouped.computed = varying.map(|(key, name)| (key.expr.clone(), ident(name))).collect();
         for (name, pending) in &self.scope.pending {
-            let Pending::Grouping(asked) = pending else { continue };
-            let bits = asked.iter().try_fold(lit(0_i64), |bits, one| {
-                let Some(at) = keys.iter().position(|key| key.expr == *one).filter(|_| asked.len() < 32) else {
+            let PendingColumn::Grouping(arguments) = pending else { continue };
+            let bits = arguments.iter().try_fold(lit(0_i64), |bits, expr| {
+                let Some(index) = keys.iter().position(|key| key.expr == *expr).filter(|_| arguments.len() < 32) else {
                     refuse!("grouping takes up to 31 expressions of GROUP BY")
                 };
-                Ok(bits * lit(2_i64) + case([(has_key(ident(&names[keys.len()]), at), lit(0_i64))], Some(lit(1_i64))))
+                Ok(bits * lit(2_i64)
+                    + case([(has_key(ident(&names[keys.len()]), index), lit(0_i64))], Some(lit(1_i64))))
             });
             grouped.computed.push((ident(name), bits?));
         }
@@ -188,42 +205,42 @@ impl Binder<'_> {
     }
 
     /// Returns a row for each distinct combination of the keys, and the columns that have these.
-    pub(super) fn distinct(
+    pub(super) fn plan_distinct(
         &self,
         plan: LogicalPlan,
         keys: Vec<Term>,
-        mut totals: Vec<Expr>,
+        mut aggregates: Vec<Expr>,
     ) -> Result<(LogicalPlan, Vec<Expr>)> {
         let mut definitions = Vec::new();
         let mut groups = Vec::new();
         let mut columns = Vec::new();
         for key in keys {
-            let mut column = self.scalars.key(key.clone())?.expr;
-            let is_own_key = column == key.expr;
-            definitions.push(self.rename(&mut column, ""));
+            let mut column = self.scalars.equality_key(key.clone())?.expr;
+            let key_equals_value = column == key.expr;
+            definitions.push(self.alias_as_column(&mut column, ""));
             groups.push(column.clone());
-            if !is_own_key {
+            if !key_equals_value {
                 column = min(key.expr);
-                totals.push(self.rename(&mut column, ""));
+                aggregates.push(self.alias_as_column(&mut column, ""));
             }
             columns.push(column);
         }
-        Ok((plan::aggregate(plan::extend(plan, definitions)?, groups, totals)?, columns))
+        Ok((plan::aggregate(plan::extend(plan, definitions)?, groups, aggregates)?, columns))
     }
 }
 
-impl Grouping {
-    fn add(&mut self, key: &Term) -> usize {
-        self.keys.iter().position(|known| known.expr == key.expr).unwrap_or_else(|| {
+impl GroupingSets {
+    fn add_key(&mut self, key: &Term) -> usize {
+        self.keys.iter().position(|existing| existing.expr == key.expr).unwrap_or_else(|| {
             self.keys.push(key.clone());
             self.keys.len() - 1
         })
     }
 }
 
-fn product(left: &[Vec<usize>], right: &[Vec<usize>]) -> Result<Vec<Vec<usize>>> {
-    if left.len() * right.len() > SETS_MAX {
-        refuse!("GROUP BY has more than {SETS_MAX} sets: name those that you need in GROUPING SETS");
+fn cross_product(left: &[Vec<usize>], right: &[Vec<usize>]) -> Result<Vec<Vec<usize>>> {
+    if left.len() * right.len() > GROUPING_SETS_MAX {
+        refuse!("GROUP BY has more than {GROUPING_SETS_MAX} sets: name those that you need in GROUPING SETS");
     }
     Ok(left.iter().flat_map(|a| right.iter().map(move |b| [&a[..], b].concat())).collect())
 }

@@ -1,8 +1,8 @@
 //! The syntax that the legacy dialect reads differently. Each function returns `None` for all else.
 
 use super::Binder;
-use crate::sql::scalar::Scalars;
-use crate::sql::term::{Form, Kind, Term, case};
+use crate::sql::scalar::ScalarBuilder;
+use crate::sql::term::{OutputForm, SqlType, Term, case};
 use datafusion::common::Result;
 use datafusion::logical_expr::{Expr, lit};
 use datafusion::sql::sqlparser::ast::{self, CastKind, DataType as Type, ExactNumberInfo as Digits, Expr as Sql};
@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{self, CastKind, DataType as Type, ExactNum
 const DEFAULT_SCALE: i64 = 10;
 
 impl Binder<'_> {
-    pub(super) fn legacy_call(&self, name: &str, arguments: &[Term]) -> Option<Result<Term>> {
+    pub(super) fn bind_legacy_call(&self, name: &str, arguments: &[Term]) -> Option<Result<Term>> {
         match name {
             _ if !self.scalars.is_legacy() => None,
             "date_part" | "datepart" => Some(self.scalars.call("extract", arguments)),
@@ -21,10 +21,10 @@ impl Binder<'_> {
     }
 
     /// Returns the text in `TIMESTAMP '…' AT TIME ZONE '…'`, which is a time in the named zone.
-    pub(super) fn legacy_reading(&self, time: &Sql) -> Option<Sql> {
+    pub(super) fn legacy_timestamp_text(&self, time: &Sql) -> Option<Sql> {
         let (value, to) = match time {
             _ if !self.scalars.is_legacy() => return None,
-            Sql::Nested(inner) => return self.legacy_reading(inner),
+            Sql::Nested(inner) => return self.legacy_timestamp_text(inner),
             Sql::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: _ }) => {
                 (Sql::Value(value.clone()), data_type)
             }
@@ -39,51 +39,51 @@ impl Binder<'_> {
 }
 
 /// Returns the value that `count(a, b)` counts: one for each row without a null.
-pub(super) fn complete(row: &[Term]) -> Term {
-    let is_complete = row.iter().map(|one| one.expr.clone().is_not_null()).fold(lit(true), Expr::and);
-    Term::new(case([(is_complete, lit(1_i64))], None), Kind::Int)
+pub(super) fn one_if_no_nulls(row: &[Term]) -> Term {
+    let is_complete = row.iter().map(|term| term.expr.clone().is_not_null()).fold(lit(true), Expr::and);
+    Term::new(case([(is_complete, lit(1_i64))], None), SqlType::Int)
 }
 
 /// Rewrites a legacy cast in terms of other casts, which `any_cast` binds.
-pub(super) fn cast(
-    scalars: Scalars,
+pub(super) fn bind_cast(
+    scalars: ScalarBuilder,
     term: &Term,
     to: &Type,
-    any_cast: fn(Scalars, Term, &Type) -> Result<Term>,
+    any_cast: fn(ScalarBuilder, Term, &Type) -> Result<Term>,
 ) -> Result<Option<Term>> {
-    let like = |to: Type| any_cast(scalars, term.clone(), &to);
+    let cast_as = |to: Type| any_cast(scalars, term.clone(), &to);
     let cast = match to {
         _ if !scalars.is_legacy() => return Ok(None),
-        Type::TinyInt(Some(_)) => like(Type::TinyInt(None))?,
-        Type::SmallInt(Some(_)) => like(Type::SmallInt(None))?,
-        Type::Int(Some(_)) | Type::Integer(Some(_)) => like(Type::Int(None))?,
-        Type::BigInt(Some(_)) => like(Type::BigInt(None))?,
+        Type::TinyInt(Some(_)) => cast_as(Type::TinyInt(None))?,
+        Type::SmallInt(Some(_)) => cast_as(Type::SmallInt(None))?,
+        Type::Int(Some(_)) | Type::Integer(Some(_)) => cast_as(Type::Int(None))?,
+        Type::BigInt(Some(_)) => cast_as(Type::BigInt(None))?,
         Type::TinyIntUnsigned(_)
         | Type::SmallIntUnsigned(_)
         | Type::IntUnsigned(_)
         | Type::IntegerUnsigned(_)
-        | Type::BigIntUnsigned(_) => scalars.call("as unsigned", [like(Type::BigInt(None))?])?,
+        | Type::BigIntUnsigned(_) => scalars.call("as unsigned", [cast_as(Type::BigInt(None))?])?,
         Type::BigInt(None) | Type::Int8(None) | Type::Double(Digits::None) | Type::DoublePrecision | Type::Float8
-            if term.style.has_nanos && (term.kind == Kind::Instant || term.style.form == Form::Duration) =>
+            if term.style.has_nanos && (term.kind == SqlType::Instant || term.style.form == OutputForm::Duration) =>
         {
-            let nanos = scalars.call("*", [scalars.cast(term.clone(), Kind::BigInt)?, Term::int(1_000_000)])?;
-            any_cast(scalars, Term::new(nanos.expr, Kind::BigInt), to)?
+            let nanos = scalars.call("*", [scalars.cast(term.clone(), SqlType::BigInt)?, Term::int(1_000_000)])?;
+            any_cast(scalars, Term::new(nanos.expr, SqlType::BigInt), to)?
         }
-        Type::Float(Digits::Precision(_)) => like(Type::DoublePrecision)?,
+        Type::Float(Digits::Precision(_)) => cast_as(Type::DoublePrecision)?,
         Type::Numeric(Digits::None) | Type::Decimal(Digits::None) => {
-            like(Type::Decimal(Digits::PrecisionAndScale(38, DEFAULT_SCALE)))?
+            cast_as(Type::Decimal(Digits::PrecisionAndScale(38, DEFAULT_SCALE)))?
         }
-        Type::Char(length) => like(Type::Varchar(*length))?,
+        Type::Char(length) => cast_as(Type::Varchar(*length))?,
         Type::Timestamp(digits, _) => {
-            let moment = Term::new(scalars.cast(term.clone(), Kind::Instant)?.expr, Kind::Instant);
-            let mut moment = match digits {
-                Some(0) => scalars.call("date_trunc", [Term::quoted("second"), moment])?,
-                Some(3) => scalars.call("date_trunc", [Term::quoted("millisecond"), moment])?,
-                _ => moment,
+            let instant = Term::new(scalars.cast(term.clone(), SqlType::Instant)?.expr, SqlType::Instant);
+            let mut instant = match digits {
+                Some(0) => scalars.call("date_trunc", [Term::untyped_literal("second"), instant])?,
+                Some(3) => scalars.call("date_trunc", [Term::untyped_literal("millisecond"), instant])?,
+                _ => instant,
             };
-            moment.style.has_nanos = !matches!(digits, Some(0 | 3));
-            moment.style.is_bare = true;
-            moment
+            instant.style.has_nanos = !matches!(digits, Some(0 | 3));
+            instant.style.omits_offset = true;
+            instant
         }
         _ => return Ok(None),
     };

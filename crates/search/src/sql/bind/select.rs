@@ -1,12 +1,12 @@
 //! One `SELECT`, clause by clause.
 
-use super::stage::Stage;
+use super::stage::ClauseInput;
 use super::window::order_key;
-use super::{Attribute, Binder, Relation, check_distinct, find, simple_name, table_name};
+use super::{Attribute, Binder, Relation, check_distinct, find_attribute, simple_name, table_name};
 use crate::sql::plan;
 use crate::sql::refusal::{SEE_MANUAL, refuse, unsupported};
-use crate::sql::scalar::undo_reading;
-use crate::sql::term::{Form, Kind, Term};
+use crate::sql::scalar::undo_local_cast;
+use crate::sql::term::{OutputForm, SqlType, Term};
 use datafusion::common::Result;
 use datafusion::functions_aggregate::expr_fn::first_value;
 use datafusion::functions_window::rank::rank_udwf;
@@ -19,198 +19,207 @@ use std::mem::take;
 
 /// The clauses that follow a `SELECT` or a set operation.
 #[derive(Default)]
-pub(super) struct Tail<'s> {
+pub(super) struct QueryTail<'s> {
     pub(super) order: &'s [ast::OrderByExpr],
     pub(super) skip: usize,
     pub(super) fetch: Option<usize>,
-    pub(super) has_ties: bool,
+    pub(super) with_ties: bool,
 }
 
 impl Binder<'_> {
-    pub(super) fn select(&mut self, select: &Select, tail: &Tail<'_>) -> Result<Relation> {
-        check(select)?;
-        let Relation { plan, attributes } = self.sources(&select.from)?;
-        self.scoped(attributes, |binder| binder.clauses(select, Stage::new(plan), tail))
+    pub(super) fn bind_select(&mut self, select: &Select, tail: &QueryTail<'_>) -> Result<Relation> {
+        check_supported_clauses(select)?;
+        let Relation { plan, attributes } = self.bind_from(&select.from)?;
+        self.with_scope(attributes, |binder| binder.bind_clauses(select, ClauseInput::new(plan), tail))
     }
 
-    fn clauses(&mut self, select: &Select, mut stage: Stage, tail: &Tail<'_>) -> Result<Relation> {
+    fn bind_clauses(&mut self, select: &Select, mut stage: ClauseInput, tail: &QueryTail<'_>) -> Result<Relation> {
         check_distinct(select.named_window.iter().map(|ast::NamedWindowDefinition(name, _)| name))?;
         self.scope.windows.clone_from(&select.named_window);
-        if let Some(condition) = self.row_condition(select.selection.as_ref())? {
-            self.filter(&mut stage, condition)?;
+        if let Some(condition) = self.bind_filter_clause(select.selection.as_ref())? {
+            self.apply_filter(&mut stage, condition)?;
         }
-        let all = [SelectItem::Wildcard(WildcardAdditionalOptions::default())];
-        let items = if select.flavor == ast::SelectFlavor::FromFirstNoSelect { &all[..] } else { &select.projection };
-        let mut items = items.iter().map(|item| self.items(item)).collect::<Result<Vec<_>>>()?.concat();
+        let wildcard = [SelectItem::Wildcard(WildcardAdditionalOptions::default())];
+        let items =
+            if select.flavor == ast::SelectFlavor::FromFirstNoSelect { &wildcard[..] } else { &select.projection };
+        let mut items = items.iter().map(|item| self.bind_select_item(item)).collect::<Result<Vec<_>>>()?.concat();
         self.scope.aliases.clone_from(&items);
-        let having = self.row_condition(select.having.as_ref())?;
-        let qualify = self.row_condition(select.qualify.as_ref())?;
-        if let Some(grouping) = self.grouping(&select.group_by, &items, having.is_some())? {
-            self.scope.shadowing = items.iter().filter(|one| self.drops(&grouping, &one.name)).cloned().collect();
+        let having = self.bind_filter_clause(select.having.as_ref())?;
+        let qualify = self.bind_filter_clause(select.qualify.as_ref())?;
+        if let Some(grouping) = self.bind_group_by(&select.group_by, &items, having.is_some())? {
+            self.scope.shadowing_aliases =
+                items.iter().filter(|item| self.is_ungrouped(&grouping, &item.name)).cloned().collect();
         }
-        let mut order = self.order_by(tail, &items)?;
-        self.scope.shadowing.clear();
-        let (first_by, is_distinct) = match &select.distinct {
+        let mut order = self.bind_order_by(tail, &items)?;
+        self.scope.shadowing_aliases.clear();
+        let (distinct_on, is_distinct) = match &select.distinct {
             Some(Distinct::On(keys)) => (&keys[..], false),
             Some(Distinct::Distinct) => (&[][..], true),
             Some(Distinct::All) | None => (&[][..], false),
         };
-        let first_by = first_by.iter().map(|key| self.item_or_expr(key, &items).and_then(|key| self.scalars.key(key)));
-        let mut first_by = first_by.map(|key| Ok(key?.expr)).collect::<Result<Vec<_>>>()?;
-        if let Some(mut grouping) = self.grouping(&select.group_by, &items, having.is_some())? {
-            let selected = items.iter().map(|one| &one.term.expr).chain(order.iter().map(|one| &one.expr));
-            self.add_dependents(&mut grouping, selected.chain(&first_by).chain(&having).chain(&qualify))?;
-            stage = self.group(stage, &grouping)?;
+        let distinct_on = distinct_on
+            .iter()
+            .map(|key| self.bind_item_or_expr(key, &items).and_then(|key| self.scalars.equality_key(key)));
+        let mut distinct_on = distinct_on.map(|key| Ok(key?.expr)).collect::<Result<Vec<_>>>()?;
+        if let Some(mut grouping) = self.bind_group_by(&select.group_by, &items, having.is_some())? {
+            let selected = items.iter().map(|item| &item.term.expr).chain(order.iter().map(|item| &item.expr));
+            self.add_dependent_fields(&mut grouping, selected.chain(&distinct_on).chain(&having).chain(&qualify))?;
+            stage = self.plan_grouping(stage, &grouping)?;
         }
-        having.map_or(Ok(()), |having| self.filter(&mut stage, having))?;
+        having.map_or(Ok(()), |having| self.apply_filter(&mut stage, having))?;
         stage.allows_windows = true;
-        stage.lists = Some(Vec::new());
+        stage.unnest_lists = Some(Vec::new());
         let mut qualify = Vec::from_iter(qualify);
         for item in &mut items {
-            item.term.expr = self.provide(&mut stage, take(&mut item.term.expr))?;
+            item.term.expr = self.resolve_pending(&mut stage, take(&mut item.term.expr))?;
         }
 
-        for expr in order.iter_mut().map(|one| &mut one.expr).chain(&mut first_by).chain(&mut qualify) {
-            *expr = self.provide(&mut stage, take(expr))?;
+        for expr in order.iter_mut().map(|item| &mut item.expr).chain(&mut distinct_on).chain(&mut qualify) {
+            *expr = self.resolve_pending(&mut stage, take(expr))?;
         }
-        if let Some(lists) = stage.lists.as_mut().filter(|lists| !lists.is_empty()) {
-            if !first_by.is_empty() {
+        if let Some(lists) = stage.unnest_lists.as_mut().filter(|lists| !lists.is_empty()) {
+            if !distinct_on.is_empty() {
                 refuse!("DISTINCT ON does not go with a function that gives rows: put it into a subquery");
             }
             // PostgreSQL sorts before it makes the rows, so the elements of a list stay in their order.
-            let is_sorted = !order.is_empty() && !is_distinct && !tail.has_ties;
+            let is_sorted = !order.is_empty() && !is_distinct && !tail.with_ties;
             for (list, name) in lists.clone().into_iter().filter(|_| is_sorted) {
-                let places = self.scalars.call("places of", [Term::new(list, Kind::Texts)])?;
+                let positions = self.scalars.call("places of", [Term::new(list, SqlType::Texts)])?;
                 let name = format!("{name} place");
                 order.push(ident(&name).sort(true, false));
-                lists.push((places.expr, name));
+                lists.push((positions.expr, name));
             }
         }
         stage.unnest()?;
         let mut plan = plan::filter(stage.plan, qualify)?;
-        if !first_by.is_empty() {
-            plan = self.first_rows(plan, first_by, &order)?;
+        if !distinct_on.is_empty() {
+            plan = self.plan_distinct_on(plan, distinct_on, &order)?;
         } else if is_distinct {
-            plan = self.without_duplicates(plan, &mut items, &mut order)?;
+            plan = self.remove_duplicates(plan, &mut items, &mut order)?;
         }
         // The outermost query returns instants instead of local times, except on the PostgreSQL port.
-        if self.enclosing.len() == 1 && self.depth == 1 && self.environment.session.is_none() {
-            items.iter_mut().for_each(|item| item.term = undo_reading(item.term.clone()));
+        if self.outer_scopes.len() == 1 && self.depth == 1 && self.environment.port_session.is_none() {
+            items.iter_mut().for_each(|item| item.term = undo_local_cast(item.term.clone()));
         }
-        self.finish(plan, items, order, tail)
+        self.sort_limit_project(plan, items, order, tail)
     }
 
-    fn row_condition(&mut self, sql: Option<&Sql>) -> Result<Option<Expr>> {
+    fn bind_filter_clause(&mut self, sql: Option<&Sql>) -> Result<Option<Expr>> {
         self.scope.is_in_where = true;
-        let condition = sql.map(|sql| self.condition(sql)).transpose();
+        let condition = sql.map(|sql| self.bind_condition(sql)).transpose();
         self.scope.is_in_where = false;
         condition
     }
 
-    fn items(&mut self, item: &SelectItem) -> Result<Vec<Attribute>> {
+    fn bind_select_item(&mut self, item: &SelectItem) -> Result<Vec<Attribute>> {
         match item {
-            SelectItem::ExprWithAlias { expr, alias } => Ok(vec![Attribute::new(&alias.value, self.expr(expr)?)]),
+            SelectItem::ExprWithAlias { expr, alias } => Ok(vec![Attribute::new(&alias.value, self.bind_expr(expr)?)]),
             SelectItem::UnnamedExpr(expr) => {
-                let text = (!matches!(expr, Sql::Identifier(_) | Sql::CompoundIdentifier(_))).then(|| expr.to_string());
-                let term = self.expr(expr)?;
-                let source = self.scope.attributes.iter().rfind(|one| one.term.expr == term.expr);
-                let origin = source.and_then(|one| one.selected().origin);
-                Ok(vec![Attribute { text, origin, ..Attribute::new(implied_name(expr), term) }])
+                let expr_text =
+                    (!matches!(expr, Sql::Identifier(_) | Sql::CompoundIdentifier(_))).then(|| expr.to_string());
+                let term = self.bind_expr(expr)?;
+                let source = self.scope.attributes.iter().rfind(|attribute| attribute.term.expr == term.expr);
+                let origin_table = source.and_then(|attribute| attribute.to_output().origin_table);
+                Ok(vec![Attribute { expr_text, origin_table, ..Attribute::new(implied_name(expr), term) }])
             }
-            SelectItem::Wildcard(options) => self.wildcard(None, options),
+            SelectItem::Wildcard(options) => self.bind_wildcard(None, options),
             SelectItem::QualifiedWildcard(Qualifier::ObjectName(table), options) => {
-                self.wildcard(Some(table_name(table)?), options)
+                self.bind_wildcard(Some(table_name(table)?), options)
             }
             _ => Err(unsupported(item, SEE_MANUAL)),
         }
     }
 
-    fn wildcard(&mut self, table: Option<&str>, options: &WildcardAdditionalOptions) -> Result<Vec<Attribute>> {
+    fn bind_wildcard(&mut self, table: Option<&str>, options: &WildcardAdditionalOptions) -> Result<Vec<Attribute>> {
         #[rustfmt::skip]
         let WildcardAdditionalOptions {
             wildcard_token: _, opt_exclude, opt_except, opt_replace, opt_ilike: None, opt_rename: None, opt_alias: None,
         } = options else {
             return Err(unsupported(options, "name the columns"));
         };
-        let all = self.scope.attributes.iter().filter(|one| one.is_in(table));
-        let mut all: Vec<_> = all.map(Attribute::selected).collect();
-        if all.is_empty() {
+        let columns = self.scope.attributes.iter().filter(|column| column.is_visible_in(table));
+        let mut columns: Vec<_> = columns.map(Attribute::to_output).collect();
+        if columns.is_empty() {
             refuse!("* needs its table in FROM");
         }
-        let mut left_out = match opt_exclude {
+        let mut excluded = match opt_exclude {
             Some(ExcludeSelectItem::Single(name)) => vec![simple_name(name)?],
             Some(ExcludeSelectItem::Multiple(names)) => names.iter().map(simple_name).collect::<Result<_>>()?,
             None => Vec::new(),
         };
         if let Some(ExceptSelectItem { first_element, additional_elements }) = opt_except {
-            left_out.extend(additional_elements.iter().chain([first_element]).map(|one| &*one.value));
+            excluded.extend(additional_elements.iter().chain([first_element]).map(|column| &*column.value));
         }
-        left_out.iter().try_for_each(|name| self.column(table, name).map(drop))?;
-        all.retain(|one| !left_out.contains(&one.name.as_str()));
-        for new in opt_replace.iter().flat_map(|ReplaceSelectItem { items }| items) {
-            let ReplaceSelectElement { expr, column_name, as_keyword: _ } = &**new;
-            let term = self.column(table, &column_name.value).and(self.expr(expr))?;
-            all.iter_mut().filter(|one| one.name == column_name.value).for_each(|one| one.term = term.clone());
+        excluded.iter().try_for_each(|name| self.resolve_column(table, name).map(drop))?;
+        columns.retain(|column| !excluded.contains(&column.name.as_str()));
+        for replacement in opt_replace.iter().flat_map(|ReplaceSelectItem { items }| items) {
+            let ReplaceSelectElement { expr, column_name, as_keyword: _ } = &**replacement;
+            let term = self.resolve_column(table, &column_name.value).and(self.bind_expr(expr))?;
+            columns
+                .iter_mut()
+                .filter(|column| column.name == column_name.value)
+                .for_each(|column| column.term = term.clone());
         }
-        Ok(all)
+        Ok(columns)
     }
 
     /// Binds the position or the name of a column of the result, or else an expression.
-    pub(super) fn item_or_expr(&mut self, sql: &Sql, items: &[Attribute]) -> Result<Term> {
+    pub(super) fn bind_item_or_expr(&mut self, sql: &Sql, items: &[Attribute]) -> Result<Term> {
         let item = match sql {
-            Sql::Nested(inner) => return self.item_or_expr(inner, items),
-            Sql::Identifier(name) => find(items, None, &name.value)?,
+            Sql::Nested(inner) => return self.bind_item_or_expr(inner, items),
+            Sql::Identifier(name) => find_attribute(items, None, &name.value)?,
             Sql::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), span: _ }) => {
                 let item = digits.parse::<usize>().ok().and_then(|position| items.get(position.checked_sub(1)?));
                 Some(item.ok_or_else(|| unsupported(digits, "the result has no column at this position"))?)
             }
             _ => None,
         };
-        item.map_or_else(|| self.expr(sql), |item| Ok(item.term.clone()))
+        item.map_or_else(|| self.bind_expr(sql), |item| Ok(item.term.clone()))
     }
 
-    pub(super) fn order_by(&mut self, tail: &Tail<'_>, items: &[Attribute]) -> Result<Vec<SortExpr>> {
+    pub(super) fn bind_order_by(&mut self, tail: &QueryTail<'_>, items: &[Attribute]) -> Result<Vec<SortExpr>> {
         let sort = |key| {
             let (sql, options) = order_key(key)?;
-            let term = self.item_or_expr(sql, items)?;
-            let is_column = |name| items.iter().chain(&self.scope.attributes).any(|one| one.name == name);
+            let term = self.bind_item_or_expr(sql, items)?;
+            let is_column = |name| items.iter().chain(&self.scope.attributes).any(|attribute| attribute.name == name);
             if matches!(sql, Sql::Value(_))
-                && term.style.form != Form::Parameter
+                && term.style.form != OutputForm::Parameter
                 && term.as_text().is_some_and(is_column)
                 && items.iter().all(|item| item.term.expr != term.expr)
                 && !self.scalars.is_legacy()
             {
                 refuse!("ORDER BY {sql} is a constant, and sorts nothing: write the column without single quotes");
             }
-            self.sorted(term, options)
+            self.to_sort_expr(term, options)
         };
         tail.order.iter().map(sort).collect()
     }
 
     /// Plans `DISTINCT ON` as an aggregation, which holds one row per group in memory, where a sort would hold all
     /// rows. If rows tie, every column comes from the first of them.
-    fn first_rows(&self, plan: LogicalPlan, mut keys: Vec<Expr>, order: &[SortExpr]) -> Result<LogicalPlan> {
-        let mut order: Vec<SortExpr> = order.iter().filter(|one| !keys.contains(&one.expr)).cloned().collect();
-        let computed = keys.iter_mut().chain(order.iter_mut().map(|one| &mut one.expr));
-        let definitions: Vec<Expr> = computed.map(|one| self.rename(one, "")).collect();
+    fn plan_distinct_on(&self, plan: LogicalPlan, mut keys: Vec<Expr>, order: &[SortExpr]) -> Result<LogicalPlan> {
+        let mut order: Vec<SortExpr> = order.iter().filter(|key| !keys.contains(&key.expr)).cloned().collect();
+        let computed = keys.iter_mut().chain(order.iter_mut().map(|key| &mut key.expr));
+        let definitions: Vec<Expr> = computed.map(|key| self.alias_as_column(key, "")).collect();
         let names = plan.schema().field_names();
-        let firsts = names.iter().map(|name| first_value(ident(name), order.clone()).alias(name));
-        plan::aggregate(plan::extend(plan, definitions)?, keys, firsts.collect())
+        let first_values = names.iter().map(|name| first_value(ident(name), order.clone()).alias(name));
+        plan::aggregate(plan::extend(plan, definitions)?, keys, first_values.collect())
     }
 
-    pub(super) fn without_duplicates(
+    pub(super) fn remove_duplicates(
         &self,
         plan: LogicalPlan,
         items: &mut [Attribute],
         order: &mut [SortExpr],
     ) -> Result<LogicalPlan> {
-        let (plan, columns) = self.distinct(plan, items.iter().map(|one| one.term.clone()).collect(), Vec::new())?;
-        let mut stage = Stage::new(plan);
+        let (plan, columns) =
+            self.plan_distinct(plan, items.iter().map(|attribute| attribute.term.clone()).collect(), Vec::new())?;
+        let mut stage = ClauseInput::new(plan);
         for (item, column) in items.iter_mut().zip(columns) {
             stage.computed.push((std::mem::replace(&mut item.term.expr, column.clone()), column));
         }
         for key in order {
-            let Ok(expr) = self.provide(&mut stage, take(&mut key.expr)) else {
+            let Ok(expr) = self.resolve_pending(&mut stage, take(&mut key.expr)) else {
                 refuse!("with SELECT DISTINCT, ORDER BY takes only what is selected")
             };
             key.expr = expr;
@@ -219,16 +228,16 @@ impl Binder<'_> {
     }
 
     /// Sorts and limits the rows, and computes the result.
-    pub(super) fn finish(
+    pub(super) fn sort_limit_project(
         &self,
         mut plan: LogicalPlan,
         items: Vec<Attribute>,
         order: Vec<SortExpr>,
-        tail: &Tail<'_>,
+        tail: &QueryTail<'_>,
     ) -> Result<Relation> {
-        let Tail { skip, mut fetch, has_ties, order: _ } = *tail;
-        if let Some(count) = fetch.take_if(|count| has_ties && *count > 0) {
-            let (ranked, rank) = plan::number(plan, rank_udwf(), (Vec::new(), order.clone()), &self.names)?;
+        let QueryTail { skip, mut fetch, with_ties, order: _ } = *tail;
+        if let Some(count) = fetch.take_if(|count| with_ties && *count > 0) {
+            let (ranked, rank) = plan::number_rows(plan, rank_udwf(), (Vec::new(), order.clone()), &self.names)?;
             plan = plan::filter(ranked, [rank.lt_eq(lit((skip + count) as u64))])?;
         }
         if fetch == Some(0) {
@@ -268,8 +277,8 @@ fn implied_name(sql: &Sql) -> &str {
     }
 }
 
-/// Refuses the clauses that [`Binder::clauses`] does not read. Hints are comments.
-fn check(select: &Select) -> Result<()> {
+/// Refuses the clauses that [`Binder::bind_clauses`] does not read. Hints are comments.
+fn check_supported_clauses(select: &Select) -> Result<()> {
     #[rustfmt::skip]
     let Select {
         select_token: _, optimizer_hints: _, top_before_distinct: _, window_before_qualify: _, flavor: _, distinct: _,

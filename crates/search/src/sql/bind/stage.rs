@@ -1,10 +1,10 @@
 //! Adds the operators that the expressions of a clause need: joins for subqueries, and windows.
 
-use super::{Binder, Pending, ungrouped};
+use super::{Binder, PendingColumn, ungrouped_error};
 use crate::sql::decorrelate::{decorrelate, decorrelate_exists};
 use crate::sql::plan;
 use crate::sql::refusal::refuse;
-use crate::sql::term::{Kind, Term, case};
+use crate::sql::term::{SqlType, Term, case};
 use datafusion::common::tree_node::{Transformed, TreeNode as _, TreeNodeRecursion};
 use datafusion::common::{JoinType, Result};
 use datafusion::functions_aggregate::expr_fn::{count, min};
@@ -14,7 +14,7 @@ use std::mem::take;
 
 /// The rows on which a clause works.
 #[derive(Clone)]
-pub(super) struct Stage {
+pub(super) struct ClauseInput {
     pub(super) plan: LogicalPlan,
     /// The plan before any pending columns were added. Correlated subqueries take their domain from it.
     base: LogicalPlan,
@@ -22,17 +22,17 @@ pub(super) struct Stage {
     pub(super) computed: Vec<(Expr, Expr)>,
     pub(super) allows_windows: bool,
     /// The lists to unnest, each with the name of its column. `None` in clauses that allow no set-returning function.
-    pub(super) lists: Option<Vec<(Expr, String)>>,
+    pub(super) unnest_lists: Option<Vec<(Expr, String)>>,
 }
 
-impl Stage {
+impl ClauseInput {
     pub(super) fn new(plan: LogicalPlan) -> Self {
-        Self { base: plan.clone(), plan, computed: Vec::new(), allows_windows: false, lists: None }
+        Self { base: plan.clone(), plan, computed: Vec::new(), allows_windows: false, unnest_lists: None }
     }
 
     /// Repeats each row for the elements of its lists, which advance together.
     pub(super) fn unnest(&mut self) -> Result<()> {
-        let Some(lists) = self.lists.take().filter(|lists| !lists.is_empty()) else { return Ok(()) };
+        let Some(lists) = self.unnest_lists.take().filter(|lists| !lists.is_empty()) else { return Ok(()) };
         let names: Vec<String> = lists.iter().map(|(_, name)| name.clone()).collect();
         let extended = plan::extend(take(&mut self.plan), lists.into_iter().map(|(list, name)| list.alias(name)))?;
         self.plan = plan::unnest(extended, &names)?;
@@ -42,67 +42,74 @@ impl Stage {
 
 impl Binder<'_> {
     /// Rewrites an expression over the columns of the input, and adds operators for the pending columns that it uses.
-    pub(super) fn provide(&self, stage: &mut Stage, expr: Expr) -> Result<Expr> {
-        self.provide_beside(stage, expr, &LogicalPlan::default())
+    pub(super) fn resolve_pending(&self, input: &mut ClauseInput, expr: Expr) -> Result<Expr> {
+        self.resolve_pending_with(input, expr, &LogicalPlan::default())
     }
 
-    pub(super) fn provide_beside(&self, stage: &mut Stage, expr: Expr, other: &LogicalPlan) -> Result<Expr> {
-        let provided = expr.transform_down(|part| {
-            let known = stage.computed.iter().find(|(known, _)| *known == part);
-            let value = match (known, &part) {
+    pub(super) fn resolve_pending_with(
+        &self,
+        input: &mut ClauseInput,
+        expr: Expr,
+        other: &LogicalPlan,
+    ) -> Result<Expr> {
+        let resolved = expr.transform_down(|part| {
+            let computed = input.computed.iter().find(|(computed, _)| *computed == part);
+            let value = match (computed, &part) {
                 (Some((_, value)), _) => value.clone(),
-                (_, Expr::Column(one)) if !plan::has(&stage.plan, &one.name) && !plan::has(other, &one.name) => {
-                    let value = self.add(stage, &one.name)?;
-                    stage.computed.push((part, value.clone()));
+                (_, Expr::Column(column))
+                    if !plan::has_column(&input.plan, &column.name) && !plan::has_column(other, &column.name) =>
+                {
+                    let value = self.add_pending_column(input, &column.name)?;
+                    input.computed.push((part, value.clone()));
                     value
                 }
                 _ => return Ok(Transformed::no(part)),
             };
             Ok(Transformed::new(value, true, TreeNodeRecursion::Jump))
         });
-        Ok(provided?.data)
+        Ok(resolved?.data)
     }
 
-    fn add(&self, stage: &mut Stage, pending: &str) -> Result<Expr> {
+    fn add_pending_column(&self, input: &mut ClauseInput, pending: &str) -> Result<Expr> {
         // Both sides of a join may compute the same subquery.
         let name = &self.names.fresh("");
-        match self.scope.pending.get(pending).cloned().ok_or_else(|| ungrouped(pending))? {
-            Pending::Aggregate(_) | Pending::Grouping(_) => {
+        match self.scope.pending.get(pending).cloned().ok_or_else(|| ungrouped_error(pending))? {
+            PendingColumn::Aggregate(_) | PendingColumn::Grouping(_) => {
                 refuse!("an aggregate cannot be in WHERE, ON, GROUP BY or another aggregate: use HAVING or a subquery")
             }
-            Pending::Window(_) if !stage.allows_windows => {
+            PendingColumn::Window(_) if !input.allows_windows => {
                 refuse!(
                     "a window function cannot be in WHERE, HAVING, an aggregate or a window: move it into a subquery"
                 )
             }
-            Pending::Window(call) => return self.add_windows(stage, &call).map(|()| ident(pending)),
-            Pending::Rows(list) => {
-                let Some(mut lists) = stage.lists.take() else {
+            PendingColumn::Window(call) => return self.add_windows(input, &call).map(|()| ident(pending)),
+            PendingColumn::Unnest(list) => {
+                let Some(mut lists) = input.unnest_lists.take() else {
                     refuse!("a function that gives rows cannot be here: write FROM calls, unnest(tags) AS tag")
                 };
-                lists.push((self.provide(stage, list)?, name.clone()));
-                stage.lists = Some(lists);
+                lists.push((self.resolve_pending(input, list)?, name.clone()));
+                input.unnest_lists = Some(lists);
             }
-            Pending::Exists(subquery, condition) => {
-                let lists = stage.lists.take();
-                let condition = condition.map(|one| self.provide_beside(stage, one, &subquery)).transpose()?;
-                stage.lists = lists;
-                let unnest = if condition.is_none() { decorrelate_exists } else { decorrelate };
-                let (subquery, keys) = unnest(subquery, &stage.base, &self.names)?;
-                let kept = plan::columns(&stage.plan);
-                let joined = mark(take(&mut stage.plan), subquery, keys.into_iter().chain(condition).collect())?;
-                stage.plan = plan::project(joined, kept.into_iter().chain([ident("mark").alias(name)]))?;
+            PendingColumn::Exists(subquery, condition) => {
+                let lists = input.unnest_lists.take();
+                let condition = condition.map(|expr| self.resolve_pending_with(input, expr, &subquery)).transpose()?;
+                input.unnest_lists = lists;
+                let decorrelate_fn = if condition.is_none() { decorrelate_exists } else { decorrelate };
+                let (subquery, keys) = decorrelate_fn(subquery, &input.base, &self.names)?;
+                let columns = plan::columns(&input.plan);
+                let joined = mark_join(take(&mut input.plan), subquery, keys.into_iter().chain(condition).collect())?;
+                input.plan = plan::project(joined, columns.into_iter().chain([ident("mark").alias(name)]))?;
             }
-            Pending::Single(subquery, column) => {
-                let (subquery, keys) = decorrelate(subquery, &stage.base, &self.names)?;
-                let is_key = |one: &Expr| keys.iter().any(|key| key.exists(|part| Ok(part == one)).unwrap_or(false));
+            PendingColumn::ScalarSubquery(subquery, column) => {
+                let (subquery, keys) = decorrelate(subquery, &input.base, &self.names)?;
+                let is_key = |expr: &Expr| keys.iter().any(|key| key.exists(|part| Ok(part == expr)).unwrap_or(false));
                 let groups = plan::columns(&subquery).into_iter().filter(is_key);
-                let rows = self.names.fresh("");
-                let totals = vec![min(column).alias(name), count(lit(1)).alias(&rows)];
-                let values = plan::aggregate(subquery, groups.collect(), totals)?;
-                stage.plan = plan::join(values, JoinType::Right, take(&mut stage.plan), keys)?;
+                let count_column = self.names.fresh("");
+                let aggregates = vec![min(column).alias(name), count(lit(1)).alias(&count_column)];
+                let values = plan::aggregate(subquery, groups.collect(), aggregates)?;
+                input.plan = plan::join(values, JoinType::Right, take(&mut input.plan), keys)?;
                 // Several rows are an error only where the value is used.
-                let is_single = self.scalars.call("is single", [Term::new(ident(rows), Kind::BigInt)])?;
+                let is_single = self.scalars.call("is single", [Term::new(ident(count_column), SqlType::BigInt)])?;
                 return Ok(case([(is_single.expr, ident(name))], None));
             }
         }
@@ -110,48 +117,53 @@ impl Binder<'_> {
     }
 
     /// Adds all calls with the partition and order of this one together, so that they break ties alike.
-    fn add_windows(&self, stage: &mut Stage, first: &Expr) -> Result<()> {
-        let order = |call: &Expr| match call {
+    fn add_windows(&self, input: &mut ClauseInput, first: &Expr) -> Result<()> {
+        let window_keys = |call: &Expr| match call {
             Expr::WindowFunction(call) => Some((call.params.partition_by.clone(), call.params.order_by.clone())),
             _ => None,
         };
-        stage.allows_windows = false;
-        let lists = stage.lists.take();
+        input.allows_windows = false;
+        let lists = input.unnest_lists.take();
         let calls = self.scope.pending.iter().filter_map(|(name, pending)| match pending {
-            Pending::Window(call) if order(call) == order(first) => Some(self.provide(stage, call.clone().alias(name))),
+            PendingColumn::Window(call) if window_keys(call) == window_keys(first) => {
+                Some(self.resolve_pending(input, call.clone().alias(name)))
+            }
             _ => None,
         });
         let calls = calls.collect::<Result<_>>()?;
-        stage.lists = lists;
-        stage.plan = plan::window(take(&mut stage.plan), calls, &self.names)?;
-        stage.allows_windows = true;
+        input.unnest_lists = lists;
+        input.plan = plan::window(take(&mut input.plan), calls, &self.names)?;
+        input.allows_windows = true;
         Ok(())
     }
 
     /// Applies the conditions without subqueries first, which narrows the domain of the others.
-    pub(super) fn filter(&self, stage: &mut Stage, condition: Expr) -> Result<()> {
+    pub(super) fn apply_filter(&self, input: &mut ClauseInput, condition: Expr) -> Result<()> {
         // After a grouping, a part of the condition may be a key, and must stay as it is.
         let conditions =
-            if stage.computed.is_empty() { split_conjunction_owned(null_as_false(condition)) } else { vec![condition] };
-        let is_pending = |one: &Expr| one.column_refs().iter().any(|one| self.scope.pending.contains_key(&one.name));
-        let (late, early): (Vec<_>, Vec<_>) = conditions.into_iter().partition(is_pending);
-        let early = early.into_iter().map(|one| self.provide(stage, one)).collect::<Result<Vec<_>>>()?;
-        stage.plan = plan::filter(take(&mut stage.plan), early)?;
-        stage.base = stage.plan.clone();
-        let late = late.into_iter().map(|one| self.provide(stage, one)).collect::<Result<Vec<_>>>()?;
-        stage.plan = plan::filter(take(&mut stage.plan), late)?;
+            if input.computed.is_empty() { split_conjunction_owned(null_as_false(condition)) } else { vec![condition] };
+        let is_pending =
+            |part: &Expr| part.column_refs().iter().any(|part| self.scope.pending.contains_key(&part.name));
+        let (with_subquery, without_subquery): (Vec<_>, Vec<_>) = conditions.into_iter().partition(is_pending);
+        let without_subquery =
+            without_subquery.into_iter().map(|part| self.resolve_pending(input, part)).collect::<Result<Vec<_>>>()?;
+        input.plan = plan::filter(take(&mut input.plan), without_subquery)?;
+        input.base = input.plan.clone();
+        let with_subquery =
+            with_subquery.into_iter().map(|part| self.resolve_pending(input, part)).collect::<Result<Vec<_>>>()?;
+        input.plan = plan::filter(take(&mut input.plan), with_subquery)?;
         Ok(())
     }
 }
 
-/// Adds the column `mark`, which says whether a row has a match in the subquery.
-fn mark(rows: LogicalPlan, partners: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
+/// Adds the column `mark_join`, which says whether a row has a match in the subquery.
+fn mark_join(rows: LogicalPlan, subquery: LogicalPlan, conditions: Vec<Expr>) -> Result<LogicalPlan> {
     if !conditions.is_empty() {
-        return plan::join(rows, JoinType::LeftMark, partners, conditions);
+        return plan::join(rows, JoinType::LeftMark, subquery, conditions);
     }
     // The engine would keep all rows in memory, and look at all pairs.
-    let any = LogicalPlanBuilder::new(partners).limit(0, Some(1))?.build()?;
-    let joined = plan::join(plan::project(any, [lit(true).alias("any")])?, JoinType::Right, rows, None)?;
+    let first_row = LogicalPlanBuilder::new(subquery).limit(0, Some(1))?.build()?;
+    let joined = plan::join(plan::project(first_row, [lit(true).alias("any")])?, JoinType::Right, rows, None)?;
     plan::extend(joined, [ident("any").is_not_null().alias("mark")])
 }
 
@@ -160,9 +172,9 @@ fn null_as_false(condition: Expr) -> Expr {
     let Expr::BinaryExpr(BinaryExpr { left, op: op @ (Operator::And | Operator::Or), right }) = condition else {
         return condition;
     };
-    let null = Term::null(Kind::Bool).expr;
+    let null = Term::null(SqlType::Bool).expr;
     match &*right {
-        Expr::BinaryExpr(both) if (op, both.op) == (Operator::Or, Operator::And) && *both.right == null => *left,
+        Expr::BinaryExpr(inner) if (op, inner.op) == (Operator::Or, Operator::And) && *inner.right == null => *left,
         _ => datafusion::logical_expr::binary_expr(null_as_false(*left), op, null_as_false(*right)),
     }
 }

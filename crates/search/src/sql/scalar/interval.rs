@@ -1,21 +1,22 @@
 //! Intervals. Months, days and time are stored separately, but compare as if a month had 30 days of 24 hours.
 
 use super::kernel::overloads;
-use super::numeric::{Exact, divisor};
-use super::values::{Codec, Interval, Outcome};
+use super::numeric::{NumericValue, check_divisor};
+use super::values::{Interval, ScalarCodec, ScalarResult};
 use datafusion::arrow::array::{ArrayRef, AsArray as _};
 use datafusion::arrow::datatypes::{Decimal256Type, IntervalMonthDayNano, i256};
 use datafusion::common::ScalarValue;
 
-pub(super) const SECOND: i64 = 1_000_000;
-pub(super) const MINUTE: i64 = 60 * SECOND;
-pub(super) const HOUR: i64 = 60 * MINUTE;
-pub(super) const DAY: i64 = 24 * HOUR;
-pub(super) const NO_UNIT: &str = "this type has no such unit: write year, quarter, month, day, hour, minute or second";
-const TOO_LONG: &str = "an interval is out of range";
-const NO_INTERVAL: &str = "a text is no interval: write one as '1 day 2 hours' or '01:30:00'";
+pub(super) const SECOND_US: i64 = 1_000_000;
+pub(super) const MINUTE_US: i64 = 60 * SECOND_US;
+pub(super) const HOUR_US: i64 = 60 * MINUTE_US;
+pub(super) const DAY_US: i64 = 24 * HOUR_US;
+pub(super) const UNKNOWN_UNIT: &str =
+    "this type has no such unit: write year, quarter, month, day, hour, minute or second";
+const INTERVAL_OUT_OF_RANGE: &str = "an interval is out of range";
+const INVALID_INTERVAL: &str = "a text is no interval: write one as '1 day 2 hours' or '01:30:00'";
 /// The bound of each part's length in microseconds, about 70,000 years. Sums of a few then fit into 64 bits.
-const LENGTH_MAX: i64 = 1 << 61;
+const PART_US_MAX: i64 = 1 << 61;
 
 overloads! { _;
     "+"(a: Interval, b: Interval) -> Interval = a.plus(b);
@@ -23,45 +24,47 @@ overloads! { _;
     "-"(a: Interval) -> Interval = a.negated();
     "*"(a: Interval, b: Float) -> Interval = a.scaled(|part| part * b);
     "*"(b: Float, a: Interval) -> Interval = a.scaled(|part| part * b);
-    "/"(a: Interval, b: Float) -> Interval = divisor(b).map(|b| a.scaled(|part| part / b))?;
-    "extract"(part: Text, a: Interval) -> Numeric = a.extract(&unit(part))?;
+    "/"(a: Interval, b: Float) -> Interval = check_divisor(b).map(|b| a.scaled(|part| part / b))?;
+    "extract"(part: Text, a: Interval) -> Numeric = a.extract(&canonical_unit(part))?;
     "in range"(a: Interval) -> Interval = a;
-    "length of"(a: Interval) -> BigInt = a.length();
-    "::"(a: Text) -> Interval = Span::parse(a).ok_or(NO_INTERVAL)?;
-    "::"(a: Interval) -> Text = a.text();
-    "as words"(a: Interval) -> Text = a.words();
+    "length of"(a: Interval) -> BigInt = a.total_micros();
+    "::"(a: Text) -> Interval = IntervalValue::parse(a).ok_or(INVALID_INTERVAL)?;
+    "::"(a: Interval) -> Text = a.to_text();
+    "as words"(a: Interval) -> Text = a.to_words();
 }
 
 #[derive(Clone, Copy, Default)]
-pub(in crate::sql) struct Span {
+pub(in crate::sql) struct IntervalValue {
     pub(in crate::sql) months: i64,
     pub(in crate::sql) days: i64,
     pub(in crate::sql) micros: i64,
 }
 
-impl Codec for Interval {
-    type Argument<'a> = Span;
-    type Result = Span;
-    fn read(array: &ArrayRef, row: usize) -> Span {
-        Span::unpack(array.as_primitive::<Decimal256Type>().value(row))
+impl ScalarCodec for Interval {
+    type Argument<'a> = IntervalValue;
+    type Result = IntervalValue;
+    fn read(array: &ArrayRef, row: usize) -> IntervalValue {
+        IntervalValue::unpack(array.as_primitive::<Decimal256Type>().value(row))
     }
-    fn write(value: Option<Span>) -> Outcome<ScalarValue> {
-        Ok(ScalarValue::Decimal256(value.map(Span::pack).transpose()?, 76, 0))
+    fn write(value: Option<IntervalValue>) -> ScalarResult<ScalarValue> {
+        Ok(ScalarValue::Decimal256(value.map(IntervalValue::pack).transpose()?, 76, 0))
     }
 }
 
-impl Span {
-    pub(super) fn of_micros(micros: i64) -> Self {
+impl IntervalValue {
+    pub(super) fn from_micros(micros: i64) -> Self {
         Self { months: 0, days: 0, micros }
     }
 
     /// Returns one number that the engine can sort and sum: the length, and the months and days as its last digits.
-    fn pack(self) -> Outcome<i256> {
-        let parts = [self.months.saturating_mul(30 * DAY), self.days.saturating_mul(DAY), self.micros];
-        if parts.iter().any(|part| part.saturating_abs() > LENGTH_MAX) {
-            return Err(TOO_LONG);
+    fn pack(self) -> ScalarResult<i256> {
+        let parts = [self.months.saturating_mul(30 * DAY_US), self.days.saturating_mul(DAY_US), self.micros];
+        if parts.iter().any(|part| part.saturating_abs() > PART_US_MAX) {
+            return Err(INTERVAL_OUT_OF_RANGE);
         }
-        Ok([self.length(), self.months, self.days].iter().fold(i256::ZERO, |all, part| (all << 64) + i256::from(*part)))
+        Ok([self.total_micros(), self.months, self.days]
+            .iter()
+            .fold(i256::ZERO, |packed, part| (packed << 64) + i256::from(*part)))
     }
 
     pub(in crate::sql) fn unpack(mut packed: i256) -> Self {
@@ -70,16 +73,16 @@ impl Span {
             packed = (packed - i256::from(part)) >> 64;
             part
         });
-        let micros = packed.as_i128() - (i128::from(months) * 30 + i128::from(days)) * i128::from(DAY);
+        let micros = packed.as_i128() - (i128::from(months) * 30 + i128::from(days)) * i128::from(DAY_US);
         Self { months, days, micros: micros.try_into().unwrap_or(i64::MAX) }
     }
 
-    pub(in crate::sql) fn native(self) -> Option<IntervalMonthDayNano> {
+    pub(in crate::sql) fn to_arrow(self) -> Option<IntervalMonthDayNano> {
         Some(IntervalMonthDayNano::new(self.months as i32, self.days as i32, self.micros.checked_mul(1_000)?))
     }
 
-    pub(in crate::sql) fn length(self) -> i64 {
-        (self.months * 30 + self.days) * DAY + self.micros
+    pub(in crate::sql) fn total_micros(self) -> i64 {
+        (self.months * 30 + self.days) * DAY_US + self.micros
     }
 
     pub(super) fn negated(self) -> Self {
@@ -96,19 +99,19 @@ impl Span {
 
     /// Scales each part. Fractions of months become days, and those of days become time.
     fn scaled(self, scale: impl Fn(f64) -> f64) -> Self {
-        let six_digits = |number: f64| (number * 1e6).round_ties_even() / 1e6;
+        let round_to_micros = |number: f64| (number * 1e6).round_ties_even() / 1e6;
         let months = scale(self.months as f64);
         let days = scale(self.days as f64);
-        let more_days = six_digits(months.fract() * 30.0);
-        let seconds = six_digits((days.fract() + more_days - more_days.trunc()) * 86_400.0);
+        let carried_days = round_to_micros(months.fract() * 30.0);
+        let seconds = round_to_micros((days.fract() + carried_days - carried_days.trunc()) * 86_400.0);
         Self {
             months: months as i64,
-            days: (days.trunc() + more_days.trunc() + (seconds / 86_400.0).trunc()) as i64,
+            days: (days.trunc() + carried_days.trunc() + (seconds / 86_400.0).trunc()) as i64,
             micros: (scale(self.micros as f64) + seconds % 86_400.0 * 1e6).round_ties_even() as i64,
         }
     }
 
-    pub(super) fn extract(self, unit: &str) -> Outcome<Exact> {
+    pub(super) fn extract(self, unit: &str) -> ScalarResult<NumericValue> {
         let Self { months, days, micros } = self;
         let (units, scale) = match unit {
             "year" => (months / 12, 0),
@@ -116,17 +119,17 @@ impl Span {
             "month" => (months % 12, 0),
             "week" => (days / 7, 0),
             "day" => (days, 0),
-            "hour" => (micros / HOUR, 0),
-            "minute" => (micros % HOUR / MINUTE, 0),
-            "second" => (micros % MINUTE, 6),
-            "millisecond" => (micros % MINUTE, 3),
-            "microsecond" => (micros % MINUTE, 0),
-            "nanosecond" => (micros % MINUTE * 1_000, 0),
+            "hour" => (micros / HOUR_US, 0),
+            "minute" => (micros % HOUR_US / MINUTE_US, 0),
+            "second" => (micros % MINUTE_US, 6),
+            "millisecond" => (micros % MINUTE_US, 3),
+            "microsecond" => (micros % MINUTE_US, 0),
+            "nanosecond" => (micros % MINUTE_US * 1_000, 0),
             // A year has 365.25 days here.
-            "epoch" => (self.length() + months / 12 * (5 * DAY + 6 * HOUR), 6),
-            _ => return Err(NO_UNIT),
+            "epoch" => (self.total_micros() + months / 12 * (5 * DAY_US + 6 * HOUR_US), 6),
+            _ => return Err(UNKNOWN_UNIT),
         };
-        Ok(Exact::scaled(units, scale))
+        Ok(NumericValue::from_units(units, scale))
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -141,10 +144,10 @@ impl Span {
             let (name, after) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
             rest = after.trim_start_matches([' ', ',']);
             sum = sum.plus(match name {
-                "" if number.contains(':') => Self::of_micros(parse_clock(number)?),
-                "" if rest.contains(':') => Self::of_unit(number.parse().ok()?, "day")?,
-                "" if rest.is_empty() => Self::of_unit(number.parse().ok()?, "second")?,
-                _ => Self::of_unit(number.parse().ok()?, &unit(name))?,
+                "" if number.contains(':') => Self::from_micros(parse_clock(number)?),
+                "" if rest.contains(':') => Self::from_unit(number.parse().ok()?, "day")?,
+                "" if rest.is_empty() => Self::from_unit(number.parse().ok()?, "second")?,
+                _ => Self::from_unit(number.parse().ok()?, &canonical_unit(name))?,
             });
             sum.pack().ok()?;
             if rest.is_empty() {
@@ -153,21 +156,21 @@ impl Span {
         }
     }
 
-    fn of_unit(count: f64, unit: &str) -> Option<Self> {
+    fn from_unit(count: f64, unit: &str) -> Option<Self> {
         let years = |years: f64| Self { months: (count * years * 12.0).round_ties_even() as i64, ..Self::default() };
-        let one = match unit {
+        let single_unit = match unit {
             "century" => return Some(years(100.0)),
             "decade" => return Some(years(10.0)),
             "year" => return Some(years(1.0)),
             "month" => Self { months: 1, ..Self::default() },
             "week" => Self { days: 7, ..Self::default() },
             "day" => Self { days: 1, ..Self::default() },
-            _ => Self::of_micros(micros_of(unit)?),
+            _ => Self::from_micros(unit_micros(unit)?),
         };
-        Some(one.scaled(|part| part * count))
+        Some(single_unit.scaled(|part| part * count))
     }
 
-    fn text(self) -> String {
+    fn to_text(self) -> String {
         let mut parts = Vec::new();
         let mut follows_minus = false;
         for (count, name) in [(self.months / 12, "year"), (self.months % 12, "mon"), (self.days, "day")] {
@@ -179,29 +182,30 @@ impl Span {
         }
         if self.micros != 0 || parts.is_empty() {
             let plus = if follows_minus { "+" } else { "" };
-            parts.push(format!("{}{}", if self.micros < 0 { "-" } else { plus }, clock_text(self.micros.abs())));
+            parts.push(format!("{}{}", if self.micros < 0 { "-" } else { plus }, format_clock(self.micros.abs())));
         }
         parts.join(" ")
     }
 
     /// Formats the interval as results of the HTTP API show it, such as `1 days 2 hours`.
-    pub(super) fn words(self) -> String {
+    pub(super) fn to_words(self) -> String {
         let Self { months, days, micros } = self;
-        let counts = [(months, "mons"), (days, "days"), (micros / HOUR, "hours"), (micros % HOUR / MINUTE, "mins")];
+        let counts =
+            [(months, "mons"), (days, "days"), (micros / HOUR_US, "hours"), (micros % HOUR_US / MINUTE_US, "mins")];
         let counts = counts.iter().filter(|(count, _)| *count != 0);
         let mut parts: Vec<String> = counts.map(|(count, name)| format!("{count} {name}")).collect();
-        if micros % MINUTE != 0 {
-            parts.push(format!("{:.9} secs", (micros % MINUTE) as f64 / 1e6));
+        if micros % MINUTE_US != 0 {
+            parts.push(format!("{:.9} secs", (micros % MINUTE_US) as f64 / 1e6));
         }
         if parts.is_empty() { "0 secs".into() } else { parts.join(" ") }
     }
 }
 
 /// Returns the canonical name of a unit: singular, in lower case and not abbreviated.
-pub(super) fn unit(name: &str) -> String {
+pub(super) fn canonical_unit(name: &str) -> String {
     let name = name.to_ascii_lowercase();
     let singular = if name.len() > 2 { name.strip_suffix('s').unwrap_or(&name) } else { &name };
-    let usual = match singular {
+    let canonical = match singular {
         "centurie" => "century",
         "y" | "yr" => "year",
         "qtr" => "quarter",
@@ -215,12 +219,13 @@ pub(super) fn unit(name: &str) -> String {
         "us" | "usec" => "microsecond",
         other => other,
     };
-    usual.to_owned()
+    canonical.to_owned()
 }
 
 /// Returns the length of a unit that is shorter than a day.
-pub(super) fn micros_of(unit: &str) -> Option<i64> {
-    let units = [("hour", HOUR), ("minute", MINUTE), ("second", SECOND), ("millisecond", 1_000), ("microsecond", 1)];
+pub(super) fn unit_micros(unit: &str) -> Option<i64> {
+    let units =
+        [("hour", HOUR_US), ("minute", MINUTE_US), ("second", SECOND_US), ("millisecond", 1_000), ("microsecond", 1)];
     units.iter().find(|(name, _)| *name == unit).map(|(_, micros)| *micros)
 }
 
@@ -232,14 +237,14 @@ pub(super) fn parse_clock(text: &str) -> Option<i64> {
     let minutes: u8 = parts.next()?.parse().ok()?;
     let seconds: f64 = parts.next().unwrap_or("0").parse().ok()?;
     let rest = (minutes < 60 && (0.0..=60.0).contains(&seconds))
-        .then(|| i64::from(minutes) * MINUTE + (seconds * 1e6).round_ties_even() as i64)?;
-    Some(sign * i64::from(hours).checked_mul(HOUR)?.checked_add(rest)?)
+        .then(|| i64::from(minutes) * MINUTE_US + (seconds * 1e6).round_ties_even() as i64)?;
+    Some(sign * i64::from(hours).checked_mul(HOUR_US)?.checked_add(rest)?)
 }
 
-pub(super) fn clock_text(micros: i64) -> String {
-    let hours = micros / HOUR;
-    let minutes = micros % HOUR / MINUTE;
-    let seconds = micros % MINUTE / SECOND;
-    let text = format!("{hours:02}:{minutes:02}:{seconds:02}.{:06}", micros % SECOND);
+pub(super) fn format_clock(micros: i64) -> String {
+    let hours = micros / HOUR_US;
+    let minutes = micros % HOUR_US / MINUTE_US;
+    let seconds = micros % MINUTE_US / SECOND_US;
+    let text = format!("{hours:02}:{minutes:02}:{seconds:02}.{:06}", micros % SECOND_US);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }

@@ -1,61 +1,64 @@
 //! The members of lists and maps, with the operators of `jsonb`.
 
 use super::kernel::overloads;
-use super::values::{Elements, Outcome};
+use super::values::{ArrayElements, ScalarResult};
 use serde_json::Value;
 
-const NO_LIST: &str = "a value is not a list: test it with jsonb_typeof(x) = 'array'";
+const NOT_A_LIST: &str = "a value is not a list: test it with jsonb_typeof(x) = 'array'";
 
 overloads! { _;
-    "->"(a: Json, name: Text) -> Json = parse(a)?.get(name).map(print);
-    "->"(a: Json, index: BigInt) -> Json = element(&parse(a)?, index).map(print);
-    "->>"(a: Json, name: Text) -> Text = parse(a)?.get(name).and_then(text);
-    "->>"(a: Json, index: BigInt) -> Text = element(&parse(a)?, index).and_then(text);
-    "member of"(a: Json, name: Text) -> Json = member(&parse(a)?, name).map(print);
-    "?"(a: Json, name: Text) -> Bool = parse(a).map(|a| a.get(name).is_some() || has(&a, &name.into()))?;
-    "@>"(a: Json, b: Json) -> Bool = has(&parse(a)?, &parse(b)?);
-    "<@"(a: Json, b: Json) -> Bool = has(&parse(b)?, &parse(a)?);
-    "jsonb_array_length" | "cardinality"(a: Json) -> Int = parse(a)?.as_array().ok_or(NO_LIST)?.len() as i64;
+    "->"(a: Json, name: Text) -> Json = parse(a)?.get(name).map(to_canonical_json);
+    "->"(a: Json, index: BigInt) -> Json = element_at(&parse(a)?, index).map(to_canonical_json);
+    "->>"(a: Json, name: Text) -> Text = parse(a)?.get(name).and_then(to_text);
+    "->>"(a: Json, index: BigInt) -> Text = element_at(&parse(a)?, index).and_then(to_text);
+    "member of"(a: Json, name: Text) -> Json = subscript(&parse(a)?, name).map(to_canonical_json);
+    "?"(a: Json, name: Text) -> Bool = parse(a).map(|a| a.get(name).is_some() || contains_top_level(&a, &name.into()))?;
+    "@>"(a: Json, b: Json) -> Bool = contains_top_level(&parse(a)?, &parse(b)?);
+    "<@"(a: Json, b: Json) -> Bool = contains_top_level(&parse(b)?, &parse(a)?);
+    "jsonb_array_length" | "cardinality"(a: Json) -> Int = parse(a)?.as_array().ok_or(NOT_A_LIST)?.len() as i64;
     "jsonb_typeof"(a: Json) -> Text = type_name(&parse(a)?).to_owned();
     "jsonb_array_elements_text" | "unnest"(a: Json) -> Texts =
-        parse(a)?.as_array().ok_or(NO_LIST)?.iter().map(text).collect::<Elements>();
+        parse(a)?.as_array().ok_or(NOT_A_LIST)?.iter().map(to_text).collect::<ArrayElements>();
     "jsonb_object_keys"(a: Json) -> Texts =
-        parse(a)?.as_object().ok_or("a value is not a map")?.keys().cloned().map(Some).collect::<Elements>();
-    "as canonical"(a: Text) -> Text = parse(a).map_or_else(|_| a.to_owned(), |a| print(&a));
-    "::"(a: Text) -> Json = print(&parse(a)?);
+        parse(a)?.as_object().ok_or("a value is not a map")?.keys().cloned().map(Some).collect::<ArrayElements>();
+    "as canonical"(a: Text) -> Text = parse(a).map_or_else(|_| a.to_owned(), |a| to_canonical_json(&a));
+    "::"(a: Text) -> Json = to_canonical_json(&parse(a)?);
 }
 
-fn parse(json: &str) -> Outcome<Value> {
+fn parse(json: &str) -> ScalarResult<Value> {
     serde_json::from_str(json).map_err(|_| "a text is not valid JSON: take a member as a text with ->>")
 }
 
-fn element(value: &Value, index: i64) -> Option<&Value> {
-    let all = match value {
+fn element_at(value: &Value, index: i64) -> Option<&Value> {
+    let items = match value {
         Value::Object(_) => return None,
-        Value::Array(all) => all,
+        Value::Array(items) => items,
         single => std::slice::from_ref(single),
     };
-    all.get(usize::try_from(if index < 0 { index + all.len() as i64 } else { index }).ok()?)
+    items.get(usize::try_from(if index < 0 { index + items.len() as i64 } else { index }).ok()?)
 }
 
 /// Unlike `->`, a subscript takes its type from the value.
-fn member<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
-    if value.is_array() { element(value, name.parse().ok()?) } else { value.get(name) }
+fn subscript<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
+    if value.is_array() { element_at(value, name.parse().ok()?) } else { value.get(name) }
 }
 
-fn text(value: &Value) -> Option<String> {
-    (!value.is_null()).then(|| value.as_str().map_or_else(|| print(value), str::to_owned))
+fn to_text(value: &Value) -> Option<String> {
+    (!value.is_null()).then(|| value.as_str().map_or_else(|| to_canonical_json(value), str::to_owned))
 }
 
 /// Writes a value as PostgreSQL does, so that equal values are equal texts.
-fn print(value: &Value) -> String {
+fn to_canonical_json(value: &Value) -> String {
     match value {
-        Value::Array(all) => format!("[{}]", all.iter().map(print).collect::<Vec<_>>().join(", ")),
-        Value::Object(all) => {
-            let mut members: Vec<_> = all.iter().collect();
+        Value::Array(contents) => {
+            format!("[{}]", contents.iter().map(to_canonical_json).collect::<Vec<_>>().join(", "))
+        }
+        Value::Object(contents) => {
+            let mut members: Vec<_> = contents.iter().collect();
             members.sort_by_key(|(name, _)| (name.len(), *name));
-            let member =
-                |(name, value): &(&String, &Value)| format!("{}: {}", Value::from(name.as_str()), print(value));
+            let member = |(name, value): &(&String, &Value)| {
+                format!("{}: {}", Value::from(name.as_str()), to_canonical_json(value))
+            };
             format!("{{{}}}", members.iter().map(member).collect::<Vec<_>>().join(", "))
         }
         Value::Number(number) if number.is_f64() => number.as_f64().unwrap_or_default().to_string(),
@@ -75,19 +78,21 @@ fn type_name(value: &Value) -> &'static str {
 }
 
 /// Implements `@>`. As in PostgreSQL, only the outermost list also contains its scalar elements.
-fn has(whole: &Value, part: &Value) -> bool {
-    match whole {
-        Value::Array(all) if !part.is_array() && !part.is_object() => all.iter().any(|one| contains(one, part)),
-        _ => contains(whole, part),
+fn contains_top_level(container: &Value, part: &Value) -> bool {
+    match container {
+        Value::Array(items) if !part.is_array() && !part.is_object() => items.iter().any(|item| contains(item, part)),
+        _ => contains(container, part),
     }
 }
 
-fn contains(whole: &Value, part: &Value) -> bool {
-    match (whole, part) {
-        (Value::Array(all), Value::Array(some)) => some.iter().all(|part| all.iter().any(|one| contains(one, part))),
-        (Value::Object(all), Value::Object(some)) => {
-            some.iter().all(|(name, part)| all.get(name).is_some_and(|one| contains(one, part)))
+fn contains(container: &Value, part: &Value) -> bool {
+    match (container, part) {
+        (Value::Array(items), Value::Array(required)) => {
+            required.iter().all(|part| items.iter().any(|item| contains(item, part)))
         }
-        _ => print(whole) == print(part),
+        (Value::Object(items), Value::Object(required)) => {
+            required.iter().all(|(name, part)| items.get(name).is_some_and(|item| contains(item, part)))
+        }
+        _ => to_canonical_json(container) == to_canonical_json(part),
     }
 }

@@ -1,8 +1,8 @@
 //! Turns a function of single values into one that the engine calls with arrays. A null argument gives null.
 
-use super::values::{OUT_OF_RANGE, Outcome};
+use super::values::{OUT_OF_RANGE, ScalarResult};
 use crate::sql::refusal::refusal;
-use crate::sql::term::Kind;
+use crate::sql::term::SqlType;
 use datafusion::arrow::array::timezone::Tz;
 use datafusion::arrow::array::{Array as _, ArrayRef, new_empty_array};
 use datafusion::arrow::datatypes::DataType;
@@ -19,9 +19,9 @@ use std::sync::LazyLock;
 pub(in crate::sql) struct Overload {
     /// The name and its synonyms. Those with a space are internal.
     pub(in crate::sql) names: &'static [&'static str],
-    pub(in crate::sql) parameters: &'static [Kind],
-    pub(in crate::sql) result: Kind,
-    pub(super) body: fn(&[ArrayRef], usize, Tz) -> Outcome<ScalarValue>,
+    pub(in crate::sql) parameters: &'static [SqlType],
+    pub(in crate::sql) result: SqlType,
+    pub(super) body: fn(&[ArrayRef], usize, Tz) -> ScalarResult<ScalarValue>,
 }
 
 /// Defines `OVERLOADS`. A body may return an `Option`, and may fail with `?`.
@@ -29,10 +29,10 @@ macro_rules! overloads {
     ($zone:tt; $($($name:literal)|+ ($($argument:ident: $kind:ident),*) -> $result:ident = $body:expr;)*) => {
         pub(super) static OVERLOADS: &[super::kernel::Overload] = &[$(super::kernel::Overload {
             names: &[$($name),+],
-            parameters: &[$(crate::sql::term::Kind::$kind),*],
-            result: crate::sql::term::Kind::$result,
+            parameters: &[$(crate::sql::term::SqlType::$kind),*],
+            result: crate::sql::term::SqlType::$result,
             body: |arrays, row, #[allow(unused_variables)] $zone| {
-                use super::values::{self, Codec};
+                use super::values::{self, ScalarCodec};
                 let [$($argument),*] = arrays else { unreachable!("a call has an argument for each parameter") };
                 // A constant is an array of one value.
                 $(let $argument = values::$kind::read($argument, row.min($argument.len() - 1));)*
@@ -64,35 +64,35 @@ impl Kernel {
     /// Builds the call, or its value if the arguments are constants. An error is deferred until a row evaluates the
     /// call.
     pub(super) fn call(self, arguments: Vec<Expr>) -> Expr {
-        match self.fold(&arguments) {
+        match self.fold_constants(&arguments) {
             Some(Ok(value)) => lit(value),
             _ => ScalarUDF::from(self).call(arguments),
         }
     }
 
-    pub(super) fn fold(&self, arguments: &[Expr]) -> Option<Outcome<ScalarValue>> {
-        let arrays: Option<Vec<_>> = arguments.iter().map(|one| one.as_literal()?.to_array().ok()).collect();
+    pub(super) fn fold_constants(&self, arguments: &[Expr]) -> Option<ScalarResult<ScalarValue>> {
+        let arrays: Option<Vec<_>> = arguments.iter().map(|argument| argument.as_literal()?.to_array().ok()).collect();
         Some(self.evaluate(&arrays?, 0))
     }
 
-    fn evaluate(&self, arrays: &[ArrayRef], row: usize) -> Outcome<ScalarValue> {
+    fn evaluate(&self, arrays: &[ArrayRef], row: usize) -> ScalarResult<ScalarValue> {
         // The optimiser probes conditions with arrays of the type `Null`.
         if !arrays.iter().any(|array| array.data_type().is_null() || array.is_null(row.min(array.len() - 1))) {
-            let outcome = (self.overload.body)(arrays, row, self.zone).and_then(|value| match value {
+            let result = (self.overload.body)(arrays, row, self.zone).and_then(|value| match value {
                 ScalarValue::Float64(Some(float)) if !float.is_finite() && self.dialect == Dialect::Postgresql => {
                     Err(OUT_OF_RANGE)
                 }
                 _ => Ok(value),
             });
-            if outcome.is_ok() || !self.is_lenient {
-                return outcome;
+            if result.is_ok() || !self.is_lenient {
+                return result;
             }
         }
         Ok(ScalarValue::try_new_null(&self.overload.result.data_type()).expect("every SQL type has a null value"))
     }
 
     /// Returns the overload that an expression calls, with its arguments.
-    pub(in crate::sql) fn called(expr: &Expr) -> Option<(&'static Overload, &[Expr])> {
+    pub(in crate::sql) fn match_call(expr: &Expr) -> Option<(&'static Overload, &[Expr])> {
         let Expr::ScalarFunction(call) = expr else { return None };
         Some((call.func.inner().downcast_ref::<Self>()?.overload, &call.args))
     }
@@ -130,8 +130,8 @@ impl ScalarUDFImpl for Kernel {
         if call.number_rows == 0 {
             return Ok(new_empty_array(call.return_type()).into());
         }
-        let arrays = call.args.iter().map(|one| one.to_array(1)).collect::<Result<Vec<_>>>()?;
-        let values: Outcome<Vec<_>> = (0..call.number_rows).map(|row| self.evaluate(&arrays, row)).collect();
+        let arrays = call.args.iter().map(|argument| argument.to_array(1)).collect::<Result<Vec<_>>>()?;
+        let values: ScalarResult<Vec<_>> = (0..call.number_rows).map(|row| self.evaluate(&arrays, row)).collect();
         Ok(ScalarValue::iter_to_array(values.map_err(refusal)?)?.into())
     }
 }

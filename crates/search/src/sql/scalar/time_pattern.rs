@@ -1,11 +1,11 @@
 //! PostgreSQL's patterns for times and intervals, such as `YYYY-MM-DD HH24:MI`.
 
-use super::interval::HOUR;
+use super::interval::HOUR_US;
 
-const NO_CALENDAR: &str = "an interval or a time of day has no place in the calendar: write DD, HH24, MI and SS";
-const UNSUPPORTED: &str = "a pattern has no TZ, RM, CC, J, BC or Y,YYY here: write OF for the zone, and put text in \
+const NEEDS_CALENDAR: &str = "an interval or a time of day has no place in the calendar: write DD, HH24, MI and SS";
+const UNSUPPORTED_PATTERN: &str = "a pattern has no TZ, RM, CC, J, BC or Y,YYY here: write OF for the zone, and put text in \
                            double quotes";
-const UNREADABLE: &str = "a pattern for reading has YYYY, YY, MM, Mon, Month, DD, DDD, HH24, MI, SS, .MS, .US, and HH12 with \
+const UNSUPPORTED_FOR_PARSING: &str = "a pattern for reading has YYYY, YY, MM, Mon, Month, DD, DDD, HH24, MI, SS, .MS, .US, and HH12 with \
                           AM: write others as for strftime, such as '%Y-%m-%d %H:%M:%S%.f %z'";
 const MONTHS: &str = "January February March April May June July August September October November December";
 const DAYS: &str = "Sunday Monday Tuesday Wednesday Thursday Friday Saturday";
@@ -13,21 +13,21 @@ const DAYS: &str = "Sunday Monday Tuesday Wednesday Thursday Friday Saturday";
 const KEYWORDS: &str = "A.D. A.M. AD AM B.C. BC CC DAY DDD DD DY D FF1 FF2 FF3 FF4 FF5 FF6 FX HH24 HH12 HH IDDD ID IW \
                         IYYY IYY IY I J MI MM MONTH MON MS OF P.M. PM Q RM SSSSS SSSS SS TZH TZM TZ US WW W Y,YYY \
                         YYYY YYY YY Y";
-const NAMES: [&str; 4] = ["Day", "Dy", "Month", "Mon"];
+const NAME_KEYWORDS: [&str; 4] = ["Day", "Dy", "Month", "Mon"];
 
 /// The parts of a time or of an interval.
 #[derive(Clone, Copy)]
-pub(super) struct Fields {
+pub(super) struct TimeFields {
     pub(super) year: i64,
     pub(super) month: i64,
     pub(super) day: i64,
     /// The time of day, or all of an interval's time.
     pub(super) micros: i64,
-    pub(super) calendar: Option<Calendar>,
+    pub(super) calendar: Option<CalendarFields>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Calendar {
+pub(super) struct CalendarFields {
     pub(super) day_of_year: i64,
     /// From 1 for Monday.
     pub(super) weekday: i64,
@@ -36,28 +36,28 @@ pub(super) struct Calendar {
     pub(super) offset_minutes: i64,
 }
 
-enum Token<'p> {
+enum PatternToken<'p> {
     Keyword { word: &'p str, is_compact: bool, ordinal: Option<&'p str> },
     Literal(char),
 }
 
-pub(super) fn format(fields: Fields, pattern: &str) -> Result<String, &'static str> {
+pub(super) fn format(fields: TimeFields, pattern: &str) -> Result<String, &'static str> {
     let mut result = String::new();
-    for token in tokens(pattern) {
+    for token in tokenize(pattern) {
         match token {
-            Token::Literal(letter) => result.push(letter),
-            Token::Keyword { word, is_compact, ordinal } => {
+            PatternToken::Literal(character) => result.push(character),
+            PatternToken::Keyword { word, is_compact, ordinal } => {
                 let keyword = word.to_ascii_uppercase();
-                let Some((value, width)) = number(fields, &keyword)? else {
-                    result += &in_case_of(word, name(fields, &keyword, is_compact)?);
+                let Some((value, width)) = numeric_field(fields, &keyword)? else {
+                    result += &apply_keyword_case(word, text_field(fields, &keyword, is_compact)?);
                     continue;
                 };
                 let is_fraction = ["MS", "US", "FF"].iter().any(|start| keyword.starts_with(start));
-                let is_negative = value < 0 || keyword.starts_with("HH") && fields.micros <= -HOUR;
+                let is_negative = value < 0 || keyword.starts_with("HH") && fields.micros <= -HOUR_US;
                 let has_room_for_sign = is_negative && !is_fraction && !keyword.starts_with('D');
                 let width = if is_compact && !is_fraction { 0 } else { width + usize::from(has_room_for_sign) };
                 result += &format!("{value:0width$}");
-                result.extend(ordinal.map(|written| in_case_of(written, ordinal_suffix(value).into())));
+                result.extend(ordinal.map(|suffix| apply_keyword_case(suffix, ordinal_suffix(value).into())));
             }
         }
     }
@@ -67,9 +67,9 @@ pub(super) fn format(fields: Fields, pattern: &str) -> Result<String, &'static s
 /// Translates a pattern for parsing into one of `strftime`.
 pub(super) fn to_strftime(pattern: &str) -> Result<String, &'static str> {
     let translate = |token| match token {
-        Token::Literal(letter) => Ok(letter.to_string()),
-        Token::Keyword { ordinal: Some(_), .. } => Err(UNREADABLE),
-        Token::Keyword { word, .. } => Ok(match word.to_ascii_uppercase().as_str() {
+        PatternToken::Literal(character) => Ok(character.to_string()),
+        PatternToken::Keyword { ordinal: Some(_), .. } => Err(UNSUPPORTED_FOR_PARSING),
+        PatternToken::Keyword { word, .. } => Ok(match word.to_ascii_uppercase().as_str() {
             "YYYY" => "%Y",
             "YY" => "%y",
             "MM" => "%m",
@@ -87,59 +87,63 @@ pub(super) fn to_strftime(pattern: &str) -> Result<String, &'static str> {
             "SS" => "%S",
             "MS" | "US" => "%f",
             "AM" | "PM" => "%p",
-            _ => return Err(UNREADABLE),
+            _ => return Err(UNSUPPORTED_FOR_PARSING),
         }
         .to_owned()),
     };
     // Only with its point is `%f` a fraction.
-    let translated = tokens(pattern).into_iter().map(translate).collect::<Result<String, _>>()?.replace(".%f", "%.f");
-    if translated.contains("%f") { Err(UNREADABLE) } else { Ok(translated) }
+    let translated = tokenize(pattern).into_iter().map(translate).collect::<Result<String, _>>()?.replace(".%f", "%.f");
+    if translated.contains("%f") { Err(UNSUPPORTED_FOR_PARSING) } else { Ok(translated) }
 }
 
-fn tokens(mut rest: &str) -> Vec<Token<'_>> {
-    let mut all = Vec::new();
+fn tokenize(mut rest: &str) -> Vec<PatternToken<'_>> {
+    let mut tokens = Vec::new();
     while !rest.is_empty() {
-        let prefix = take(&mut rest, ["FM", "TM"]);
-        if let Some(word) = take_name(&mut rest).or_else(|| take(&mut rest, KEYWORDS.split(' '))) {
+        let prefix = take_keyword(&mut rest, ["FM", "TM"]);
+        if let Some(word) = take_name_keyword(&mut rest).or_else(|| take_keyword(&mut rest, KEYWORDS.split(' '))) {
             // Names in the locale `C` are only left unpadded by `TM`.
-            let is_name = NAMES.iter().any(|name| name.eq_ignore_ascii_case(word));
+            let is_name = NAME_KEYWORDS.iter().any(|name| name.eq_ignore_ascii_case(word));
             let is_compact = prefix.is_some_and(|prefix| is_name || prefix.eq_ignore_ascii_case("FM"));
-            all.push(Token::Keyword { word, is_compact, ordinal: take(&mut rest, ["TH"]) });
+            tokens.push(PatternToken::Keyword { word, is_compact, ordinal: take_keyword(&mut rest, ["TH"]) });
             continue;
         }
-        let mut letters = rest.chars();
-        match letters.next() {
+        let mut chars = rest.chars();
+        match chars.next() {
             Some('"') => {
-                while let Some(letter) = letters.next().filter(|letter| *letter != '"') {
-                    all.push(Token::Literal(if letter == '\\' { letters.next().unwrap_or(letter) } else { letter }));
+                while let Some(character) = chars.next().filter(|character| *character != '"') {
+                    tokens.push(PatternToken::Literal(if character == '\\' {
+                        chars.next().unwrap_or(character)
+                    } else {
+                        character
+                    }));
                 }
             }
-            Some('\\') if letters.as_str().starts_with('"') => all.extend(letters.next().map(Token::Literal)),
-            other => all.extend(other.map(Token::Literal)),
+            Some('\\') if chars.as_str().starts_with('"') => tokens.extend(chars.next().map(PatternToken::Literal)),
+            other => tokens.extend(other.map(PatternToken::Literal)),
         }
-        rest = letters.as_str();
+        rest = chars.as_str();
     }
-    all
+    tokens
 }
 
 /// Takes one of the words off the text, in upper or in lower case.
-fn take<'p>(text: &mut &'p str, words: impl IntoIterator<Item = &'static str>) -> Option<&'p str> {
+fn take_keyword<'p>(text: &mut &'p str, words: impl IntoIterator<Item = &'static str>) -> Option<&'p str> {
     let word = words.into_iter().find(|word| text.starts_with(word) || text.starts_with(&word.to_ascii_lowercase()))?;
     let (taken, rest) = text.split_at(word.len());
     *text = rest;
     Some(taken)
 }
 
-fn take_name(text: &mut &str) -> Option<&'static str> {
-    let name = NAMES.into_iter().find(|name| text.starts_with(name))?;
+fn take_name_keyword(text: &mut &str) -> Option<&'static str> {
+    let name = NAME_KEYWORDS.into_iter().find(|name| text.starts_with(name))?;
     *text = &text[name.len()..];
     Some(name)
 }
 
 /// Returns the value and the width of a keyword, unless it stands for a text.
-fn number(fields: Fields, keyword: &str) -> Result<Option<(i64, usize)>, &'static str> {
-    let Fields { year, month, day, micros, calendar } = fields;
-    let calendar = || calendar.ok_or(NO_CALENDAR);
+fn numeric_field(fields: TimeFields, keyword: &str) -> Result<Option<(i64, usize)>, &'static str> {
+    let TimeFields { year, month, day, micros, calendar } = fields;
+    let calendar = || calendar.ok_or(NEEDS_CALENDAR);
     let seconds = micros / 1_000_000;
     let last_digits = |value: i64| (value % 10_i64.pow(keyword.len() as u32), keyword.len());
     let fraction = |digits: usize| (micros % 1_000_000 / 10_i64.pow(6 - digits as u32), digits);
@@ -170,15 +174,17 @@ fn number(fields: Fields, keyword: &str) -> Result<Option<(i64, usize)>, &'stati
     }))
 }
 
-fn name(fields: Fields, keyword: &str, is_compact: bool) -> Result<String, &'static str> {
-    let calendar = || fields.calendar.ok_or(NO_CALENDAR);
+fn text_field(fields: TimeFields, keyword: &str, is_compact: bool) -> Result<String, &'static str> {
+    let calendar = || fields.calendar.ok_or(NEEDS_CALENDAR);
     let nth = |names: &'static str, index: i64| names.split(' ').nth(index as usize).unwrap_or_default();
     let width = if is_compact { 0 } else { "September".len() };
-    let half = if fields.micros / HOUR % 24 < 12 { "A" } else { "P" };
-    let offset = || calendar().map(|one| (if one.offset_minutes < 0 { '-' } else { '+' }, one.offset_minutes.abs()));
+    let meridiem = if fields.micros / HOUR_US % 24 < 12 { "A" } else { "P" };
+    let offset = || {
+        calendar().map(|calendar| (if calendar.offset_minutes < 0 { '-' } else { '+' }, calendar.offset_minutes.abs()))
+    };
     Ok(match keyword {
-        "AM" | "PM" => format!("{half}M"),
-        "A.M." | "P.M." => format!("{half}.M."),
+        "AM" | "PM" => format!("{meridiem}M"),
+        "A.M." | "P.M." => format!("{meridiem}.M."),
         "MONTH" => calendar().map(|_| format!("{:width$}", nth(MONTHS, fields.month - 1)))?,
         "MON" => calendar().map(|_| format!("{:.3}", nth(MONTHS, fields.month - 1)))?,
         "DAY" => format!("{:width$}", nth(DAYS, calendar()?.weekday % 7)),
@@ -191,11 +197,11 @@ fn name(fields: Fields, keyword: &str, is_compact: bool) -> Result<String, &'sta
             format!("{sign}{:0width$}:{:02}", minutes / 60, minutes % 60).replace(":00", "")
         }
         "FX" => String::new(),
-        _ => return Err(UNSUPPORTED),
+        _ => return Err(UNSUPPORTED_PATTERN),
     })
 }
 
-fn in_case_of(keyword: &str, text: String) -> String {
+fn apply_keyword_case(keyword: &str, text: String) -> String {
     match (keyword.contains(char::is_uppercase), keyword.contains(char::is_lowercase)) {
         (true, true) => text,
         (true, false) => text.to_uppercase(),

@@ -7,10 +7,10 @@ use datafusion::common::utils::SingleRowListArrayBuilder;
 use std::sync::Arc;
 
 /// An error is a constant, so it cannot quote a value.
-pub(super) type Outcome<T> = Result<T, &'static str>;
+pub(super) type ScalarResult<T> = Result<T, &'static str>;
 
 /// The texts of the elements of an array.
-pub(super) type Elements = Vec<Option<String>>;
+pub(super) type ArrayElements = Vec<Option<String>>;
 
 pub(super) const OUT_OF_RANGE: &str = "a number is out of range: cast whole numbers to NUMERIC before you calculate";
 
@@ -18,24 +18,24 @@ pub(super) const OUT_OF_RANGE: &str = "a number is out of range: cast whole numb
 pub(super) struct Numeric;
 pub(super) struct Interval;
 
-pub(super) trait Codec {
+pub(super) trait ScalarCodec {
     type Argument<'a>;
     type Result;
     fn read(array: &ArrayRef, row: usize) -> Self::Argument<'_>;
-    fn write(value: Option<Self::Result>) -> Outcome<ScalarValue>;
+    fn write(value: Option<Self::Result>) -> ScalarResult<ScalarValue>;
 }
 
 macro_rules! codecs {
     ($array:ident, $row:ident, $value:ident;
      $($kind:ident: $argument:ty = $read:expr, $result:ty = $write:expr;)*) => {$(
         pub(super) struct $kind;
-        impl Codec for $kind {
+        impl ScalarCodec for $kind {
             type Argument<'a> = $argument;
             type Result = $result;
             fn read($array: &ArrayRef, $row: usize) -> Self::Argument<'_> {
                 $read
             }
-            fn write($value: Option<$result>) -> Outcome<ScalarValue> {
+            fn write($value: Option<$result>) -> ScalarResult<ScalarValue> {
                 Ok($write)
             }
         }
@@ -52,9 +52,9 @@ codecs! { array, row, value;
         i64 = ScalarValue::TimestampMicrosecond(value, None);
     Text: &'a str = array.as_string::<i32>().value(row), String = ScalarValue::Utf8(value);
     Bytes: &'a [u8] = array.as_binary::<i32>().value(row), Vec<u8> = ScalarValue::Binary(value);
-    Array: Elements = serde_json::from_str(array.as_string::<i32>().value(row)).unwrap_or_default(),
-        Elements = ScalarValue::Utf8(value.map(|elements| serde_json::Value::from(elements).to_string()));
-    Texts: ArrayRef = array.as_list::<i32>().value(row), Elements =
+    Array: ArrayElements = serde_json::from_str(array.as_string::<i32>().value(row)).unwrap_or_default(),
+        ArrayElements = ScalarValue::Utf8(value.map(|elements| serde_json::Value::from(elements).to_string()));
+    Texts: ArrayRef = array.as_list::<i32>().value(row), ArrayElements =
         SingleRowListArrayBuilder::new(Arc::new(StringArray::from(value.unwrap_or_default()))).build_list_scalar();
 }
 

@@ -1,6 +1,6 @@
 //! Runs a plan, and converts its rows to values of the types that fields have, or to texts for PostgreSQL's port.
 
-use crate::sql::Planned;
+use crate::sql::PlannedQuery;
 use crate::sql::refusal::refuse;
 use datafusion::arrow::array::{Array as _, ArrayRef, AsArray as _, StringArray};
 use datafusion::arrow::compute::cast;
@@ -15,32 +15,36 @@ use model::{FieldKind, Value};
 /// PostgreSQL's limit too.
 const COLUMNS_MAX: usize = 1_664;
 
-pub(super) async fn collect(frame: DataFrame, names: Vec<String>, query: &Query) -> Result<QueryOutput> {
+pub(super) async fn collect_values(frame: DataFrame, names: Vec<String>, query: &Query) -> Result<QueryOutput> {
     let mut stream = frame.execute_stream().await?;
     let schema = stream.schema();
-    let columns = names.into_iter().zip(schema.fields().iter().map(|field| kind_of(field.data_type()))).collect();
-    let mut answer = QueryOutput { columns, ..QueryOutput::default() };
+    let columns = names.into_iter().zip(schema.fields().iter().map(|field| field_kind(field.data_type()))).collect();
+    let mut output = QueryOutput { columns, ..QueryOutput::default() };
     let mut size_bytes = 0;
     while let Some(batch) = stream.try_next().await? {
-        let arrays = batch.columns().iter().map(convert).collect::<Result<Vec<ArrayRef>>>()?;
+        let arrays = batch.columns().iter().map(decimals_to_text).collect::<Result<Vec<ArrayRef>>>()?;
         for row in 0..batch.num_rows() {
-            let cells = arrays.iter().zip(&answer.columns);
-            let values = cells.map(|(array, (_, kind))| value(array, row, *kind)).collect::<Result<Vec<Value>>>()?;
+            let cells = arrays.iter().zip(&output.columns);
+            let values =
+                cells.map(|(array, (_, kind))| read_value(array, row, *kind)).collect::<Result<Vec<Value>>>()?;
             size_bytes += values.iter().map(|value| value.size_bytes() + 1).sum::<usize>();
-            if answer.rows.len() == query.rows_max || size_bytes > query.result_bytes_max {
-                answer.is_truncated = true;
-                return Ok(answer);
+            if output.rows.len() == query.rows_max || size_bytes > query.result_bytes_max {
+                output.is_truncated = true;
+                return Ok(output);
             }
-            answer.rows.push(values);
+            output.rows.push(values);
         }
     }
-    Ok(answer)
+    Ok(output)
 }
 
-pub(super) async fn texts(planned: Planned, query: &Query, session: &PortSession) -> Result<TextResult> {
-    let Planned { frame, names, types, parameter_types, records_per_row: _ } = planned;
-    let mut result =
-        TextResult { columns: names.into_iter().zip(types).collect(), parameter_types, ..TextResult::default() };
+pub(super) async fn collect_texts(planned: PlannedQuery, query: &Query, session: &PortSession) -> Result<TextResult> {
+    let PlannedQuery { frame, column_names, column_types, parameter_types, records_per_row: _ } = planned;
+    let mut result = TextResult {
+        columns: column_names.into_iter().zip(column_types).collect(),
+        parameter_types,
+        ..TextResult::default()
+    };
     if result.columns.len() > COLUMNS_MAX {
         refuse!("the result has more than {COLUMNS_MAX} columns: select fewer");
     } else if session.is_described_only {
@@ -55,16 +59,18 @@ pub(super) async fn texts(planned: Planned, query: &Query, session: &PortSession
             }
             result.row_count += 1;
             if result.row_count > query.rows_max || result.cells.len() > query.result_bytes_max {
-                let rows = query.rows_max;
-                let size = query.result_bytes_max >> 20;
-                refuse!("the result has more than {rows} rows or {size} MiB: group them, or read a range at a time");
+                let rows_max = query.rows_max;
+                let size_mib = query.result_bytes_max >> 20;
+                refuse!(
+                    "the result has more than {rows_max} rows or {size_mib} MiB: group them, or read a range at a time"
+                );
             }
         }
     }
     Ok(result)
 }
 
-fn kind_of(data_type: &DataType) -> FieldKind {
+fn field_kind(data_type: &DataType) -> FieldKind {
     match data_type {
         DataType::Boolean => FieldKind::Bool,
         DataType::Timestamp(..) => FieldKind::Time,
@@ -78,11 +84,11 @@ fn kind_of(data_type: &DataType) -> FieldKind {
 }
 
 /// Writes decimals as texts.
-fn convert(array: &ArrayRef) -> Result<ArrayRef> {
-    Ok(if kind_of(array.data_type()) == FieldKind::Decimal { cast(array, &DataType::Utf8)? } else { array.clone() })
+fn decimals_to_text(array: &ArrayRef) -> Result<ArrayRef> {
+    Ok(if field_kind(array.data_type()) == FieldKind::Decimal { cast(array, &DataType::Utf8)? } else { array.clone() })
 }
 
-fn value(array: &ArrayRef, row: usize, kind: FieldKind) -> Result<Value> {
+fn read_value(array: &ArrayRef, row: usize, kind: FieldKind) -> Result<Value> {
     Ok(match ScalarValue::try_from_array(array.as_ref(), row)? {
         ScalarValue::Boolean(Some(value)) => Value::Bool(value),
         ScalarValue::Int64(Some(value)) | ScalarValue::DurationMillisecond(Some(value)) => Value::Int(value),
