@@ -2,7 +2,7 @@
 //! its address.
 #![no_main]
 
-use api::{Header, Preamble, Proxies, parse_preamble};
+use api::{Preamble, ProxyHeader, TrustedProxies, parse_preamble};
 use axum::http::{HeaderMap, HeaderValue};
 use libfuzzer_sys::fuzz_target;
 use std::net::IpAddr;
@@ -17,19 +17,21 @@ fn check_preamble(bytes: &[u8]) {
     }
 }
 
-fn client(proxies: &Proxies, header: Header, line: &[u8]) -> Option<Result<IpAddr, String>> {
+fn client(proxies: &TrustedProxies, header: ProxyHeader, line: &[u8]) -> Option<Result<IpAddr, String>> {
     let mut headers = HeaderMap::new();
     headers.append(header.name(), HeaderValue::from_bytes(line).ok()?);
-    Some(proxies.client(header, &headers).map_err(|error| error.to_string()))
+    Some(proxies.client_address(header, &headers).map_err(|error| error.to_string()))
 }
 
 fuzz_target!(|bytes: &[u8]| {
     for signature in SIGNATURES {
         check_preamble(&[signature, bytes].concat());
     }
-    let proxies: Proxies =
+    let proxies: TrustedProxies =
         toml::from_str("forwarded = ['1.0.0.0/8']\nx_forwarded_for = ['2.0.0.0/8']").expect("the config is valid");
-    for (header, appended) in [(Header::Forwarded, ", for=\"192.0.2.1:80\""), (Header::XForwardedFor, ", 192.0.2.1")] {
+    for (header, appended) in
+        [(ProxyHeader::Forwarded, ", for=\"192.0.2.1:80\""), (ProxyHeader::XForwardedFor, ", 192.0.2.1")]
+    {
         let _ = client(&proxies, header, bytes);
         if let Some(address) = client(&proxies, header, &[bytes, appended.as_bytes()].concat()) {
             assert_eq!(address, Ok(IpAddr::from([192, 0, 2, 1])));

@@ -12,30 +12,30 @@ use std::sync::Arc;
 
 /// The origins of web pages that may call the API.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Origins(Arc<[HeaderValue]>);
+pub struct AllowedOrigins(Arc<[HeaderValue]>);
 
 /// Response headers that pages may read, in addition to those that are always readable.
-const EXPOSED: &str = "etag, location, retry-after, www-authenticate, holdfast-session, holdfast-request, idempotency-replayed, \
+const EXPOSED_HEADERS: &str = "etag, location, retry-after, www-authenticate, holdfast-session, holdfast-request, idempotency-replayed, \
      holdfast-warning, holdfast-topology, holdfast-leader, preference-applied";
-const METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE";
+const ALLOWED_METHODS: &str = "GET, HEAD, POST, PUT, PATCH, DELETE";
 /// The time in seconds for which a browser may cache the permission: the longest that browsers accept.
 const MAX_AGE_SECONDS: &str = "7200";
 
-impl Origins {
+impl AllowedOrigins {
     /// Reads origins such as `https://app.example.com`. The error names the invalid one and the reason.
     pub fn parse<T: AsRef<str>>(origins: &[T]) -> Result<Self, String> {
-        origins.iter().map(|origin| parse(origin.as_ref())).collect::<Result<_, _>>().map(Self)
+        origins.iter().map(|origin| parse_origin(origin.as_ref())).collect::<Result<_, _>>().map(Self)
     }
 
     /// Returns them as browsers send them.
-    pub fn list(&self) -> Vec<String> {
-        self.0.iter().filter_map(|one| Some(one.to_str().ok()?.to_owned())).collect()
+    pub fn to_strings(&self) -> Vec<String> {
+        self.0.iter().filter_map(|origin| Some(origin.to_str().ok()?.to_owned())).collect()
     }
 
     /// Returns the origin of a request if it is one of these.
     pub fn allowed_origin(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let origin = headers.get(ORIGIN).filter(|_| !self.0.is_empty())?;
-        self.0.iter().find(|known| *known == origin).cloned()
+        self.0.iter().find(|allowed| *allowed == origin).cloned()
     }
 
     /// Returns the response to a preflight request, or `None` if the request is not one.
@@ -50,12 +50,12 @@ impl Origins {
             return Some(Problem::forbidden(detail).into_response());
         }
         let mut response = StatusCode::NO_CONTENT.into_response();
-        let allowed = response.headers_mut();
-        allowed.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(METHODS));
-        allowed.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(MAX_AGE_SECONDS));
+        let response_headers = response.headers_mut();
+        response_headers.insert(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static(ALLOWED_METHODS));
+        response_headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(MAX_AGE_SECONDS));
         // Any requested header is allowed: headers of pages are processed like those of other clients.
         if let Some(requested) = headers.get(ACCESS_CONTROL_REQUEST_HEADERS) {
-            allowed.insert(ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
+            response_headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, requested.clone());
         }
         Some(response)
     }
@@ -68,14 +68,14 @@ impl Origins {
         headers.append(VARY, HeaderValue::from_static("origin"));
         if let Some(origin) = origin {
             headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-            headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED));
+            headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED_HEADERS));
         }
     }
 }
 
 /// Returns an origin in the form that browsers send: lower case, without a path and without the default port.
-fn parse(text: &str) -> Result<HeaderValue, String> {
-    let invalid = |why: &str| format!("'{text}' is not an origin such as https://app.example.com: {why}");
+fn parse_origin(text: &str) -> Result<HeaderValue, String> {
+    let invalid = |reason: &str| format!("'{text}' is not an origin such as https://app.example.com: {reason}");
     if text == "*" {
         return Err(invalid("list each origin, because an allowed page acts with its user's permissions"));
     }
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn origins_are_read_as_browsers_send_them() {
+    fn origins_are_normalised_like_browsers() {
         for (text, origin) in [
             ("https://app.example.com", "https://app.example.com"),
             ("HTTPS://App.Example.com:443/", "https://app.example.com"),
@@ -110,12 +110,12 @@ mod tests {
             ("http://[::1]:80", "http://[::1]"),
             ("https://a.example:8443", "https://a.example:8443"),
         ] {
-            assert_eq!(parse(text).as_ref().map(HeaderValue::as_bytes), Ok(origin.as_bytes()), "{text}");
+            assert_eq!(parse_origin(text).as_ref().map(HeaderValue::as_bytes), Ok(origin.as_bytes()), "{text}");
         }
-        for wrong in
+        for invalid in
             ["*", "app.example.com", "null", "https://a/b", "https://a?b", "https://u@a", "ftp://a", "https://", ""]
         {
-            assert!(parse(wrong).is_err(), "{wrong}");
+            assert!(parse_origin(invalid).is_err(), "{invalid}");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Extractors for the parts of a request. Each part is checked, and each refusal is a [`Problem`].
 
-use crate::coding::{decompress, is_compressed};
-use crate::gateway::Arrival;
+use crate::compression::{decompress, is_compressed};
+use crate::gateway::RequestContext;
 use crate::limit::{ANONYMOUS_BODY_BYTES_MAX, BODY_BYTES_MAX, PAGE_ITEMS_DEFAULT};
-use crate::peer::NoPeer;
+use crate::peer::NoClientAddress;
 use crate::problem::Problem;
-use crate::types::{Caller, Precondition, RecordAt, Traffic, Who};
+use crate::types::{Caller, Precondition, RecordAt, Requester, Traffic};
 use axum::body::HttpBody as _;
 use axum::extract::{FromRequest, FromRequestParts, Path as AxumPath, Request};
 use bytes::Bytes;
@@ -20,27 +20,27 @@ use serde::de::DeserializeOwned;
 pub type State<T> = axum::extract::State<std::sync::Arc<T>>;
 
 /// A caller whose bearer token is neither required nor verified, for logins.
-pub struct Anyone(pub Caller);
+pub struct UnverifiedCaller(pub Caller);
 
 /// Takes the unverified caller (address, bearer token) that the middleware [`crate::guard`] stored in the request.
-fn arrival(parts: &mut Parts) -> Result<Arrival, Problem> {
-    parts.extensions.remove::<Arrival>().ok_or_else(|| match parts.extensions.get::<NoPeer>() {
-        Some(NoPeer::Unnamed(problem) | NoPeer::Refused(problem)) => problem.clone(),
+fn take_request_context(parts: &mut Parts) -> Result<RequestContext, Problem> {
+    parts.extensions.remove::<RequestContext>().ok_or_else(|| match parts.extensions.get::<NoClientAddress>() {
+        Some(NoClientAddress::NotReported(problem) | NoClientAddress::Rejected(problem)) => problem.clone(),
         None => Problem::Internal,
     })
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Anyone {
+impl<S: Send + Sync> FromRequestParts<S> for UnverifiedCaller {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        arrival(parts).map(|arrival| Self(arrival.caller))
+        take_request_context(parts).map(|context| Self(context.caller))
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Who {
+impl<S: Send + Sync> FromRequestParts<S> for Requester {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let Arrival { caller, gateway } = arrival(parts)?;
+        let RequestContext { caller, gateway } = take_request_context(parts)?;
         if caller.bearer.is_none() {
             return Err(Problem::unauthenticated());
         }
@@ -50,33 +50,33 @@ impl<S: Send + Sync> FromRequestParts<S> for Who {
 
 /// The caller of a SCIM route. It may use a secret that a leaver knows, which other routes reject; the handler must
 /// restrict what such a secret can do.
-pub struct Directory(pub Who);
+pub struct ScimCaller(pub Requester);
 
-impl<S: Send + Sync> FromRequestParts<S> for Directory {
+impl<S: Send + Sync> FromRequestParts<S> for ScimCaller {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
-        if let Some(arrival) = parts.extensions.get_mut::<Arrival>() {
-            arrival.caller.is_directory = true;
+        if let Some(context) = parts.extensions.get_mut::<RequestContext>() {
+            context.caller.is_scim = true;
         }
-        Who::from_request_parts(parts, state).await.map(Self)
+        Requester::from_request_parts(parts, state).await.map(Self)
     }
 }
 
 /// The caller of a route that verifies a signature itself, instead of a bearer token.
-pub struct Signer(Arrival);
+pub struct SignedCaller(RequestContext);
 
-impl Signer {
+impl SignedCaller {
     /// Returns the session of an access key. The route must have verified that the key has signed the request.
-    pub async fn authenticate(self, access_key: String) -> Result<Who, Problem> {
-        let Arrival { caller, gateway } = self.0;
+    pub async fn authenticate(self, access_key: String) -> Result<Requester, Problem> {
+        let RequestContext { caller, gateway } = self.0;
         gateway.authenticate(Caller { bearer: None, access_key: Some(access_key), ..caller }).await
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Signer {
+impl<S: Send + Sync> FromRequestParts<S> for SignedCaller {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        arrival(parts).map(Self)
+        take_request_context(parts).map(Self)
     }
 }
 
@@ -114,7 +114,7 @@ const POSTS_WITHOUT_BODY: [&str; 15] = [
 
 /// Refuses a body that its route would not read, such as the condition of a deletion. Some clients always send `{}` or
 /// `null`, which are too short to have a member.
-pub(crate) fn refuse_unread_body(request: &Request, route: &str) -> Result<(), Problem> {
+pub(crate) fn reject_unread_body(request: &Request, route: &str) -> Result<(), Problem> {
     let is_unread = || match *request.method() {
         Method::GET | Method::DELETE => route.starts_with("/v1/"),
         Method::POST => POSTS_WITHOUT_BODY.contains(&route),
@@ -132,12 +132,12 @@ pub struct Query<T>(pub T);
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Query<T> {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        parameters(&parts.uri).map(Self).map_err(|wrong| Problem::invalid(wrong.name, wrong.message))
+        parse_query(&parts.uri).map(Self).map_err(|error| Problem::invalid(error.name, error.message))
     }
 }
 
 /// An invalid query parameter.
-pub struct WrongParameter {
+pub struct QueryParameterError {
     /// The name of the parameter.
     pub name: String,
     /// Whether no parameter of this name exists.
@@ -147,7 +147,7 @@ pub struct WrongParameter {
 }
 
 /// Reads the query parameters of a URI.
-pub fn parameters<T: DeserializeOwned>(uri: &Uri) -> Result<T, WrongParameter> {
+pub fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, QueryParameterError> {
     let query = uri.query().unwrap_or_default();
     // Tracking the name of the failing parameter takes time, so only an invalid query is parsed again with it.
     if let Ok(parameters) = serde_urlencoded::from_str(query) {
@@ -157,7 +157,7 @@ pub fn parameters<T: DeserializeOwned>(uri: &Uri) -> Result<T, WrongParameter> {
     serde_path_to_error::deserialize(serde_urlencoded::Deserializer::new(pairs)).map_err(|error| {
         let name = match error.path().to_string() {
             // The path `.` means the query as a whole.
-            nothing if nothing == "." => "query".to_owned(),
+            root if root == "." => "query".to_owned(),
             name => name,
         };
         let message = error.into_inner().to_string();
@@ -165,9 +165,9 @@ pub fn parameters<T: DeserializeOwned>(uri: &Uri) -> Result<T, WrongParameter> {
         match expected {
             Some((_, expected)) => {
                 let message = format!("there is no such parameter: expected {expected}");
-                WrongParameter { name, is_unknown: true, message }
+                QueryParameterError { name, is_unknown: true, message }
             }
-            None => WrongParameter { name, is_unknown: false, message },
+            None => QueryParameterError { name, is_unknown: false, message },
         }
     })
 }
@@ -178,15 +178,15 @@ pub struct Path<T>(pub T);
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Path<T> {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
-        let read = AxumPath::<T>::from_request_parts(parts, state).await;
-        read.map(|AxumPath(value)| Self(value)).map_err(|error| Problem::malformed(error.body_text()))
+        let result = AxumPath::<T>::from_request_parts(parts, state).await;
+        result.map(|AxumPath(value)| Self(value)).map_err(|error| Problem::malformed(error.body_text()))
     }
 }
 
 /// The tenant name in the path.
-pub struct InTenant(pub String);
+pub struct TenantPath(pub String);
 
-impl<S: Send + Sync> FromRequestParts<S> for InTenant {
+impl<S: Send + Sync> FromRequestParts<S> for TenantPath {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let Path(tenant) = Path::<String>::from_request_parts(parts, state).await?;
@@ -196,9 +196,9 @@ impl<S: Send + Sync> FromRequestParts<S> for InTenant {
 }
 
 /// The login in the path.
-pub struct InUser(pub String);
+pub struct UserPath(pub String);
 
-impl<S: Send + Sync> FromRequestParts<S> for InUser {
+impl<S: Send + Sync> FromRequestParts<S> for UserPath {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let Path(login) = Path::<String>::from_request_parts(parts, state).await?;
@@ -208,14 +208,14 @@ impl<S: Send + Sync> FromRequestParts<S> for InUser {
 }
 
 /// The tenant and table names in the path.
-pub struct InTable {
+pub struct TablePath {
     /// The name of the tenant.
     pub tenant: String,
     /// The name of the table.
     pub table: String,
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for InTable {
+impl<S: Send + Sync> FromRequestParts<S> for TablePath {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let Path((tenant, table)) = Path::<(String, String)>::from_request_parts(parts, state).await?;
@@ -229,9 +229,9 @@ impl<S: Send + Sync> FromRequestParts<S> for InTable {
 }
 
 /// The address of a record in the path.
-pub struct At(pub RecordAt);
+pub struct RecordPath(pub RecordAt);
 
-impl<S: Send + Sync> FromRequestParts<S> for At {
+impl<S: Send + Sync> FromRequestParts<S> for RecordPath {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let Path((tenant, table, key)) = Path::<(String, String, String)>::from_request_parts(parts, state).await?;
@@ -243,14 +243,14 @@ impl<S: Send + Sync> FromRequestParts<S> for At {
 }
 
 /// Returns 404 for a name that no object can have.
-fn check_name(what: &'static str, name: &str) -> Result<(), Problem> {
-    model::schema::check_name(name).map_err(|_| Problem::not_found(what))
+fn check_name(object_kind: &'static str, name: &str) -> Result<(), Problem> {
+    model::schema::check_name(name).map_err(|_| Problem::not_found(object_kind))
 }
 
 /// Checks the length of a record's key.
-pub fn check_key(at: &str, key: &str) -> Result<(), Problem> {
+pub fn check_key(field: &str, key: &str) -> Result<(), Problem> {
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
-        return Err(Problem::invalid(at, format!("a key has 1 to {KEY_BYTES_MAX} bytes, not {}", key.len())));
+        return Err(Problem::invalid(field, format!("a key has 1 to {KEY_BYTES_MAX} bytes, not {}", key.len())));
     }
     Ok(())
 }
@@ -264,26 +264,26 @@ pub fn page_limit(limit: Option<usize>) -> Result<usize, Problem> {
 }
 
 /// Whether the headers declare this content type. Its parameters, such as `charset`, are ignored.
-pub fn is_of(headers: &HeaderMap, expected: &str) -> bool {
-    let essence = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let essence = essence.map(|value| value.split(';').next().unwrap_or_default().trim());
-    essence.is_some_and(|essence| essence.eq_ignore_ascii_case(expected))
+pub fn has_content_type(headers: &HeaderMap, expected: &str) -> bool {
+    let media_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let media_type = media_type.map(|value| value.split(';').next().unwrap_or_default().trim());
+    media_type.is_some_and(|media_type| media_type.eq_ignore_ascii_case(expected))
 }
 
 /// Reads a body of one content type within the size limit.
-pub async fn body(request: Request, expected: &'static str) -> Result<Bytes, Problem> {
-    body_within(BODY_BYTES_MAX, request, expected).await
+pub async fn read_body(request: Request, expected: &'static str) -> Result<Bytes, Problem> {
+    read_body_limited(BODY_BYTES_MAX, request, expected).await
 }
 
-async fn body_within(bytes_max: usize, request: Request, expected: &'static str) -> Result<Bytes, Problem> {
+async fn read_body_limited(bytes_max: usize, request: Request, expected: &'static str) -> Result<Bytes, Problem> {
     let headers = request.headers();
-    if !is_of(headers, expected) {
+    if !has_content_type(headers, expected) {
         return Err(Problem::UnsupportedMediaType { expected });
     }
     let is_compressed = is_compressed(headers)?;
     let too_large = Problem::TooLarge { max_bytes: bytes_max as u64 };
-    let declared = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-    if declared.is_some_and(|length| length > bytes_max as u64) {
+    let declared_length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    if declared_length.is_some_and(|length| length > bytes_max as u64) {
         return Err(too_large);
     }
     let traffic = request.extensions().get::<Traffic>().cloned().unwrap_or_default();
@@ -309,34 +309,34 @@ pub struct Json<T> {
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = Problem;
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        let bytes = body(request, "application/json").await?;
+        let bytes = read_body(request, "application/json").await?;
         let value = parse_json(&bytes)?;
         Ok(Self { value, bytes })
     }
 }
 
 /// A JSON body with a size limit of its own.
-pub struct JsonWithin<T, const BYTES_MAX: usize>(pub T);
+pub struct LimitedJson<T, const BYTES_MAX: usize>(pub T);
 
 /// A JSON body of an unauthenticated client.
-pub type AnonymousJson<T> = JsonWithin<T, ANONYMOUS_BODY_BYTES_MAX>;
+pub type AnonymousJson<T> = LimitedJson<T, ANONYMOUS_BODY_BYTES_MAX>;
 
-impl<T: DeserializeOwned, S: Send + Sync, const BYTES_MAX: usize> FromRequest<S> for JsonWithin<T, BYTES_MAX> {
+impl<T: DeserializeOwned, S: Send + Sync, const BYTES_MAX: usize> FromRequest<S> for LimitedJson<T, BYTES_MAX> {
     type Rejection = Problem;
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        let bytes = body_within(BYTES_MAX, request, "application/json").await?;
+        let bytes = read_body_limited(BYTES_MAX, request, "application/json").await?;
         parse_json(&bytes).map(Self)
     }
 }
 
 /// Refuses `.` and `..` as the key of a record that may be new. Clients remove these path segments before they send a
 /// request (RFC 3986, section 5.2.4), even if they are percent-encoded, so nobody could access the record.
-pub fn check_new_key(at: &str, key: &str, precondition: &Precondition) -> Result<(), Problem> {
+pub fn check_new_key(field: &str, key: &str, precondition: &Precondition) -> Result<(), Problem> {
     let must_exist =
         matches!(precondition, Precondition::Exists | Precondition::Matches(_) | Precondition::ExistsOtherwise(_));
     match key {
         "." | ".." if !must_exist => {
-            Err(Problem::invalid(at, "'.' and '..' are not valid keys for new records: URLs cannot address them"))
+            Err(Problem::invalid(field, "'.' and '..' are not valid keys for new records: URLs cannot address them"))
         }
         _ => Ok(()),
     }
@@ -349,29 +349,29 @@ pub fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
         return Err(Problem::invalid("body", "expected an object, found an array"));
     }
     serde_json::from_slice(bytes).map_err(|error| match error.classify() {
-        serde_json::error::Category::Data => Problem::invalid(fault_path::<T>(bytes), error.to_string()),
+        serde_json::error::Category::Data => Problem::invalid(error_path::<T>(bytes), error.to_string()),
         _ => Problem::malformed(format!("the body is not JSON: {error}")),
     })
 }
 
 /// Returns the JSON path of the first error. Parses the body a second time, which only refused requests need.
-fn fault_path<T: DeserializeOwned>(bytes: &[u8]) -> String {
-    let read = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(bytes));
-    match read.err().map(|error| error.path().to_string()) {
+fn error_path<T: DeserializeOwned>(bytes: &[u8]) -> String {
+    let result = serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(bytes));
+    match result.err().map(|error| error.path().to_string()) {
         Some(path) if path != "." && path != "?" => path,
         _ => "body".to_owned(),
     }
 }
 
 /// The id of an incident, mute or ticket in the path. Only its length and characters are checked here.
-pub struct Id(pub String);
+pub struct IdPath(pub String);
 
-impl<S: Send + Sync> FromRequestParts<S> for Id {
+impl<S: Send + Sync> FromRequestParts<S> for IdPath {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let Path(id) = Path::<String>::from_request_parts(parts, state).await?;
-        let fits =
-            id.len() <= NAME_BYTES_MAX && id.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
-        if fits { Ok(Self(id)) } else { Err(Problem::not_found("object")) }
+        let is_valid = id.len() <= NAME_BYTES_MAX
+            && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_');
+        if is_valid { Ok(Self(id)) } else { Err(Problem::not_found("object")) }
     }
 }

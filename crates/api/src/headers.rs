@@ -115,7 +115,7 @@ pub struct PreconditionDoc {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub struct SeenHeaderDoc {
+pub struct IfMatchHeaderDoc {
     /// The last known `ETag` of the object. If the object has changed since, the response is 412.
     #[param(rename = "If-Match", required = false, inline, example = "*")]
     if_match: TagsDoc,
@@ -125,7 +125,7 @@ pub struct SeenHeaderDoc {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub struct KnownHeaderDoc {
+pub struct IfNoneMatchHeaderDoc {
     /// The `ETag` of an earlier response. If the response would be the same, it is 304 without a body.
     #[param(rename = "If-None-Match", required = false, inline)]
     if_none_match: TagsDoc,
@@ -148,7 +148,7 @@ pub struct ReadHeaderDoc {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 #[allow(dead_code, reason = "only its description is used")]
-pub struct FollowHeaderDoc {
+pub struct FeedHeaderDoc {
     /// The consistency token of the previous response, or of the read or write after which to begin.
     #[param(rename = "Holdfast-Session", required = false, min_length = 1, max_length = 8192)]
     session: String,
@@ -171,7 +171,7 @@ pub struct TokenHeaderDoc {
 }
 
 /// Returns the value of a header as text. Refuses headers that are given twice.
-fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Problem> {
+fn single_value<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a str>, Problem> {
     let mut values = headers.get_all(name).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
@@ -182,20 +182,20 @@ fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a st
 
 /// Returns the consistency token of the request.
 pub fn session_token(headers: &HeaderMap) -> Result<Option<String>, Problem> {
-    token_in(headers, &SESSION)
+    parse_token(headers, &SESSION)
 }
 
 /// Returns the consistency token of a consumer of changes.
 pub fn consumer_token(headers: &HeaderMap) -> Result<Option<String>, Problem> {
     // A reconnecting client of server-sent events repeats its original headers, so `Last-Event-ID` is the newer token.
-    match token_in(headers, &LAST_EVENT_ID)? {
+    match parse_token(headers, &LAST_EVENT_ID)? {
         Some(token) => Ok(Some(token)),
         None => session_token(headers),
     }
 }
 
-fn token_in(headers: &HeaderMap, name: &HeaderName) -> Result<Option<String>, Problem> {
-    let Some(token) = single(headers, name)? else { return Ok(None) };
+fn parse_token(headers: &HeaderMap, name: &HeaderName) -> Result<Option<String>, Problem> {
+    let Some(token) = single_value(headers, name)? else { return Ok(None) };
     if token.is_empty() || token.len() > TOKEN_BYTES_MAX {
         return Err(Problem::invalid(name.as_str(), format!("a token must have 1 to {TOKEN_BYTES_MAX} bytes")));
     }
@@ -204,47 +204,47 @@ fn token_in(headers: &HeaderMap, name: &HeaderName) -> Result<Option<String>, Pr
 
 /// The value of `If-Match` or `If-None-Match`: `*` or entity tags.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Tags {
+enum TagCondition {
     Any,
-    These(Vec<Etag>),
+    List(Vec<Etag>),
 }
 
 /// The conditions in `If-Match` and `If-None-Match` (RFC 9110, section 13).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Conditions {
-    if_match: Option<Tags>,
-    if_none_match: Option<Tags>,
+pub struct ConditionalHeaders {
+    if_match: Option<TagCondition>,
+    if_none_match: Option<TagCondition>,
 }
 
-impl Conditions {
+impl ConditionalHeaders {
     /// Parses the headers.
-    pub fn read(headers: &HeaderMap) -> Result<Self, Problem> {
-        Ok(Self { if_match: tags(headers, &IF_MATCH)?, if_none_match: tags(headers, &IF_NONE_MATCH)? })
+    pub fn parse(headers: &HeaderMap) -> Result<Self, Problem> {
+        Ok(Self { if_match: parse_tags(headers, &IF_MATCH)?, if_none_match: parse_tags(headers, &IF_NONE_MATCH)? })
     }
 
     /// For reads: returns whether `If-None-Match` covers this tag, so that the response is 304. `If-Match` is evaluated
     /// first (section 13.2.2), and its failure is the error.
-    pub fn is_known(&self, etag: &Etag) -> Result<bool, Problem> {
-        if matches!(&self.if_match, Some(Tags::These(tags)) if !tags.contains(etag)) {
+    pub fn is_not_modified(&self, etag: &Etag) -> Result<bool, Problem> {
+        if matches!(&self.if_match, Some(TagCondition::List(tags)) if !tags.contains(etag)) {
             return Err(Problem::PreconditionFailed { operation: None });
         }
         Ok(match &self.if_none_match {
             None => false,
-            Some(Tags::Any) => true,
-            Some(Tags::These(tags)) => tags.contains(etag),
+            Some(TagCondition::Any) => true,
+            Some(TagCondition::List(tags)) => tags.contains(etag),
         })
     }
 
     /// Returns whether the request has a condition.
-    pub const fn are_stated(&self) -> bool {
+    pub const fn has_condition(&self) -> bool {
         self.if_match.is_some() || self.if_none_match.is_some()
     }
 
     /// For writes: fails unless the conditions hold for the object's current tag, which is `None` if it does not exist.
     pub fn require(&self, etag: Option<&str>) -> Result<(), Problem> {
-        let covers = |tags: &Tags| match tags {
-            Tags::Any => etag.is_some(),
-            Tags::These(tags) => tags.iter().any(|tag| Some(tag.as_str()) == etag),
+        let covers = |tags: &TagCondition| match tags {
+            TagCondition::Any => etag.is_some(),
+            TagCondition::List(tags) => tags.iter().any(|tag| Some(tag.as_str()) == etag),
         };
         if self.if_match.as_ref().is_none_or(covers) && !self.if_none_match.as_ref().is_some_and(covers) {
             return Ok(());
@@ -253,35 +253,35 @@ impl Conditions {
     }
 
     /// For writes: combines both conditions into one precondition.
-    pub fn precondition(self) -> Precondition {
+    pub fn into_precondition(self) -> Precondition {
         match (self.if_match, self.if_none_match) {
             (None, None) => Precondition::Unstated,
-            (Some(Tags::Any), None) => Precondition::Exists,
-            (Some(Tags::These(tags)), None) => Precondition::Matches(tags),
-            (None, Some(Tags::Any)) => Precondition::Absent,
-            (None, Some(Tags::These(tags))) => Precondition::Differs(tags),
+            (Some(TagCondition::Any), None) => Precondition::Exists,
+            (Some(TagCondition::List(tags)), None) => Precondition::Matches(tags),
+            (None, Some(TagCondition::Any)) => Precondition::Absent,
+            (None, Some(TagCondition::List(tags))) => Precondition::Differs(tags),
             // The conditions contradict each other: an empty list matches no record.
-            (Some(_), Some(Tags::Any)) => Precondition::Matches(Vec::new()),
-            (Some(Tags::Any), Some(Tags::These(tags))) => Precondition::ExistsOtherwise(tags),
-            (Some(Tags::These(mut tags)), Some(Tags::These(others))) => {
-                tags.retain(|tag| !others.contains(tag));
+            (Some(_), Some(TagCondition::Any)) => Precondition::Matches(Vec::new()),
+            (Some(TagCondition::Any), Some(TagCondition::List(tags))) => Precondition::ExistsOtherwise(tags),
+            (Some(TagCondition::List(mut tags)), Some(TagCondition::List(excluded))) => {
+                tags.retain(|tag| !excluded.contains(tag));
                 Precondition::Matches(tags)
             }
         }
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Conditions {
+impl<S: Send + Sync> FromRequestParts<S> for ConditionalHeaders {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        Self::read(&parts.headers)
+        Self::parse(&parts.headers)
     }
 }
 
 /// Rejects a write with a condition that its route would silently ignore. Conditions that hold anyway are accepted:
 /// `If-Match: *`, because a missing object gives 404, and `If-None-Match: *` on a `POST`, which never replaces an
 /// object.
-pub(crate) fn refuse_ignored(method: &Method, route: &str, headers: &HeaderMap) -> Result<(), Problem> {
+pub(crate) fn reject_ignored_conditions(method: &Method, route: &str, headers: &HeaderMap) -> Result<(), Problem> {
     let is_any = |value: &HeaderValue| value == "*";
     let has_condition = || {
         !headers.get_all(IF_MATCH).iter().all(is_any)
@@ -294,14 +294,14 @@ pub(crate) fn refuse_ignored(method: &Method, route: &str, headers: &HeaderMap) 
     if headers.contains_key(IF_UNMODIFIED_SINCE) && !headers.contains_key(IF_MATCH) {
         return Err(Problem::malformed("If-Unmodified-Since is not checked, so nothing was changed: use If-Match"));
     }
-    if !has_condition() || reads_conditions(method, route) {
+    if !has_condition() || route_evaluates_conditions(method, route) {
         return Ok(());
     }
     Err(Problem::malformed("this route cannot check If-Match or If-None-Match, so nothing was changed: leave it out"))
 }
 
 /// Returns whether the handler of a change evaluates conditions, or refuses them with advice of its own.
-fn reads_conditions(method: &Method, route: &str) -> bool {
+fn route_evaluates_conditions(method: &Method, route: &str) -> bool {
     match route {
         "/v1/tenants/{tenant}/tables/{table}/records/{key}"
         | "/v1/tenants/{tenant}/transactions"
@@ -318,9 +318,9 @@ fn reads_conditions(method: &Method, route: &str) -> bool {
 }
 
 /// Reads `*` or a list of entity tags, which may be split over several header lines and have empty elements.
-fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem> {
-    let at = if *name == IF_MATCH { "If-Match" } else { "If-None-Match" };
-    let wrong = || Problem::invalid(at, "must be '*', or entity tags in quotes, separated by commas");
+fn parse_tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<TagCondition>, Problem> {
+    let header_name = if *name == IF_MATCH { "If-Match" } else { "If-None-Match" };
+    let invalid = || Problem::invalid(header_name, "must be '*', or entity tags in quotes, separated by commas");
     // `count` includes `*` and the tags that can never match, which `tags` leaves out. `*` must stand alone.
     let mut count = 0;
     let mut is_any = false;
@@ -334,12 +334,12 @@ fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem>
                 [b',', rest @ ..] => rest,
                 _ => {
                     count += 1;
-                    let (tag, rest) = element(rest).ok_or_else(wrong)?;
+                    let (tag, rest) = split_first_element(rest).ok_or_else(invalid)?;
                     match tag {
-                        Element::Any => is_any = true,
+                        TagElement::Any => is_any = true,
                         // A weak tag never matches in `If-Match`, but it does in `If-None-Match` (section 8.8.3.2).
-                        Element::Tag { is_weak, etag } if !is_weak || *name == IF_NONE_MATCH => tags.extend(etag),
-                        Element::Tag { .. } => {}
+                        TagElement::Tag { is_weak, etag } if !is_weak || *name == IF_NONE_MATCH => tags.extend(etag),
+                        TagElement::Tag { .. } => {}
                     }
                     rest
                 }
@@ -348,15 +348,17 @@ fn tags(headers: &HeaderMap, name: &HeaderName) -> Result<Option<Tags>, Problem>
     }
     match (headers.contains_key(name), count) {
         (false, _) => Ok(None),
-        (true, 1) if is_any => Ok(Some(Tags::Any)),
-        (true, 1..=ETAGS_MAX) if !is_any => Ok(Some(Tags::These(tags))),
-        (true, count) if count > ETAGS_MAX => Err(Problem::invalid(at, format!("at most {ETAGS_MAX} entity tags"))),
-        _ => Err(wrong()),
+        (true, 1) if is_any => Ok(Some(TagCondition::Any)),
+        (true, 1..=ETAGS_MAX) if !is_any => Ok(Some(TagCondition::List(tags))),
+        (true, count) if count > ETAGS_MAX => {
+            Err(Problem::invalid(header_name, format!("at most {ETAGS_MAX} entity tags")))
+        }
+        _ => Err(invalid()),
     }
 }
 
 /// An element of the list in `If-Match` or `If-None-Match`.
-enum Element {
+enum TagElement {
     /// `*`.
     Any,
     /// An entity tag. `etag` is `None` if this server could not have issued it.
@@ -364,15 +366,15 @@ enum Element {
 }
 
 /// Returns the first element of a list and the rest, which is empty or starts with a comma.
-fn element(text: &[u8]) -> Option<(Element, &[u8])> {
+fn split_first_element(text: &[u8]) -> Option<(TagElement, &[u8])> {
     let (element, rest) = match text {
-        [b'*', rest @ ..] => (Element::Any, rest),
+        [b'*', rest @ ..] => (TagElement::Any, rest),
         _ => {
             let weak = text.strip_prefix(b"W/");
             let quoted = weak.unwrap_or(text).strip_prefix(b"\"")?;
             let end = quoted.iter().position(|byte| *byte == b'"')?;
             let etag = std::str::from_utf8(&quoted[..end]).ok().and_then(Etag::new);
-            (Element::Tag { is_weak: weak.is_some(), etag }, &quoted[end + 1..])
+            (TagElement::Tag { is_weak: weak.is_some(), etag }, &quoted[end + 1..])
         }
     };
     let rest = rest.trim_ascii_start();
@@ -380,26 +382,26 @@ fn element(text: &[u8]) -> Option<(Element, &[u8])> {
 }
 
 /// Reads `region` or `remote:K`.
-fn durability(text: &str) -> Result<Durability, Problem> {
-    let wrong =
+fn parse_durability(text: &str) -> Result<Durability, Problem> {
+    let invalid =
         || Problem::invalid("Holdfast-Durability", format!("must be 'region' or 'remote:1' to 'remote:{REMOTES_MAX}'"));
     if text == "region" {
         return Ok(Durability::Region);
     }
-    let count = text.strip_prefix("remote:").ok_or_else(wrong)?;
+    let count = text.strip_prefix("remote:").ok_or_else(invalid)?;
     // `parse` would accept a sign and leading zeros.
-    if count.is_empty() || count.starts_with('0') || !count.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(wrong());
+    if count.is_empty() || count.starts_with('0') || !count.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(invalid());
     }
-    let count = count.parse::<u8>().ok().filter(|count| *count <= REMOTES_MAX).ok_or_else(wrong)?;
+    let count = count.parse::<u8>().ok().filter(|count| *count <= REMOTES_MAX).ok_or_else(invalid)?;
     Ok(Durability::Remote(count))
 }
 
 /// Returns the value of `Idempotency-Key`.
-fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
-    let Some(key) = single(headers, &IDEMPOTENCY_KEY)? else { return Ok(None) };
-    let fits = !key.is_empty() && key.len() <= IDEMPOTENCY_KEY_BYTES_MAX;
-    if !fits || !key.bytes().all(|b| b.is_ascii_graphic()) {
+fn parse_idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
+    let Some(key) = single_value(headers, &IDEMPOTENCY_KEY)? else { return Ok(None) };
+    let has_valid_length = !key.is_empty() && key.len() <= IDEMPOTENCY_KEY_BYTES_MAX;
+    if !has_valid_length || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
         let message = format!("must be 1 to {IDEMPOTENCY_KEY_BYTES_MAX} visible ASCII characters");
         return Err(Problem::invalid("Idempotency-Key", message));
     }
@@ -409,8 +411,9 @@ fn idempotency_key(headers: &HeaderMap) -> Result<Option<String>, Problem> {
 /// Returns whether the client prefers a response with a body, such as the record that it wrote.
 pub fn wants_representation(headers: &HeaderMap) -> bool {
     let values = headers.get_all(PREFER).iter().filter_map(|value| value.to_str().ok());
-    let mut preferences = values.flat_map(|value| value.split(',')).filter_map(|one| one.split(';').next());
-    preferences.any(|one| one.replace(['"', ' '], "").eq_ignore_ascii_case("return=representation"))
+    let mut preferences =
+        values.flat_map(|value| value.split(',')).filter_map(|preference| preference.split(';').next());
+    preferences.any(|preference| preference.replace(['"', ' '], "").eq_ignore_ascii_case("return=representation"))
 }
 
 /// The idempotency key of a request that does not write records.
@@ -419,7 +422,7 @@ pub struct IdempotencyKey(pub Option<String>);
 impl<S: Send + Sync> FromRequestParts<S> for IdempotencyKey {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        idempotency_key(&parts.headers).map(Self)
+        parse_idempotency_key(&parts.headers).map(Self)
     }
 }
 
@@ -430,17 +433,23 @@ pub struct WriteHeaders {
 
 impl WriteHeaders {
     /// Parses the headers.
-    pub fn read(headers: &HeaderMap) -> Result<Self, Problem> {
-        let durability = single(headers, &DURABILITY)?.map(durability).transpose()?.unwrap_or_default();
-        let idempotency_key = idempotency_key(headers)?;
+    pub fn parse(headers: &HeaderMap) -> Result<Self, Problem> {
+        let durability = single_value(headers, &DURABILITY)?.map(parse_durability).transpose()?.unwrap_or_default();
+        let idempotency_key = parse_idempotency_key(headers)?;
         let token = session_token(headers)?;
-        let returns = wants_representation(headers);
-        let options = WriteOptions { durability, idempotency_key, fingerprint: None, token, returns };
+        let returns_record = wants_representation(headers);
+        let options = WriteOptions { durability, idempotency_key, fingerprint: None, token, returns_record };
         Ok(Self { options })
     }
 
     /// Returns the options. With an idempotency key, adds a hash of the request, to detect reuse of the key.
-    pub fn options(mut self, method: &str, path: &[&str], precondition: &Precondition, body: &[u8]) -> WriteOptions {
+    pub fn into_options(
+        mut self,
+        method: &str,
+        path: &[&str],
+        precondition: &Precondition,
+        body: &[u8],
+    ) -> WriteOptions {
         if self.options.idempotency_key.is_some() {
             let mut hasher = blake3::Hasher::new();
             let precondition = format!("{precondition:?}");
@@ -455,18 +464,18 @@ impl WriteHeaders {
 }
 
 /// The headers of a write of one record.
-pub struct WriteHead {
+pub struct RecordWriteHeaders {
     /// The precondition of the write.
     pub precondition: Precondition,
     /// The other headers.
     pub headers: WriteHeaders,
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for WriteHead {
+impl<S: Send + Sync> FromRequestParts<S> for RecordWriteHeaders {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        let headers = WriteHeaders::read(&parts.headers)?;
-        Ok(Self { precondition: Conditions::read(&parts.headers)?.precondition(), headers })
+        let headers = WriteHeaders::parse(&parts.headers)?;
+        Ok(Self { precondition: ConditionalHeaders::parse(&parts.headers)?.into_precondition(), headers })
     }
 }
 
@@ -474,22 +483,22 @@ impl<S: Send + Sync> FromRequestParts<S> for WriteHead {
 impl<S: Send + Sync> FromRequestParts<S> for WriteHeaders {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        Self::read(&parts.headers)
+        Self::parse(&parts.headers)
     }
 }
 
 /// The headers of a read.
-pub struct ReadHead {
+pub struct ReadHeaders {
     /// The conditional headers.
-    pub conditions: Conditions,
+    pub conditions: ConditionalHeaders,
     /// The consistency token.
     pub token: Option<String>,
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for ReadHead {
+impl<S: Send + Sync> FromRequestParts<S> for ReadHeaders {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        Ok(Self { conditions: Conditions::read(&parts.headers)?, token: session_token(&parts.headers)? })
+        Ok(Self { conditions: ConditionalHeaders::parse(&parts.headers)?, token: session_token(&parts.headers)? })
     }
 }
 
@@ -499,95 +508,107 @@ mod tests {
     use http::HeaderValue;
     use proptest::prelude::*;
 
-    fn tag(text: &str) -> Etag {
+    fn etag(text: &str) -> Etag {
         Etag::new(text).expect("a tag")
     }
 
-    fn conditions(lines: &[(HeaderName, &[u8])]) -> Result<Conditions, Problem> {
+    fn parse_conditions(lines: &[(HeaderName, &[u8])]) -> Result<ConditionalHeaders, Problem> {
         let mut headers = HeaderMap::new();
         for (name, value) in lines {
             headers.append(name, HeaderValue::from_bytes(value).expect("a header's value"));
         }
-        Conditions::read(&headers)
+        ConditionalHeaders::parse(&headers)
     }
 
     #[test]
-    fn preconditions_are_read_as_rfc_9110_says() {
-        let read = |name, value: &str| conditions(&[(name, value.as_bytes())]).map(Conditions::precondition);
-        assert_eq!(read(IF_MATCH, "*"), Ok(Precondition::Exists));
-        assert_eq!(read(IF_NONE_MATCH, "*"), Ok(Precondition::Absent));
-        for list in ["\"a\" , \"b,c\"", "\"a\",\"b,c\",", ", ,\"a\",, \"b,c\" ,"] {
-            assert_eq!(read(IF_MATCH, list), Ok(Precondition::Matches(vec![tag("a"), tag("b,c")])), "{list}");
-        }
-        for never in ["W/\"a\"", "\"\"", "W/\"\""] {
-            assert_eq!(read(IF_MATCH, never), Ok(Precondition::Matches(vec![])), "{never}");
-        }
-        assert_eq!(read(IF_NONE_MATCH, "W/\"a\""), Ok(Precondition::Differs(vec![tag("a")])));
-        assert_eq!(read(IF_NONE_MATCH, "\"\""), Ok(Precondition::Differs(vec![])));
-        for wrong in ["", ",", "a", "\"a", "\"a\"\"b\"", "\"a\" \"b\"", "*,\"a\"", "*,*", "**"] {
-            assert!(read(IF_MATCH, wrong).is_err(), "{wrong}");
-        }
-        let many = vec!["\"a\""; ETAGS_MAX + 1].join(",");
-        assert!(read(IF_MATCH, &many).is_err() && read(IF_MATCH, &many[4..]).is_ok());
-        let foreign = conditions(&[(IF_MATCH, b"\"\xfc\""), (IF_MATCH, b"\"a\"")]);
-        assert_eq!(foreign.map(Conditions::precondition), Ok(Precondition::Matches(vec![tag("a")])), "in two lines");
-    }
-
-    #[test]
-    fn both_preconditions_count() {
-        let both = |one: &str, other: &str| {
-            conditions(&[(IF_MATCH, one.as_bytes()), (IF_NONE_MATCH, other.as_bytes())]).expect("they are well formed")
+    fn preconditions_follow_rfc_9110() {
+        let parse = |name, value: &str| {
+            parse_conditions(&[(name, value.as_bytes())]).map(ConditionalHeaders::into_precondition)
         };
-        let written = |one, other| both(one, other).precondition();
-        assert_eq!(written("\"a\", \"b\"", "\"b\""), Precondition::Matches(vec![tag("a")]));
-        assert_eq!(written("*", "\"b\""), Precondition::ExistsOtherwise(vec![tag("b")]));
-        assert_eq!(written("*", "*"), Precondition::Matches(vec![]));
+        assert_eq!(parse(IF_MATCH, "*"), Ok(Precondition::Exists));
+        assert_eq!(parse(IF_NONE_MATCH, "*"), Ok(Precondition::Absent));
+        for list in ["\"a\" , \"b,c\"", "\"a\",\"b,c\",", ", ,\"a\",, \"b,c\" ,"] {
+            assert_eq!(parse(IF_MATCH, list), Ok(Precondition::Matches(vec![etag("a"), etag("b,c")])), "{list}");
+        }
+        for unmatchable in ["W/\"a\"", "\"\"", "W/\"\""] {
+            assert_eq!(parse(IF_MATCH, unmatchable), Ok(Precondition::Matches(vec![])), "{unmatchable}");
+        }
+        assert_eq!(parse(IF_NONE_MATCH, "W/\"a\""), Ok(Precondition::Differs(vec![etag("a")])));
+        assert_eq!(parse(IF_NONE_MATCH, "\"\""), Ok(Precondition::Differs(vec![])));
+        for invalid in ["", ",", "a", "\"a", "\"a\"\"b\"", "\"a\" \"b\"", "*,\"a\"", "*,*", "**"] {
+            assert!(parse(IF_MATCH, invalid).is_err(), "{invalid}");
+        }
+        let too_many = vec!["\"a\""; ETAGS_MAX + 1].join(",");
+        assert!(parse(IF_MATCH, &too_many).is_err() && parse(IF_MATCH, &too_many[4..]).is_ok());
+        let non_ascii = parse_conditions(&[(IF_MATCH, b"\"\xfc\""), (IF_MATCH, b"\"a\"")]);
+        assert_eq!(
+            non_ascii.map(ConditionalHeaders::into_precondition),
+            Ok(Precondition::Matches(vec![etag("a")])),
+            "in two lines"
+        );
+    }
+
+    #[test]
+    fn if_match_and_if_none_match_combine() {
+        let both = |if_match: &str, if_none_match: &str| {
+            parse_conditions(&[(IF_MATCH, if_match.as_bytes()), (IF_NONE_MATCH, if_none_match.as_bytes())])
+                .expect("they are well formed")
+        };
+        let precondition = |if_match, if_none_match| both(if_match, if_none_match).into_precondition();
+        assert_eq!(precondition("\"a\", \"b\"", "\"b\""), Precondition::Matches(vec![etag("a")]));
+        assert_eq!(precondition("*", "\"b\""), Precondition::ExistsOtherwise(vec![etag("b")]));
+        assert_eq!(precondition("*", "*"), Precondition::Matches(vec![]));
         let failed = Err(Problem::PreconditionFailed { operation: None });
-        for (one, other, known) in [
+        for (if_match, if_none_match, expected) in [
             ("\"a\"", "\"a\"", Ok(true)),
             ("\"a\"", "\"b\"", Ok(false)),
             ("\"b\"", "\"a\"", failed),
             ("*", "*", Ok(true)),
         ] {
-            assert_eq!(both(one, other).is_known(&tag("a")), known, "{one} {other}");
+            assert_eq!(
+                both(if_match, if_none_match).is_not_modified(&etag("a")),
+                expected,
+                "{if_match} {if_none_match}"
+            );
         }
     }
 
     #[test]
-    fn durability_has_one_spelling_each() {
-        assert_eq!(durability("region"), Ok(Durability::Region));
-        assert_eq!(durability("remote:2"), Ok(Durability::Remote(2)));
-        for wrong in ["", "remote", "remote:", "remote:0", "remote:+1", "remote:01", "remote:17", "remote:300", "all"] {
-            assert!(durability(wrong).is_err(), "{wrong}");
+    fn durability_accepts_only_canonical_spelling() {
+        assert_eq!(parse_durability("region"), Ok(Durability::Region));
+        assert_eq!(parse_durability("remote:2"), Ok(Durability::Remote(2)));
+        for invalid in ["", "remote", "remote:", "remote:0", "remote:+1", "remote:01", "remote:17", "remote:300", "all"]
+        {
+            assert!(parse_durability(invalid).is_err(), "{invalid}");
         }
     }
 
     proptest! {
         #[test]
-        fn any_header_is_read_without_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn header_parsers_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
             // The server refuses other bytes before they become a header.
             let Ok(value) = HeaderValue::from_bytes(&bytes) else { return Ok(()) };
             for name in [IF_MATCH, IF_NONE_MATCH, DURABILITY, IDEMPOTENCY_KEY, SESSION] {
                 let mut headers = HeaderMap::new();
                 headers.insert(name, value.clone());
-                let _ = Conditions::read(&headers).map(Conditions::precondition);
-                let _ = WriteHeaders::read(&headers);
+                let _ = ConditionalHeaders::parse(&headers).map(ConditionalHeaders::into_precondition);
+                let _ = WriteHeaders::parse(&headers);
             }
         }
     }
 
     #[test]
-    fn a_change_takes_a_tag_exactly_if_the_document_says_so() {
+    fn if_match_support_matches_openapi_document() {
         let document: serde_json::Value = serde_json::from_str(include_str!("../openapi.json")).unwrap();
         let headers = HeaderMap::from_iter([(IF_MATCH, HeaderValue::from_static("\"7\""))]);
         for (route, operations) in document["paths"].as_object().unwrap() {
             for (method, operation) in operations.as_object().unwrap() {
                 let method: Method = method.to_uppercase().parse().unwrap();
                 let mut parameters = operation["parameters"].as_array().into_iter().flatten();
-                let is_described = parameters.any(|one| one["name"] == "If-Match");
+                let is_described = parameters.any(|parameter| parameter["name"] == "If-Match");
                 let has_own_refusal = route.ends_with("/transactions") || route.ends_with("/recording");
-                let passes = refuse_ignored(&method, route, &headers).is_ok();
-                assert_eq!(passes, method.is_safe() || is_described || has_own_refusal, "{method} {route}");
+                let is_accepted = reject_ignored_conditions(&method, route, &headers).is_ok();
+                assert_eq!(is_accepted, method.is_safe() || is_described || has_own_refusal, "{method} {route}");
             }
         }
     }

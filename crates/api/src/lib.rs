@@ -3,7 +3,7 @@
 //! It decides nothing and stores nothing. Read first:
 //!
 //! - [`types`]: the types that are not a single topic's, and [`Problem`], every error;
-//! - [`types::Who`]: a caller with a verified [`identity::Session`], without which no handler reaches a tenant's data;
+//! - [`types::Requester`]: a caller with a verified [`identity::Session`], without which no handler reaches a tenant's data;
 //! - [`Routes`], which puts the topics' routes behind the guard, and [`serve`].
 //!
 //! Rules for every handler:
@@ -15,7 +15,7 @@
 
 #![warn(missing_docs)]
 
-mod coding;
+mod compression;
 mod cors;
 pub mod extract;
 mod gateway;
@@ -39,13 +39,13 @@ mod server;
 pub mod types;
 
 pub use axum::Router;
-pub use cors::Origins;
-pub use gateway::{Gateway, Slow};
-pub use peer::Peer;
-pub use problem::{ApiResult, Missing, Problem, Unauthenticated, Unavailable, Violation};
-pub use proxy::Proxies;
+pub use cors::AllowedOrigins;
+pub use gateway::{Gateway, SlowRequestInfo};
+pub use peer::ClientAddress;
+pub use problem::{ApiResult, AuthFailure, MissingSequence, Problem, UnavailableReason, Violation};
+pub use proxy::TrustedProxies;
 #[cfg(fuzzing)]
-pub use proxy::{header::Header, protocol::Preamble, protocol::parse_preamble};
+pub use proxy::{header::ProxyHeader, protocol::Preamble, protocol::parse_preamble};
 pub use render::TYPE_BASE;
 pub use router::Routes;
-pub use server::{Admission, Profile, StreamListener, client_address, serve, serve_with};
+pub use server::{ConnectionGuard, ListenerConfig, StreamListener, client_address, serve, serve_with};

@@ -53,4 +53,4 @@ pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
 /// The time that running requests have to finish when the node stops.
 pub const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(10);
 /// The pause between attempts to accept a connection after an error, such as a lack of file descriptors.
-pub const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);

@@ -4,7 +4,7 @@ mod errors;
 pub mod parameters;
 pub mod schemas;
 
-use crate::problem::{Missing, Violation};
+use crate::problem::{MissingSequence, Violation};
 use serde::Serialize;
 use utoipa::openapi::schema::{Object, Schema};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
@@ -31,7 +31,7 @@ struct ProblemDocument {
     /// The faults of the request.
     violations: Option<Vec<Violation>>,
     /// The changes that the session has seen and this region does not have yet.
-    missing: Option<Vec<Missing>>,
+    missing: Option<Vec<MissingSequence>>,
     /// The kind of object that does not exist: `tenant`, `table`, `record`, …
     object: Option<String>,
     /// The index of the operation that caused the problem, if the request is a transaction.
@@ -51,7 +51,7 @@ struct ProblemDocument {
     components(schemas(ProblemDocument)),
     modifiers(&SessionScheme)
 )]
-struct Document;
+struct BaseDocument;
 
 struct SessionScheme;
 
@@ -68,26 +68,26 @@ impl Modify for SessionScheme {
 /// Turns titled alternatives into named schemas, because some client generators drop unnamed ones.
 fn name_alternatives(document: &mut OpenApi) {
     let schemas = &mut document.components.get_or_insert_default().schemas;
-    let mut named = Vec::new();
+    let mut extracted = Vec::new();
     for schema in schemas.values_mut() {
         let RefOr::T(Schema::OneOf(one_of)) = schema else { continue };
         for item in &mut one_of.items {
             if let RefOr::T(Schema::Object(Object { title: Some(title), .. })) = item {
                 let name = title.clone();
                 let reference = RefOr::Ref(Ref::from_schema_name(&name));
-                named.push((name, std::mem::replace(item, reference)));
+                extracted.push((name, std::mem::replace(item, reference)));
             }
         }
     }
-    schemas.extend(named);
+    schemas.extend(extracted);
 }
 
 /// Completes the generated document: rewrites axum's wildcard `{*name}` as `{name}`, and adds the error responses.
-pub(crate) fn finished(routes: OpenApi) -> OpenApi {
-    let mut document = Document::openapi().merge_from(routes);
+pub(crate) fn finish_document(routes: OpenApi) -> OpenApi {
+    let mut document = BaseDocument::openapi().merge_from(routes);
     let paths = std::mem::take(&mut document.paths.paths);
     document.paths.paths = paths.into_iter().map(|(path, item)| (path.replace("{*", "{"), item)).collect();
     name_alternatives(&mut document);
-    errors::add(&mut document);
+    errors::add_error_responses(&mut document);
     document
 }

@@ -8,13 +8,13 @@ use identity::Session;
 use keyring::{SealKey, Secret};
 
 /// Seals positions in one list, which is identified by user, route and parameters.
-pub struct Seal {
+pub struct PageSealer {
     /// The first secret seals new tokens. All are tried for opening, so that tokens survive a key rotation.
     secrets: Vec<Secret>,
     context: Vec<u8>,
 }
 
-impl Seal {
+impl PageSealer {
     /// Creates a seal for the list of `route` with `parameters`, whose order matters. If the format of a list's
     /// positions changes, add a version number to its `route`, so that no release misreads the tokens of another.
     pub fn new(secrets: Vec<Secret>, session: &Session, route: &str, parameters: &[Option<&str>]) -> Self {
@@ -37,13 +37,13 @@ impl Seal {
     /// Returns the position in a token. Refuses tokens of other lists.
     pub fn open(&self, token: Option<&str>) -> Result<Option<String>, Problem> {
         let Some(token) = token else { return Ok(None) };
-        let refused = || Problem::invalid("page_token", "not a valid token for this list with these parameters");
+        let invalid_token = || Problem::invalid("page_token", "not a valid token for this list with these parameters");
         if token.len() > PAGE_TOKEN_BYTES_MAX {
-            return Err(refused());
+            return Err(invalid_token());
         }
-        let sealed = URL_SAFE_NO_PAD.decode(token).map_err(|_| refused())?;
+        let sealed = URL_SAFE_NO_PAD.decode(token).map_err(|_| invalid_token())?;
         let open = |secret| SealKey::new(secret).open(&sealed, &self.context).ok();
-        let position = self.secrets.iter().find_map(open).ok_or_else(refused)?;
-        String::from_utf8(position).map(Some).map_err(|_| refused())
+        let position = self.secrets.iter().find_map(open).ok_or_else(invalid_token)?;
+        String::from_utf8(position).map(Some).map_err(|_| invalid_token())
     }
 }

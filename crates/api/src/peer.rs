@@ -5,13 +5,13 @@ use std::net::IpAddr;
 
 /// The client's address, set by the server: that of the connection's peer, or the one that a trusted proxy reports.
 #[derive(Clone, Copy, Debug)]
-pub struct Peer(pub IpAddr);
+pub struct ClientAddress(pub IpAddr);
 
-/// The extension that the server sets instead of [`Peer`] if a trusted proxy's request is not served as a client's.
+/// The extension that the server sets instead of [`ClientAddress`] if a trusted proxy's request is not served as a client's.
 #[derive(Clone)]
-pub(crate) enum NoPeer {
+pub(crate) enum NoClientAddress {
     /// The proxy names no client, as in its health checks. Only routes that need a caller fail with the problem.
-    Unnamed(Problem),
+    NotReported(Problem),
     /// Every route fails with the problem.
-    Refused(Problem),
+    Rejected(Problem),
 }

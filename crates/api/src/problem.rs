@@ -17,7 +17,7 @@ pub struct Violation {
 
 /// The reason why a request is not authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unauthenticated {
+pub enum AuthFailure {
     /// The request has no bearer token.
     SessionMissing,
     /// The token was not issued by this cluster.
@@ -56,7 +56,7 @@ pub enum Unauthenticated {
 
 /// The reason why the service is temporarily unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unavailable {
+pub enum UnavailableReason {
     /// No leader, or no majority reachable in time. The outcome of a write is unknown only if `detail` says so.
     NoQuorum,
     /// Other regions lag so far behind that more writes would violate the recovery point objective.
@@ -86,7 +86,7 @@ pub enum Problem {
     },
     /// 401.
     #[error("{0:?}")]
-    Unauthenticated(Unauthenticated),
+    Unauthenticated(AuthFailure),
     /// 403: the session lacks a permission.
     #[error("{detail}")]
     Forbidden {
@@ -109,10 +109,10 @@ pub enum Problem {
         detail: String,
     },
     /// 404: unknown, or of another tenant.
-    #[error("there is no such {what}")]
+    #[error("there is no such {object}")]
     NotFound {
         /// The kind of object: `tenant`, `table`, `record`, …
-        what: &'static str,
+        object: &'static str,
     },
     /// 405.
     #[error("this method is not allowed here")]
@@ -148,10 +148,10 @@ pub enum Problem {
     },
     /// 412: the condition on the record's values does not hold.
     #[error("the record does not match the filter in 'if'")]
-    Unmatched,
+    FilterMismatch,
     /// The error of one operation of a transaction.
     #[error("operations[{operation}]: {problem}")]
-    OfOperation {
+    InOperation {
         /// The index of the operation.
         operation: usize,
         /// The error.
@@ -182,7 +182,7 @@ pub enum Problem {
     #[error("this region has not caught up with the consistency token: retry later")]
     Behind {
         /// The missing changes: for each origin the required and the available sequence number.
-        missing: Vec<Missing>,
+        missing: Vec<MissingSequence>,
         /// The time after which to retry.
         retry_after: Duration,
     },
@@ -194,7 +194,7 @@ pub enum Problem {
     PreconditionMissing,
     /// 429.
     #[error("too many requests")]
-    TooMany {
+    TooManyRequests {
         /// The time after which to retry.
         retry_after: Duration,
     },
@@ -213,7 +213,7 @@ pub enum Problem {
     #[error("{detail}")]
     Unavailable {
         /// The reason.
-        reason: Unavailable,
+        reason: UnavailableReason,
         /// Details.
         detail: String,
         /// The time after which to retry.
@@ -223,7 +223,8 @@ pub enum Problem {
 
 /// Changes that a consistency token covers and this region does not have yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
-pub struct Missing {
+#[schema(as = Missing)]
+pub struct MissingSequence {
     /// The origin of the changes: region and incarnation, such as `r1.0`.
     pub origin: String,
     /// The last sequence number that the session has seen.
@@ -239,15 +240,15 @@ impl Problem {
     }
     /// Returns a 401 for a missing bearer token.
     pub const fn unauthenticated() -> Self {
-        Self::Unauthenticated(Unauthenticated::SessionMissing)
+        Self::Unauthenticated(AuthFailure::SessionMissing)
     }
     /// Returns a 403 with the missing permission.
     pub fn forbidden(detail: impl Into<String>) -> Self {
         Self::Forbidden { detail: detail.into() }
     }
     /// Returns a 404 for an object that does not exist or belongs to another tenant.
-    pub const fn not_found(what: &'static str) -> Self {
-        Self::NotFound { what }
+    pub const fn not_found(object: &'static str) -> Self {
+        Self::NotFound { object }
     }
     /// Returns a 409 with the conflict.
     pub fn conflict(detail: impl Into<String>) -> Self {
@@ -259,14 +260,14 @@ impl Problem {
     }
     /// Adds the index of the operation that caused the error, if there is one.
     #[must_use]
-    pub fn of_operation(self, operation: Option<usize>) -> Self {
+    pub fn in_operation(self, operation: Option<usize>) -> Self {
         match operation {
-            Some(operation) => Self::OfOperation { operation, problem: Box::new(self) },
+            Some(operation) => Self::InOperation { operation, problem: Box::new(self) },
             None => self,
         }
     }
     /// Returns a 503.
-    pub fn unavailable(reason: Unavailable, detail: impl Into<String>, retry_after: Duration) -> Self {
+    pub fn unavailable(reason: UnavailableReason, detail: impl Into<String>, retry_after: Duration) -> Self {
         Self::Unavailable { reason, detail: detail.into(), retry_after }
     }
 }
@@ -274,10 +275,10 @@ impl Problem {
 impl From<SessionError> for Problem {
     fn from(error: SessionError) -> Self {
         Self::Unauthenticated(match error {
-            SessionError::Malformed | SessionError::UnknownKey => Unauthenticated::SessionInvalid,
-            SessionError::Expired(_) => Unauthenticated::SessionExpired,
-            SessionError::AddressMismatch(_) => Unauthenticated::SessionIpMismatch,
-            SessionError::Revoked(_) | SessionError::AccountDisabled(_) => Unauthenticated::SessionRevoked,
+            SessionError::Malformed | SessionError::UnknownKey => AuthFailure::SessionInvalid,
+            SessionError::Expired(_) => AuthFailure::SessionExpired,
+            SessionError::AddressMismatch(_) => AuthFailure::SessionIpMismatch,
+            SessionError::Revoked(_) | SessionError::AccountDisabled(_) => AuthFailure::SessionRevoked,
         })
     }
 }

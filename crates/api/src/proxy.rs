@@ -5,7 +5,7 @@
 pub(crate) mod header;
 pub(crate) mod protocol;
 
-use header::{Header, Hop};
+use header::{Hop, ProxyHeader};
 use http::HeaderMap;
 use model::network::Network;
 use serde::Deserialize;
@@ -16,21 +16,21 @@ const PREFIX_BITS_MIN: u8 = 8;
 
 /// The networks of the proxies that may report a client's address: the section `[api.proxies]`. None by default.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(try_from = "Lists")]
-pub struct Proxies(Vec<(Network, Mechanism)>);
+#[serde(try_from = "ProxiesConfig")]
+pub struct TrustedProxies(Vec<(Network, ProxyMechanism)>);
 
 /// The way in which a proxy reports its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mechanism {
+pub(crate) enum ProxyMechanism {
     /// The PROXY protocol, once for each connection.
-    Protocol,
+    ProxyProtocol,
     /// A header of each request.
-    Header(Header),
+    Header(ProxyHeader),
 }
 
 /// The reason why a request from a trusted proxy has no client address. It names no proxy, because clients read it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ClientError {
+pub enum ClientAddressError {
     /// The connection has no PROXY protocol header, or one without an address.
     #[error(
         "the proxy reported no client address: make it send the PROXY protocol, or correct `api.proxies` in the \
@@ -41,22 +41,22 @@ pub enum ClientError {
     #[error(
         "the proxy reported no client address: make it send {0}, or correct `api.proxies` in the node's configuration"
     )]
-    Missing(Header),
+    MissingHeader(ProxyHeader),
     /// The header has `unknown` or an obfuscated identifier in the client's place.
     #[error("the proxy hides the client's address: make it send an IP address in {0}")]
-    Hidden(Header),
+    Hidden(ProxyHeader),
     /// The header has this malformed element in a place that a trusted proxy wrote.
     #[error("the proxy sent a malformed {0} ('{1}'): make it send the client's IP address")]
-    Malformed(Header, String),
+    Malformed(ProxyHeader, String),
     /// The header leads to a proxy that does not write it.
     #[error("{0} names a proxy that `api.proxies` lists with another mechanism: use one header along the whole chain")]
-    Mixed(Header),
+    MixedMechanisms(ProxyHeader),
 }
 
-impl Proxies {
+impl TrustedProxies {
     /// Returns whether a trusted network is wider than /16 (IPv6: /48), and so probably includes clients, which could
     /// then claim any address.
-    pub fn are_wide(&self) -> bool {
+    pub fn has_wide_network(&self) -> bool {
         self.0
             .iter()
             .map(|(network, _)| network.parts())
@@ -64,29 +64,29 @@ impl Proxies {
     }
 
     /// Returns whether a connection from this address must begin with the PROXY protocol.
-    pub fn sends_protocol(&self, address: IpAddr) -> bool {
-        self.mechanism(address.to_canonical()) == Some(Mechanism::Protocol)
+    pub fn uses_proxy_protocol(&self, address: IpAddr) -> bool {
+        self.mechanism(address.to_canonical()) == Some(ProxyMechanism::ProxyProtocol)
     }
 
     /// Returns the mechanism of the proxy at a canonical address; `None` if there is no trusted proxy.
-    pub(crate) fn mechanism(&self, address: IpAddr) -> Option<Mechanism> {
+    pub(crate) fn mechanism(&self, address: IpAddr) -> Option<ProxyMechanism> {
         self.0.iter().find(|(network, _)| network.contains(address)).map(|(_, mechanism)| *mechanism)
     }
 
     /// Returns the client of a request from a proxy that is trusted to write `header`: the last hop that is no such
     /// proxy, or the first hop if all are. Anything before that hop comes from the client, and is not even parsed.
-    pub fn client(&self, header: Header, headers: &HeaderMap) -> Result<IpAddr, ClientError> {
-        let mut client = Err(ClientError::Missing(header));
+    pub fn client_address(&self, header: ProxyHeader, headers: &HeaderMap) -> Result<IpAddr, ClientAddressError> {
+        let mut client = Err(ClientAddressError::MissingHeader(header));
         for hop in header.hops(headers) {
             let address = match hop {
                 Hop::Address(address) => address,
-                Hop::Hidden => return Err(ClientError::Hidden(header)),
-                Hop::Malformed(element) => return Err(ClientError::Malformed(header, element)),
+                Hop::Hidden => return Err(ClientAddressError::Hidden(header)),
+                Hop::Malformed(element) => return Err(ClientAddressError::Malformed(header, element)),
             };
             match self.mechanism(address) {
                 None => return Ok(address),
-                Some(mechanism) if mechanism == Mechanism::Header(header) => client = Ok(address),
-                Some(_) => return Err(ClientError::Mixed(header)),
+                Some(mechanism) if mechanism == ProxyMechanism::Header(header) => client = Ok(address),
+                Some(_) => return Err(ClientAddressError::MixedMechanisms(header)),
             }
         }
         client
@@ -96,7 +96,7 @@ impl Proxies {
 /// The keys of `[api.proxies]`.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default, expecting = "a section: [api.proxies]")]
-struct Lists {
+struct ProxiesConfig {
     /// The proxies that send the PROXY protocol, version 1 or 2.
     proxy_protocol: Vec<String>,
     /// The proxies that set the header `Forwarded`.
@@ -105,22 +105,24 @@ struct Lists {
     x_forwarded_for: Vec<String>,
 }
 
-impl TryFrom<Lists> for Proxies {
+impl TryFrom<ProxiesConfig> for TrustedProxies {
     type Error = String;
 
-    fn try_from(lists: Lists) -> Result<Self, String> {
+    fn try_from(lists: ProxiesConfig) -> Result<Self, String> {
         let lists = [
-            ("proxy_protocol", Mechanism::Protocol, lists.proxy_protocol),
-            ("forwarded", Mechanism::Header(Header::Forwarded), lists.forwarded),
-            ("x_forwarded_for", Mechanism::Header(Header::XForwardedFor), lists.x_forwarded_for),
+            ("proxy_protocol", ProxyMechanism::ProxyProtocol, lists.proxy_protocol),
+            ("forwarded", ProxyMechanism::Header(ProxyHeader::Forwarded), lists.forwarded),
+            ("x_forwarded_for", ProxyMechanism::Header(ProxyHeader::XForwardedFor), lists.x_forwarded_for),
         ];
-        let mut proxies: Vec<(Network, Mechanism)> = Vec::new();
+        let mut proxies: Vec<(Network, ProxyMechanism)> = Vec::new();
         for (key, mechanism, texts) in lists {
             for text in texts {
-                let invalid = |why: String| format!("api.proxies.{key}: '{text}' {why}");
-                let network = trusted_network(&text).map_err(invalid)?;
-                let rival = proxies.iter().find(|(other, its)| *its != mechanism && overlap(network, *other));
-                if let Some((other, _)) = rival {
+                let invalid = |reason: String| format!("api.proxies.{key}: '{text}' {reason}");
+                let network = parse_trusted_network(&text).map_err(invalid)?;
+                let overlapping = proxies.iter().find(|(other, other_mechanism)| {
+                    *other_mechanism != mechanism && networks_overlap(network, *other)
+                });
+                if let Some((other, _)) = overlapping {
                     return Err(invalid(format!("overlaps {other} of another key: list a proxy under one key only")));
                 }
                 proxies.push((network, mechanism));
@@ -131,10 +133,10 @@ impl TryFrom<Lists> for Proxies {
 }
 
 /// Parses a network, and refuses one that would trust more or less than its author probably means.
-fn trusted_network(text: &str) -> Result<Network, String> {
+fn parse_trusted_network(text: &str) -> Result<Network, String> {
     let network = text.parse::<Network>().map_err(|error| error.to_string())?;
     let (address, prefix) = network.parts();
-    let (bits, zeros) = match address {
+    let (bits, trailing_zeros) = match address {
         IpAddr::V4(address) => (32, address.to_bits().trailing_zeros()),
         IpAddr::V6(address) => (128, address.to_bits().trailing_zeros()),
     };
@@ -147,14 +149,14 @@ fn trusted_network(text: &str) -> Result<Network, String> {
     if address.to_canonical() != address {
         return Err(format!("is a mapped IPv4 address: write it as {}", address.to_canonical()));
     }
-    if zeros + u32::from(prefix) < bits {
+    if trailing_zeros + u32::from(prefix) < bits {
         return Err(format!("has bits set after its prefix: write {address} for one proxy, or the network's address"));
     }
     Ok(network)
 }
 
-fn overlap(one: Network, other: Network) -> bool {
-    one.contains(other.parts().0) || other.contains(one.parts().0)
+fn networks_overlap(left: Network, right: Network) -> bool {
+    left.contains(right.parts().0) || right.contains(left.parts().0)
 }
 
 #[cfg(test)]
@@ -164,11 +166,11 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::{Value, json};
 
-    fn parse(section: Value) -> Result<Proxies, String> {
+    fn parse(section: Value) -> Result<TrustedProxies, String> {
         serde_json::from_value(section).map_err(|error| error.to_string())
     }
 
-    fn client_of(header: Header, lines: &[&[u8]]) -> Result<IpAddr, ClientError> {
+    fn resolve_client(header: ProxyHeader, lines: &[&[u8]]) -> Result<IpAddr, ClientAddressError> {
         let section = json!({
             "proxy_protocol": ["10.0.0.1"], "forwarded": ["10.1.0.0/16"], "x_forwarded_for": ["10.2.0.0/16", "fd00::/8"]
         });
@@ -176,7 +178,7 @@ mod tests {
         for line in lines {
             headers.append(header.name(), HeaderValue::from_bytes(line).unwrap());
         }
-        parse(section).unwrap().client(header, &headers)
+        parse(section).unwrap().client_address(header, &headers)
     }
 
     fn address(text: &str) -> IpAddr {
@@ -184,30 +186,33 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_is_walked_from_the_right_past_trusted_hops_only() {
-        let client = |lines: &[&[u8]]| client_of(Header::XForwardedFor, lines);
-        let wanted = Ok(address("192.0.2.1"));
-        assert_eq!(client(&[b"192.0.2.1"]), wanted);
-        assert_eq!(client(&[b"198.51.100.7, 10.2.0.9, 192.0.2.1, fd00::1, ::ffff:10.2.0.1"]), wanted);
-        assert_eq!(client(&[b"198.51.100.7", b"192.0.2.1, 10.2.0.1", b"10.2.0.2"]), wanted);
+    fn client_is_rightmost_untrusted_hop() {
+        let client = |lines: &[&[u8]]| resolve_client(ProxyHeader::XForwardedFor, lines);
+        let expected = Ok(address("192.0.2.1"));
+        assert_eq!(client(&[b"192.0.2.1"]), expected);
+        assert_eq!(client(&[b"198.51.100.7, 10.2.0.9, 192.0.2.1, fd00::1, ::ffff:10.2.0.1"]), expected);
+        assert_eq!(client(&[b"198.51.100.7", b"192.0.2.1, 10.2.0.1", b"10.2.0.2"]), expected);
         assert_eq!(client(&[b"10.2.0.1, 10.2.0.2"]), Ok(address("10.2.0.1")), "a client on a proxy's machine");
-        assert_eq!(client_of(Header::Forwarded, &[b"for=198.51.100.7, for=192.0.2.1", b"for=10.1.0.1"]), wanted);
+        assert_eq!(
+            resolve_client(ProxyHeader::Forwarded, &[b"for=198.51.100.7, for=192.0.2.1", b"for=10.1.0.1"]),
+            expected
+        );
     }
 
     #[test]
-    fn a_chain_without_a_client_is_refused_with_the_cause() {
-        let header = Header::XForwardedFor;
-        let client = |line: &str| client_of(header, &[line.as_bytes()]);
-        assert_eq!(client_of(header, &[]), Err(ClientError::Missing(header)));
-        assert_eq!(client("192.0.2.1, unknown, 10.2.0.1"), Err(ClientError::Hidden(header)));
-        assert_eq!(client("192.0.2.1, host, 10.2.0.1"), Err(ClientError::Malformed(header, "host".into())));
-        assert_eq!(client("192.0.2.1, "), Err(ClientError::Malformed(header, String::new())));
-        assert_eq!(client("192.0.2.1, 10.1.0.1"), Err(ClientError::Mixed(header)));
-        assert_eq!(client("192.0.2.1, 10.0.0.1"), Err(ClientError::Mixed(header)));
+    fn chain_without_client_reports_cause() {
+        let header = ProxyHeader::XForwardedFor;
+        let client = |line: &str| resolve_client(header, &[line.as_bytes()]);
+        assert_eq!(resolve_client(header, &[]), Err(ClientAddressError::MissingHeader(header)));
+        assert_eq!(client("192.0.2.1, unknown, 10.2.0.1"), Err(ClientAddressError::Hidden(header)));
+        assert_eq!(client("192.0.2.1, host, 10.2.0.1"), Err(ClientAddressError::Malformed(header, "host".into())));
+        assert_eq!(client("192.0.2.1, "), Err(ClientAddressError::Malformed(header, String::new())));
+        assert_eq!(client("192.0.2.1, 10.1.0.1"), Err(ClientAddressError::MixedMechanisms(header)));
+        assert_eq!(client("192.0.2.1, 10.0.0.1"), Err(ClientAddressError::MixedMechanisms(header)));
     }
 
     #[test]
-    fn a_setting_that_trusts_too_much_or_is_unclear_is_refused() {
+    fn overly_wide_or_ambiguous_config_is_rejected() {
         for (network, cause) in [
             ("0.0.0.0/0", "list only the proxies"),
             ("::/0", "list only the proxies"),
@@ -223,25 +228,25 @@ mod tests {
             let error = parse(json!({"forwarded": [network]})).unwrap_err();
             assert!(error.contains(&format!("api.proxies.forwarded: '{network}'")) && error.contains(cause), "{error}");
         }
-        for (one, other) in [("10.0.0.0/8", "10.1.0.5"), ("10.1.0.5", "10.0.0.0/8")] {
-            let error = parse(json!({"proxy_protocol": [one], "x_forwarded_for": [other]})).unwrap_err();
+        for (first, second) in [("10.0.0.0/8", "10.1.0.5"), ("10.1.0.5", "10.0.0.0/8")] {
+            let error = parse(json!({"proxy_protocol": [first], "x_forwarded_for": [second]})).unwrap_err();
             assert!(error.contains("under one key only"), "{error}");
-            assert!(parse(json!({"forwarded": [one, other]})).is_ok());
+            assert!(parse(json!({"forwarded": [first, second]})).is_ok());
         }
         assert!(parse(json!({"x_real_ip": ["10.1.0.5"]})).unwrap_err().contains("x_forwarded_for"));
     }
 
     proptest! {
         #[test]
-        fn nothing_that_a_client_sends_changes_its_address(sent in r#"(for=|[",;\\= é]|10\.[12]\.0\.1|[ -~]){0,20}"#) {
+        fn client_cannot_spoof_its_address(sent in r#"(for=|[",;\\= é]|10\.[12]\.0\.1|[ -~]){0,20}"#) {
             let appended = [
-                (Header::XForwardedFor, "192.0.2.1, 10.2.0.1"),
-                (Header::Forwarded, r#"for="192.0.2.1:80";host="a,\"b", for=10.1.0.1"#),
+                (ProxyHeader::XForwardedFor, "192.0.2.1, 10.2.0.1"),
+                (ProxyHeader::Forwarded, r#"for="192.0.2.1:80";host="a,\"b", for=10.1.0.1"#),
             ];
-            for (header, own) in appended {
-                let joined = format!("{sent}, {own}");
-                prop_assert_eq!(client_of(header, &[joined.as_bytes()]), Ok(address("192.0.2.1")));
-                prop_assert_eq!(client_of(header, &[sent.as_bytes(), own.as_bytes()]), Ok(address("192.0.2.1")));
+            for (header, proxy_suffix) in appended {
+                let joined = format!("{sent}, {proxy_suffix}");
+                prop_assert_eq!(resolve_client(header, &[joined.as_bytes()]), Ok(address("192.0.2.1")));
+                prop_assert_eq!(resolve_client(header, &[sent.as_bytes(), proxy_suffix.as_bytes()]), Ok(address("192.0.2.1")));
             }
         }
     }

@@ -1,6 +1,6 @@
 //! The requests and responses that nodes relay to each other. `routing` decides when to relay.
 
-use crate::peer::Peer;
+use crate::peer::ClientAddress;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -15,7 +15,7 @@ use tower::Service;
 
 /// The node that serves a tenant's requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum TenantLocation {
     /// This node.
     Here {
         /// Differs after each move or deletion of the tenant's data here.
@@ -48,20 +48,20 @@ pub struct RelayedResponse {
 
 /// The reason why a relayed request has no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RelayFailed {
+pub enum RelayError {
     /// No node has served it.
-    NothingDone,
+    NotExecuted,
     /// The other node was lost, and may have served it.
-    Unknown,
+    OutcomeUnknown,
 }
 
 /// The extension of a request that another node has relayed, with its id. It is not relayed again.
 #[derive(Clone, Copy)]
-pub(crate) struct Relayed(pub(crate) u128);
+pub(crate) struct RelayedId(pub(crate) u128);
 
 /// The extension of the response to a relayed request whose tenant is not here.
 #[derive(Clone, Copy)]
-pub(crate) struct NotHere;
+pub(crate) struct TenantNotHere;
 
 /// Returns whether a path is served on a node that has its tenant: the one that it names, or else the session's.
 pub(crate) fn is_routed(path: &str) -> bool {
@@ -69,7 +69,7 @@ pub(crate) fn is_routed(path: &str) -> bool {
 }
 
 /// The pseudo tenant name by which requests that need the archive of events are routed.
-pub const ARCHIVE: &str = "/archive";
+pub const ARCHIVE_TENANT: &str = "/archive";
 
 pub(crate) fn reads_archive(target: &str) -> bool {
     let mut parts = target.split(['/', '?']).skip(2);
@@ -79,7 +79,7 @@ pub(crate) fn reads_archive(target: &str) -> bool {
     )
 }
 
-fn pairs(headers: &HeaderMap) -> Vec<(String, Vec<u8>)> {
+fn header_pairs(headers: &HeaderMap) -> Vec<(String, Vec<u8>)> {
     // The node at which the request has arrived compresses the response, and adds the headers of CORS.
     let relayed = headers.iter().filter(|(name, _)| **name != ACCEPT_ENCODING && **name != ORIGIN);
     relayed.map(|(name, value)| (name.as_str().to_owned(), value.as_bytes().to_vec())).collect()
@@ -92,9 +92,9 @@ fn header_map(pairs: Vec<(String, Vec<u8>)>) -> HeaderMap {
 }
 
 impl RelayedRequest {
-    pub(crate) fn of(id: u128, address: IpAddr, parts: &Parts, body: Bytes) -> Self {
+    pub(crate) fn new(id: u128, address: IpAddr, parts: &Parts, body: Bytes) -> Self {
         let target = parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default();
-        Self { id, address, method: parts.method.to_string(), target, headers: pairs(&parts.headers), body }
+        Self { id, address, method: parts.method.to_string(), target, headers: header_pairs(&parts.headers), body }
     }
 
     /// Returns the id of the request, which is random.
@@ -110,15 +110,15 @@ impl RelayedRequest {
         let mut request =
             Request::builder().method(self.method.as_str()).uri(self.target).body(Body::from(self.body)).ok()?;
         *request.headers_mut() = header_map(self.headers);
-        request.extensions_mut().insert(Peer(self.address));
-        request.extensions_mut().insert(Relayed(self.id));
+        request.extensions_mut().insert(ClientAddress(self.address));
+        request.extensions_mut().insert(RelayedId(self.id));
         let Ok(response) = router.call(request).await;
         let (parts, body) = response.into_parts();
-        if parts.extensions.get::<NotHere>().is_some() {
+        if parts.extensions.get::<TenantNotHere>().is_some() {
             return None;
         }
         Some(match to_bytes(body, usize::MAX).await {
-            Ok(body) => RelayedResponse { status: parts.status.as_u16(), headers: pairs(&parts.headers), body },
+            Ok(body) => RelayedResponse { status: parts.status.as_u16(), headers: header_pairs(&parts.headers), body },
             Err(_) => RelayedResponse { status: 500, headers: Vec::new(), body: Bytes::new() },
         })
     }

@@ -2,7 +2,7 @@
 //!
 //! A problem is stored as an extension of the response until [`crate::guard`], which knows the request's id, writes it.
 
-use crate::problem::{Problem, Unauthenticated, Unavailable};
+use crate::problem::{AuthFailure, Problem, UnavailableReason};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The prefix of the type URI of every problem.
 pub const TYPE_BASE: &str = "https://holdfast.dev/problems/";
 
-impl Unauthenticated {
+impl AuthFailure {
     const fn kind(self) -> &'static str {
         match self {
             Self::SessionMissing => "session-missing",
@@ -42,7 +42,7 @@ impl Unauthenticated {
             }
             Self::SessionUnconfirmed => "this region is cut off and cannot confirm the session: log in here",
             Self::CredentialsRefused => "the login or password is incorrect",
-            Self::ProofRefused(why) => why,
+            Self::ProofRefused(reason) => reason,
             Self::PasskeyRequired => {
                 "log in with your passkey, or send a recovery code as totp; for the command line, enrol one-time codes in \
                  the console"
@@ -73,7 +73,7 @@ impl Unauthenticated {
     }
 }
 
-impl Unavailable {
+impl UnavailableReason {
     const fn kind(self) -> &'static str {
         match self {
             Self::NoQuorum | Self::Moved => "no-quorum",
@@ -101,14 +101,14 @@ impl Problem {
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Self::Conflict { .. } => StatusCode::CONFLICT,
             Self::LostWrites { .. } | Self::ChangesGone => StatusCode::GONE,
-            Self::PreconditionFailed { .. } | Self::Unmatched => StatusCode::PRECONDITION_FAILED,
-            Self::OfOperation { problem, .. } => problem.status(),
+            Self::PreconditionFailed { .. } | Self::FilterMismatch => StatusCode::PRECONDITION_FAILED,
+            Self::InOperation { problem, .. } => problem.status(),
             Self::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
             Self::UnsupportedMediaType { .. } | Self::UnsupportedCoding => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::Invalid { .. } | Self::IdempotencyReuse => StatusCode::UNPROCESSABLE_ENTITY,
             Self::Behind { .. } => StatusCode::TOO_EARLY,
             Self::PreconditionRequired | Self::PreconditionMissing => StatusCode::PRECONDITION_REQUIRED,
-            Self::TooMany { .. } | Self::OverQuota { .. } => StatusCode::TOO_MANY_REQUESTS,
+            Self::TooManyRequests { .. } | Self::OverQuota { .. } => StatusCode::TOO_MANY_REQUESTS,
             Self::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
         }
@@ -129,14 +129,14 @@ impl Problem {
             Self::IdempotencyReuse => "idempotency-reuse",
             Self::LostWrites { .. } => "lost-writes",
             Self::ChangesGone => "changes-gone",
-            Self::PreconditionFailed { .. } | Self::Unmatched => "precondition-failed",
-            Self::OfOperation { problem, .. } => problem.kind(),
+            Self::PreconditionFailed { .. } | Self::FilterMismatch => "precondition-failed",
+            Self::InOperation { problem, .. } => problem.kind(),
             Self::TooLarge { .. } => "too-large",
             Self::UnsupportedMediaType { .. } | Self::UnsupportedCoding => "unsupported-media-type",
             Self::Invalid { .. } => "invalid",
             Self::Behind { .. } => "behind",
             Self::PreconditionRequired | Self::PreconditionMissing => "precondition-required",
-            Self::TooMany { .. } | Self::OverQuota { .. } => "too-many-requests",
+            Self::TooManyRequests { .. } | Self::OverQuota { .. } => "too-many-requests",
             Self::Internal => "internal",
             Self::Unavailable { reason, .. } => reason.kind(),
         }
@@ -146,7 +146,7 @@ impl Problem {
     pub const fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Behind { retry_after, .. }
-            | Self::TooMany { retry_after }
+            | Self::TooManyRequests { retry_after }
             | Self::OverQuota { retry_after, .. }
             | Self::Unavailable { retry_after, .. } => Some(*retry_after),
             _ => None,
@@ -157,9 +157,9 @@ impl Problem {
         let (name, value) = match self {
             Self::Invalid { violations } => ("violations", json!(violations)),
             Self::Behind { missing, .. } => ("missing", json!(missing)),
-            Self::NotFound { what } => ("object", json!(what)),
+            Self::NotFound { object } => ("object", json!(object)),
             Self::LostWrites { repaired, .. } => ("repaired", json!(repaired)),
-            Self::PreconditionFailed { operation: Some(operation) } | Self::OfOperation { operation, .. } => {
+            Self::PreconditionFailed { operation: Some(operation) } | Self::InOperation { operation, .. } => {
                 ("operation", json!(operation))
             }
             Self::ApprovalRequired { proposal } => ("proposal", json!(proposal)),
@@ -170,7 +170,7 @@ impl Problem {
     }
 
     /// Returns the JSON document for the request with this id.
-    pub fn document(&self, request: u128) -> Value {
+    pub fn to_document(&self, request_id: u128) -> Value {
         let status = self.status();
         let detail = match self {
             Self::Unauthenticated(reason) => reason.detail(),
@@ -181,18 +181,18 @@ impl Problem {
         members.insert("title".into(), status.canonical_reason().unwrap_or("Error").into());
         members.insert("status".into(), status.as_u16().into());
         members.insert("detail".into(), detail.into());
-        members.insert("instance".into(), format!("urn:holdfast:request:{request:032x}").into());
-        if let Some(after) = self.retry_after() {
-            members.insert("retry_after_ms".into(), u64::try_from(after.as_millis()).unwrap_or(u64::MAX).into());
+        members.insert("instance".into(), format!("urn:holdfast:request:{request_id:032x}").into());
+        if let Some(delay) = self.retry_after() {
+            members.insert("retry_after_ms".into(), u64::try_from(delay.as_millis()).unwrap_or(u64::MAX).into());
         }
         self.add_members(&mut members);
         Value::Object(members)
     }
 
     /// Writes the document into a response.
-    pub fn write(&self, response: &mut Response, request: u128) {
+    pub fn write_to(&self, response: &mut Response, request_id: u128) {
         *response.status_mut() = self.status();
-        *response.body_mut() = Body::from(self.document(request).to_string());
+        *response.body_mut() = Body::from(self.to_document(request_id).to_string());
         let headers = response.headers_mut();
         headers.remove(http::header::CONTENT_LENGTH);
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
@@ -202,8 +202,8 @@ impl Problem {
         if *self == Self::UnsupportedCoding {
             headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
         }
-        if let Some(after) = self.retry_after() {
-            let seconds = after.as_secs() + u64::from(after.subsec_nanos() > 0);
+        if let Some(delay) = self.retry_after() {
+            let seconds = delay.as_secs() + u64::from(delay.subsec_nanos() > 0);
             headers.insert(RETRY_AFTER, HeaderValue::from(seconds.max(1)));
         }
     }

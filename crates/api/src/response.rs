@@ -13,17 +13,17 @@ use serde_json::Value;
 /// The size limit of the member `why` of a request, in bytes.
 pub const REASON_BYTES_MAX: usize = 2 * 1024;
 /// The initial capacity of a JSON body, in bytes.
-const USUAL_BYTES: usize = 512;
+const BODY_CAPACITY_BYTES: usize = 512;
 /// The usual size of a record in JSON without its key and fields, and of a field without its name and text, in bytes.
-const RECORD_BYTES: usize = 96;
-const FIELD_BYTES: usize = 20;
+const RECORD_OVERHEAD_BYTES: usize = 96;
+const FIELD_OVERHEAD_BYTES: usize = 20;
 /// The initial capacity for headers.
-const USUAL_HEADERS: usize = 12;
+const HEADER_CAPACITY: usize = 12;
 
 /// Refuses a reason that is too long. An empty one is allowed.
-pub fn check_reason_size(why: Option<&String>) -> Result<(), Problem> {
-    match why {
-        Some(why) if why.len() > REASON_BYTES_MAX => {
+pub fn check_reason_size(reason: Option<&String>) -> Result<(), Problem> {
+    match reason {
+        Some(reason) if reason.len() > REASON_BYTES_MAX => {
             Err(Problem::invalid("why", format!("at most {REASON_BYTES_MAX} bytes")))
         }
         _ => Ok(()),
@@ -31,11 +31,11 @@ pub fn check_reason_size(why: Option<&String>) -> Result<(), Problem> {
 }
 
 /// Serialises a response.
-pub fn serialised(value: &impl Serialize) -> Result<Bytes, Problem> {
-    serialised_into(Vec::with_capacity(USUAL_BYTES), value)
+pub fn to_json_bytes(value: &impl Serialize) -> Result<Bytes, Problem> {
+    write_json(Vec::with_capacity(BODY_CAPACITY_BYTES), value)
 }
 
-fn serialised_into(mut bytes: Vec<u8>, value: &impl Serialize) -> Result<Bytes, Problem> {
+fn write_json(mut bytes: Vec<u8>, value: &impl Serialize) -> Result<Bytes, Problem> {
     serde_json::to_writer(&mut bytes, value).map_err(|error| {
         tracing::error!(%error, "a response could not be serialised");
         Problem::Internal
@@ -45,23 +45,25 @@ fn serialised_into(mut bytes: Vec<u8>, value: &impl Serialize) -> Result<Bytes, 
 
 /// Returns a JSON response.
 pub fn json(status: StatusCode, value: &impl Serialize) -> Result<Response, Problem> {
-    Ok(raw(status, "application/json", serialised(value)?))
+    Ok(raw(status, "application/json", to_json_bytes(value)?))
 }
 
 /// Returns a page of records as a response. Its size is estimated first, because a growing buffer is copied repeatedly.
-pub fn page(list: &RecordList) -> Result<Response, Problem> {
-    let field_bytes = |(name, value): (&String, &Value)| name.len() + value.as_str().map_or(0, str::len) + FIELD_BYTES;
-    let record_bytes =
-        |record: &RecordView| record.key.len() + record.fields.iter().map(field_bytes).sum::<usize>() + RECORD_BYTES;
-    let bytes = Vec::with_capacity(USUAL_BYTES + list.records.iter().map(record_bytes).sum::<usize>());
-    Ok(raw(StatusCode::OK, "application/json", serialised_into(bytes, list)?))
+pub fn record_page(list: &RecordList) -> Result<Response, Problem> {
+    let field_bytes =
+        |(name, value): (&String, &Value)| name.len() + value.as_str().map_or(0, str::len) + FIELD_OVERHEAD_BYTES;
+    let record_bytes = |record: &RecordView| {
+        record.key.len() + record.fields.iter().map(field_bytes).sum::<usize>() + RECORD_OVERHEAD_BYTES
+    };
+    let bytes = Vec::with_capacity(BODY_CAPACITY_BYTES + list.records.iter().map(record_bytes).sum::<usize>());
+    Ok(raw(StatusCode::OK, "application/json", write_json(bytes, list)?))
 }
 
 /// Returns a response with a body of bytes.
 pub fn raw(status: StatusCode, content_type: &'static str, bytes: Bytes) -> Response {
     let mut response = Response::new(Body::from(bytes));
     *response.status_mut() = status;
-    response.headers_mut().reserve(USUAL_HEADERS);
+    response.headers_mut().reserve(HEADER_CAPACITY);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
@@ -74,7 +76,7 @@ pub fn empty(status: StatusCode) -> Response {
 }
 
 /// Converts text that the server produced to a header value. Invalid text is a bug, and gives a 500.
-pub fn header(text: &str) -> Result<HeaderValue, Problem> {
+pub fn header_value(text: &str) -> Result<HeaderValue, Problem> {
     HeaderValue::from_str(text).map_err(|_| {
         tracing::error!("a response header is not visible ASCII");
         Problem::Internal
@@ -82,6 +84,6 @@ pub fn header(text: &str) -> Result<HeaderValue, Problem> {
 }
 
 /// Returns an entity tag as the value of a header.
-pub fn quoted(etag: &Etag) -> Result<HeaderValue, Problem> {
-    header(&["\"", etag.as_str(), "\""].concat())
+pub fn etag_header(etag: &Etag) -> Result<HeaderValue, Problem> {
+    header_value(&["\"", etag.as_str(), "\""].concat())
 }

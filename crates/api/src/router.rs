@@ -1,9 +1,9 @@
 //! The router and its OpenAPI document. Both come from the same definitions, so that they cannot disagree.
 
-use crate::cors::Origins;
+use crate::cors::AllowedOrigins;
 use crate::extract::NoQuery;
 use crate::gateway::Gateway;
-use crate::guard::{Guard, Guarded};
+use crate::guard::{GuardState, GuardedRoute};
 use crate::openapi;
 use crate::problem::Problem;
 use crate::response::raw;
@@ -21,50 +21,54 @@ use utoipa_axum::routes;
 /// starts many nodes in one process: so they are built once, and bound to a node only in [`Routes::router`].
 pub struct Routes<N> {
     topics: Vec<Box<dyn Fn(&N) -> Router + Send + Sync>>,
-    described: OpenApi,
+    openapi: OpenApi,
     document_route: Router<Bytes>,
-    json: OnceLock<Bytes>,
+    document_json: OnceLock<Bytes>,
 }
 
 impl<N> Default for Routes<N> {
     fn default() -> Self {
-        let (document_route, described) = OpenApiRouter::new().routes(routes!(document)).split_for_parts();
-        Self { topics: Vec::new(), described, document_route, json: OnceLock::new() }
+        let (document_route, description) = OpenApiRouter::new().routes(routes!(document)).split_for_parts();
+        Self { topics: Vec::new(), openapi: description, document_route, document_json: OnceLock::new() }
     }
 }
 
 impl<N: 'static> Routes<N> {
     /// Adds the routes of a topic, whose handlers get the part of the node that `state` selects.
     #[must_use]
-    pub fn topic<T: Send + Sync + 'static>(mut self, routes: OpenApiRouter<Arc<T>>, state: fn(&N) -> &Arc<T>) -> Self {
-        let (router, described) = routes.split_for_parts();
-        self.described.merge(described);
+    pub fn with_topic<T: Send + Sync + 'static>(
+        mut self,
+        routes: OpenApiRouter<Arc<T>>,
+        state: fn(&N) -> &Arc<T>,
+    ) -> Self {
+        let (router, description) = routes.split_for_parts();
+        self.openapi.merge(description);
         self.topics.push(Box::new(move |node| router.clone().with_state(Arc::clone(state(node)))));
         self
     }
 
     /// Adds routes that need no state and are not in the OpenAPI document.
     #[must_use]
-    pub fn undocumented(mut self, router: Router) -> Self {
+    pub fn with_undocumented(mut self, router: Router) -> Self {
         self.topics.push(Box::new(move |_| router.clone()));
         self
     }
 
     /// Returns the OpenAPI document.
     pub fn document(&self) -> OpenApi {
-        openapi::finished(self.described.clone())
+        openapi::finish_document(self.openapi.clone())
     }
 
-    /// Returns the router of a node. `origins` is for CORS. Requests need a [`crate::Peer`] among their extensions.
-    pub fn router(&self, node: &N, gateway: Arc<dyn Gateway>, origins: Origins) -> Router {
+    /// Returns the router of a node. `origins` is for CORS. Requests need a [`crate::ClientAddress`] among their extensions.
+    pub fn router(&self, node: &N, gateway: Arc<dyn Gateway>, origins: AllowedOrigins) -> Router {
         let json = || self.document().to_json().expect("the document has only strings for keys").into();
-        let base = self.document_route.clone().with_state(self.json.get_or_init(json).clone());
-        let guard = Arc::new(Guard { gateway, origins });
+        let base = self.document_route.clone().with_state(self.document_json.get_or_init(json).clone());
+        let guard = Arc::new(GuardState { gateway, origins });
         let router = self.topics.iter().fold(base, |router, topic| router.merge(topic(node)));
         router
             .fallback(|uri: Uri| async move { Problem::not_found(missing_object(uri.path())) })
             .method_not_allowed_fallback(|| async { Problem::MethodNotAllowed })
-            .layer(tower::layer::layer_fn(move |route| Guarded { guard: Arc::clone(&guard), route }))
+            .layer(tower::layer::layer_fn(move |route| GuardedRoute { guard: Arc::clone(&guard), route }))
             .with_state(())
     }
 }

@@ -2,18 +2,18 @@
 
 mod client;
 mod connection;
+mod drain;
 mod limit;
-mod rest;
-mod wire;
+mod stream;
 
 use crate::gateway::Gateway;
-use crate::limit::{ACCEPT_PAUSE, SHUTDOWN_TIME_MAX, STALL_TIME_MAX};
+use crate::limit::{ACCEPT_RETRY_DELAY, SHUTDOWN_TIME_MAX, STALL_TIME_MAX};
 use crate::problem::Problem;
-use crate::proxy::Proxies;
+use crate::proxy::TrustedProxies;
 use axum::Router;
-use client::Clients;
+use client::ClientResolver;
 use connection::{Connection, PROTOCOLS};
-use limit::{Permit, Slot};
+use limit::{AddressPermit, GlobalPermit};
 use std::future::Future;
 use std::io;
 use std::net::IpAddr;
@@ -29,13 +29,13 @@ pub use client::client_address;
 
 /// The settings in which listeners differ.
 #[derive(Clone, Copy, Debug)]
-pub struct Profile {
+pub struct ListenerConfig {
     /// Whether HTTP/2 is offered beside HTTP/1.
     pub has_http2: bool,
     /// The time after which a connection is closed if the client reads nothing of what is written to it.
-    pub stall: Duration,
+    pub stall_timeout: Duration,
     /// The time that running requests get to finish at shutdown.
-    pub drain: Duration,
+    pub drain_timeout: Duration,
 }
 
 /// Serves the API until `shutdown` completes, then lets running requests finish for at most [`SHUTDOWN_TIME_MAX`].
@@ -45,30 +45,30 @@ pub struct Profile {
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
-    proxies: Proxies,
+    proxies: TrustedProxies,
     gateway: Arc<dyn Gateway>,
     router: Router,
     shutdown: impl Future<Output = ()>,
 ) {
-    let profile = Profile { has_http2: true, stall: STALL_TIME_MAX, drain: SHUTDOWN_TIME_MAX };
-    serve_with(profile, listener, tls, proxies, gateway, router, shutdown).await;
+    let config = ListenerConfig { has_http2: true, stall_timeout: STALL_TIME_MAX, drain_timeout: SHUTDOWN_TIME_MAX };
+    serve_with(config, listener, tls, proxies, gateway, router, shutdown).await;
 }
 
 /// Like [`serve`], for another protocol on HTTP. Its router gets each request's sender from [`client_address`].
 pub async fn serve_with(
-    profile: Profile,
+    config: ListenerConfig,
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
-    proxies: Proxies,
+    proxies: TrustedProxies,
     gateway: Arc<dyn Gateway>,
     router: Router,
     shutdown: impl Future<Output = ()>,
 ) {
     let mut tls = rustls::ServerConfig::clone(&tls);
-    tls.alpn_protocols = PROTOCOLS[usize::from(!profile.has_http2)..].iter().map(|name| name.to_vec()).collect();
+    tls.alpn_protocols = PROTOCOLS[usize::from(!config.has_http2)..].iter().map(|name| name.to_vec()).collect();
     let acceptor = TlsAcceptor::from(Arc::new(tls));
-    let clients = Arc::new(Clients::new(proxies));
-    let (stop, stopped) = watch::channel(());
+    let clients = Arc::new(ClientResolver::new(proxies));
+    let (stop, stop_signal) = watch::channel(());
     let mut connections = JoinSet::new();
     let mut shutdown = pin!(shutdown);
     loop {
@@ -80,17 +80,18 @@ pub async fn serve_with(
         };
         let gateway = Arc::clone(&gateway);
         let router = router.clone();
-        let stopped = stopped.clone();
+        let stop_signal = stop_signal.clone();
         let clients = Arc::clone(&clients);
-        let stall = profile.stall;
-        let connection = Connection { peer, clients, gateway, router, stall, stopped, _slot: slot, _permit: permit };
+        let stall_timeout = config.stall_timeout;
+        let connection =
+            Connection { peer, clients, gateway, router, stall_timeout, stop_signal, _slot: slot, _permit: permit };
         connections.spawn(connection.run(stream, acceptor.clone()));
     }
     drop(listener);
     // Dropping the sender tells every connection to stop accepting requests.
     drop(stop);
     let drained = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(profile.drain, drained).await.is_err() {
+    if tokio::time::timeout(config.drain_timeout, drained).await.is_err() {
         tracing::warn!(connections = connections.len(), "requests in flight were aborted");
         connections.shutdown().await;
     }
@@ -99,46 +100,49 @@ pub async fn serve_with(
 /// A listener for another protocol than HTTP, with the limits on connections and the trusted proxies of [`serve`].
 pub struct StreamListener {
     listener: TcpListener,
-    clients: Arc<Clients>,
+    clients: Arc<ClientResolver>,
 }
 
 /// Counts a connection towards the limits of its [`StreamListener`] until it is dropped.
-pub struct Admission {
+pub struct ConnectionGuard {
     peer: IpAddr,
-    clients: Arc<Clients>,
-    permit: Option<Permit>,
-    _slot: Slot,
+    clients: Arc<ClientResolver>,
+    permit: Option<AddressPermit>,
+    _slot: GlobalPermit,
 }
 
 impl StreamListener {
     /// Only `proxies` may report a client's address.
-    pub fn new(listener: TcpListener, proxies: Proxies) -> Self {
-        Self { listener, clients: Arc::new(Clients::new(proxies)) }
+    pub fn new(listener: TcpListener, proxies: TrustedProxies) -> Self {
+        Self { listener, clients: Arc::new(ClientResolver::new(proxies)) }
     }
 
     /// Waits for the next connection that the limits allow.
-    pub async fn accept(&self) -> (TcpStream, Admission) {
+    pub async fn accept(&self) -> (TcpStream, ConnectionGuard) {
         let (stream, peer, slot, permit) = accept(&self.listener, &self.clients).await;
-        (stream, Admission { peer, clients: Arc::clone(&self.clients), permit, _slot: slot })
+        (stream, ConnectionGuard { peer, clients: Arc::clone(&self.clients), permit, _slot: slot })
     }
 }
 
-impl Admission {
+impl ConnectionGuard {
     /// Reads a trusted proxy's PROXY protocol header. Returns the client's address or the reason why it has none, and
     /// `None` if the connection must be closed. The caller limits the time.
-    pub async fn client(&mut self, stream: &mut TcpStream) -> Option<Result<IpAddr, Problem>> {
-        let (sender, permit) = self.clients.sender(self.peer, stream).await?;
+    pub async fn read_client_address(&mut self, stream: &mut TcpStream) -> Option<Result<IpAddr, Problem>> {
+        let (sender, permit) = self.clients.resolve_sender(self.peer, stream).await?;
         self.permit = permit.or(self.permit.take());
         let mut request = http::Request::new(());
-        sender.identify(&mut request);
+        sender.attach_client_address(&mut request);
         Some(client_address(request.extensions()))
     }
 }
 
 /// Waits for a slot within the total limit, then accepts connections, closing those whose address is at its own limit.
 /// A trusted proxy gets no permit here: its clients are counted instead, once it has named them.
-async fn accept(listener: &TcpListener, clients: &Clients) -> (TcpStream, IpAddr, Slot, Option<Permit>) {
-    let slot = clients.limit.slot().await;
+async fn accept(
+    listener: &TcpListener,
+    clients: &ClientResolver,
+) -> (TcpStream, IpAddr, GlobalPermit, Option<AddressPermit>) {
+    let slot = clients.limit.acquire_global().await;
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
@@ -146,7 +150,7 @@ async fn accept(listener: &TcpListener, clients: &Clients) -> (TcpStream, IpAddr
                 if clients.proxies.mechanism(peer).is_some() {
                     return (stream, peer, slot, None);
                 }
-                if let Some(permit) = clients.limit.permit(peer) {
+                if let Some(permit) = clients.limit.try_acquire_for(peer) {
                     return (stream, peer, slot, Some(permit));
                 }
             }
@@ -155,7 +159,7 @@ async fn accept(listener: &TcpListener, clients: &Clients) -> (TcpStream, IpAddr
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }

@@ -164,7 +164,8 @@ async fn carry_out(
 
 async fn send(client: &Client, step: &Step, proposal: Option<u64>) -> Result<Response> {
     let PlanStep { method, path, body } = &step.request;
-    let headers = proposal.map(|id| (api::plan::HEADER, id.to_string())).into_iter().chain(step.condition.clone());
+    let headers =
+        proposal.map(|id| (api::plan::PROPOSAL_HEADER, id.to_string())).into_iter().chain(step.condition.clone());
     client
         .send(method.parse()?, path, |request| {
             headers.fold(if body.is_null() { request } else { request.json(body) }, |request, (name, value)| {

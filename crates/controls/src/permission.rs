@@ -2,7 +2,7 @@
 
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use model::{Tenant, TenantId};
 use replica::Node;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(crate) const READERS: [Action; 3] = [Action::AuditRead, Action::UserManage, Action::IncidentRead];
 
 /// Checks that a session has one of the actions in its own tenant, and audits a refusal.
-pub(crate) async fn permit_any(node: &Node, who: &Who, actions: &[Action], resource: &str) -> ApiResult<()> {
+pub(crate) async fn permit_any(node: &Node, who: &Requester, actions: &[Action], resource: &str) -> ApiResult<()> {
     let capability = node.capability(&who.session);
     let own = who.session.tenant();
     let held = actions.iter().find(|action| capability.check_tenant(**action, own).is_ok());
@@ -21,7 +21,7 @@ pub(crate) async fn permit_any(node: &Node, who: &Who, actions: &[Action], resou
 }
 
 /// Checks that a session may read the registers and measures of its own tenant.
-pub(crate) async fn permit_reading(node: &Node, who: &Who, resource: &str) -> ApiResult<()> {
+pub(crate) async fn permit_reading(node: &Node, who: &Requester, resource: &str) -> ApiResult<()> {
     permit_any(node, who, &READERS, resource).await
 }
 
@@ -29,7 +29,7 @@ pub(crate) async fn permit_reading(node: &Node, who: &Who, resource: &str) -> Ap
 /// `None` is returned if they name none or their own, which stands for the whole cluster.
 pub(crate) async fn scope(
     node: &Node,
-    who: &Who,
+    who: &Requester,
     named: Option<&str>,
     resource: &str,
 ) -> ApiResult<Option<Arc<Tenant>>> {

@@ -258,7 +258,7 @@ pub struct Api {
     /// all pages.
     pub origins: Vec<String>,
     /// The proxies that may report a client's address; none by default.
-    pub proxies: api::Proxies,
+    pub proxies: api::TrustedProxies,
     /// The dialect of SQL for requests that name none: `postgresql` or `legacy`. The default is `legacy` in a cluster
     /// that came directly from the third or an earlier release, and `postgresql` in any other.
     pub sql_dialect: Option<model::sql::Dialect>,
@@ -542,7 +542,7 @@ impl Config {
         if detection.pipeline.is_some() && has_keys {
             return Err("detection.pipeline: describe syslog_udp, syslog_tcp, file and webhook in that file".into());
         }
-        api::Origins::parse(&self.api.origins).map_err(|reason| format!("api.origins: {reason}"))?;
+        api::AllowedOrigins::parse(&self.api.origins).map_err(|reason| format!("api.origins: {reason}"))?;
         if self.archive.retention_days.contains(&0) {
             return Err("archive.retention_days: at least 1".into());
         }

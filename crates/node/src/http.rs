@@ -2,9 +2,9 @@
 
 use crate::topics::Topics;
 use crate::{cluster, console, keys};
-use api::relay::{Place, RelayFailed, RelayedRequest, RelayedResponse};
-use api::types::{Caller, TraceParent, Who};
-use api::{ApiResult, Origins, Router, Routes};
+use api::relay::{RelayError, RelayedRequest, RelayedResponse, TenantLocation};
+use api::types::{Caller, Requester, TraceParent};
+use api::{AllowedOrigins, ApiResult, Router, Routes};
 use model::TenantId;
 use model::topology::RegionState;
 use parking_lot::Mutex;
@@ -21,40 +21,40 @@ const ID_BATCH: usize = 32;
 
 pub static ROUTES: LazyLock<Routes<Topics>> = LazyLock::new(|| {
     Routes::<Topics>::default()
-        .topic(store::records::routes::router(), |topics| &topics.records)
-        .topic(store::catalog::routes::router(), |topics| &topics.catalog)
-        .topic(recordings::routes::router(), |topics| &topics.recordings)
-        .topic(recordings::routes::feed_router(), |topics| &topics.bucket_feed)
-        .topic(store::retention::routes::router(), |topics| &topics.retention)
-        .topic(iam::accounts::routes::router(), |topics| &topics.accounts)
-        .topic(iam::access::routes::router(), |topics| &topics.workflow)
-        .topic(iam::audit::routes::router(), |topics| &topics.auditor)
-        .topic(siem::ingest::routes::router(), |topics| &topics.ingestion)
-        .topic(siem::search::routes::router(), |topics| &topics.search)
-        .topic(siem::detection::routes::router(), |topics| &topics.detection)
-        .topic(siem::incidents::routes::router(), |topics| &topics.incidents)
-        .topic(siem::sources::routes::router(), |topics| &topics.ingestion.sources)
-        .topic(siem::blocks::routes::router(), |topics| &topics.blocks)
-        .topic(backup::schedule::routes::router(), |topics| &topics.backups)
-        .topic(cluster::routes::router(), |topics| &topics.overview)
-        .topic(crate::settings::routes::router(), |topics| &topics.settings)
-        .topic(crate::status::routes::router(), |topics| &topics.status)
-        .topic(topology::routes::router(), |topics| &topics.topology)
-        .topic(keys::routes::router(), |topics| &topics.rotations)
-        .topic(controls::registers::routes::router(), |topics| &topics.registers)
-        .topic(controls::probes::routes::router(), |topics| &topics.prober)
-        .topic(controls::status::routes::router(), |topics| &topics.assessor)
-        .topic(controls::sites::routes::router(), |topics| &topics.sites)
-        .topic(controls::processing::routes::router(), |topics| &topics.processing)
-        .topic(controls::subjects::routes::router(), |topics| &topics.subjects)
-        .topic(controls::releases::routes::router(), |topics| &topics.releases)
-        .topic(controls::continuity::routes::router(), |topics| &topics.continuity)
-        .topic(controls::reports::routes::router(), |topics| &topics.reports)
-        .undocumented(console::router())
+        .with_topic(store::records::routes::router(), |topics| &topics.records)
+        .with_topic(store::catalog::routes::router(), |topics| &topics.catalog)
+        .with_topic(recordings::routes::router(), |topics| &topics.recordings)
+        .with_topic(recordings::routes::feed_router(), |topics| &topics.bucket_feed)
+        .with_topic(store::retention::routes::router(), |topics| &topics.retention)
+        .with_topic(iam::accounts::routes::router(), |topics| &topics.accounts)
+        .with_topic(iam::access::routes::router(), |topics| &topics.workflow)
+        .with_topic(iam::audit::routes::router(), |topics| &topics.auditor)
+        .with_topic(siem::ingest::routes::router(), |topics| &topics.ingestion)
+        .with_topic(siem::search::routes::router(), |topics| &topics.search)
+        .with_topic(siem::detection::routes::router(), |topics| &topics.detection)
+        .with_topic(siem::incidents::routes::router(), |topics| &topics.incidents)
+        .with_topic(siem::sources::routes::router(), |topics| &topics.ingestion.sources)
+        .with_topic(siem::blocks::routes::router(), |topics| &topics.blocks)
+        .with_topic(backup::schedule::routes::router(), |topics| &topics.backups)
+        .with_topic(cluster::routes::router(), |topics| &topics.overview)
+        .with_topic(crate::settings::routes::router(), |topics| &topics.settings)
+        .with_topic(crate::status::routes::router(), |topics| &topics.status)
+        .with_topic(topology::routes::router(), |topics| &topics.topology)
+        .with_topic(keys::routes::router(), |topics| &topics.rotations)
+        .with_topic(controls::registers::routes::router(), |topics| &topics.registers)
+        .with_topic(controls::probes::routes::router(), |topics| &topics.prober)
+        .with_topic(controls::status::routes::router(), |topics| &topics.assessor)
+        .with_topic(controls::sites::routes::router(), |topics| &topics.sites)
+        .with_topic(controls::processing::routes::router(), |topics| &topics.processing)
+        .with_topic(controls::subjects::routes::router(), |topics| &topics.subjects)
+        .with_topic(controls::releases::routes::router(), |topics| &topics.releases)
+        .with_topic(controls::continuity::routes::router(), |topics| &topics.continuity)
+        .with_topic(controls::reports::routes::router(), |topics| &topics.reports)
+        .with_undocumented(console::router())
 });
 
 /// Returns the router of a node, which web pages of `origins` may call too, and its gateway.
-pub fn router(topics: &Topics, origins: Origins) -> (Router, Arc<dyn api::Gateway>) {
+pub fn router(topics: &Topics, origins: AllowedOrigins) -> (Router, Arc<dyn api::Gateway>) {
     let gateway = Arc::new(Gateway {
         search: Arc::clone(&topics.search),
         overview: Arc::clone(&topics.overview),
@@ -77,7 +77,7 @@ struct Gateway {
 
 #[async_trait::async_trait]
 impl api::Gateway for Gateway {
-    async fn authenticate(&self, caller: Caller) -> ApiResult<Who> {
+    async fn authenticate(&self, caller: Caller) -> ApiResult<Requester> {
         // Before the session is verified, because it may end meanwhile.
         let wait = self.pace.wait(&self.node, caller.credential().unwrap_or_default());
         if !wait.is_zero() {
@@ -101,22 +101,22 @@ impl api::Gateway for Gateway {
         ids.pop().expect("the batch of ids was just refilled")
     }
 
-    fn observe(&self, method: &'static str, route: &str, status: u16, elapsed: Duration) {
+    fn record_metrics(&self, method: &'static str, route: &str, status: u16, elapsed: Duration) {
         self.node.metrics.requests.with_label_values(&[method, route, status_name(status)]).inc();
         self.node.metrics.request_seconds.with_label_values(&[method, route]).observe(elapsed.as_secs_f64());
     }
 
-    fn note_slow(&self, slow: &api::Slow<'_>) {
+    fn record_slow_request(&self, slow: &api::SlowRequestInfo<'_>) {
         self.overview.note_slow(slow);
     }
 
-    fn transferred(&self, tenant: TenantId, bytes: u64) {
+    fn record_traffic(&self, tenant: TenantId, bytes: u64) {
         if let Some(quota) = self.node.control().quotas.get(&tenant) {
             self.node.auth.usage.spend(self.node.world.clock.monotonic(), tenant, *quota, bytes);
         }
     }
 
-    fn is_leaving(&self) -> bool {
+    fn is_stopping(&self) -> bool {
         self.node.stopping.load(Ordering::Acquire)
     }
 
@@ -128,31 +128,31 @@ impl api::Gateway for Gateway {
         self.node.tenant_name(tenant)
     }
 
-    fn epoch(&self) -> u64 {
+    fn topology_epoch(&self) -> u64 {
         self.node.known.with(|topology| topology.epoch)
     }
 
-    fn is_closing(&self) -> bool {
+    fn is_region_closing(&self) -> bool {
         self.node.known.with(|topology| topology.regions.get(&self.node.region.id) == Some(&RegionState::Leaving))
     }
 
-    fn leader(&self, tenant: TenantId, is_relayed: bool) -> Option<String> {
+    fn leader_url(&self, tenant: TenantId, is_relayed: bool) -> Option<String> {
         let node = &self.node;
         let group = &self.node.data_of(tenant).group;
         let leader = group.leader().filter(|id| (is_relayed || *id != node.local.id) && node.holds(group.id()))?;
         node.known.with(|topology| Some(format!("https://{}", topology.cluster.node(leader)?.1.api)))
     }
 
-    fn place(&self, tenant: &str) -> Place {
-        if tenant == api::relay::ARCHIVE {
-            return if self.epoch() > 0 && self.search.is_awaited() {
-                Place::Elsewhere
+    fn tenant_location(&self, tenant: &str) -> TenantLocation {
+        if tenant == api::relay::ARCHIVE_TENANT {
+            return if self.topology_epoch() > 0 && self.search.is_awaited() {
+                TenantLocation::Elsewhere
             } else {
-                Place::Here { version: (0, 0, 0), may_move: false }
+                TenantLocation::Here { version: (0, 0, 0), may_move: false }
             };
         }
         // An unknown tenant is refused here. If it is created meanwhile, its location differs, and a read is retried.
-        let unknown = Place::Here { version: (u16::MAX, 0, 0), may_move: true };
+        let unknown = TenantLocation::Here { version: (u16::MAX, 0, 0), may_move: true };
         self.node.control().tenant_ids.get(tenant).map_or(unknown, |tenant| self.node.place(*tenant))
     }
 
@@ -160,25 +160,25 @@ impl api::Gateway for Gateway {
         self.node.verified(caller).await.map(drop)
     }
 
-    async fn begin_step(&self, caller: &Caller, proposal: u64, step: String) -> ApiResult<()> {
+    async fn start_plan_step(&self, caller: &Caller, proposal: u64, step: String) -> ApiResult<()> {
         iam::access::plans::begin_step(&self.node, &self.node.authenticate(caller.clone()).await?, proposal, step).await
     }
 
-    async fn own_tenant(&self, caller: &Caller) -> Option<String> {
+    async fn session_tenant(&self, caller: &Caller) -> Option<String> {
         let session = self.node.verified(caller).await.ok()?;
         self.node.tenant_name(session.tenant())
     }
 
-    async fn relay(&self, tenant: &str, request: &RelayedRequest) -> Result<RelayedResponse, RelayFailed> {
-        if tenant == api::relay::ARCHIVE {
-            let keeper = self.search.keeper().await.ok_or(RelayFailed::NothingDone)?;
+    async fn relay(&self, tenant: &str, request: &RelayedRequest) -> Result<RelayedResponse, RelayError> {
+        if tenant == api::relay::ARCHIVE_TENANT {
+            let keeper = self.search.keeper().await.ok_or(RelayError::NotExecuted)?;
             return crate::relay::send_to(&self.node, keeper, request).await;
         }
-        let tenant = self.node.control().tenant_ids.get(tenant).copied().ok_or(RelayFailed::NothingDone)?;
+        let tenant = self.node.control().tenant_ids.get(tenant).copied().ok_or(RelayError::NotExecuted)?;
         crate::relay::send(&self.node, tenant, request).await
     }
 
-    async fn find_job(&self, request: &RelayedRequest) -> Result<Option<RelayedResponse>, RelayFailed> {
+    async fn find_job(&self, request: &RelayedRequest) -> Result<Option<RelayedResponse>, RelayError> {
         let (others, mut is_complete) = self.search.other_searchers().await;
         for other in others {
             match crate::relay::send_to(&self.node, other, request).await {
@@ -187,7 +187,7 @@ impl api::Gateway for Gateway {
                 _ => is_complete = false,
             }
         }
-        is_complete.then_some(None).ok_or(RelayFailed::Unknown)
+        is_complete.then_some(None).ok_or(RelayError::OutcomeUnknown)
     }
 }
 

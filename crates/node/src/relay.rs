@@ -2,7 +2,7 @@
 
 mod remainder;
 
-use api::relay::{RelayFailed, RelayedRequest, RelayedResponse};
+use api::relay::{RelayError, RelayedRequest, RelayedResponse};
 use consensus::RaftGroup;
 use model::TenantId;
 use remainder::Remainders;
@@ -79,11 +79,11 @@ pub(crate) async fn send(
     node: &Node,
     tenant: TenantId,
     request: &RelayedRequest,
-) -> Result<RelayedResponse, RelayFailed> {
+) -> Result<RelayedResponse, RelayError> {
     let group = node.group_of(tenant);
     // The partition is moving out of a group of this node.
     if node.holds(group) {
-        return Err(RelayFailed::NothingDone);
+        return Err(RelayError::NotExecuted);
     }
     let response = node.call_other_holder(group, &relay(node, request)).await.map_err(|error| failure(&error))?;
     remainder::complete(node, request.id(), response).await
@@ -93,7 +93,7 @@ pub(crate) async fn send_to(
     node: &Node,
     to: model::NodeId,
     request: &RelayedRequest,
-) -> Result<RelayedResponse, RelayFailed> {
+) -> Result<RelayedResponse, RelayError> {
     let response = node.call(to, &relay(node, request)).await.map_err(|error| failure(&error))?;
     remainder::complete(node, request.id(), response).await
 }
@@ -102,6 +102,6 @@ fn relay(node: &Node, request: &RelayedRequest) -> Relay {
     Relay { request: request.clone(), applied: (node.control.group.applied_index(), node.home().group.applied_index()) }
 }
 
-const fn failure(error: &transport::LinkError) -> RelayFailed {
-    if has_done_nothing(error) { RelayFailed::NothingDone } else { RelayFailed::Unknown }
+const fn failure(error: &transport::LinkError) -> RelayError {
+    if has_done_nothing(error) { RelayError::NotExecuted } else { RelayError::OutcomeUnknown }
 }

@@ -3,7 +3,7 @@
 use crate::error::{Error, INTERNAL, INVALID_VALUE, REPEAT, Result};
 use crate::settings::{RECIPIENT, SESSION, Settings};
 use api::types::Caller;
-use api::{Gateway, Peer, Router, headers};
+use api::{ClientAddress, Gateway, Router, headers};
 use axum::body::{Body, to_bytes};
 use http::HeaderValue;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG};
@@ -30,7 +30,7 @@ impl Backend {
     /// Checks that the password is still valid, for statements that send no request.
     pub(crate) async fn verify(&self) -> Result<()> {
         let caller =
-            Caller { request: self.gateway.request_id(), ..Caller::new(self.address, Some(self.password.clone())) };
+            Caller { request_id: self.gateway.request_id(), ..Caller::new(self.address, Some(self.password.clone())) };
         Ok(self.gateway.verify(&caller).await?)
     }
 
@@ -54,7 +54,7 @@ impl Backend {
     async fn request(&self, statement: &Statement, settings: &Settings) -> Result<(TextResult, Tag)> {
         let tenant: String = self.tenant.bytes().map(escape).collect();
         let mut request = http::Request::post(format!("/v1/tenants/{tenant}/sql/port"))
-            .extension(Peer(self.address))
+            .extension(ClientAddress(self.address))
             .header(headers::INTERNAL, "1")
             .header(CONTENT_TYPE, "application/json")
             .header(

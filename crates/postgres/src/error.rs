@@ -126,7 +126,7 @@ impl Error {
 
 impl From<api::Problem> for Error {
     fn from(problem: api::Problem) -> Self {
-        Self::from_problem(&problem.document(0))
+        Self::from_problem(&problem.to_document(0))
     }
 }
 

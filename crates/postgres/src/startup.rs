@@ -8,7 +8,7 @@ use crate::session::Session;
 use crate::settings::Settings;
 use crate::shares::{Share, Shares};
 use crate::wire::Wire;
-use api::{Admission, Gateway, Router};
+use api::{ConnectionGuard, Gateway, Router};
 use model::sql::port::Statement;
 use pgwire::messages::response::{GssEncResponse, SslResponse};
 use pgwire::messages::startup::{Authentication, NegotiateProtocolVersion, Startup};
@@ -39,12 +39,12 @@ impl Port {
     pub(crate) async fn serve(
         self: Arc<Self>,
         mut stream: TcpStream,
-        mut admission: Admission,
+        mut admission: ConnectionGuard,
         stopped: watch::Receiver<()>,
     ) {
         let _ = stream.set_nodelay(true);
         let encrypted = async {
-            let client = admission.client(&mut stream).await?;
+            let client = admission.read_client_address(&mut stream).await?;
             Some((client, self.encrypt(stream).await?))
         };
         let Ok(Some((client, stream))) = timeout(STARTUP_TIME_MAX, encrypted).await else { return };

@@ -1,6 +1,6 @@
 //! The errors of requests about recordings. S3 has a code for each, and the Core API a problem.
 
-use api::{Problem, Unavailable};
+use api::{Problem, UnavailableReason};
 use replica::problems::RETRY_AFTER;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -65,7 +65,7 @@ pub enum Error {
 impl Error {
     /// Returns the error of a request that may succeed when it is repeated.
     pub fn unavailable(detail: impl Into<String>) -> Self {
-        Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER).into()
+        Problem::unavailable(UnavailableReason::NoQuorum, detail, RETRY_AFTER).into()
     }
 }
 
@@ -93,7 +93,7 @@ impl From<Error> for Problem {
             | Error::NoLock
             | Error::OverQuota
             | Error::Locked(_) => Self::conflict(text),
-            Error::DiskFull => Self::unavailable(Unavailable::NoQuorum, text, RETRY_AFTER),
+            Error::DiskFull => Self::unavailable(UnavailableReason::NoQuorum, text, RETRY_AFTER),
         }
     }
 }

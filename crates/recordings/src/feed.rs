@@ -9,7 +9,7 @@ use crate::row::{Body, Row, Version};
 use crate::rows::Rows;
 use crate::types::{RecordingChange, RecordingChangeKind as Kind, RecordingChangeList};
 use api::Problem;
-use api::types::Who;
+use api::types::Requester;
 use blobs::Id;
 use identity::Action;
 use machine::compat::since;
@@ -43,7 +43,7 @@ impl Feed {
     /// Returns the changes after a position. Without one it returns none, and the position for those to come.
     pub async fn follow(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         token: Option<&str>,
         (wait, limit): (Duration, usize),

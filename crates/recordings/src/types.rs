@@ -42,7 +42,7 @@ pub struct BucketRetention {
     /// The strictness.
     pub mode: RetentionMode,
     /// The number of days after the upload.
-    #[serde(deserialize_with = "api::number::a_whole")]
+    #[serde(deserialize_with = "api::number::integer")]
     #[schema(minimum = 1, maximum = 36500)]
     pub days: u32,
 }
@@ -65,7 +65,7 @@ pub struct NewBucket {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_retention: Option<BucketRetention>,
     /// The number of other regions that must have an upload before it is acknowledged.
-    #[serde(default, deserialize_with = "api::number::a_whole")]
+    #[serde(default, deserialize_with = "api::number::integer")]
     pub remote_copies: u8,
     /// The number of days that a new retention may reach ahead.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "api::number::optional_integer")]
@@ -209,7 +209,7 @@ pub struct RecordingRetention {
     /// The strictness.
     pub mode: RetentionMode,
     /// The end, in Unix milliseconds.
-    #[serde(deserialize_with = "api::number::a_moment")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
 }
 

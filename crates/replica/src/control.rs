@@ -3,7 +3,7 @@
 use crate::node::Node;
 use crate::problems::failed_in_control;
 use api::ApiResult;
-use api::headers::Conditions;
+use api::headers::ConditionalHeaders;
 use api::problem::Problem;
 use machine::compat::since;
 use machine::control::tag::Tagged;
@@ -46,12 +46,12 @@ impl Node {
 
     /// Checks a request's conditions against an object. Returns the tag that the object must still have when the
     /// change is applied, if there are conditions.
-    pub async fn expect_tag(&self, conditions: &Conditions, object: Tagged) -> ApiResult<Option<ExpectedTag>> {
+    pub async fn expect_tag(&self, conditions: &ConditionalHeaders, object: Tagged) -> ApiResult<Option<ExpectedTag>> {
         self.catch_up_for(conditions).await?;
         let control = self.control();
         let tag = control.tag(&object);
         conditions.require(tag.as_deref())?;
-        let is_checked = conditions.are_stated() && control.edition >= since::MATCHED_TAGS;
+        let is_checked = conditions.has_condition() && control.edition >= since::MATCHED_TAGS;
         Ok(is_checked.then_some(ExpectedTag { object, tag }))
     }
 

@@ -2,7 +2,7 @@
 
 use crate::node::Node;
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use api::types::Health;
 use model::RegionId;
 use model::topology::{NodeState, RegionState};
@@ -30,36 +30,36 @@ impl Node {
     fn readiness_in(&self, states: &[NodeState]) -> ApiResult<Health> {
         let not_ready = |reason, detail: String| Err(Problem::unavailable(reason, detail, Duration::from_secs(1)));
         if self.stopping.load(Ordering::Acquire) {
-            return not_ready(Unavailable::ShuttingDown, "the node is stopping".into());
+            return not_ready(UnavailableReason::ShuttingDown, "the node is stopping".into());
         }
         // Setting up the cluster creates the first session key.
         if self.control().keys.is_empty() {
-            return not_ready(Unavailable::Starting, "the control plane has not been set up or read yet".into());
+            return not_ready(UnavailableReason::Starting, "the control plane has not been set up or read yet".into());
         }
         let topology = self.topology();
         if !topology.node_state(self.local.id).is_some_and(|state| states.contains(&state)) {
-            return not_ready(Unavailable::ShuttingDown, "the node is drained, joining or being removed".into());
+            return not_ready(UnavailableReason::ShuttingDown, "the node is drained, joining or being removed".into());
         }
         if !topology.is_serving(self.region.id) {
-            return not_ready(Unavailable::ShuttingDown, "the region is joining, fenced or being removed".into());
+            return not_ready(UnavailableReason::ShuttingDown, "the region is joining, fenced or being removed".into());
         }
         // The first election of an added group concerns no client.
         let is_used =
             |data: &&crate::DataGroup| data.group.id().get() < self.shape.groups || data.machine.audit_head().0 > 0;
         if let Some(data) = self.held().filter(is_used).find(|data| !data.group.has_live_leader()) {
             let group = data.group.id().get();
-            return not_ready(Unavailable::NoQuorum, format!("group {group} has no leader with a majority"));
+            return not_ready(UnavailableReason::NoQuorum, format!("group {group} has no leader with a majority"));
         }
         if let Some(data) = self.held().filter(is_used).find(|data| !data.group.has_caught_up()) {
             let group = data.group.id().get();
             let applied = data.group.applied_index().unwrap_or(0);
             return not_ready(
-                Unavailable::Starting,
+                UnavailableReason::Starting,
                 format!("group {group} is catching up, and is at entry {applied}"),
             );
         }
         if self.held().any(|data| !self.past.is_clear(data.group.id())) {
-            return not_ready(Unavailable::Starting, "the node's rollback check has not finished".into());
+            return not_ready(UnavailableReason::Starting, "the node's rollback check has not finished".into());
         }
         Ok(self.health_view())
     }

@@ -158,8 +158,8 @@ impl Node {
     }
 
     /// Like [`Self::confirm_control`], if a request has conditions: their tag may come from a node that is ahead.
-    pub async fn catch_up_for(&self, conditions: &api::headers::Conditions) -> ApiResult<()> {
-        if conditions.are_stated() { self.confirm_control().await } else { Ok(()) }
+    pub async fn catch_up_for(&self, conditions: &api::headers::ConditionalHeaders) -> ApiResult<()> {
+        if conditions.has_condition() { self.confirm_control().await } else { Ok(()) }
     }
 
     /// Returns the group that holds a tenant.

@@ -6,7 +6,7 @@
 //! Invariant: a tenant counts as served here only while this node holds its group and that group owns its partition.
 
 use crate::{DataGroup, Node};
-use api::relay::Place;
+use api::relay::TenantLocation;
 use model::cluster::{Cluster, Node as NodeConfig};
 use model::{GroupId, NodeId, PartitionId, RegionId, TenantId, Topology};
 use std::sync::Arc;
@@ -104,19 +104,19 @@ impl Node {
 
     /// Returns whether [`Node::data_of`] has a tenant's partition.
     pub fn serves(&self, tenant: TenantId) -> bool {
-        self.place(tenant) != Place::Elsewhere
+        self.place(tenant) != TenantLocation::Elsewhere
     }
 
     /// Returns where a tenant's requests are served. Compare it before and after a read outside of a routed request.
-    pub fn place(&self, tenant: TenantId) -> Place {
+    pub fn place(&self, tenant: TenantId) -> TenantLocation {
         let partition = self.partition_of(tenant);
         let data = self.data_of(tenant);
         let version = (data.group.id().get(), data.machine.generation(partition), data.group.deletion_count());
         if !self.holds(data.group.id()) || !data.machine.owns(partition) {
-            return Place::Elsewhere;
+            return TenantLocation::Elsewhere;
         }
         let may_move =
             self.known.with(|topology| topology.running.is_some() || topology.unsettled.contains_key(&partition));
-        Place::Here { version, may_move }
+        TenantLocation::Here { version, may_move }
     }
 }

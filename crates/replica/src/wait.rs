@@ -6,7 +6,7 @@ use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, failed, internal};
 use crate::raft::batch::ProposeFailed;
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use consensus::RaftGroup;
 use machine::data::DataMachine;
 use model::{RegionId, Tenant, TenantId, VersionVector};
@@ -48,7 +48,7 @@ pub async fn reach(data: &DataGroup, index: u64) -> ApiResult<()> {
         Ok(Ok(())) => Ok(()),
         Ok(Err(_)) => Err(failed(ProposeFailed::Stopped)),
         Err(_) => Err(Problem::unavailable(
-            Unavailable::Timeout,
+            UnavailableReason::Timeout,
             "this node lags behind its region: retry, or use another node",
             RETRY_AFTER,
         )),

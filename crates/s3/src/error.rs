@@ -1,7 +1,7 @@
 //! The errors of S3, and the code of each error of a node.
 
 use crate::headers;
-use api::{Problem, Unauthenticated};
+use api::{AuthFailure, Problem};
 use http::StatusCode;
 use recordings::Error;
 use s3s::{S3Error, S3ErrorCode as Code};
@@ -96,12 +96,12 @@ impl From<Problem> for Failure {
     }
 }
 
-fn unauthenticated(reason: Unauthenticated) -> Failure {
+fn unauthenticated(reason: AuthFailure) -> Failure {
     let (code, why) = match reason {
-        Unauthenticated::SessionInvalid => (Code::InvalidAccessKeyId, "was not issued by this cluster"),
-        Unauthenticated::SessionExpired => (Code::ExpiredToken, "has expired"),
-        Unauthenticated::SessionIpMismatch => (Code::AccessDenied, "is not valid at this IP address"),
-        Unauthenticated::SessionUnconfirmed => (Code::AccessDenied, "cannot be confirmed while this region is cut off"),
+        AuthFailure::SessionInvalid => (Code::InvalidAccessKeyId, "was not issued by this cluster"),
+        AuthFailure::SessionExpired => (Code::ExpiredToken, "has expired"),
+        AuthFailure::SessionIpMismatch => (Code::AccessDenied, "is not valid at this IP address"),
+        AuthFailure::SessionUnconfirmed => (Code::AccessDenied, "cannot be confirmed while this region is cut off"),
         _ => (Code::AccessDenied, "belongs to a session, a secret or an account that was revoked"),
     };
     Failure::new(code, format!("the access key {why}: get another with `holdfast s3-credentials`"))

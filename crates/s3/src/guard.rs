@@ -164,7 +164,7 @@ impl Guard {
         } else {
             return Ok(response);
         };
-        self.access.host.refuse(Caller { request: exchange.id, ..Caller::new(address, None) }, reason).await?;
+        self.access.host.refuse(Caller { request_id: exchange.id, ..Caller::new(address, None) }, reason).await?;
         Err(Failure::new(code, message))
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::guard::Host;
 use api::types::Caller;
-use api::{ApiResult, Gateway, Problem, Unavailable};
+use api::{ApiResult, Gateway, Problem, UnavailableReason};
 use http::Extensions;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -41,9 +41,9 @@ impl Host for NodeHost {
     }
 
     async fn authenticate(&self, caller: Caller, is_write: bool, extensions: &mut Extensions) -> ApiResult<TenantId> {
-        if is_write && self.gateway.is_closing() {
+        if is_write && self.gateway.is_region_closing() {
             let detail = "this region is being removed: use another; nothing was done";
-            return Err(Problem::unavailable(Unavailable::ShuttingDown, detail, RETRY_AFTER));
+            return Err(Problem::unavailable(UnavailableReason::ShuttingDown, detail, RETRY_AFTER));
         }
         let who = self.gateway.authenticate(caller).await?;
         let tenant = who.session.tenant();
@@ -56,7 +56,7 @@ impl Host for NodeHost {
         let draft = AuditDraft {
             refused: Some(reason.into()),
             address: Some(caller.address.to_canonical().to_string()),
-            request_id: Some(format!("{:032x}", caller.request)),
+            request_id: Some(format!("{:032x}", caller.request_id)),
             node: self.node.local.id,
             ..AuditDraft::new(audit::Action::SessionRefused)
         };
@@ -64,10 +64,10 @@ impl Host for NodeHost {
     }
 
     fn observe(&self, method: &'static str, operation: &str, status: u16, elapsed: Duration) {
-        self.gateway.observe(method, operation, status, elapsed);
+        self.gateway.record_metrics(method, operation, status, elapsed);
     }
 
     fn transferred(&self, tenant: TenantId, bytes: u64) {
-        self.gateway.transferred(tenant, bytes);
+        self.gateway.record_traffic(tenant, bytes);
     }
 }

@@ -29,7 +29,7 @@ use tokio::net::TcpListener;
 pub fn serve(
     listener: TcpListener,
     tls: Arc<rustls::ServerConfig>,
-    proxies: api::Proxies,
+    proxies: api::TrustedProxies,
     gateway: Arc<dyn api::Gateway>,
     topic: Arc<Recordings>,
     options: Options,
@@ -44,6 +44,6 @@ pub fn serve(
     ));
     let router = Router::new().fallback(move |request: Request| Arc::clone(&guard).handle(request));
     // The transfers of one HTTP/2 connection would share its window and one core. S3 clients open several instead.
-    let profile = api::Profile { has_http2: false, stall: options.stall, drain: options.drain };
+    let profile = api::ListenerConfig { has_http2: false, stall_timeout: options.stall, drain_timeout: options.drain };
     api::serve_with(profile, listener, tls, proxies, gateway, router, stop).boxed()
 }

@@ -19,7 +19,7 @@ mod tags;
 pub use endpoint::Endpoint;
 
 use crate::guard::Verified;
-use api::types::Who;
+use api::types::Requester;
 use s3s::dto;
 use s3s::{S3, S3ErrorCode as Code, S3Request, S3Response, S3Result};
 
@@ -36,14 +36,14 @@ macro_rules! operations {
         #[async_trait::async_trait]
         impl S3 for Endpoint {
             $(async fn $method(&self, mut request: S3Request<dto::$input>) -> S3Result<S3Response<dto::$output>> {
-                let who = request.extensions.remove::<Who>().expect("the guard admits no request without a session");
+                let who = request.extensions.remove::<Requester>().expect("the guard admits no request without a session");
                 let withheld = request.extensions.get::<Verified>().map(|verified| verified.withheld.clone());
                 request.headers.extend(withheld.unwrap_or_default());
                 Ok($handler(self, &who, request).await?)
             })*
 
             $(async fn $fixed(&self, request: S3Request<dto::$request>) -> S3Result<S3Response<dto::$response>> {
-                let who = request.extensions.get::<Who>().expect("the guard admits no request without a session");
+                let who = request.extensions.get::<Requester>().expect("the guard admits no request without a session");
                 self.view_bucket(who, &request.input.bucket).await?;
                 Ok(S3Response::new($result?))
             })*

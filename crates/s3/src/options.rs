@@ -14,7 +14,7 @@ pub struct Options {
     pub domains: Vec<String>,
     /// Whether other names are refused.
     pub has_all_domains: bool,
-    pub origins: api::Origins,
+    pub origins: api::AllowedOrigins,
     /// The name of this region as S3 credentials have it.
     pub region: String,
 }

@@ -1,9 +1,9 @@
 //! Pages of lists, and names of resources.
 
 use api::ApiResult;
-use api::list::{check_name, unknown_tenant};
+use api::list::{check_name, unknown_tenant_note};
 use api::problem::Problem;
-use api::types::Page;
+use api::types::PageBounds;
 use replica::Node;
 
 /// Returns the name of an object in the audit log. Limits the length of the id, which is not checked yet.
@@ -22,11 +22,15 @@ pub(crate) fn note(
     let is_pattern = entity.is_some_and(|(kind, name)| name.contains('*') || kind == "address" && name.contains('/'));
     let pattern =
         is_pattern.then(|| "an entity is one whole name: search the events for a pattern or a network".into());
-    Ok(unknown_tenant(tenant, own, |name| node.control().tenant_ids.contains_key(name)).or(pattern))
+    Ok(unknown_tenant_note(tenant, own, |name| node.control().tenant_ids.contains_key(name)).or(pattern))
 }
 
 /// Returns a page of a list that is sorted by descending `sort_key`, and the page token: the key of its last item.
-pub(crate) fn paged_by<T>(items: Vec<T>, page: &Page, sort_key: impl Fn(&T) -> String) -> (Vec<T>, Option<String>) {
+pub(crate) fn paged_by<T>(
+    items: Vec<T>,
+    page: &PageBounds,
+    sort_key: impl Fn(&T) -> String,
+) -> (Vec<T>, Option<String>) {
     let after = page.after.as_deref();
     let mut rest = items.into_iter().skip_while(|item| after.is_some_and(|after| *sort_key(item) >= *after)).peekable();
     let items: Vec<T> = rest.by_ref().take(page.limit).collect();
@@ -35,7 +39,7 @@ pub(crate) fn paged_by<T>(items: Vec<T>, page: &Page, sort_key: impl Fn(&T) -> S
 }
 
 /// Returns a page of a list in memory. The page token is the number of items on previous pages.
-pub(crate) fn paged<T>(items: Vec<T>, page: &Page) -> ApiResult<(Vec<T>, Option<String>)> {
+pub(crate) fn paged<T>(items: Vec<T>, page: &PageBounds) -> ApiResult<(Vec<T>, Option<String>)> {
     let skip = match &page.after {
         Some(after) => after.parse::<usize>().map_err(|_| Problem::invalid("page_token", "invalid token"))?,
         None => 0,

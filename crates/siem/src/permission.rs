@@ -2,13 +2,13 @@
 
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use model::TenantId;
 use replica::Node;
 
 /// Checks and audits access to alerts. Returns the tenant whose alerts the session may see, or `None` for all.
-pub(crate) async fn may_see_alerts(node: &Node, who: &Who, resource: &str) -> ApiResult<Option<String>> {
+pub(crate) async fn may_see_alerts(node: &Node, who: &Requester, resource: &str) -> ApiResult<Option<String>> {
     node.permit(who, Action::IncidentRead, who.session.tenant(), resource).await?;
     node.viewed(who, resource).await?;
     if who.session.tenant() == TenantId::PLATFORM {
@@ -18,12 +18,12 @@ pub(crate) async fn may_see_alerts(node: &Node, who: &Who, resource: &str) -> Ap
 }
 
 /// Checks and audits a read. Incidents may name several tenants, so only the platform's SOC may see them.
-pub(crate) async fn may_see(node: &Node, who: &Who, resource: &str) -> ApiResult<()> {
+pub(crate) async fn may_see(node: &Node, who: &Requester, resource: &str) -> ApiResult<()> {
     node.permit(who, Action::IncidentRead, TenantId::PLATFORM, resource).await?;
     node.viewed(who, resource).await
 }
 
-pub(crate) async fn may_manage(node: &Node, who: &Who, resource: &str) -> ApiResult<()> {
+pub(crate) async fn may_manage(node: &Node, who: &Requester, resource: &str) -> ApiResult<()> {
     node.permit(who, Action::IncidentManage, TenantId::PLATFORM, resource).await.map(|_| ())
 }
 

@@ -8,7 +8,7 @@ use crate::setup::{ANALYST, CALLS, METERS, PASSWORD, TENANTS, address};
 use crate::trace::Trace;
 use crate::world::{NodeHandle, NodeHandles};
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use api::types::{Caller, Precondition, RecordAt, Traffic, WriteOptions};
 use bytes::Bytes;
 use iam::types::Login;
@@ -65,11 +65,11 @@ impl ClientPool {
         let bearer = login.and_then(|login| self.tokens.get(login).cloned());
         Caller {
             address: address(),
-            request: (0x51 << 120) | u128::from(number),
+            request_id: (0x51 << 120) | u128::from(number),
             trace: None,
             bearer,
             access_key: None,
-            is_directory: false,
+            is_scim: false,
             recipient: None,
             traffic: Traffic::default(),
         }
@@ -91,7 +91,7 @@ impl ClientPool {
         };
         let reply = match response {
             None => Reply::Unknown,
-            Some(Ok(done)) => Reply::Ok(Done { request: caller.request, ..done }),
+            Some(Ok(done)) => Reply::Ok(Done { request: caller.request_id, ..done }),
             Some(Err(problem)) => self.classify(op, &problem),
         };
         self.trace.event("told", &[op.id, op.region as u64], format!("{reply:?}").as_bytes());
@@ -100,7 +100,7 @@ impl ClientPool {
 
     fn classify(&self, op: &Op, problem: &Problem) -> Reply {
         match problem {
-            Problem::Unavailable { reason: Unavailable::Timeout, .. } => Reply::Unknown,
+            Problem::Unavailable { reason: UnavailableReason::Timeout, .. } => Reply::Unknown,
             Problem::Internal | Problem::IdempotencyReuse => {
                 self.trace.finding(format!("service: {:?} {} failed with: {problem}", op.kind, op.key));
                 Reply::Unknown
@@ -154,7 +154,7 @@ impl ClientPool {
                     .get_record(&who, &at, &ReadOptions { level, ..ReadOptions::default() })
                     .await
                 {
-                    Ok(_) | Err(Problem::NotFound { what: "record" }) => Ok(Done::default()),
+                    Ok(_) | Err(Problem::NotFound { object: "record" }) => Ok(Done::default()),
                     Err(problem) => Err(problem),
                 };
             }

@@ -46,7 +46,8 @@ impl Endpoints {
             Some(Plant::StaleRead) => request.path.replace("level=linearizable", "level=local"),
             _ => request.path.clone(),
         };
-        let builder = http::Request::builder().method(request.method).uri(path).extension(api::Peer(address()));
+        let builder =
+            http::Request::builder().method(request.method).uri(path).extension(api::ClientAddress(address()));
         let builder = request.headers.iter().fold(builder, |builder, (name, value)| builder.header(*name, value));
         let built = match &request.body {
             Some(body) => builder.header("content-type", "application/json").body(body.to_string()),
@@ -67,7 +68,7 @@ impl reference::Cluster for Endpoints {
         let id = self.conditions.id_of(node).unwrap_or_default();
         tokio::time::sleep(LATENCY + self.conditions.stall_left(id)).await;
         let Some(mut handle) = self.handles.lock().get(&id).cloned() else { return Sent::NotSent };
-        let router = handle.router.get_or_init(|| node::http::router(&handle.topics, api::Origins::default()).0);
+        let router = handle.router.get_or_init(|| node::http::router(&handle.topics, api::AllowedOrigins::default()).0);
         let begun = router.clone().oneshot(self.encode(request));
         // A truncated body counts as a lost response.
         let responding = logging::on(id, async move {

@@ -389,7 +389,7 @@ impl World {
             }
             // A node refuses relayed requests until it has its router.
             let router = match is_elastic {
-                true => OnceLock::from(node::http::router(&topics, api::Origins::default()).0),
+                true => OnceLock::from(node::http::router(&topics, api::AllowedOrigins::default()).0),
                 false => OnceLock::new(),
             };
             handles.lock().insert(id, NodeHandle { topics, router: Arc::new(router), ended });

@@ -4,7 +4,7 @@
 
 use crate::manager::{Manager, RESOURCE};
 use crate::survey::{Survey, description};
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use machine::control::topology::Update;
 use machine::draft::AuditDraft;
@@ -17,7 +17,7 @@ const EFFECT: &str = "adopt the cluster for good, and create an online authority
 
 impl Manager {
     /// Commits the current nodes as epoch 1, unless the cluster is already adopted.
-    pub(crate) async fn adopt(&self, who: &Who) -> ApiResult<()> {
+    pub(crate) async fn adopt(&self, who: &Requester) -> ApiResult<()> {
         self.adopt_as(self.node.draft(who, audit::Action::TopologyAdopt)).await
     }
 

@@ -4,9 +4,9 @@ use crate::join::{Addresses, Applicant, hash};
 use crate::manager::Manager;
 use crate::trust;
 use crate::types::{JoinRequest, JoinResponse};
-use api::extract::{AnonymousJson, Anyone, NoQuery, State};
+use api::extract::{AnonymousJson, NoQuery, State, UnverifiedCaller};
 use api::response::json;
-use api::{ApiResult, Problem, Unavailable};
+use api::{ApiResult, Problem, UnavailableReason};
 use axum::response::Response;
 use http::StatusCode;
 use machine::compat::Edition;
@@ -60,9 +60,9 @@ pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
     responses((status = 200, body = JoinResponse)))]
 async fn join_cluster(
     topic: State<Manager>,
-    Anyone(caller): Anyone,
+    UnverifiedCaller(caller): UnverifiedCaller,
     _: NoQuery,
-    api::extract::JsonWithin(request): AnonymousJson<JoinRequest>,
+    api::extract::LimitedJson(request): AnonymousJson<JoinRequest>,
 ) -> ApiResult<Response> {
     json(StatusCode::OK, &enrol(&topic, caller.address, &request).await?)
 }
@@ -72,7 +72,7 @@ fn parse<T: FromStr<Err: Display>>(at: &str, text: &str) -> ApiResult<T> {
 }
 
 fn unavailable(detail: &str) -> Problem {
-    Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER)
+    Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER)
 }
 
 async fn enrol(manager: &Manager, from: IpAddr, request: &JoinRequest) -> ApiResult<JoinResponse> {

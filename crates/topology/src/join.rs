@@ -6,7 +6,7 @@ use crate::manager::Manager;
 use crate::plan::Facts;
 use crate::survey::{Report, Survey};
 use crate::types::{InvitationView, NewInvitation};
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use identity::Action;
 use machine::draft::AuditDraft;
@@ -146,7 +146,7 @@ fn placeholders() -> ApiResult<Addresses> {
 
 impl Manager {
     /// Issues a token, and returns it with the plan of the node's admission.
-    pub async fn invite(&self, who: &Who, request: NewInvitation) -> ApiResult<InvitationView> {
+    pub async fn invite(&self, who: &Requester, request: NewInvitation) -> ApiResult<InvitationView> {
         let node = &self.node;
         let resource = format!("nodes/{}", request.name.chars().take(64).collect::<String>());
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;

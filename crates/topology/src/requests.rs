@@ -9,7 +9,7 @@ use crate::only_copies::{ADVICE, Inquiry, accept, is_accepted};
 use crate::plan::{Facts, Plan, without_healing};
 use crate::survey::Survey;
 use crate::types::{NewDestruction, NewTopologyChange, TopologyChange, TopologyPlan, TopologyView};
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use identity::Action;
 use machine::control::Control;
@@ -144,7 +144,7 @@ impl Manager {
     }
 
     /// Returns what a change would do now.
-    pub async fn plan(&self, who: &Who, change: &TopologyChange) -> ApiResult<TopologyPlan> {
+    pub async fn plan(&self, who: &Requester, change: &TopologyChange) -> ApiResult<TopologyPlan> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, "topology/plans").await?;
         let control = self.confirmed_control().await?;
@@ -157,14 +157,14 @@ impl Manager {
     }
 
     /// Starts a change.
-    pub async fn begin(&self, who: &Who, request: &NewTopologyChange) -> ApiResult<TopologyView> {
+    pub async fn begin(&self, who: &Requester, request: &NewTopologyChange) -> ApiResult<TopologyView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let begun = self.begin_permitted(who, request).await;
         self.node.audit_refusal(who, audit::Action::TopologyChange, RESOURCE.into(), begun).await?;
         Ok(self.view().await)
     }
 
-    async fn begin_permitted(&self, who: &Who, request: &NewTopologyChange) -> ApiResult<()> {
+    async fn begin_permitted(&self, who: &Requester, request: &NewTopologyChange) -> ApiResult<()> {
         let mut control = self.confirmed_control().await?;
         let change = resolve(&control, &request.change)?;
         let now_ms = self.node.world.clock.wall_ms();
@@ -197,7 +197,7 @@ impl Manager {
     }
 
     /// Cancels the running change, if it has this number.
-    pub async fn cancel(&self, who: &Who, id: u64) -> ApiResult<TopologyView> {
+    pub async fn cancel(&self, who: &Requester, id: u64) -> ApiResult<TopologyView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let survey = Survey::take(&self.node, &self.node.topology(), false).await;
         let control = self.node.control();
@@ -212,7 +212,7 @@ impl Manager {
     }
 
     /// Records a person's statement that the disk of a removed node is destroyed.
-    pub async fn attest(&self, who: &Who, request: &NewDestruction) -> ApiResult<TopologyView> {
+    pub async fn attest(&self, who: &Requester, request: &NewDestruction) -> ApiResult<TopologyView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let evidence = request.evidence.trim();
         if evidence.is_empty() || evidence.len() > EVIDENCE_BYTES_MAX || evidence.chars().any(char::is_control) {
@@ -236,13 +236,13 @@ impl Manager {
         Ok(self.view().await)
     }
 
-    pub async fn adopt_on_request(&self, who: &Who) -> ApiResult<TopologyView> {
+    pub async fn adopt_on_request(&self, who: &Requester) -> ApiResult<TopologyView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         self.adopt(who).await?;
         Ok(self.view().await)
     }
 
-    pub async fn show(&self, who: &Who) -> ApiResult<TopologyView> {
+    pub async fn show(&self, who: &Requester) -> ApiResult<TopologyView> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, RESOURCE).await?;
         Ok(self.view().await)

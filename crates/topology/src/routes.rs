@@ -8,7 +8,7 @@ use crate::types::{
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub fn router() -> OpenApiRouter<Arc<Manager>> {
 /// A client asks again when the header `Holdfast-Topology` of a response has a higher epoch.
 #[utoipa::path(get, path = "/v1/nodes", tag = "cluster",
     responses((status = 200, body = NodeList)))]
-async fn list_nodes(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn list_nodes(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.nodes_for(&who))
 }
 
@@ -44,7 +44,7 @@ async fn list_nodes(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Re
 /// It has the regions and nodes, the running change with its progress, and the removed nodes.
 #[utoipa::path(get, path = "/v1/topology", tag = "cluster",
     responses((status = 200, body = TopologyView)))]
-async fn topology(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn topology(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.show(&who).await?)
 }
 
@@ -53,7 +53,7 @@ async fn topology(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Resp
 /// The control plane takes the topology over from `cluster.toml`. The first token or change does this too.
 #[utoipa::path(post, path = "/v1/topology/adoption", tag = "cluster",
     responses((status = 200, body = TopologyView)))]
-async fn adopt_topology(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn adopt_topology(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.adopt_on_request(&who).await?)
 }
 
@@ -64,7 +64,7 @@ async fn adopt_topology(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResul
     responses((status = 200, body = TopologyPlan)))]
 async fn plan_topology_change(
     topic: State<Manager>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<TopologyChange>,
 ) -> ApiResult<Response> {
@@ -78,7 +78,7 @@ async fn plan_topology_change(
     responses((status = 202, body = TopologyView)))]
 async fn begin_topology_change(
     topic: State<Manager>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<NewTopologyChange>,
 ) -> ApiResult<Response> {
@@ -92,7 +92,7 @@ async fn begin_topology_change(
     responses((status = 200, body = TopologyView)))]
 async fn cancel_topology_change(
     topic: State<Manager>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<TopologyCancellation>,
 ) -> ApiResult<Response> {
@@ -104,7 +104,12 @@ async fn cancel_topology_change(
 /// It works once, for an hour. The node is admitted as soon as it runs and no other change does.
 #[utoipa::path(post, path = "/v1/topology/tokens", tag = "cluster", request_body = NewInvitation,
     responses((status = 201, body = InvitationView)))]
-async fn invite_node(topic: State<Manager>, who: Who, _: NoQuery, request: Json<NewInvitation>) -> ApiResult<Response> {
+async fn invite_node(
+    topic: State<Manager>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<NewInvitation>,
+) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.invite(&who, request.value).await?)
 }
 
@@ -115,7 +120,7 @@ async fn invite_node(topic: State<Manager>, who: Who, _: NoQuery, request: Json<
     responses((status = 200, body = TopologyView)))]
 async fn record_destruction(
     topic: State<Manager>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<NewDestruction>,
 ) -> ApiResult<Response> {

@@ -8,7 +8,7 @@ use crate::types::{
     InvitationView, ListedNode, NodeList, RemovedNode, TopologyChangeView, TopologyNode, TopologyPlan, TopologyRegion,
     TopologyView,
 };
-use api::types::Who;
+use api::types::Requester;
 use model::cluster::{Node as NodeConfig, Region};
 use model::topology::{FinishedChange, FormerNode, JoinToken, KeyDestruction, NodeState, RegionState, RunningChange};
 use model::{GroupId, TenantId, Topology};
@@ -50,7 +50,7 @@ impl Manager {
     }
 
     /// Lists the nodes that serve a session's tenant. It has nothing that a connection to them would not show.
-    pub fn nodes_for(&self, who: &Who) -> NodeList {
+    pub fn nodes_for(&self, who: &Requester) -> NodeList {
         let control = self.node.control();
         let tenant = who.session.tenant();
         // The epoch has to be that of the tenant's regions.

@@ -24,7 +24,7 @@ pub struct UserDoc {
 /// The access in a path.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]
-pub struct AccessDoc {
+pub struct AccessGrantDoc {
     /// The number of the access.
     #[param(minimum = 1, example = 12)]
     number: u64,
@@ -42,7 +42,7 @@ pub struct ProposalDoc {
 /// The service account in a path.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]
-pub struct ProgramDoc {
+pub struct ServiceAccountDoc {
     /// The service account's name.
     #[param(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "acme-billing")]
     program: String,

@@ -4,17 +4,17 @@ use identity::Role;
 use model::{FieldKind, MergeRule};
 use utoipa::openapi::schema::{AdditionalProperties, Object, ObjectBuilder, Type};
 
-fn one_of<'a>(words: impl IntoIterator<Item = &'a str>, example: &str, description: &str) -> Object {
+fn string_enum<'a>(values: impl IntoIterator<Item = &'a str>, example: &str, description: &str) -> Object {
     ObjectBuilder::new()
         .schema_type(Type::String)
-        .enum_values(Some(words))
+        .enum_values(Some(values))
         .examples([example])
         .description(Some(description))
         .build()
 }
 
 /// The schema of a field's type.
-pub fn kind() -> Object {
+pub fn field_kind() -> Object {
     let description = "How values are written in JSON:\n\
         - `bool`: true or false;\n\
         - `int`: a whole number of 64 bits, or its text;\n\
@@ -26,19 +26,19 @@ pub fn kind() -> Object {
         - `decimal`: a string such as `12.50`, with at most 20 digits before the point and 18 after it;\n\
         - `list` and `map`: an array or an object, with any content.\n\n\
         Responses have `int` and `time` as numbers, or as text with `values=text`.";
-    one_of(FieldKind::ALL.map(FieldKind::name), "text", description)
+    string_enum(FieldKind::ALL.map(FieldKind::name), "text", description)
 }
 
 /// The schema of a field's merge rule.
-pub fn merge() -> Object {
+pub fn merge_rule() -> Object {
     let description = "How concurrent writes of several regions merge: `lww` the later one, `counter` the sum of all \
         increments (only `int`), `max` and `min` the extreme (only `int`, `float`, `decimal`, `time` and `date`).";
-    one_of(MergeRule::ALL.map(MergeRule::name), "lww", description)
+    string_enum(MergeRule::ALL.map(MergeRule::name), "lww", description)
 }
 
 /// The schema of a role.
 pub fn role() -> Object {
-    one_of(Role::ALL.iter().map(|role| role.name()), "agent", "The user's role.")
+    string_enum(Role::ALL.iter().map(|role| role.name()), "agent", "The user's role.")
 }
 
 /// The schema of a record's fields: at least one.

@@ -8,11 +8,11 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The number of bytes of a malformed element that an error repeats.
-const SHOWN_BYTES_MAX: usize = 64;
+const EXCERPT_BYTES_MAX: usize = 64;
 
 /// A header in which proxies report their clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Header {
+pub enum ProxyHeader {
     /// `Forwarded`, with its parameter `for`.
     Forwarded,
     /// `X-Forwarded-For`.
@@ -30,7 +30,7 @@ pub(super) enum Hop {
     Malformed(String),
 }
 
-impl Header {
+impl ProxyHeader {
     /// Returns the header's name.
     pub const fn name(self) -> &'static str {
         match self {
@@ -42,22 +42,22 @@ impl Header {
     /// Returns the hops in all lines of this header, the last one first.
     pub(super) fn hops(self, headers: &HeaderMap) -> impl Iterator<Item = Hop> {
         let lines = headers.get_all(self.name()).into_iter().rev();
-        lines.flat_map(|line| split_from_right(line.as_bytes(), b',')).map(move |element| self.hop(element))
+        lines.flat_map(|line| split_from_right(line.as_bytes(), b',')).map(move |element| self.parse_hop(element))
     }
 
-    fn hop(self, element: &[u8]) -> Hop {
+    fn parse_hop(self, element: &[u8]) -> Hop {
         let hop = match self {
             // HTTP lets lists have empty elements. Skipping one that a proxy appended would trust the client's.
             _ if element.is_empty() => None,
-            Self::Forwarded => forwarded_element(element),
-            Self::XForwardedFor => node(element),
+            Self::Forwarded => parse_forwarded_element(element),
+            Self::XForwardedFor => parse_node(element),
         };
-        let shown = &element[..element.len().min(SHOWN_BYTES_MAX)];
-        hop.unwrap_or_else(|| Hop::Malformed(String::from_utf8_lossy(shown).into_owned()))
+        let excerpt = &element[..element.len().min(EXCERPT_BYTES_MAX)];
+        hop.unwrap_or_else(|| Hop::Malformed(String::from_utf8_lossy(excerpt).into_owned()))
     }
 }
 
-impl fmt::Display for Header {
+impl fmt::Display for ProxyHeader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
@@ -69,25 +69,25 @@ fn split_from_right(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let text = rest?;
         let mut is_quoted = false;
-        let found = (0..text.len()).rev().find(|&at| {
+        let separator_index = (0..text.len()).rev().find(|&index| {
             // A quote that opens a string follows `=`, and one inside it a backslash.
-            let is_escaped = is_quoted && text[..at].ends_with(b"\\");
-            is_quoted ^= text[at] == b'"' && !is_escaped;
-            text[at] == separator && !is_quoted
+            let is_escaped = is_quoted && text[..index].ends_with(b"\\");
+            is_quoted ^= text[index] == b'"' && !is_escaped;
+            text[index] == separator && !is_quoted
         });
-        rest = found.map(|at| &text[..at]);
-        Some(text[found.map_or(0, |at| at + 1)..].trim_ascii())
+        rest = separator_index.map(|index| &text[..index]);
+        Some(text[separator_index.map_or(0, |index| index + 1)..].trim_ascii())
     })
 }
 
 /// Parses an element such as `for=192.0.2.1;proto=https`.
-fn forwarded_element(element: &[u8]) -> Option<Hop> {
+fn parse_forwarded_element(element: &[u8]) -> Option<Hop> {
     let is_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(byte);
     let mut client = None;
     for pair in split_from_right(element, b';').filter(|pair| !pair.is_empty()) {
         let equals = pair.iter().position(|byte| *byte == b'=')?;
         let name = &pair[..equals];
-        let value = unquoted(&pair[equals + 1..])?;
+        let value = unquote(&pair[equals + 1..])?;
         if name.is_empty() || !name.iter().all(is_token) {
             return None;
         }
@@ -95,11 +95,11 @@ fn forwarded_element(element: &[u8]) -> Option<Hop> {
             return None;
         }
     }
-    client.map_or(Some(Hop::Hidden), node)
+    client.map_or(Some(Hop::Hidden), parse_node)
 }
 
 /// Returns a value without the quotes around it; `None` if it has any other quote that is not escaped.
-fn unquoted(value: &[u8]) -> Option<&[u8]> {
+fn unquote(value: &[u8]) -> Option<&[u8]> {
     let inner = match value {
         [b'"', inner @ .., b'"'] => inner,
         _ => value,
@@ -115,10 +115,10 @@ fn unquoted(value: &[u8]) -> Option<&[u8]> {
 }
 
 /// Parses a node of RFC 7239, section 6, or an IPv6 address without brackets, as most proxies write it.
-fn node(text: &[u8]) -> Option<Hop> {
+fn parse_node(text: &[u8]) -> Option<Hop> {
     let text = std::str::from_utf8(text).ok()?;
     if let Ok(address) = text.parse::<IpAddr>() {
-        return Some(hop_at(address));
+        return Some(hop_from_address(address));
     }
     let name = match text.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() || is_obfuscated(port) => name,
@@ -127,13 +127,13 @@ fn node(text: &[u8]) -> Option<Hop> {
     if name.eq_ignore_ascii_case("unknown") || is_obfuscated(name) {
         return Some(Hop::Hidden);
     }
-    Some(hop_at(match name.strip_prefix('[') {
+    Some(hop_from_address(match name.strip_prefix('[') {
         Some(rest) => IpAddr::V6(rest.strip_suffix(']')?.parse::<Ipv6Addr>().ok()?),
         None => IpAddr::V4(name.parse::<Ipv4Addr>().ok()?),
     }))
 }
 
-fn hop_at(address: IpAddr) -> Hop {
+fn hop_from_address(address: IpAddr) -> Hop {
     let address = address.to_canonical();
     if address.is_unspecified() { Hop::Hidden } else { Hop::Address(address) }
 }
@@ -149,45 +149,48 @@ mod tests {
     use proptest::prelude::*;
     use std::net::SocketAddr;
 
-    fn hops(header: Header, line: &[u8]) -> Vec<Hop> {
-        split_from_right(line, b',').map(|element| header.hop(element)).collect()
+    fn parse_hops(header: ProxyHeader, line: &[u8]) -> Vec<Hop> {
+        split_from_right(line, b',').map(|element| header.parse_hop(element)).collect()
     }
 
-    fn at(address: &str) -> Hop {
+    fn address_hop(address: &str) -> Hop {
         Hop::Address(address.parse().unwrap())
     }
 
     #[test]
-    fn nodes_are_read_in_every_form_and_in_both_headers() {
+    fn both_headers_accept_every_node_form() {
         for (text, hop) in [
-            ("192.0.2.1", at("192.0.2.1")),
-            ("192.0.2.1:4711", at("192.0.2.1")),
-            ("192.0.2.1:_port", at("192.0.2.1")),
-            ("2001:db8::1", at("2001:db8::1")),
-            ("[2001:DB8::1]", at("2001:db8::1")),
-            ("[2001:db8::1]:4711", at("2001:db8::1")),
-            ("::ffff:192.0.2.1", at("192.0.2.1")),
-            ("[::ffff:192.0.2.1]:4711", at("192.0.2.1")),
+            ("192.0.2.1", address_hop("192.0.2.1")),
+            ("192.0.2.1:4711", address_hop("192.0.2.1")),
+            ("192.0.2.1:_port", address_hop("192.0.2.1")),
+            ("2001:db8::1", address_hop("2001:db8::1")),
+            ("[2001:DB8::1]", address_hop("2001:db8::1")),
+            ("[2001:db8::1]:4711", address_hop("2001:db8::1")),
+            ("::ffff:192.0.2.1", address_hop("192.0.2.1")),
+            ("[::ffff:192.0.2.1]:4711", address_hop("192.0.2.1")),
             ("unknown", Hop::Hidden),
             ("Unknown:4711", Hop::Hidden),
             ("_a.b-c:_d", Hop::Hidden),
             ("0.0.0.0", Hop::Hidden),
         ] {
-            let wanted = vec![hop];
-            assert_eq!(hops(Header::XForwardedFor, text.as_bytes()), wanted, "{text}");
-            assert_eq!(hops(Header::Forwarded, format!("for={text}").as_bytes()), wanted, "{text}");
-            assert_eq!(hops(Header::Forwarded, format!("For=\"{text}\"").as_bytes()), wanted, "{text}");
+            let expected = vec![hop];
+            assert_eq!(parse_hops(ProxyHeader::XForwardedFor, text.as_bytes()), expected, "{text}");
+            assert_eq!(parse_hops(ProxyHeader::Forwarded, format!("for={text}").as_bytes()), expected, "{text}");
+            assert_eq!(parse_hops(ProxyHeader::Forwarded, format!("For=\"{text}\"").as_bytes()), expected, "{text}");
         }
     }
 
     #[test]
-    fn other_parameters_are_skipped_whatever_they_quote() {
+    fn other_parameters_are_skipped() {
         let line = br#"proto=https, for=192.0.2.1;;by=_a,host="a,for=198.51.100.7;\"\\"; for=192.0.2.2"#;
-        assert_eq!(hops(Header::Forwarded, line), [at("192.0.2.2"), at("192.0.2.1"), Hop::Hidden]);
+        assert_eq!(
+            parse_hops(ProxyHeader::Forwarded, line),
+            [address_hop("192.0.2.2"), address_hop("192.0.2.1"), Hop::Hidden]
+        );
     }
 
     #[test]
-    fn malformed_elements_are_repeated() {
+    fn malformed_elements_are_reported() {
         let nodes = ["", "host", "192.0.2", "192.0.2.01", "192.0.2.1:", "192.0.2.1:65536", "[192.0.2.1]", "[::1", "_"];
         let elements = [
             "",
@@ -198,27 +201,27 @@ mod tests {
             "for=192.0.2.1;for=192.0.2.2",
             r#"for=198.51.100.7;a=", for=192.0.2.1;host="x"y""#,
         ];
-        for (header, texts) in [(Header::XForwardedFor, &nodes[..]), (Header::Forwarded, &elements[..])] {
+        for (header, texts) in [(ProxyHeader::XForwardedFor, &nodes[..]), (ProxyHeader::Forwarded, &elements[..])] {
             for &text in texts {
-                assert_eq!(hops(header, text.as_bytes()), [Hop::Malformed(text.to_owned())]);
+                assert_eq!(parse_hops(header, text.as_bytes()), [Hop::Malformed(text.to_owned())]);
             }
         }
-        assert_eq!(hops(Header::Forwarded, &[b'x'; 1000]), [Hop::Malformed("x".repeat(SHOWN_BYTES_MAX))]);
+        assert_eq!(parse_hops(ProxyHeader::Forwarded, &[b'x'; 1000]), [Hop::Malformed("x".repeat(EXCERPT_BYTES_MAX))]);
     }
 
     proptest! {
         #[test]
-        fn any_address_with_a_port_comes_back(address in any::<IpAddr>(), port in any::<u16>()) {
+        fn address_with_port_round_trips(address in any::<IpAddr>(), port in any::<u16>()) {
             let socket = SocketAddr::new(address, port);
-            let wanted = vec![hop_at(address)];
-            prop_assert_eq!(hops(Header::XForwardedFor, socket.to_string().as_bytes()), wanted.clone());
+            let expected = vec![hop_from_address(address)];
+            prop_assert_eq!(parse_hops(ProxyHeader::XForwardedFor, socket.to_string().as_bytes()), expected.clone());
             let element = format!("for=\"{socket}\"");
-            prop_assert_eq!(hops(Header::Forwarded, element.as_bytes()), wanted);
+            prop_assert_eq!(parse_hops(ProxyHeader::Forwarded, element.as_bytes()), expected);
         }
 
         #[test]
-        fn any_line_is_read_without_panic(line in proptest::collection::vec(any::<u8>(), 0..80)) {
-            prop_assert!(!hops(Header::Forwarded, &line).is_empty() && !hops(Header::XForwardedFor, &line).is_empty());
+        fn parser_never_panics(line in proptest::collection::vec(any::<u8>(), 0..80)) {
+            prop_assert!(!parse_hops(ProxyHeader::Forwarded, &line).is_empty() && !parse_hops(ProxyHeader::XForwardedFor, &line).is_empty());
         }
     }
 }

@@ -29,26 +29,26 @@ pub enum Preamble {
 
 /// Parses the bytes that a connection has received so far. The error says what is wrong with them.
 pub fn parse_preamble(bytes: &[u8]) -> Result<Preamble, &'static str> {
-    let begins = |signature: &[u8]| bytes.starts_with(signature) || signature.starts_with(bytes);
+    let could_start_with = |signature: &[u8]| bytes.starts_with(signature) || signature.starts_with(bytes);
     if bytes.first() == Some(&TLS_HANDSHAKE) {
         // TLS without a header has no source. The server never falls back to the proxy's own address, so accepting it
         // is safe.
-        Ok(complete(None, 0))
-    } else if begins(TEXT_SIGNATURE) {
-        text(bytes)
-    } else if begins(BINARY_SIGNATURE) {
-        binary(bytes)
+        Ok(complete_preamble(None, 0))
+    } else if could_start_with(TEXT_SIGNATURE) {
+        parse_v1(bytes)
+    } else if could_start_with(BINARY_SIGNATURE) {
+        parse_v2(bytes)
     } else {
         Err("it begins with neither a PROXY protocol header nor TLS")
     }
 }
 
-fn complete(source: Option<IpAddr>, size_bytes: usize) -> Preamble {
+fn complete_preamble(source: Option<IpAddr>, size_bytes: usize) -> Preamble {
     let source = source.map(|source| source.to_canonical()).filter(|source| !source.is_unspecified());
     Preamble::Complete { source, size_bytes }
 }
 
-fn text(bytes: &[u8]) -> Result<Preamble, &'static str> {
+fn parse_v1(bytes: &[u8]) -> Result<Preamble, &'static str> {
     let head = &bytes[..bytes.len().min(TEXT_BYTES_MAX)];
     let Some(end) = head.windows(2).position(|pair| pair == b"\r\n") else {
         return if head.len() < TEXT_BYTES_MAX { Ok(Preamble::Partial) } else { Err("its PROXY line has no end") };
@@ -67,10 +67,10 @@ fn text(bytes: &[u8]) -> Result<Preamble, &'static str> {
         }
         _ => return Err("its PROXY line is neither UNKNOWN, nor TCP4 or TCP6 with two addresses and two ports"),
     };
-    Ok(complete(source, end + 2))
+    Ok(complete_preamble(source, end + 2))
 }
 
-fn binary(bytes: &[u8]) -> Result<Preamble, &'static str> {
+fn parse_v2(bytes: &[u8]) -> Result<Preamble, &'static str> {
     let Some(&[.., command, family, high, low]) = bytes.first_chunk::<BINARY_FIXED_BYTES>() else {
         return Ok(Preamble::Partial);
     };
@@ -94,7 +94,7 @@ fn binary(bytes: &[u8]) -> Result<Preamble, &'static str> {
         (0..=3, 0..=2) => None,
         _ => return Err("its PROXY protocol header has an unknown address family or transport protocol"),
     };
-    Ok(complete(source, size_bytes))
+    Ok(complete_preamble(source, size_bytes))
 }
 
 /// Returns the first of two addresses of `N` bytes, which two ports follow.
@@ -111,7 +111,7 @@ mod tests {
 
     const IPV4_BLOCK: &[u8] = &[192, 0, 2, 1, 10, 0, 0, 1, 0xdc, 0x04, 0x01, 0xbb];
 
-    fn version_2(command: u8, family: u8, block: &[u8]) -> Vec<u8> {
+    fn v2_header(command: u8, family: u8, block: &[u8]) -> Vec<u8> {
         let mut header = BINARY_SIGNATURE.to_vec();
         header.extend([command, family]);
         header.extend(u16::try_from(block.len()).unwrap().to_be_bytes());
@@ -124,20 +124,20 @@ mod tests {
         for size in 0..header.len() {
             assert_eq!(parse_preamble(&header[..size]), Ok(Preamble::Partial), "{size} of {header:?}");
         }
-        let wanted = Ok(Preamble::Complete { source, size_bytes: header.len() });
-        assert_eq!(parse_preamble(header), wanted);
-        let mut followed = header.to_vec();
-        followed.extend(b"PROXY TCP4 198.51.100.7 10.0.0.1 1 2\r\n");
-        assert_eq!(parse_preamble(&followed), wanted);
+        let expected = Ok(Preamble::Complete { source, size_bytes: header.len() });
+        assert_eq!(parse_preamble(header), expected);
+        let mut with_trailing_bytes = header.to_vec();
+        with_trailing_bytes.extend(b"PROXY TCP4 198.51.100.7 10.0.0.1 1 2\r\n");
+        assert_eq!(parse_preamble(&with_trailing_bytes), expected);
     }
 
     #[test]
-    fn both_versions_give_the_source() {
+    fn both_versions_report_source() {
         let source = Some(IpAddr::from([192, 0, 2, 1]));
         assert_source(b"PROXY TCP4 192.0.2.1 10.0.0.1 56324 443\r\n", source);
         assert_source(b"PROXY TCP6 ::ffff:192.0.2.1 ::ffff:10.0.0.1 56324 443\r\n", source);
         assert_source(b"PROXY TCP6 2001:db8::1 fd00::1 56324 443\r\n", "2001:db8::1".parse().ok());
-        assert_source(&version_2(0x21, 0x11, IPV4_BLOCK), source);
+        assert_source(&v2_header(0x21, 0x11, IPV4_BLOCK), source);
     }
 
     #[test]
@@ -146,16 +146,16 @@ mod tests {
         assert_eq!(longest.len(), TEXT_BYTES_MAX);
         assert_source(longest.as_bytes(), None);
         assert_source(b"PROXY UNKNOWN\r\n", None);
-        assert_source(&version_2(0x20, 0x00, &[]), None);
-        assert_source(&version_2(0x20, 0x11, IPV4_BLOCK), None);
-        assert_source(&version_2(0x21, 0x00, &[]), None);
-        assert_source(&version_2(0x21, 0x12, IPV4_BLOCK), None);
-        assert_source(&version_2(0x21, 0x31, &[b'a'; 216]), None);
+        assert_source(&v2_header(0x20, 0x00, &[]), None);
+        assert_source(&v2_header(0x20, 0x11, IPV4_BLOCK), None);
+        assert_source(&v2_header(0x21, 0x00, &[]), None);
+        assert_source(&v2_header(0x21, 0x12, IPV4_BLOCK), None);
+        assert_source(&v2_header(0x21, 0x31, &[b'a'; 216]), None);
         assert_eq!(parse_preamble(&[0x16, 0x03]), Ok(Preamble::Complete { source: None, size_bytes: 0 }));
     }
 
     #[test]
-    fn malformed_headers_are_refused_with_the_cause() {
+    fn malformed_headers_report_cause() {
         let line = |text: &str| text.as_bytes().to_vec();
         for (header, cause) in [
             (line("GET / HTTP/1.1\r\n"), "neither a PROXY"),
@@ -165,12 +165,12 @@ mod tests {
             (line("PROXY TCP4 192.0.2.1 10.0.0.1 1 65536\r\n"), "destination or port"),
             (line("PROXY TCP4 192.0.2.01 10.0.0.1 1 2\r\n"), "the source"),
             (line("PROXY TCP6 192.0.2.1 ::1 1 2\r\n"), "the source"),
-            (version_2(0x11, 0x11, IPV4_BLOCK), "version or command"),
-            (version_2(0x22, 0x11, IPV4_BLOCK), "version or command"),
-            (version_2(0x21, 0x41, IPV4_BLOCK), "address family"),
-            (version_2(0x21, 0x11, &IPV4_BLOCK[..11]), "too short"),
-            (version_2(0x21, 0x21, IPV4_BLOCK), "too short"),
-            (version_2(0x21, 0x11, &[1; PROXY_HEADER_BYTES_MAX])[..BINARY_FIXED_BYTES].to_vec(), "too large"),
+            (v2_header(0x11, 0x11, IPV4_BLOCK), "version or command"),
+            (v2_header(0x22, 0x11, IPV4_BLOCK), "version or command"),
+            (v2_header(0x21, 0x41, IPV4_BLOCK), "address family"),
+            (v2_header(0x21, 0x11, &IPV4_BLOCK[..11]), "too short"),
+            (v2_header(0x21, 0x21, IPV4_BLOCK), "too short"),
+            (v2_header(0x21, 0x11, &[1; PROXY_HEADER_BYTES_MAX])[..BINARY_FIXED_BYTES].to_vec(), "too large"),
         ] {
             let parsed = parse_preamble(&header);
             assert!(parsed.is_err_and(|error| error.contains(cause)), "{cause}: {parsed:?}");
@@ -183,11 +183,11 @@ mod tests {
             let mut source = [0x20_u8; 16];
             source[1..].copy_from_slice(&rest);
             let block = [source.to_vec(), vec![1_u8; 20], tlvs].concat();
-            assert_source(&version_2(0x21, 0x21, &block), Some(IpAddr::from(source)));
+            assert_source(&v2_header(0x21, 0x21, &block), Some(IpAddr::from(source)));
         }
 
         #[test]
-        fn any_bytes_are_read_without_panic(start in 0..3_usize, rest in vec(any::<u8>(), 0..200)) {
+        fn parser_never_panics(start in 0..3_usize, rest in vec(any::<u8>(), 0..200)) {
             let mut bytes = [TEXT_SIGNATURE, BINARY_SIGNATURE].get(start).map_or(Vec::new(), |start| start.to_vec());
             bytes.extend(rest);
             if let Ok(Preamble::Complete { size_bytes, .. }) = parse_preamble(&bytes) {

@@ -2,13 +2,13 @@
 //!
 //! A trusted proxy that names no client is never taken for the client: all its clients would share one address.
 
-use crate::peer::NoPeer;
-use crate::peer::Peer;
+use crate::peer::ClientAddress;
+use crate::peer::NoClientAddress;
 use crate::problem::Problem;
-use crate::proxy::header::Header;
+use crate::proxy::header::ProxyHeader;
 use crate::proxy::protocol::{PROXY_HEADER_BYTES_MAX, Preamble, parse_preamble};
-use crate::proxy::{ClientError, Mechanism, Proxies};
-use crate::server::limit::{ConnectionLimit, Permit};
+use crate::proxy::{ClientAddressError, ProxyMechanism, TrustedProxies};
+use crate::server::limit::{AddressPermit, ConnectionLimit};
 use http::{Extensions, HeaderMap, Request};
 use std::collections::BTreeSet;
 use std::io;
@@ -23,40 +23,40 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The maximum number of unlisted proxies that a listener warns of. Any client can send forwarding headers, so an
 /// unbounded number could flood the log.
-const UNLISTED_MAX: usize = 64;
+const UNLISTED_WARNINGS_MAX: usize = 64;
 
 /// The trusted proxies and the limits of a listener.
-pub(crate) struct Clients {
-    pub(crate) proxies: Proxies,
+pub(crate) struct ClientResolver {
+    pub(crate) proxies: TrustedProxies,
     pub(crate) limit: ConnectionLimit,
     /// The clients that have sent the header of a proxy.
-    unlisted: Mutex<BTreeSet<IpAddr>>,
+    warned_addresses: Mutex<BTreeSet<IpAddr>>,
 }
 
 /// The sender of a connection's requests.
 #[derive(Clone)]
-pub(crate) enum Sender {
+pub(crate) enum RequestSender {
     /// One client, directly or by the PROXY protocol.
     Client(IpAddr),
     /// A proxy that names the client of each request in this header.
-    Proxy(Header, Arc<Clients>),
+    Proxy(ProxyHeader, Arc<ClientResolver>),
     /// A proxy of the PROXY protocol that named no client.
-    Unnamed,
+    ProxyWithoutClient,
 }
 
-impl Clients {
-    pub(crate) fn new(proxies: Proxies) -> Self {
-        Self { proxies, limit: ConnectionLimit::new(), unlisted: Mutex::default() }
+impl ClientResolver {
+    pub(crate) fn new(proxies: TrustedProxies) -> Self {
+        Self { proxies, limit: ConnectionLimit::new(), warned_addresses: Mutex::default() }
     }
 
     /// Warns once of a client that sends the header of a proxy. Returns whether it did.
-    pub(crate) fn warn_if_unlisted(&self, sender: &Sender, headers: &HeaderMap) -> bool {
-        let Sender::Client(address) = sender else { return false };
+    pub(crate) fn warn_if_unlisted(&self, sender: &RequestSender, headers: &HeaderMap) -> bool {
+        let RequestSender::Client(address) = sender else { return false };
         if !headers.contains_key("x-forwarded-for") && !headers.contains_key(http::header::FORWARDED) {
             return false;
         }
-        let mut unlisted = self.unlisted.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_new = unlisted.len() < UNLISTED_MAX && unlisted.insert(*address);
+        let mut warned_addresses = self.warned_addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_new = warned_addresses.len() < UNLISTED_WARNINGS_MAX && warned_addresses.insert(*address);
         if is_new {
             tracing::warn!(
                 %address,
@@ -69,15 +69,17 @@ impl Clients {
 
     /// Reads the PROXY protocol header if the peer is trusted to send one, and then takes a permit for the client.
     /// Returns `None` if the connection must be closed. The caller limits the time.
-    pub(crate) async fn sender(
+    pub(crate) async fn resolve_sender(
         self: &Arc<Self>,
         peer: IpAddr,
         stream: &mut TcpStream,
-    ) -> Option<(Sender, Option<Permit>)> {
+    ) -> Option<(RequestSender, Option<AddressPermit>)> {
         match self.proxies.mechanism(peer) {
-            None => return Some((Sender::Client(peer), None)),
-            Some(Mechanism::Header(header)) => return Some((Sender::Proxy(header, Arc::clone(self)), None)),
-            Some(Mechanism::Protocol) => {}
+            None => return Some((RequestSender::Client(peer), None)),
+            Some(ProxyMechanism::Header(header)) => {
+                return Some((RequestSender::Proxy(header, Arc::clone(self)), None));
+            }
+            Some(ProxyMechanism::ProxyProtocol) => {}
         }
         let source = match read_source(stream).await {
             Ok(source) => source,
@@ -89,39 +91,39 @@ impl Clients {
             Err(_) => return None,
         };
         // An HTTP proxy may reach the node through a TCP proxy.
-        if let Some(Mechanism::Header(header)) = source.and_then(|source| self.proxies.mechanism(source)) {
-            return Some((Sender::Proxy(header, Arc::clone(self)), None));
+        if let Some(ProxyMechanism::Header(header)) = source.and_then(|source| self.proxies.mechanism(source)) {
+            return Some((RequestSender::Proxy(header, Arc::clone(self)), None));
         }
-        let permit = self.limit.permit(source.unwrap_or(peer))?;
-        Some((source.map_or(Sender::Unnamed, Sender::Client), Some(permit)))
+        let permit = self.limit.try_acquire_for(source.unwrap_or(peer))?;
+        Some((source.map_or(RequestSender::ProxyWithoutClient, RequestSender::Client), Some(permit)))
     }
 }
 
-impl Sender {
+impl RequestSender {
     /// Stores the client's address in a request, or the reason why there is none. The clients of an HTTP proxy share
     /// its connections, so each of their requests counts as one connection while the returned permit is held.
-    pub(crate) fn identify<B>(&self, request: &mut Request<B>) -> Option<Permit> {
-        let found = match self {
+    pub(crate) fn attach_client_address<B>(&self, request: &mut Request<B>) -> Option<AddressPermit> {
+        let client = match self {
             Self::Client(address) => Ok((*address, None)),
-            Self::Unnamed => Err(no_peer(&ClientError::NoSource)),
-            Self::Proxy(header, clients) => match clients.proxies.client(*header, request.headers()) {
-                Ok(address) => match clients.limit.permit(address) {
+            Self::ProxyWithoutClient => Err(to_no_client_address(&ClientAddressError::NoSource)),
+            Self::Proxy(header, clients) => match clients.proxies.client_address(*header, request.headers()) {
+                Ok(address) => match clients.limit.try_acquire_for(address) {
                     Some(permit) => Ok((address, Some(permit))),
-                    None => Err(NoPeer::Refused(Problem::TooMany { retry_after: RETRY_AFTER })),
+                    None => Err(NoClientAddress::Rejected(Problem::TooManyRequests { retry_after: RETRY_AFTER })),
                 },
-                Err(error) => Err(no_peer(&error)),
+                Err(error) => Err(to_no_client_address(&error)),
             },
         };
-        match found {
+        match client {
             // Detection skips what comes from these addresses.
             Ok((address, _)) if model::probe::is_probe(address) => {
                 let problem =
                     Problem::malformed(format!("the address {address} is reserved for the node's own probes"));
-                request.extensions_mut().insert(NoPeer::Refused(problem));
+                request.extensions_mut().insert(NoClientAddress::Rejected(problem));
                 None
             }
             Ok((address, permit)) => {
-                request.extensions_mut().insert(Peer(address));
+                request.extensions_mut().insert(ClientAddress(address));
                 permit
             }
             Err(reason) => {
@@ -134,18 +136,24 @@ impl Sender {
 
 /// Returns the address of a request's client, or the reason why its proxy has reported none that is served.
 pub fn client_address(extensions: &Extensions) -> Result<IpAddr, Problem> {
-    match (extensions.get::<Peer>(), extensions.get::<NoPeer>()) {
-        (Some(Peer(address)), _) => Ok(*address),
-        (None, Some(NoPeer::Unnamed(problem) | NoPeer::Refused(problem))) => Err(problem.clone()),
+    match (extensions.get::<ClientAddress>(), extensions.get::<NoClientAddress>()) {
+        (Some(ClientAddress(address)), _) => Ok(*address),
+        (None, Some(NoClientAddress::NotReported(problem) | NoClientAddress::Rejected(problem))) => {
+            Err(problem.clone())
+        }
         (None, None) => Err(Problem::Internal),
     }
 }
 
-fn no_peer(error: &ClientError) -> NoPeer {
+fn to_no_client_address(error: &ClientAddressError) -> NoClientAddress {
     let problem = Problem::malformed(error.to_string());
     match error {
-        ClientError::NoSource | ClientError::Missing(_) | ClientError::Hidden(_) => NoPeer::Unnamed(problem),
-        ClientError::Malformed(..) | ClientError::Mixed(_) => NoPeer::Refused(problem),
+        ClientAddressError::NoSource | ClientAddressError::MissingHeader(_) | ClientAddressError::Hidden(_) => {
+            NoClientAddress::NotReported(problem)
+        }
+        ClientAddressError::Malformed(..) | ClientAddressError::MixedMechanisms(_) => {
+            NoClientAddress::Rejected(problem)
+        }
     }
 }
 
@@ -153,17 +161,19 @@ fn no_peer(error: &ClientError) -> NoPeer {
 async fn read_source(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
     // The parser accepts or refuses a header before it exceeds this buffer.
     let mut bytes = vec![0_u8; PROXY_HEADER_BYTES_MAX];
-    let mut taken = 0_usize;
+    let mut consumed = 0_usize;
     loop {
-        let seen = taken + stream.peek(&mut bytes[taken..]).await?;
-        if seen == taken {
+        let available = consumed + stream.peek(&mut bytes[consumed..]).await?;
+        if available == consumed {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        match parse_preamble(&bytes[..seen]).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))? {
+        match parse_preamble(&bytes[..available])
+            .map_err(|reason| io::Error::new(io::ErrorKind::InvalidData, reason))?
+        {
             // Taking the bytes makes the next `peek` wait for new ones.
-            Preamble::Partial => taken += stream.read_exact(&mut bytes[taken..seen]).await?,
+            Preamble::Partial => consumed += stream.read_exact(&mut bytes[consumed..available]).await?,
             Preamble::Complete { source, size_bytes } => {
-                stream.read_exact(&mut bytes[taken..size_bytes]).await?;
+                stream.read_exact(&mut bytes[consumed..size_bytes]).await?;
                 return Ok(source);
             }
         }
@@ -180,51 +190,53 @@ mod tests {
 
     const TCP_PROXY: [u8; 4] = [10, 0, 0, 1];
 
-    fn clients() -> Arc<Clients> {
+    fn test_resolver() -> Arc<ClientResolver> {
         let section = json!({"proxy_protocol": ["10.0.0.1"], "x_forwarded_for": ["10.0.0.2"]});
-        Arc::new(Clients::new(serde_json::from_value(section).unwrap()))
+        Arc::new(ClientResolver::new(serde_json::from_value(section).unwrap()))
     }
 
     /// Returns both ends of a connection.
-    async fn pair() -> (TcpStream, TcpStream) {
+    async fn socket_pair() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        near.set_nodelay(true).unwrap();
-        (near, listener.accept().await.unwrap().0)
+        let client_end = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        client_end.set_nodelay(true).unwrap();
+        (client_end, listener.accept().await.unwrap().0)
     }
 
     /// Takes all permits of 192.0.2.1 but one.
-    fn fill(clients: &Clients) -> Vec<Permit> {
-        (1..CONNECTIONS_PER_ADDRESS_MAX).map(|_| clients.limit.permit([192, 0, 2, 1].into()).unwrap()).collect()
+    fn take_all_permits_but_one(clients: &ClientResolver) -> Vec<AddressPermit> {
+        (1..CONNECTIONS_PER_ADDRESS_MAX)
+            .map(|_| clients.limit.try_acquire_for([192, 0, 2, 1].into()).unwrap())
+            .collect()
     }
 
     #[tokio::test]
-    async fn a_header_is_read_in_any_pieces_and_nothing_after_it() {
+    async fn proxy_header_is_read_without_consuming_tls() {
         let sent = b"PROXY TCP4 192.0.2.1 10.0.0.1 56324 443\r\n\x16\x03";
         for size in [1, 7, sent.len()] {
-            let (mut near, mut far) = pair().await;
+            let (mut client_end, mut server_end) = socket_pair().await;
             let write = async move {
                 for piece in sent.chunks(size) {
-                    near.write_all(piece).await.unwrap();
+                    client_end.write_all(piece).await.unwrap();
                     tokio::task::yield_now().await;
                 }
             };
-            let (source, ()) = tokio::join!(read_source(&mut far), write);
+            let (source, ()) = tokio::join!(read_source(&mut server_end), write);
             assert_eq!(source.unwrap(), Some(IpAddr::from([192, 0, 2, 1])));
             let mut rest = Vec::new();
-            far.read_to_end(&mut rest).await.unwrap();
+            server_end.read_to_end(&mut rest).await.unwrap();
             assert_eq!(rest, [0x16, 0x03]);
         }
     }
 
     #[tokio::test]
-    async fn connections_by_the_proxy_protocol_count_for_their_client() {
-        let clients = clients();
-        let _others = fill(&clients);
+    async fn proxy_protocol_connections_count_per_client() {
+        let clients = test_resolver();
+        let _others = take_all_permits_but_one(&clients);
         let connect = async |source: &str| {
-            let (mut near, mut far) = pair().await;
-            near.write_all(format!("PROXY TCP4 {source} 10.0.0.1 1 2\r\n").as_bytes()).await.unwrap();
-            clients.sender(TCP_PROXY.into(), &mut far).await
+            let (mut client_end, mut server_end) = socket_pair().await;
+            client_end.write_all(format!("PROXY TCP4 {source} 10.0.0.1 1 2\r\n").as_bytes()).await.unwrap();
+            clients.resolve_sender(TCP_PROXY.into(), &mut server_end).await
         };
         let last = connect("192.0.2.1").await;
         assert!(last.is_some() && connect("192.0.2.1").await.is_none());
@@ -234,40 +246,45 @@ mod tests {
     }
 
     #[test]
-    fn requests_through_an_http_proxy_count_for_their_client() {
-        let clients = clients();
-        let _others = fill(&clients);
-        let sender = Sender::Proxy(Header::XForwardedFor, clients);
+    fn http_proxy_requests_count_per_client() {
+        let clients = test_resolver();
+        let _others = take_all_permits_but_one(&clients);
+        let sender = RequestSender::Proxy(ProxyHeader::XForwardedFor, clients);
         let send = |client: &str| {
             let mut request = Request::builder().header("x-forwarded-for", client).body(()).unwrap();
-            let permit = sender.identify(&mut request);
-            (permit, request.extensions_mut().remove::<NoPeer>())
+            let permit = sender.attach_client_address(&mut request);
+            (permit, request.extensions_mut().remove::<NoClientAddress>())
         };
         let last = send("192.0.2.1");
         assert!(matches!(last, (Some(_), None)));
-        assert!(matches!(send("192.0.2.1"), (None, Some(NoPeer::Refused(Problem::TooMany { .. })))));
+        assert!(matches!(send("192.0.2.1"), (None, Some(NoClientAddress::Rejected(Problem::TooManyRequests { .. })))));
         assert!(matches!(send("192.0.2.2"), (Some(_), None)));
         drop(last);
         assert!(matches!(send("192.0.2.1"), (Some(_), None)));
     }
 
     #[test]
-    fn no_client_gets_an_address_of_the_probes() {
+    fn probe_addresses_are_rejected() {
         for address in [model::probe::ADDRESS, model::probe::OTHER_ADDRESS] {
             let mut request = Request::new(());
-            assert!(Sender::Client(address).identify(&mut request).is_none());
-            assert!(request.extensions().get::<Peer>().is_none());
-            assert!(matches!(request.extensions().get::<NoPeer>(), Some(NoPeer::Refused(_))));
+            assert!(RequestSender::Client(address).attach_client_address(&mut request).is_none());
+            assert!(request.extensions().get::<ClientAddress>().is_none());
+            assert!(matches!(request.extensions().get::<NoClientAddress>(), Some(NoClientAddress::Rejected(_))));
         }
     }
 
     #[test]
-    fn an_unlisted_proxy_is_warned_of_once() {
-        let clients = clients();
-        let unlisted = Sender::Client([10, 0, 0, 3].into());
+    fn unlisted_proxy_logs_one_warning() {
+        let clients = test_resolver();
+        let unlisted = RequestSender::Client([10, 0, 0, 3].into());
         let request = Request::builder().header("X-Forwarded-For", "192.0.2.1").body(()).unwrap();
         assert!(!clients.warn_if_unlisted(&unlisted, &HeaderMap::new()));
-        assert!(!clients.warn_if_unlisted(&Sender::Proxy(Header::XForwardedFor, clients.clone()), request.headers()));
+        assert!(
+            !clients.warn_if_unlisted(
+                &RequestSender::Proxy(ProxyHeader::XForwardedFor, clients.clone()),
+                request.headers()
+            )
+        );
         assert_eq!([(); 2].map(|()| clients.warn_if_unlisted(&unlisted, request.headers())), [true, false]);
     }
 }

@@ -5,10 +5,10 @@ use crate::headers::INTERNAL;
 use crate::limit::{
     GRACE_TIME_MAX, HANDSHAKE_TIME_MAX, HEADER_BYTES_MAX, HEADER_TIME_MAX, IDLE_TIME_MAX, LINGER_TIME_MAX, STREAMS_MAX,
 };
-use crate::server::client::{Clients, Sender};
-use crate::server::limit::{Permit, Slot};
-use crate::server::rest::Drain;
-use crate::server::wire::{Sending, Wire};
+use crate::server::client::{ClientResolver, RequestSender};
+use crate::server::drain::BodyDrain;
+use crate::server::limit::{AddressPermit, GlobalPermit};
+use crate::server::stream::{GuardedStream, SendingFlag};
 use axum::Router;
 use axum::response::Response;
 use http::header::CONNECTION;
@@ -35,16 +35,16 @@ pub(crate) const PROTOCOLS: [&[u8]; 3] = [b"h2", b"http/1.1", b"http/1.0"];
 /// An accepted connection.
 pub(crate) struct Connection {
     pub(crate) peer: IpAddr,
-    pub(crate) clients: Arc<Clients>,
+    pub(crate) clients: Arc<ClientResolver>,
     pub(crate) gateway: Arc<dyn Gateway>,
     pub(crate) router: Router,
     /// The time limit of a blocked write.
-    pub(crate) stall: Duration,
+    pub(crate) stall_timeout: Duration,
     /// Notifies when the node stops: its sender is dropped then.
-    pub(crate) stopped: watch::Receiver<()>,
-    pub(crate) _slot: Slot,
+    pub(crate) stop_signal: watch::Receiver<()>,
+    pub(crate) _slot: GlobalPermit,
     /// `None` if the peer is a trusted proxy.
-    pub(crate) _permit: Option<Permit>,
+    pub(crate) _permit: Option<AddressPermit>,
 }
 
 /// Serves a connection until it ends. Once `$closing` completes, it accepts no new requests, and the client has until
@@ -76,11 +76,11 @@ impl Connection {
     pub(crate) async fn run(mut self, stream: TcpStream, acceptor: TlsAcceptor) {
         // Responses are written in one piece: delaying them to merge packets gains nothing.
         let _ = stream.set_nodelay(true);
-        let handshake = timeout(HANDSHAKE_TIME_MAX, open(self.peer, Arc::clone(&self.clients), stream, acceptor));
+        let handshake = timeout(HANDSHAKE_TIME_MAX, accept_tls(self.peer, Arc::clone(&self.clients), stream, acceptor));
         let (tls, sender, _client_permit) = tokio::select! {
             biased;
-            _ = self.stopped.changed() => return,
-            done = handshake => match done {
+            _ = self.stop_signal.changed() => return,
+            result = handshake => match result {
                 Ok(Some(opened)) => opened,
                 Ok(None) => return,
                 Err(_) => {
@@ -90,10 +90,10 @@ impl Connection {
             },
         };
         let is_h2 = tls.get_ref().1.alpn_protocol() == Some(PROTOCOLS[0]);
-        let sending = Sending::default();
+        let sending = SendingFlag::default();
         let activity = Activity::new();
         let close = Arc::new(Notify::new());
-        let handler = Handler {
+        let handler = RequestHandler {
             sender,
             clients: Arc::clone(&self.clients),
             gateway: self.gateway,
@@ -103,9 +103,9 @@ impl Connection {
             close: Arc::clone(&close),
         };
         let service = service_fn(move |request| handler.clone().handle(request));
-        // `Wire` fails stalled writes. On HTTP/1 it also lingers on close while `sending` says that a request arrives.
-        let io = TokioIo::new(Wire::new(tls, (!is_h2).then_some(sending), self.stall));
-        let mut stopped = self.stopped;
+        // `GuardedStream` fails stalled writes. On HTTP/1 it also lingers on close while `sending` says that a request arrives.
+        let io = TokioIo::new(GuardedStream::new(tls, (!is_h2).then_some(sending), self.stall_timeout));
+        let mut stop_signal = self.stop_signal;
         if is_h2 {
             let mut http = http2::Builder::new(TokioExecutor::new());
             http.timer(TokioTimer::new())
@@ -115,7 +115,7 @@ impl Connection {
             let closing = async {
                 tokio::select! {
                     biased;
-                    _ = stopped.changed() => {}
+                    _ = stop_signal.changed() => {}
                     () = activity.idle_timeout() => {}
                     () = close.notified() => {}
                 }
@@ -126,7 +126,7 @@ impl Connection {
             // No `pipeline_flush`: with it, the response to a malformed header is never sent if unread bytes follow.
             http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIME_MAX).max_header_size(HEADER_BYTES_MAX);
             let closing = async {
-                let _ = stopped.changed().await;
+                let _ = stop_signal.changed().await;
             };
             drive!(http.serve_connection(io, service), closing, sleep(GRACE_TIME_MAX));
         }
@@ -134,13 +134,13 @@ impl Connection {
 }
 
 /// Reads a trusted proxy's PROXY protocol header, and then does the TLS handshake. Returns `None` if either fails.
-async fn open(
+async fn accept_tls(
     peer: IpAddr,
-    clients: Arc<Clients>,
+    clients: Arc<ClientResolver>,
     mut stream: TcpStream,
     acceptor: TlsAcceptor,
-) -> Option<(TlsStream<TcpStream>, Sender, Option<Permit>)> {
-    let (sender, permit) = clients.sender(peer, &mut stream).await?;
+) -> Option<(TlsStream<TcpStream>, RequestSender, Option<AddressPermit>)> {
+    let (sender, permit) = clients.resolve_sender(peer, &mut stream).await?;
     match acceptor.accept(stream).await {
         Ok(tls) => Some((tls, sender, permit)),
         Err(error) => {
@@ -152,39 +152,39 @@ async fn open(
 
 /// The service that passes the requests of one connection to the router.
 #[derive(Clone)]
-struct Handler {
-    sender: Sender,
-    clients: Arc<Clients>,
+struct RequestHandler {
+    sender: RequestSender,
+    clients: Arc<ClientResolver>,
     gateway: Arc<dyn Gateway>,
     router: Router,
-    sending: Sending,
+    sending: SendingFlag,
     activity: Activity,
     /// Closes an HTTP/2 connection gracefully. Notified after a request, if the node is about to stop.
     close: Arc<Notify>,
 }
 
-impl Handler {
+impl RequestHandler {
     async fn handle(mut self, mut request: Request<Incoming>) -> Result<Response, Infallible> {
-        let _in_flight = self.activity.begin_request();
+        let _in_flight = self.activity.start_request();
         self.clients.warn_if_unlisted(&self.sender, request.headers());
-        let _permit = self.sender.identify(&mut request);
+        let _permit = self.sender.attach_client_address(&mut request);
         request.headers_mut().remove(INTERNAL);
         let is_h2 = request.version() == http::Version::HTTP_2;
-        // `drain` discards the part of the body that the route leaves unread; `is_read` is false if that fails.
-        let drain = Drain::default();
+        // `drain` discards the part of the body that the route leaves unread; `is_body_consumed` is false if that fails.
+        let drain = BodyDrain::default();
         let (head, body) = request.into_parts();
         let body = drain.track(body, &head.headers);
         let mut response = self.router.call(Request::from_parts(head, body)).await?;
-        let is_read = drain.finish().await;
-        if is_read {
-            self.sending.done();
+        let is_body_consumed = drain.finish().await;
+        if is_body_consumed {
+            self.sending.clear();
         }
-        let is_leaving = self.gateway.is_leaving();
-        if is_h2 && is_leaving {
+        let is_stopping = self.gateway.is_stopping();
+        if is_h2 && is_stopping {
             self.close.notify_one();
         }
         // Bytes of the body that the client still sends would be read as its next request.
-        if !is_h2 && (is_leaving || !is_read) {
+        if !is_h2 && (is_stopping || !is_body_consumed) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response)
@@ -193,33 +193,33 @@ impl Handler {
 
 /// The number and times of a connection's requests, for detecting idle connections.
 #[derive(Clone)]
-struct Activity(Arc<Mutex<Requests>>);
+struct Activity(Arc<Mutex<ActivityState>>);
 
-struct Requests {
+struct ActivityState {
     running: usize,
     /// The time at which the last request ended, or the connection began.
-    last: Instant,
+    last_active: Instant,
     /// Whether there was any request.
     is_used: bool,
 }
 
 /// Counts a request as running until it is dropped.
-struct InFlight(Activity);
+struct InFlightGuard(Activity);
 
 impl Activity {
     fn new() -> Self {
-        Self(Arc::new(Mutex::new(Requests { running: 0, last: Instant::now(), is_used: false })))
+        Self(Arc::new(Mutex::new(ActivityState { running: 0, last_active: Instant::now(), is_used: false })))
     }
 
-    fn requests(&self) -> MutexGuard<'_, Requests> {
+    fn requests(&self) -> MutexGuard<'_, ActivityState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn begin_request(&self) -> InFlight {
+    fn start_request(&self) -> InFlightGuard {
         let mut requests = self.requests();
         requests.running = requests.running + 1;
         requests.is_used = true;
-        InFlight(self.clone())
+        InFlightGuard(self.clone())
     }
 
     /// Waits for the time that the client has to receive its responses: only [`LINGER_TIME_MAX`] if it sent no request.
@@ -234,23 +234,23 @@ impl Activity {
     async fn idle_timeout(&self) {
         loop {
             let now = Instant::now();
-            let last = {
+            let last_active = {
                 let requests = self.requests();
-                if requests.running > 0 { now } else { requests.last }
+                if requests.running > 0 { now } else { requests.last_active }
             };
-            let end = last + IDLE_TIME_MAX;
-            if end <= now {
+            let deadline = last_active + IDLE_TIME_MAX;
+            if deadline <= now {
                 return;
             }
-            sleep_until(end).await;
+            sleep_until(deadline).await;
         }
     }
 }
 
-impl Drop for InFlight {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         let mut requests = self.0.requests();
         requests.running = requests.running - 1;
-        requests.last = Instant::now();
+        requests.last_active = Instant::now();
     }
 }

@@ -8,33 +8,33 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 pub(crate) struct ConnectionLimit {
-    all: Arc<Semaphore>,
+    total: Arc<Semaphore>,
     by_address: Arc<Mutex<HashMap<IpAddr, usize>>>,
 }
 
 /// Counts a connection towards the total limit until it is dropped.
-pub(crate) struct Slot {
+pub(crate) struct GlobalPermit {
     _permit: OwnedSemaphorePermit,
 }
 
 /// Counts a connection towards the limit of an address until it is dropped.
-pub(crate) struct Permit {
+pub(crate) struct AddressPermit {
     address: IpAddr,
     by_address: Arc<Mutex<HashMap<IpAddr, usize>>>,
 }
 
 impl ConnectionLimit {
     pub(crate) fn new() -> Self {
-        Self { all: Arc::new(Semaphore::new(CONNECTIONS_MAX)), by_address: Arc::default() }
+        Self { total: Arc::new(Semaphore::new(CONNECTIONS_MAX)), by_address: Arc::default() }
     }
 
     /// Waits until the total limit allows another connection.
-    pub(crate) async fn slot(&self) -> Slot {
-        Slot { _permit: Arc::clone(&self.all).acquire_owned().await.expect("the semaphore is never closed") }
+    pub(crate) async fn acquire_global(&self) -> GlobalPermit {
+        GlobalPermit { _permit: Arc::clone(&self.total).acquire_owned().await.expect("the semaphore is never closed") }
     }
 
     /// Counts a connection for an address (for IPv6, for its /64). Returns `None` if the address has reached its limit.
-    pub(crate) fn permit(&self, address: IpAddr) -> Option<Permit> {
+    pub(crate) fn try_acquire_for(&self, address: IpAddr) -> Option<AddressPermit> {
         let address = counting_address(address);
         let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
         let count = by_address.entry(address).or_default();
@@ -45,11 +45,11 @@ impl ConnectionLimit {
         }
         *count += 1;
         drop(by_address);
-        Some(Permit { address, by_address: Arc::clone(&self.by_address) })
+        Some(AddressPermit { address, by_address: Arc::clone(&self.by_address) })
     }
 }
 
-impl Drop for Permit {
+impl Drop for AddressPermit {
     fn drop(&mut self) {
         let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = by_address.get_mut(&self.address) {
@@ -66,19 +66,21 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_has_its_share_and_others_have_theirs() {
+    async fn limit_applies_per_address() {
         let limit = ConnectionLimit::new();
-        let permit = async |address: &str| Some((limit.slot().await, limit.permit(address.parse().unwrap())?));
-        let mut seats = Vec::new();
+        let acquire = async |address: &str| {
+            Some((limit.acquire_global().await, limit.try_acquire_for(address.parse().unwrap())?))
+        };
+        let mut permits = Vec::new();
         for number in 0..CONNECTIONS_PER_ADDRESS_MAX {
-            seats.push(permit(&format!("2001:db8::{number:x}")).await.expect("there is room"));
+            permits.push(acquire(&format!("2001:db8::{number:x}")).await.expect("there is room"));
         }
-        assert!(permit("2001:db8::ffff:1").await.is_none(), "the same network");
-        assert!(permit("2001:db8:0:1::1").await.is_some() && permit("192.0.2.1").await.is_some());
-        seats.pop();
-        assert!(permit("2001:db8::ffff:1").await.is_some());
-        drop(seats);
+        assert!(acquire("2001:db8::ffff:1").await.is_none(), "the same network");
+        assert!(acquire("2001:db8:0:1::1").await.is_some() && acquire("192.0.2.1").await.is_some());
+        permits.pop();
+        assert!(acquire("2001:db8::ffff:1").await.is_some());
+        drop(permits);
         assert!(limit.by_address.lock().unwrap().is_empty(), "released addresses are removed");
-        assert_eq!(limit.all.available_permits(), CONNECTIONS_MAX);
+        assert_eq!(limit.total.available_permits(), CONNECTIONS_MAX);
     }
 }

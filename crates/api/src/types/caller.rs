@@ -13,7 +13,7 @@ pub struct Caller {
     /// The client's address: that of the connection's peer, unless the peer is a trusted proxy.
     pub address: IpAddr,
     /// The id of the request.
-    pub request: u128,
+    pub request_id: u128,
     /// The request's own span. On a node without a collector, that of a valid `traceparent`.
     pub trace: Option<TraceParent>,
     /// The bearer token as received, not verified.
@@ -23,7 +23,7 @@ pub struct Caller {
     /// Ids are public: set it only after the signature was verified with the key's secret.
     pub access_key: Option<String>,
     /// Whether the route is one of SCIM, where a directory's secret works even if a leaver may know it.
-    pub is_directory: bool,
+    pub is_scim: bool,
     /// The recipient of an export, from `Holdfast-Recipient`.
     pub recipient: Option<String>,
     /// The traffic that the request causes.
@@ -32,7 +32,7 @@ pub struct Caller {
 
 /// A caller with a verified session.
 #[derive(Clone)]
-pub struct Who {
+pub struct Requester {
     /// The address and the request.
     pub caller: Caller,
     /// The verified session.
@@ -43,16 +43,7 @@ impl Caller {
     /// Returns the caller of a request that did not come over HTTP.
     pub fn new(address: IpAddr, bearer: Option<String>) -> Self {
         let traffic = Traffic::default();
-        Self {
-            address,
-            request: 0,
-            trace: None,
-            bearer,
-            access_key: None,
-            is_directory: false,
-            recipient: None,
-            traffic,
-        }
+        Self { address, request_id: 0, trace: None, bearer, access_key: None, is_scim: false, recipient: None, traffic }
     }
 
     /// Returns the id of the access key, or else the bearer token.
@@ -63,17 +54,17 @@ impl Caller {
 
 /// The traffic of one request, which counts for its tenant's quota. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Traffic(Arc<Counted>);
+pub struct Traffic(Arc<TrafficCounter>);
 
 #[derive(Debug, Default)]
-struct Counted {
+struct TrafficCounter {
     tenant: OnceLock<TenantId>,
     bytes: AtomicU64,
 }
 
 impl Traffic {
     /// Sets the tenant whose quota is charged, once the session is verified.
-    pub fn bear(&self, tenant: TenantId) {
+    pub fn charge_to(&self, tenant: TenantId) {
         // A request has one session.
         let _ = self.0.tenant.set(tenant);
     }
@@ -94,7 +85,7 @@ impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Caller")
             .field("address", &self.address)
-            .field("request", &format_args!("{:032x}", self.request))
+            .field("request", &format_args!("{:032x}", self.request_id))
             .field("trace", &self.trace)
             .field("bearer", &self.bearer.as_ref().map(|_| "…"))
             .field("access_key", &self.access_key)
@@ -106,9 +97,9 @@ impl fmt::Debug for Caller {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceParent {
     /// The id of the trace; never zero.
-    pub trace: u128,
+    pub trace_id: u128,
     /// The id of the caller's span; never zero.
-    pub span: u64,
+    pub span_id: u64,
     /// Whether the caller records the trace.
     pub sampled: bool,
 }

@@ -32,8 +32,8 @@ impl Etag {
     /// Returns a tag, or `None` if the text is empty, too long or has a character that may not stand between quotes.
     pub fn new(tag: impl Into<String>) -> Option<Self> {
         let tag = tag.into();
-        let fits = !tag.is_empty() && tag.len() <= Self::BYTES_MAX;
-        (fits && tag.bytes().all(|b| b.is_ascii_graphic() && b != b'"')).then_some(Self(tag))
+        let has_valid_length = !tag.is_empty() && tag.len() <= Self::BYTES_MAX;
+        (has_valid_length && tag.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"')).then_some(Self(tag))
     }
     /// The tag without quotes.
     pub fn as_str(&self) -> &str {
@@ -119,7 +119,7 @@ pub struct WriteOptions {
     /// has seen.
     pub token: Option<String>,
     /// Whether the response has the record as the write left it.
-    pub returns: bool,
+    pub returns_record: bool,
 }
 
 /// A record.
@@ -162,7 +162,7 @@ pub struct VersionView {
 
 /// The position and size of a page of a list.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Page {
+pub struct PageBounds {
     /// The `next` value of the previous page, opaque to the API.
     pub after: Option<String>,
     /// The highest number of items to return, 1 to `model::limit::PAGE_RECORDS_MAX`.

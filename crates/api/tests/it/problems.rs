@@ -1,7 +1,7 @@
 //! Tests that each kind of error has its status, type and members.
 
-use crate::routes::{Probe, router};
-use api::{Missing, Problem, Unauthenticated, Unavailable, Violation};
+use crate::routes::{FakeGateway, test_router};
+use api::{AuthFailure, MissingSequence, Problem, UnavailableReason, Violation};
 use axum::body::{Body, to_bytes};
 use http::{HeaderMap, Request};
 use serde_json::{Value, json};
@@ -10,11 +10,11 @@ use std::time::Duration;
 use tower::ServiceExt as _;
 
 /// Reads a record, checks the status and type of the problem, and returns its headers and document.
-async fn read(router: &api::Router, key: &str, status: u16, kind: &str) -> (HeaderMap, Value) {
+async fn expect_problem(router: &api::Router, key: &str, status: u16, kind: &str) -> (HeaderMap, Value) {
     let request = Request::get(format!("/v1/tenants/acme/tables/calls/records/{key}"))
         .header("authorization", "Bearer open-sesame")
         .header("traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
-        .extension(api::Peer([192, 0, 2, 1].into()));
+        .extension(api::ClientAddress([192, 0, 2, 1].into()));
     let (parts, body) = router.clone().oneshot(request.body(Body::empty()).unwrap()).await.unwrap().into_parts();
     let document: Value = serde_json::from_slice(&to_bytes(body, usize::MAX).await.unwrap()).unwrap();
     assert_eq!(parts.headers["content-type"], "application/problem+json");
@@ -23,23 +23,23 @@ async fn read(router: &api::Router, key: &str, status: u16, kind: &str) -> (Head
     (parts.headers, document)
 }
 
-fn all() -> Vec<(Problem, u16, &'static str)> {
-    let after = Duration::from_millis(1500);
-    let missing = vec![Missing { origin: "r1.0".into(), wanted: 5, known: 3 }];
+fn problem_cases() -> Vec<(Problem, u16, &'static str)> {
+    let delay = Duration::from_millis(1500);
+    let missing = vec![MissingSequence { origin: "r1.0".into(), wanted: 5, known: 3 }];
     let violations = vec![Violation { at: "a".into(), message: "b".into() }];
-    let unavailable = |reason| Problem::unavailable(reason, "why", after);
+    let unavailable = |reason| Problem::unavailable(reason, "why", delay);
     vec![
         (Problem::malformed("x"), 400, "malformed"),
         (Problem::unauthenticated(), 401, "session-missing"),
-        (Problem::Unauthenticated(Unauthenticated::SessionInvalid), 401, "session-invalid"),
-        (Problem::Unauthenticated(Unauthenticated::SessionExpired), 401, "session-expired"),
-        (Problem::Unauthenticated(Unauthenticated::SessionIpMismatch), 401, "session-ip-mismatch"),
-        (Problem::Unauthenticated(Unauthenticated::SessionRevoked), 401, "session-revoked"),
-        (Problem::Unauthenticated(Unauthenticated::CredentialsRefused), 401, "credentials-refused"),
-        (Problem::Unauthenticated(Unauthenticated::MfaRequired), 401, "mfa-required"),
-        (Problem::Unauthenticated(Unauthenticated::CodeWrong { now_ms: 5 }), 401, "mfa-required"),
-        (Problem::Unauthenticated(Unauthenticated::CodeLate { seconds: 30 }), 401, "mfa-required"),
-        (Problem::Unauthenticated(Unauthenticated::CodeUsed), 401, "mfa-required"),
+        (Problem::Unauthenticated(AuthFailure::SessionInvalid), 401, "session-invalid"),
+        (Problem::Unauthenticated(AuthFailure::SessionExpired), 401, "session-expired"),
+        (Problem::Unauthenticated(AuthFailure::SessionIpMismatch), 401, "session-ip-mismatch"),
+        (Problem::Unauthenticated(AuthFailure::SessionRevoked), 401, "session-revoked"),
+        (Problem::Unauthenticated(AuthFailure::CredentialsRefused), 401, "credentials-refused"),
+        (Problem::Unauthenticated(AuthFailure::MfaRequired), 401, "mfa-required"),
+        (Problem::Unauthenticated(AuthFailure::CodeWrong { now_ms: 5 }), 401, "mfa-required"),
+        (Problem::Unauthenticated(AuthFailure::CodeLate { seconds: 30 }), 401, "mfa-required"),
+        (Problem::Unauthenticated(AuthFailure::CodeUsed), 401, "mfa-required"),
         (Problem::forbidden("x"), 403, "forbidden"),
         (Problem::MustChangePassword, 403, "must-change-password"),
         (Problem::not_found("tenant"), 404, "not-found"),
@@ -51,26 +51,26 @@ fn all() -> Vec<(Problem, u16, &'static str)> {
         (Problem::TooLarge { max_bytes: 7 }, 413, "too-large"),
         (Problem::UnsupportedCoding, 415, "unsupported-media-type"),
         (Problem::Invalid { violations }, 422, "invalid"),
-        (Problem::Behind { missing, retry_after: after }, 425, "behind"),
+        (Problem::Behind { missing, retry_after: delay }, 425, "behind"),
         (Problem::PreconditionRequired, 428, "precondition-required"),
         (Problem::PreconditionMissing, 428, "precondition-required"),
-        (Problem::TooMany { retry_after: after }, 429, "too-many-requests"),
+        (Problem::TooManyRequests { retry_after: delay }, 429, "too-many-requests"),
         (Problem::Internal, 500, "internal"),
-        (unavailable(Unavailable::NoQuorum), 503, "no-quorum"),
-        (unavailable(Unavailable::RpoGuard), 503, "rpo-guard"),
-        (unavailable(Unavailable::ShuttingDown), 503, "shutting-down"),
-        (unavailable(Unavailable::Starting), 503, "starting"),
-        (unavailable(Unavailable::Timeout), 503, "timeout"),
+        (unavailable(UnavailableReason::NoQuorum), 503, "no-quorum"),
+        (unavailable(UnavailableReason::RpoGuard), 503, "rpo-guard"),
+        (unavailable(UnavailableReason::ShuttingDown), 503, "shutting-down"),
+        (unavailable(UnavailableReason::Starting), 503, "starting"),
+        (unavailable(UnavailableReason::Timeout), 503, "timeout"),
     ]
 }
 
 #[tokio::test]
-async fn every_problem_of_the_core_keeps_its_status_type_and_members() {
-    let probe = Arc::new(Probe::default());
-    let router = router(&probe);
-    for (problem, status, kind) in all() {
-        *probe.problem.lock().unwrap() = Some(problem.clone());
-        let (headers, document) = read(&router, "k", status, kind).await;
+async fn problems_have_stable_status_type_and_members() {
+    let gateway = Arc::new(FakeGateway::default());
+    let router = test_router(&gateway);
+    for (problem, status, kind) in problem_cases() {
+        *gateway.problem.lock().unwrap() = Some(problem.clone());
+        let (headers, document) = expect_problem(&router, "k", status, kind).await;
         for member in ["title", "detail"] {
             assert!(document[member].as_str().is_some_and(|text| !text.is_empty()), "{kind} {member}");
         }
@@ -93,23 +93,23 @@ async fn every_problem_of_the_core_keeps_its_status_type_and_members() {
 }
 
 #[tokio::test]
-async fn a_panic_is_a_problem_and_the_next_request_is_served() {
-    let router = router(&Arc::default());
-    let (_, document) = read(&router, "panic", 500, "internal").await;
+async fn panic_returns_500_and_server_continues() {
+    let router = test_router(&Arc::default());
+    let (_, document) = expect_problem(&router, "panic", 500, "internal").await;
     assert!(!document.to_string().contains("as the test asked"), "the panic message is not exposed");
-    read(&router, "k", 404, "not-found").await;
+    expect_problem(&router, "k", 404, "not-found").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_request_that_takes_too_long_is_answered() {
-    read(&router(&Arc::default()), "held", 503, "timeout").await;
+async fn slow_request_returns_503() {
+    expect_problem(&test_router(&Arc::default()), "held", 503, "timeout").await;
 }
 
 #[tokio::test]
-async fn a_trace_goes_on_and_secrets_are_not_shown() {
-    let probe = Arc::new(Probe::default());
-    read(&router(&probe), "k", 404, "not-found").await;
-    let caller = probe.caller.lock().unwrap().take().unwrap();
-    assert_eq!((caller.trace.unwrap().span, caller.bearer.as_deref()), (0x00f0_67aa_0ba9_02b7, Some("open-sesame")));
+async fn caller_has_trace_and_debug_hides_token() {
+    let gateway = Arc::new(FakeGateway::default());
+    expect_problem(&test_router(&gateway), "k", 404, "not-found").await;
+    let caller = gateway.caller.lock().unwrap().take().unwrap();
+    assert_eq!((caller.trace.unwrap().span_id, caller.bearer.as_deref()), (0x00f0_67aa_0ba9_02b7, Some("open-sesame")));
     assert!(!format!("{caller:?}").contains("open-sesame"));
 }

@@ -1,6 +1,6 @@
 //! Tests for the listener: TLS, time limits, both versions of HTTP, and shutdown.
 
-use crate::routes::{Probe, router};
+use crate::routes::{FakeGateway, test_router};
 use api::limit::{HANDSHAKE_TIME_MAX, HEADER_BYTES_MAX, SHUTDOWN_TIME_MAX};
 use http::Request;
 use http_body_util::{BodyExt as _, Empty};
@@ -19,23 +19,23 @@ use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
-pub struct Running {
-    pub probe: Arc<Probe>,
+pub struct TestServer {
+    pub gateway: Arc<FakeGateway>,
     pub address: SocketAddr,
     certificate: CertificateDer<'static>,
     stop: Option<oneshot::Sender<()>>,
-    served: JoinHandle<()>,
+    task: JoinHandle<()>,
 }
 
-impl Running {
+impl TestServer {
     pub async fn start() -> Self {
-        Self::behind(api::Proxies::default()).await
+        Self::start_with_proxies(api::TrustedProxies::default()).await
     }
 
-    pub async fn behind(proxies: api::Proxies) -> Self {
-        let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-        let certificate = made.cert.der().clone();
-        let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+    pub async fn start_with_proxies(proxies: api::TrustedProxies) -> Self {
+        let generated = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
+        let certificate = generated.cert.der().clone();
+        let key = PrivateKeyDer::try_from(generated.signing_key.serialize_der()).unwrap();
         let tls = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
@@ -44,14 +44,20 @@ impl Running {
             .unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let probe = Arc::new(Probe::default());
+        let gateway = Arc::new(FakeGateway::default());
         let (stop, stopped) = oneshot::channel::<()>();
         let shutdown = async {
             let _ = stopped.await;
         };
-        let served =
-            tokio::spawn(api::serve(listener, Arc::new(tls), proxies, probe.clone(), router(&probe), shutdown));
-        Self { probe, address, certificate, stop: Some(stop), served }
+        let task = tokio::spawn(api::serve(
+            listener,
+            Arc::new(tls),
+            proxies,
+            gateway.clone(),
+            test_router(&gateway),
+            shutdown,
+        ));
+        Self { gateway, address, certificate, stop: Some(stop), task }
     }
 
     pub async fn connect(&self, protocols: &[&[u8]]) -> TlsStream<TcpStream> {
@@ -80,49 +86,49 @@ impl Running {
 }
 
 #[tokio::test]
-async fn http_1_and_2_are_served_on_one_port_to_the_socket_s_address() {
-    let running = Running::start().await;
-    let one = TokioIo::new(running.connect(&[b"http/1.1"]).await);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(one).await.unwrap();
-    let one = tokio::spawn(connection);
+async fn http_1_and_2_share_one_port() {
+    let server = TestServer::start().await;
+    let http_1 = TokioIo::new(server.connect(&[b"http/1.1"]).await);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(http_1).await.unwrap();
+    let http_1 = tokio::spawn(connection);
     for _ in 0..2 {
-        let response = sender.send_request(running.request("k")).await.unwrap();
+        let response = sender.send_request(server.request("k")).await.unwrap();
         assert_eq!(response.status(), 404, "kept alive");
-        assert_eq!(running.probe.caller.lock().unwrap().take().unwrap().address, running.address.ip());
+        assert_eq!(server.gateway.caller.lock().unwrap().take().unwrap().address, server.address.ip());
         let body = response.into_body().collect().await.unwrap().to_bytes();
         assert!(String::from_utf8_lossy(&body).contains("no such record"));
     }
-    let two = TokioIo::new(running.connect(&[b"h2"]).await);
-    let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), two).await.unwrap();
-    let two = tokio::spawn(connection);
-    let response = sender.send_request(running.request("k")).await.unwrap();
+    let http_2 = TokioIo::new(server.connect(&[b"h2"]).await);
+    let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), http_2).await.unwrap();
+    let http_2 = tokio::spawn(connection);
+    let response = sender.send_request(server.request("k")).await.unwrap();
     assert_eq!((response.status().as_u16(), response.version()), (404, http::Version::HTTP_2));
-    assert_eq!(running.probe.caller.lock().unwrap().take().unwrap().address, running.address.ip());
+    assert_eq!(server.gateway.caller.lock().unwrap().take().unwrap().address, server.address.ip());
     drop(sender);
-    one.abort();
-    two.abort();
+    http_1.abort();
+    http_2.abort();
 }
 
 #[tokio::test]
-async fn plain_text_gets_nothing_but_the_end() {
-    let running = Running::start().await;
-    let mut plain = TcpStream::connect(running.address).await.unwrap();
+async fn plaintext_connection_gets_no_response() {
+    let server = TestServer::start().await;
+    let mut plain = TcpStream::connect(server.address).await.unwrap();
     plain.write_all(b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    let _ = plain.read_to_end(&mut answer).await;
-    assert!(!String::from_utf8_lossy(&answer).contains("HTTP"), "at most a TLS alert");
+    let mut response = Vec::new();
+    let _ = plain.read_to_end(&mut response).await;
+    assert!(!String::from_utf8_lossy(&response).contains("HTTP"), "at most a TLS alert");
 }
 
 #[tokio::test]
-async fn a_slow_handshake_delays_nobody_and_is_ended() {
-    let running = Running::start().await;
-    let mut slow = TcpStream::connect(running.address).await.unwrap();
+async fn slow_handshake_times_out_without_blocking() {
+    let server = TestServer::start().await;
+    let mut slow = TcpStream::connect(server.address).await.unwrap();
     slow.write_all(&[0x16, 0x03]).await.unwrap();
-    let quick = TokioIo::new(running.connect(&[b"http/1.1"]).await);
+    let quick = TokioIo::new(server.connect(&[b"http/1.1"]).await);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(quick).await.unwrap();
-    let driven = tokio::spawn(connection);
-    assert_eq!(sender.send_request(running.request("k")).await.unwrap().status(), 404);
-    driven.abort();
+    let connection_task = tokio::spawn(connection);
+    assert_eq!(sender.send_request(server.request("k")).await.unwrap().status(), 404);
+    connection_task.abort();
     tokio::time::pause();
     tokio::time::advance(HANDSHAKE_TIME_MAX).await;
     tokio::time::resume();
@@ -131,93 +137,94 @@ async fn a_slow_handshake_delays_nobody_and_is_ended() {
 }
 
 #[tokio::test]
-async fn huge_headers_are_refused() {
-    let running = Running::start().await;
-    let mut tls = running.connect(&[b"http/1.1"]).await;
+async fn oversized_headers_return_431() {
+    let server = TestServer::start().await;
+    let mut tls = server.connect(&[b"http/1.1"]).await;
     // The header has no end and just reaches the size limit: a server that closes with unread bytes resets the
     // connection.
     let head = format!("GET /healthz HTTP/1.1\r\nhost: x\r\nx: {}", "y".repeat(HEADER_BYTES_MAX));
     tls.write_all(head.as_bytes()).await.unwrap();
-    let mut answer = [0; 12];
-    tls.read_exact(&mut answer).await.unwrap();
-    assert_eq!(&answer, b"HTTP/1.1 431");
+    let mut response = [0; 12];
+    tls.read_exact(&mut response).await.unwrap();
+    assert_eq!(&response, b"HTTP/1.1 431");
 }
 
 #[tokio::test]
-async fn what_is_not_http_is_refused_even_with_more_behind_it() {
-    let running = Running::start().await;
-    let mut tls = running.connect(&[]).await;
+async fn garbage_with_trailing_bytes_returns_400() {
+    let server = TestServer::start().await;
+    let mut tls = server.connect(&[]).await;
     tls.write_all(b"\x00\x01 nonsense\r\n\r\nGET / HTTP/1.1\r\n\r\n").await.unwrap();
-    let mut answer = [0; 12];
-    tls.read_exact(&mut answer).await.unwrap();
-    assert_eq!(&answer, b"HTTP/1.1 400");
+    let mut response = [0; 12];
+    tls.read_exact(&mut response).await.unwrap();
+    assert_eq!(&response, b"HTTP/1.1 400");
 }
 
 #[tokio::test]
-async fn a_stop_finishes_what_is_in_flight_and_takes_nothing_new() {
-    let mut running = Running::start().await;
-    let io = TokioIo::new(running.connect(&[b"http/1.1"]).await);
+async fn shutdown_finishes_requests_and_stops_accepting() {
+    let mut server = TestServer::start().await;
+    let io = TokioIo::new(server.connect(&[b"http/1.1"]).await);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await.unwrap();
-    let driven = tokio::spawn(connection);
-    let idle = running.connect(&[b"http/1.1"]).await;
-    let request = running.request("held");
-    let answer = tokio::spawn(async move { sender.send_request(request).await });
-    running.probe.entered.notified().await;
-    running.stop.take().unwrap().send(()).unwrap();
+    let connection_task = tokio::spawn(connection);
+    let idle = server.connect(&[b"http/1.1"]).await;
+    let request = server.request("held");
+    let response = tokio::spawn(async move { sender.send_request(request).await });
+    server.gateway.entered.notified().await;
+    server.stop.take().unwrap().send(()).unwrap();
     let mut idle_end = Vec::new();
     let (mut idle_read, _idle_write) = tokio::io::split(idle);
     idle_read.read_to_end(&mut idle_end).await.expect("TLS closes cleanly");
-    assert!(TcpStream::connect(running.address).await.is_err(), "the listener is closed");
-    assert!(!running.served.is_finished());
-    running.probe.release.notify_one();
-    assert_eq!(answer.await.unwrap().unwrap().status(), 404);
-    running.served.await.unwrap();
-    let _ = driven.await;
+    assert!(TcpStream::connect(server.address).await.is_err(), "the listener is closed");
+    assert!(!server.task.is_finished());
+    server.gateway.release.notify_one();
+    assert_eq!(response.await.unwrap().unwrap().status(), 404);
+    server.task.await.unwrap();
+    let _ = connection_task.await;
 }
 
 #[tokio::test]
-async fn before_a_stop_each_connection_ends_with_an_answer() {
-    let running = Running::start().await;
-    let one = TokioIo::new(running.connect(&[b"http/1.1"]).await);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(one).await.unwrap();
-    let one = tokio::spawn(connection);
-    let two = TokioIo::new(running.connect(&[b"h2"]).await);
-    let (mut streams, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), two).await.unwrap();
-    let two = tokio::spawn(connection);
-    let is_last = |headers: &http::HeaderMap| headers.get("connection").is_some_and(|value| value == "close");
-    assert!(!is_last(sender.send_request(running.request("k")).await.unwrap().headers()));
-    assert_eq!(streams.send_request(running.request("k")).await.unwrap().status(), 404);
+async fn stopping_node_closes_connections_after_response() {
+    let server = TestServer::start().await;
+    let http_1 = TokioIo::new(server.connect(&[b"http/1.1"]).await);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(http_1).await.unwrap();
+    let http_1 = tokio::spawn(connection);
+    let http_2 = TokioIo::new(server.connect(&[b"h2"]).await);
+    let (mut h2_sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), http_2).await.unwrap();
+    let http_2 = tokio::spawn(connection);
+    let closes_connection = |headers: &http::HeaderMap| headers.get("connection").is_some_and(|value| value == "close");
+    assert!(!closes_connection(sender.send_request(server.request("k")).await.unwrap().headers()));
+    assert_eq!(h2_sender.send_request(server.request("k")).await.unwrap().status(), 404);
 
-    running.probe.leaves.store(true, Ordering::Relaxed);
-    let answer = sender.send_request(running.request("k")).await.unwrap();
-    assert!(is_last(answer.headers()) && answer.status() == 404);
-    answer.into_body().collect().await.unwrap();
-    one.await.unwrap().unwrap();
-    let answer = streams.send_request(running.request("k")).await.unwrap();
-    assert_eq!(answer.status(), 404);
-    answer.into_body().collect().await.unwrap();
-    two.await.unwrap().expect("the connection closed gracefully");
+    server.gateway.is_stopping.store(true, Ordering::Relaxed);
+    let response = sender.send_request(server.request("k")).await.unwrap();
+    assert!(closes_connection(response.headers()) && response.status() == 404);
+    response.into_body().collect().await.unwrap();
+    http_1.await.unwrap().unwrap();
+    let response = h2_sender.send_request(server.request("k")).await.unwrap();
+    assert_eq!(response.status(), 404);
+    response.into_body().collect().await.unwrap();
+    http_2.await.unwrap().expect("the connection closed gracefully");
     // New connections are still served.
-    let new = TokioIo::new(running.connect(&[b"http/1.1"]).await);
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(new).await.unwrap();
-    let new = tokio::spawn(connection);
-    assert_eq!(sender.send_request(running.request("k")).await.unwrap().status(), 404);
-    new.await.unwrap().unwrap();
+    let fresh = TokioIo::new(server.connect(&[b"http/1.1"]).await);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(fresh).await.unwrap();
+    let fresh = tokio::spawn(connection);
+    assert_eq!(sender.send_request(server.request("k")).await.unwrap().status(), 404);
+    fresh.await.unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn a_stop_does_not_wait_for_ever() {
-    let mut running = Running::start().await;
-    let io = TokioIo::new(running.connect(&[b"h2"]).await);
+async fn shutdown_aborts_requests_after_timeout() {
+    let mut server = TestServer::start().await;
+    let io = TokioIo::new(server.connect(&[b"h2"]).await);
     let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), io).await.unwrap();
-    let driven = tokio::spawn(connection);
-    let request = running.request("held");
-    let answer = tokio::spawn(async move { sender.send_request(request).await });
-    running.probe.entered.notified().await;
+    let connection_task = tokio::spawn(connection);
+    let request = server.request("held");
+    let response = tokio::spawn(async move { sender.send_request(request).await });
+    server.gateway.entered.notified().await;
     tokio::time::pause();
-    running.stop.take().unwrap().send(()).unwrap();
+    server.stop.take().unwrap().send(()).unwrap();
     tokio::time::advance(SHUTDOWN_TIME_MAX).await;
-    running.served.await.unwrap();
-    assert!(answer.await.unwrap().is_err(), "the request is aborted");
-    let _ = driven.await;
+    server.task.await.unwrap();
+    assert!(response.await.unwrap().is_err(), "the request is aborted");
+    let _ = connection_task.await;
 }

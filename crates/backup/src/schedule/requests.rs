@@ -6,7 +6,7 @@ use super::{Scheduler, chains, rehearsals, upkeep};
 use crate::types::{BackupChain, BackupClass, Backups, LastBackup, RecordingBackups, RegionBackups};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use futures::future::join_all;
 use identity::Action;
 use machine::draft::AuditDraft;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 impl Scheduler {
     /// Requests a backup of the region.
-    pub async fn back_up(&self, who: &Who, is_full: bool) -> ApiResult<Backups> {
+    pub async fn back_up(&self, who: &Requester, is_full: bool) -> ApiResult<Backups> {
         let resource = format!("backups/{}", self.node.region.name);
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
         let Some(to) = self.destination() else {
@@ -87,7 +87,7 @@ impl Scheduler {
     }
 
     /// Returns the schedule of the region's backups, and the last one; on request also those of the other regions.
-    pub async fn backups(&self, who: &Who, with_others: bool) -> ApiResult<Backups> {
+    pub async fn backups(&self, who: &Requester, with_others: bool) -> ApiResult<Backups> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "backups").await?;
         let cluster = self.node.cluster();
         let mut asked = Vec::new();

@@ -5,7 +5,7 @@ use crate::types::Backups;
 use api::ApiResult;
 use api::extract::{Query, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -34,7 +34,7 @@ struct StateQuery {
 /// Get the schedule of the region's backups, and the last one
 #[utoipa::path(get, path = "/v1/backups", tag = "cluster", params(StateQuery),
     responses((status = 200, body = Backups)))]
-async fn backups(topic: State<Scheduler>, who: Who, Query(query): Query<StateQuery>) -> ApiResult<Response> {
+async fn backups(topic: State<Scheduler>, who: Requester, Query(query): Query<StateQuery>) -> ApiResult<Response> {
     let mut state = topic.backups(&who, query.others).await?;
     if query.chains {
         state.chains = topic.chains().await?;
@@ -57,6 +57,6 @@ struct BackupQuery {
 /// The response does not wait for the backup: it exists once the moment of `last` has reached `requested_ms`.
 #[utoipa::path(post, path = "/v1/backups", tag = "cluster", params(BackupQuery),
     responses((status = 202, body = Backups)))]
-async fn back_up(topic: State<Scheduler>, who: Who, Query(query): Query<BackupQuery>) -> ApiResult<Response> {
+async fn back_up(topic: State<Scheduler>, who: Requester, Query(query): Query<BackupQuery>) -> ApiResult<Response> {
     json(StatusCode::ACCEPTED, &topic.back_up(&who, query.full).await?)
 }

@@ -74,7 +74,7 @@ pub enum Command {
         #[command(flatten)]
         opening: Opening,
         /// Keep running, and repeat it at this interval, such as 1d.
-        #[arg(long, value_name = "DURATION", value_parser = zone::interval, conflicts_with = "at")]
+        #[arg(long, value_name = "DURATION", value_parser = zone::interval, conflicts_with = "address_hop")]
         every: Option<u64>,
         /// The site at which this runs, for the report.
         #[arg(long)]

@@ -75,7 +75,7 @@ pub struct Opening {
     #[arg(long, value_name = "FILE", env = "HOLDFAST_BACKUP_IDENTITY")]
     pub(super) identity: Option<PathBuf>,
     /// The file from `holdfast restore handover`, which names the moment. --identity is then the key that it was made for.
-    #[arg(long, value_name = "FILE", conflicts_with = "at", requires = "identity")]
+    #[arg(long, value_name = "FILE", conflicts_with = "address_hop", requires = "identity")]
     handover: Option<PathBuf>,
     /// The folder for temporary data, with room for the data of the region. It is encrypted.
     #[arg(long, value_name = "FOLDER", default_value_os_t = std::env::temp_dir())]

@@ -6,7 +6,7 @@ use crate::signed_report;
 use crate::types::{BiaDiff, BiaDifference, BiaFirewalls, BiaView, DrillList, DrillReport, NewBia, NewDrills};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::Who;
+use api::types::Requester;
 use bia::{Bia, BiaError, Difference, Disruption};
 use identity::Action;
 use machine::command::Condition;
@@ -30,7 +30,7 @@ const AHEAD_MS_MAX: u64 = HOUR_MS;
 
 impl Continuity {
     /// Replaces the analysis by a complete one.
-    pub(super) async fn apply(&self, who: &Who, request: NewBia) -> ApiResult<BiaView> {
+    pub(super) async fn apply(&self, who: &Requester, request: NewBia) -> ApiResult<BiaView> {
         let node = &self.node;
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia").await?;
         let by = who.session.account().login.as_str().to_owned();
@@ -42,12 +42,12 @@ impl Continuity {
         self.view(applied, &bia)
     }
 
-    pub(super) async fn show(&self, who: &Who) -> ApiResult<BiaView> {
+    pub(super) async fn show(&self, who: &Requester) -> ApiResult<BiaView> {
         let (applied, bia) = self.read(who, "bia").await?.ok_or(Problem::not_found("analysis"))?;
         self.view(applied, &bia)
     }
 
-    pub(super) async fn diff(&self, who: &Who) -> ApiResult<BiaDiff> {
+    pub(super) async fn diff(&self, who: &Requester) -> ApiResult<BiaDiff> {
         let (_, bia) = self.read(who, "bia/diff").await?.ok_or(Problem::not_found("analysis"))?;
         let mut all = comparison::differences(&self.node, &bia, self.node.world.clock.wall_ms())?;
         let total = all.len() as u64;
@@ -57,20 +57,20 @@ impl Continuity {
         Ok(BiaDiff { differences: all.into_iter().map(view).collect(), total })
     }
 
-    pub(super) async fn firewalls(&self, who: &Who) -> ApiResult<BiaFirewalls> {
+    pub(super) async fn firewalls(&self, who: &Requester) -> ApiResult<BiaFirewalls> {
         let (_, bia) = self.read(who, "bia/firewalls").await?.ok_or(Problem::not_found("analysis"))?;
         let cluster = &self.node.cluster();
         let nodes = cluster.nodes().map(|(_, node)| (node.name.clone(), bia::firewall_rules(&bia, cluster, node)));
         Ok(BiaFirewalls { nodes: nodes.collect() })
     }
 
-    pub(super) async fn drills(&self, who: &Who) -> ApiResult<DrillList> {
+    pub(super) async fn drills(&self, who: &Requester) -> ApiResult<DrillList> {
         let applied = self.read(who, "bia/drills").await?;
         self.drill_list(applied.as_ref().map(|(_, bia)| bia))
     }
 
     /// Stores the reports that are later than the stored ones of their scenarios.
-    pub(super) async fn import(&self, who: &Who, request: NewDrills) -> ApiResult<DrillList> {
+    pub(super) async fn import(&self, who: &Requester, request: NewDrills) -> ApiResult<DrillList> {
         let node = &self.node;
         let action = audit::Action::DrillImport;
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, "bia/drills").await?;
@@ -91,7 +91,7 @@ impl Continuity {
     }
 
     /// Checks and audits a read, and returns the applied analysis.
-    async fn read(&self, who: &Who, resource: &str) -> ApiResult<Option<(Applied, Bia)>> {
+    async fn read(&self, who: &Requester, resource: &str) -> ApiResult<Option<(Applied, Bia)>> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, resource).await?;
         self.node.viewed(who, resource).await?;
         stored::applied(&self.node)

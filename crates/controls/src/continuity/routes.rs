@@ -5,7 +5,7 @@ use crate::types::{BiaDiff, BiaFirewalls, BiaView, DrillAccess, DrillList, NewBi
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -27,14 +27,14 @@ pub fn router() -> OpenApiRouter<Arc<Continuity>> {
 /// that have chosen that; the schedule of backups follows them too.
 #[utoipa::path(put, path = "/v1/bia", tag = "controls", request_body = NewBia,
     responses((status = 200, body = BiaView)))]
-async fn apply_bia(topic: State<Continuity>, who: Who, _: NoQuery, request: Json<NewBia>) -> ApiResult<Response> {
+async fn apply_bia(topic: State<Continuity>, who: Requester, _: NoQuery, request: Json<NewBia>) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.apply(&who, request.value).await?)
 }
 
 /// Show the business impact analysis
 #[utoipa::path(get, path = "/v1/bia", tag = "controls",
     responses((status = 200, body = BiaView), (status = 404, description = "No analysis has been applied.")))]
-async fn show_bia(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn show_bia(topic: State<Continuity>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.show(&who).await?)
 }
 
@@ -42,7 +42,7 @@ async fn show_bia(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<R
 ///
 /// Lists the nodes, tables, listeners and flows that only one of them has.
 #[utoipa::path(get, path = "/v1/bia/diff", tag = "controls", responses((status = 200, body = BiaDiff)))]
-async fn diff_bia(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn diff_bia(topic: State<Continuity>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.diff(&who).await?)
 }
 
@@ -50,7 +50,7 @@ async fn diff_bia(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<R
 ///
 /// They pass the existing flows of the analysis, and drop everything else.
 #[utoipa::path(get, path = "/v1/bia/firewalls", tag = "controls", responses((status = 200, body = BiaFirewalls)))]
-async fn bia_firewalls(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn bia_firewalls(topic: State<Continuity>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.firewalls(&who).await?)
 }
 
@@ -59,13 +59,18 @@ async fn bia_firewalls(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiRes
 /// The latest report of each scenario is kept, whether it has passed or not.
 #[utoipa::path(post, path = "/v1/bia/drills", tag = "controls", request_body = NewDrills,
     responses((status = 200, body = DrillList)))]
-async fn import_drills(topic: State<Continuity>, who: Who, _: NoQuery, body: Json<NewDrills>) -> ApiResult<Response> {
+async fn import_drills(
+    topic: State<Continuity>,
+    who: Requester,
+    _: NoQuery,
+    body: Json<NewDrills>,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.import(&who, body.value).await?)
 }
 
 /// List drills beside their targets
 #[utoipa::path(get, path = "/v1/bia/drills", tag = "controls", responses((status = 200, body = DrillList)))]
-async fn list_drills(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn list_drills(topic: State<Continuity>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.drills(&who).await?)
 }
 
@@ -74,6 +79,6 @@ async fn list_drills(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResul
 /// The first request creates the tenant; if the platform has two approvers, the second has to approve it. A production
 /// cluster refuses the request.
 #[utoipa::path(post, path = "/v1/bia/drills/access", tag = "controls", responses((status = 200, body = DrillAccess)))]
-async fn drill_access(topic: State<Continuity>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn drill_access(topic: State<Continuity>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.drill_access(&who).await?)
 }

@@ -5,7 +5,7 @@
 
 use super::Continuity;
 use crate::types::DrillAccess;
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use identity::password::PasswordHash;
 use identity::service_account::{Network, ServiceAccount};
@@ -30,7 +30,7 @@ const SECRET_MS: u64 = 4 * HOUR_MS;
 
 impl Continuity {
     /// Creates the tenant of drills unless it exists, and gives its service account a new secret.
-    pub(super) async fn drill_access(&self, who: &Who) -> ApiResult<DrillAccess> {
+    pub(super) async fn drill_access(&self, who: &Requester) -> ApiResult<DrillAccess> {
         let node = &self.node;
         node.permit(who, identity::Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         if node.cluster().environment == Environment::Production {
@@ -59,11 +59,11 @@ impl Continuity {
 
     /// Returns an entry that names the person, but no session: the command is the node's own, and was approved with the
     /// tenant.
-    fn own_draft(&self, who: &Who, action: audit::Action, resource: String) -> AuditDraft {
+    fn own_draft(&self, who: &Requester, action: audit::Action, resource: String) -> AuditDraft {
         AuditDraft { session: None, resource: Some(resource), ..self.node.draft(who, action) }
     }
 
-    async fn drill_table(&self, who: &Who) -> ApiResult<TableId> {
+    async fn drill_table(&self, who: &Requester) -> ApiResult<TableId> {
         let tenant = self.drill_tenant()?;
         if tenant.table(TABLE).is_none() {
             let draft =
@@ -76,7 +76,7 @@ impl Continuity {
     }
 
     /// Returns the owner that strict mode demands for a service account. It has no password and no role.
-    async fn drill_owner(&self, who: &Who, tenant: TenantId) -> ApiResult<UserId> {
+    async fn drill_owner(&self, who: &Requester, tenant: TenantId) -> ApiResult<UserId> {
         let account = self.drill_account(tenant, OWNER)?;
         if account.id != UserId::new(0) {
             return Ok(account.id);
@@ -87,7 +87,7 @@ impl Continuity {
 
     async fn drill_secret(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: TenantId,
         table: TableId,
         owner: UserId,

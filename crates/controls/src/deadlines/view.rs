@@ -6,7 +6,7 @@ use crate::registers::due::WARNING_MS;
 use crate::registers::require_complete_login;
 use crate::types::{Inbox, InboxItem};
 use api::ApiResult;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use model::TenantId;
 use model::duration::DAY_MS;
@@ -33,7 +33,7 @@ pub struct Line {
 }
 
 /// Returns whether a session sees all deadlines of its tenant, as administrators and auditors do.
-pub fn sees_tenant(node: &Node, who: &Who) -> bool {
+pub fn sees_tenant(node: &Node, who: &Requester) -> bool {
     let capability = node.capability(&who.session);
     [Action::UserManage, Action::AuditRead]
         .iter()
@@ -41,7 +41,7 @@ pub fn sees_tenant(node: &Node, who: &Who) -> bool {
 }
 
 /// Returns everything that waits for a session's user, and audits the read.
-pub async fn inbox(node: &Arc<Node>, who: &Who) -> ApiResult<Inbox> {
+pub async fn inbox(node: &Arc<Node>, who: &Requester) -> ApiResult<Inbox> {
     require_complete_login(who)?;
     let account = who.session.account().clone();
     let now_ms = node.world.clock.wall_ms();
@@ -67,7 +67,7 @@ pub async fn inbox(node: &Arc<Node>, who: &Who) -> ApiResult<Inbox> {
 
 /// Returns the lines of a session, and audits the read. Of other tenants, the platform's people see only the deadlines
 /// that name them.
-pub async fn lines(node: &Arc<Node>, who: &Who) -> ApiResult<Vec<Line>> {
+pub async fn lines(node: &Arc<Node>, who: &Requester) -> ApiResult<Vec<Line>> {
     require_complete_login(who)?;
     let user = who.session.user();
     let own = who.session.tenant();

@@ -7,7 +7,7 @@ use super::cast::{ANONYMOUS, Actor, Cast};
 use super::probe::{Probe, Step, fill};
 use crate::condition::Finding;
 use crate::types::CheckState;
-use api::{Peer, Router};
+use api::{ClientAddress, Router};
 use axum::body::{Body, to_bytes};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Request};
@@ -134,7 +134,7 @@ impl<'a> Attempt<'a> {
     fn request(&mut self, step: &Step) -> Result<Request<Body>, Finding> {
         let line = self.filled(&step.request)?;
         let (method, path) = line.split_once(' ').unwrap_or_default();
-        let peer = Peer(if step.from.is_some() { OTHER_ADDRESS } else { ADDRESS });
+        let peer = ClientAddress(if step.from.is_some() { OTHER_ADDRESS } else { ADDRESS });
         let mut builder = Request::builder().method(method).uri(path).extension(peer);
         for (name, value) in &step.headers {
             builder = builder.header(name.as_str(), self.filled(value)?);

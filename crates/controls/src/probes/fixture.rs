@@ -6,7 +6,7 @@
 use super::canary::BUCKET;
 use super::cast::{ACTORS, Actor, Cast, Part};
 use super::entries;
-use api::problem::Unavailable;
+use api::problem::UnavailableReason;
 use api::{ApiResult, Problem};
 use audit::Action;
 use identity::access::{
@@ -63,7 +63,7 @@ pub(super) fn not_set_up() -> Problem {
 pub(super) async fn keep_up(node: &Node) -> ApiResult<()> {
     if node.confirmed_now().await.is_none() {
         let detail = "no majority of all nodes confirms the accounts of the probes; nothing was tried";
-        return Err(Problem::unavailable(Unavailable::NoQuorum, detail, Duration::from_secs(1)));
+        return Err(Problem::unavailable(UnavailableReason::NoQuorum, detail, Duration::from_secs(1)));
     }
     let mut last = String::new();
     let mut refusals = 0;

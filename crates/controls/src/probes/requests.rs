@@ -8,7 +8,7 @@ use crate::catalogue::{self, Check};
 use crate::condition::Finding;
 use crate::permission::permit_reading;
 use crate::types::{CheckState, ProbeNames, ProbeResult, ProbeRun, ProbeTenant};
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem, Router};
 use identity::Action;
 use machine::control::register::PROBE_TENANT;
@@ -27,7 +27,7 @@ const NAMES_MAX: usize = 1_000;
 
 impl Prober {
     /// Creates the probes' tenant unless it exists, and everything in it.
-    pub(super) async fn set_up(&self, who: &Who) -> ApiResult<ProbeTenant> {
+    pub(super) async fn set_up(&self, who: &Requester) -> ApiResult<ProbeTenant> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, audit::Action::ControlSetup) };
         let mut created = false;
@@ -45,7 +45,7 @@ impl Prober {
     }
 
     /// Runs probes in this region, as many as the time limit of a request allows.
-    pub(super) async fn run_named(&self, who: &Who, request: &ProbeNames) -> ApiResult<ProbeRun> {
+    pub(super) async fn run_named(&self, who: &Requester, request: &ProbeNames) -> ApiResult<ProbeRun> {
         if who.session.tenant() != TenantId::PLATFORM {
             let problem = Problem::forbidden("only administrators, auditors and the SOC of the platform run probes");
             return Err(self.node.deny(who, RESOURCE.into(), "not of the platform", problem).await);

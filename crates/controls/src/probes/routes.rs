@@ -5,7 +5,7 @@ use crate::types::{ProbeNames, ProbeRun, ProbeTenant};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub fn router() -> OpenApiRouter<Arc<Prober>> {
 ///
 /// If the platform has two approvers, the second has to approve it. The request can be repeated.
 #[utoipa::path(post, path = "/v1/controls/setup", tag = "controls", responses((status = 200, body = ProbeTenant)))]
-async fn set_up_probes(topic: State<Prober>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn set_up_probes(topic: State<Prober>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.set_up(&who).await?)
 }
 
@@ -29,6 +29,11 @@ async fn set_up_probes(topic: State<Prober>, who: Who, _: NoQuery) -> ApiResult<
 /// Their results are stored like those of the hourly runs. Ask again for the `remaining` ones.
 #[utoipa::path(post, path = "/v1/controls/probes", tag = "controls", request_body = ProbeNames,
     responses((status = 200, body = ProbeRun)))]
-async fn run_probes(topic: State<Prober>, who: Who, _: NoQuery, request: Json<ProbeNames>) -> ApiResult<Response> {
+async fn run_probes(
+    topic: State<Prober>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<ProbeNames>,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.run_named(&who, &request.value).await?)
 }

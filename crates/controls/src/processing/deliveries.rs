@@ -4,9 +4,9 @@ use super::Processing;
 use crate::permission::scope;
 use crate::types::{DeliveryList, DeliveryView};
 use api::ApiResult;
-use api::list::unknown;
+use api::list::unknown_name_note;
 use api::problem::Problem;
-use api::types::{Page, Who};
+use api::types::{PageBounds, Requester};
 use model::duration::DAY_MS;
 use model::register::kind::RECIPIENT;
 use model::{Tenant, TenantId};
@@ -20,10 +20,10 @@ impl Processing {
     /// Lists deliveries. The position in `page` is a tenant's id and the number of its deliveries that were listed.
     pub(super) async fn deliveries(
         &self,
-        who: &Who,
+        who: &Requester,
         (tenant, recipient): (Option<&str>, Option<&str>),
         period_ms: Range<u64>,
-        page: &Page,
+        page: &PageBounds,
     ) -> ApiResult<DeliveryList> {
         let only = scope(&self.node, who, tenant, "deliveries").await?;
         let _paused = self.node.pause_ledger().await?;
@@ -53,7 +53,8 @@ impl Processing {
             .keys()
             .filter(|id| only.as_ref().is_none_or(|only| [only.id, TenantId::PLATFORM].contains(id)));
         let is_registered = |id: &str| owners.clone().any(|of| control.register(*of).get(RECIPIENT, id).is_some());
-        let note = unknown("recipient with the id", recipient.filter(|_| deliveries.is_empty()), is_registered);
+        let note =
+            unknown_name_note("recipient with the id", recipient.filter(|_| deliveries.is_empty()), is_registered);
         Ok(DeliveryList { deliveries, next_page_token: None, note })
     }
 

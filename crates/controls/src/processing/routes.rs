@@ -4,10 +4,10 @@ use super::Processing;
 use crate::types::DeliveryList;
 use api::ApiResult;
 use api::extract::{Query, State};
-use api::list::{bounded, page, period, reversed, seal_next};
-use api::page::Seal;
+use api::list::{check_lengths, check_period_units, parse_page, reversed_period_note, seal_next_position};
+use api::page::PageSealer;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use model::duration::DAY_MS;
@@ -36,10 +36,10 @@ pub(crate) struct DeliveryQuery {
     #[param(max_length = 512)]
     recipient: Option<String>,
     /// Begin with the day of this time, in Unix milliseconds or RFC 3339. Default: 30 days before the end.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     from_ms: Option<u64>,
     /// Return only days that begin before this time. Default: up to today.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     to_ms: Option<u64>,
     /// The highest number of deliveries to return: 1 to 500, default 100.
     #[serde(default, deserialize_with = "api::number::optional_integer")]
@@ -57,21 +57,21 @@ pub(crate) struct DeliveryQuery {
     responses((status = 200, body = DeliveryList)))]
 async fn list_deliveries(
     topic: State<Processing>,
-    who: Who,
+    who: Requester,
     Query(query): Query<DeliveryQuery>,
 ) -> ApiResult<Response> {
-    bounded([("tenant", &query.tenant), ("recipient", &query.recipient)])?;
-    period(query.from_ms, query.to_ms)?;
+    check_lengths([("tenant", &query.tenant), ("recipient", &query.recipient)])?;
+    check_period_units(query.from_ms, query.to_ms)?;
     let from = query.from_ms.map(|ms| ms.to_string());
     let to = query.to_ms.map(|ms| ms.to_string());
     let parameters = [&query.tenant, &query.recipient, &from, &to].map(Option::as_deref);
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "deliveries", &parameters);
-    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "deliveries", &parameters);
+    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let to_ms = query.to_ms.unwrap_or_else(|| topic.node.world.clock.wall_ms() + 1);
     let period_ms = query.from_ms.unwrap_or(to_ms.saturating_sub(PERIOD_MS))..to_ms;
     let filter = (query.tenant.as_deref(), query.recipient.as_deref());
     let mut list = topic.deliveries(&who, filter, period_ms, &page).await?;
-    list.note = list.note.or_else(|| reversed(query.from_ms, query.to_ms));
-    seal_next(&seal, &mut list.next_page_token);
+    list.note = list.note.or_else(|| reversed_period_note(query.from_ms, query.to_ms));
+    seal_next_position(&seal, &mut list.next_page_token);
     json(StatusCode::OK, &list)
 }

@@ -3,7 +3,7 @@
 use super::Registers;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use machine::control::ControlCommand;
 use machine::draft::AuditDraft;
 use model::TenantId;
@@ -16,13 +16,13 @@ const VALUES_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl Registers {
     /// Makes all changes in the caller's tenant, or none. It checks neither permissions nor contents.
-    pub async fn change(&self, who: &Who, changes: Vec<RegisterChange>) -> ApiResult<()> {
+    pub async fn change(&self, who: &Requester, changes: Vec<RegisterChange>) -> ApiResult<()> {
         self.change_in(who, who.session.tenant(), changes, None).await
     }
 
     pub(super) async fn change_in(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: TenantId,
         changes: Vec<RegisterChange>,
         expected: Option<ExpectedTag>,

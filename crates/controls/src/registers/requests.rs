@@ -10,9 +10,9 @@ use crate::types::{
     RegisterImported,
 };
 use api::ApiResult;
-use api::headers::Conditions;
+use api::headers::ConditionalHeaders;
 use api::problem::{Problem, Violation};
-use api::types::{Page, Who};
+use api::types::{PageBounds, Requester};
 use identity::Action;
 use machine::control::Control;
 use machine::control::tag::Tagged;
@@ -25,10 +25,10 @@ impl Registers {
     /// Lists the entries of a kind. The platform's administrators get the enquiries of all tenants.
     pub(super) async fn list(
         &self,
-        who: &Who,
+        who: &Requester,
         kind: &Kind,
         (named, has_closed): (Option<&str>, bool),
-        page: &Page,
+        page: &PageBounds,
     ) -> ApiResult<RegisterEntryList> {
         let (tenant, sight) = self.sight(who, kind, named, None).await?;
         let control = self.node.control();
@@ -55,7 +55,7 @@ impl Registers {
 
     pub(super) async fn show(
         &self,
-        who: &Who,
+        who: &Requester,
         kind: &Kind,
         named: Option<&str>,
         id: &str,
@@ -74,7 +74,7 @@ impl Registers {
     }
 
     /// Lists the things that are due: all of the tenant for its readers, and for others their own.
-    pub(super) async fn due(&self, who: &Who, page: &Page) -> ApiResult<RegisterDueList> {
+    pub(super) async fn due(&self, who: &Requester, page: &PageBounds) -> ApiResult<RegisterDueList> {
         require_complete_login(who)?;
         let mut found = due::all(self.node.control().register(who.session.tenant()), self.node.world.clock.wall_ms());
         if !self.reads_all(who) {
@@ -90,11 +90,11 @@ impl Registers {
 
     pub(super) async fn put(
         &self,
-        who: &Who,
+        who: &Requester,
         kind: &Kind,
         id: &str,
         input: &RegisterEntryInput,
-        conditions: &Conditions,
+        conditions: &ConditionalHeaders,
     ) -> ApiResult<RegisterEntryView> {
         self.permit_writing(who, kind).await?;
         let tenant = who.session.tenant();
@@ -107,7 +107,7 @@ impl Registers {
         self.changed(who, tenant, kind, id)
     }
 
-    pub(super) async fn close(&self, who: &Who, kind: &Kind, id: &str) -> ApiResult<RegisterEntryView> {
+    pub(super) async fn close(&self, who: &Requester, kind: &Kind, id: &str) -> ApiResult<RegisterEntryView> {
         self.permit_writing(who, kind).await?;
         let key = self.open_key(who.session.tenant(), kind, id)?;
         self.commit(who, who.session.tenant(), kind, RegisterChange::Close(key)).await
@@ -115,7 +115,7 @@ impl Registers {
 
     pub(super) async fn attest(
         &self,
-        who: &Who,
+        who: &Requester,
         kind: &Kind,
         (named, id): (Option<&str>, &str),
         input: &RegisterEvidenceInput,
@@ -132,7 +132,7 @@ impl Registers {
 
     pub(super) async fn acknowledge(
         &self,
-        who: &Who,
+        who: &Requester,
         kind: &Kind,
         id: &str,
         version: u32,
@@ -153,7 +153,7 @@ impl Registers {
     /// Imports a file for a caller who may write the kind.
     pub(super) async fn import(
         &self,
-        who: &Who,
+        who: &Requester,
         kind: &Kind,
         file: &[u8],
         options: &import::Options,
@@ -174,7 +174,7 @@ impl Registers {
         Ok(counts)
     }
 
-    fn context<'a>(&self, control: &'a Control, who: &'a Who, tenant: TenantId) -> Context<'a> {
+    fn context<'a>(&self, control: &'a Control, who: &'a Requester, tenant: TenantId) -> Context<'a> {
         let author = who.session.account().login.as_str();
         let now_ms = self.node.world.clock.wall_ms();
         Context { control, tenant, author, now_ms, order: None }
@@ -192,7 +192,7 @@ impl Registers {
     /// Makes one change, and returns its entry.
     async fn commit(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: TenantId,
         kind: &Kind,
         change: RegisterChange,
@@ -204,7 +204,7 @@ impl Registers {
     }
 
     /// Returns an entry as the caller who has changed it may see it.
-    fn changed(&self, who: &Who, tenant: TenantId, kind: &Kind, id: &str) -> ApiResult<RegisterEntryView> {
+    fn changed(&self, who: &Requester, tenant: TenantId, kind: &Kind, id: &str) -> ApiResult<RegisterEntryView> {
         let entry = self.find(tenant, kind, id).ok_or(Problem::not_found("entry"))?;
         let depth = Depth::Personal(who.session.user());
         let now_ms = self.node.world.clock.wall_ms();
@@ -212,7 +212,7 @@ impl Registers {
     }
 
     /// Audits a read, also for each tenant whose entries the platform's staff have seen.
-    async fn viewed(&self, who: &Who, resource: &str, entries: &[RegisterEntryView]) -> ApiResult<()> {
+    async fn viewed(&self, who: &Requester, resource: &str, entries: &[RegisterEntryView]) -> ApiResult<()> {
         let tenants = entries.iter().map(|entry| entry.tenant.clone()).collect();
         self.node.viewed(who, resource).await?;
         self.node.viewed_tenants(who, resource, tenants).await
@@ -224,7 +224,7 @@ fn invalid(violation: Violation) -> Problem {
 }
 
 /// Returns one page of items that are ordered by their positions, and the position of its last if more follow.
-fn paged<T>(mut items: BTreeMap<String, T>, page: &Page) -> (Vec<T>, Option<String>) {
+fn paged<T>(mut items: BTreeMap<String, T>, page: &PageBounds) -> (Vec<T>, Option<String>) {
     items.retain(|position, _| page.after.as_ref().is_none_or(|after| position > after));
     let next = items.keys().nth(page.limit.saturating_sub(1)).filter(|_| items.len() > page.limit).cloned();
     (items.into_values().take(page.limit).collect(), next)

@@ -5,8 +5,8 @@ use super::evidence::open_fault;
 use super::kinds::{ENQUIRY, Kind, Writers};
 use crate::permission::{permit_any, permit_reading};
 use api::ApiResult;
-use api::problem::{Problem, Unauthenticated};
-use api::types::Who;
+use api::problem::{AuthFailure, Problem};
+use api::types::Requester;
 use identity::{Action, ScopeError};
 use model::TenantId;
 use model::register::{RegisterChange, RegisterEntry};
@@ -23,7 +23,7 @@ pub enum Sight {
 }
 
 impl Sight {
-    pub fn has(self, who: &Who, kind: &Kind, entry: &RegisterEntry) -> bool {
+    pub fn has(self, who: &Requester, kind: &Kind, entry: &RegisterEntry) -> bool {
         match self {
             Self::Whole => true,
             Self::Limited => kind.is_read_by_all || owns(who, entry),
@@ -35,12 +35,12 @@ impl Sight {
 }
 
 impl Registers {
-    pub(super) fn may(&self, who: &Who, action: Action) -> bool {
+    pub(super) fn may(&self, who: &Requester, action: Action) -> bool {
         self.node.capability(&who.session).check_tenant(action, who.session.tenant()).is_ok()
     }
 
     /// Returns whether the caller reads all registers of its tenant. A refusal is not audited.
-    pub(super) fn reads_all(&self, who: &Who) -> bool {
+    pub(super) fn reads_all(&self, who: &Requester) -> bool {
         crate::permission::READERS.into_iter().any(|action| self.may(who, action))
     }
 
@@ -48,7 +48,7 @@ impl Registers {
     /// own the entry `id`, or for a list any entry.
     pub(super) async fn sight(
         &self,
-        who: &Who,
+        who: &Requester,
         kind: &Kind,
         tenant: Option<&str>,
         id: Option<&str>,
@@ -81,7 +81,7 @@ impl Registers {
     }
 
     /// Checks that the caller may create, change and close entries of a kind in its tenant.
-    pub(super) async fn permit_writing(&self, who: &Who, kind: &Kind) -> ApiResult<()> {
+    pub(super) async fn permit_writing(&self, who: &Requester, kind: &Kind) -> ApiResult<()> {
         self.admit(who, kind).await?;
         let actions: &[Action] = match kind.written_by {
             Writers::Soc => &[Action::UserManage, Action::IncidentManage],
@@ -97,7 +97,7 @@ impl Registers {
     /// Checks that the caller may add evidence to an entry, and returns the entry's tenant.
     pub(super) async fn permit_attesting(
         &self,
-        who: &Who,
+        who: &Requester,
         kind: &Kind,
         tenant: Option<&str>,
         id: &str,
@@ -116,7 +116,7 @@ impl Registers {
     }
 
     /// Under change control, refuses to let people clear failed evidence of their own device, on one topic or on any.
-    pub(super) async fn refuse_clearing(&self, who: &Who, kind: &Kind, change: &RegisterChange) -> ApiResult<()> {
+    pub(super) async fn refuse_clearing(&self, who: &Requester, kind: &Kind, change: &RegisterChange) -> ApiResult<()> {
         let control = self.node.control();
         let account = who.session.account();
         let id = change.key().1;
@@ -142,7 +142,7 @@ impl Registers {
     }
 
     /// Checks that the caller is an administrator of the platform, and returns the tenant whose enquiries it names.
-    async fn enquirer(&self, who: &Who, name: &str) -> ApiResult<TenantId> {
+    async fn enquirer(&self, who: &Requester, name: &str) -> ApiResult<TenantId> {
         let resource = format!("registers/{ENQUIRY}");
         if who.session.tenant() != TenantId::PLATFORM {
             let why = "the platform's administrators answer enquiries";
@@ -153,7 +153,7 @@ impl Registers {
     }
 
     /// Checks the preconditions that apply to every caller, with or without a role.
-    async fn admit(&self, who: &Who, kind: &Kind) -> ApiResult<()> {
+    async fn admit(&self, who: &Requester, kind: &Kind) -> ApiResult<()> {
         require_complete_login(who)?;
         if kind.written_by == Writers::Subjects {
             return Err(self.refuse(who, kind, "use `holdfast subjects` for this register").await);
@@ -161,11 +161,11 @@ impl Registers {
         Ok(())
     }
 
-    pub(super) async fn refuse(&self, who: &Who, kind: &Kind, why: &str) -> Problem {
+    pub(super) async fn refuse(&self, who: &Requester, kind: &Kind, why: &str) -> Problem {
         self.node.deny(who, format!("registers/{}", kind.name), why, Problem::forbidden(why)).await
     }
 
-    fn owns_any(&self, who: &Who, kind: &Kind, id: Option<&str>) -> bool {
+    fn owns_any(&self, who: &Requester, kind: &Kind, id: Option<&str>) -> bool {
         let control = self.node.control();
         let register = control.register(who.session.tenant());
         match id {
@@ -176,14 +176,14 @@ impl Registers {
 }
 
 /// Refuses a session that still needs a new password or a second factor.
-pub fn require_complete_login(who: &Who) -> ApiResult<()> {
+pub fn require_complete_login(who: &Requester) -> ApiResult<()> {
     match who.session.scope(who.session.tenant()) {
         Ok(_) => Ok(()),
         Err(ScopeError::PasswordChangeNeeded) => Err(Problem::MustChangePassword),
-        Err(_) => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
+        Err(_) => Err(Problem::Unauthenticated(AuthFailure::MfaRequired)),
     }
 }
 
-fn owns(who: &Who, entry: &RegisterEntry) -> bool {
+fn owns(who: &Requester, entry: &RegisterEntry) -> bool {
     entry.content.owner == who.session.account().login.as_str()
 }

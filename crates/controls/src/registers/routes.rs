@@ -7,13 +7,13 @@ use crate::types::{
     RegisterEvidenceInput, RegisterImported, RegisterKindList,
 };
 use api::ApiResult;
-use api::extract::{Json, NoQuery, Path, Query, State, body, is_of};
-use api::headers::{Conditions, SeenHeaderDoc};
-use api::list::{ListQuery, page, seal_next};
-use api::page::Seal;
+use api::extract::{Json, NoQuery, Path, Query, State, has_content_type, read_body};
+use api::headers::{ConditionalHeaders, IfMatchHeaderDoc};
+use api::list::{ListQuery, parse_page, seal_next_position};
+use api::page::PageSealer;
 use api::problem::Problem;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::extract::Request;
 use axum::response::Response;
 use http::StatusCode;
@@ -116,18 +116,18 @@ fn find(kind: &str) -> ApiResult<&'static Kind> {
 
 /// List the kinds of registers
 #[utoipa::path(get, path = "/v1/registers", tag = "controls", responses((status = 200, body = RegisterKindList)))]
-async fn register_kinds(_: Who, _: NoQuery) -> ApiResult<Response> {
+async fn register_kinds(_: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &RegisterKindList { kinds: kinds::all().iter().map(view::kind).collect() })
 }
 
 /// List the entries and evidence that expire soon or have expired
 #[utoipa::path(get, path = "/v1/registers/due", tag = "controls", params(ListQuery),
     responses((status = 200, body = RegisterDueList)))]
-async fn register_due(topic: State<Registers>, who: Who, Query(query): Query<ListQuery>) -> ApiResult<Response> {
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "registers/due", &[]);
+async fn register_due(topic: State<Registers>, who: Requester, Query(query): Query<ListQuery>) -> ApiResult<Response> {
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "registers/due", &[]);
     let page = query.page(&seal)?;
     let mut list = topic.due(&who, &page).await?;
-    seal_next(&seal, &mut list.next_page_token);
+    seal_next_position(&seal, &mut list.next_page_token);
     json(StatusCode::OK, &list)
 }
 
@@ -138,7 +138,7 @@ async fn register_due(topic: State<Registers>, who: Who, Query(query): Query<Lis
     responses((status = 200, body = RegisterEntryList)))]
 async fn register_entries(
     topic: State<Registers>,
-    who: Who,
+    who: Requester,
     Path(at): Path<InRegister>,
     Query(query): Query<EntriesQuery>,
 ) -> ApiResult<Response> {
@@ -146,10 +146,10 @@ async fn register_entries(
     let tenant = query.tenant.as_deref();
     let has_closed = query.closed.unwrap_or(false);
     let parameters = [Some(kind.name.as_str()), tenant, has_closed.then_some("closed")];
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "registers", &parameters);
-    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "registers", &parameters);
+    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let mut list = topic.list(&who, kind, (tenant, has_closed), &page).await?;
-    seal_next(&seal, &mut list.next_page_token);
+    seal_next_position(&seal, &mut list.next_page_token);
     json(StatusCode::OK, &list)
 }
 
@@ -162,15 +162,16 @@ async fn register_entries(
     responses((status = 200, body = RegisterImported)))]
 async fn import_register(
     topic: State<Registers>,
-    who: Who,
+    who: Requester,
     Path(at): Path<InRegister>,
     Query(query): Query<ImportQuery>,
     request: Request,
 ) -> ApiResult<Response> {
     let kind = find(&at.kind)?;
     topic.permit_writing(&who, kind).await?;
-    let expected = OTHER_FILE_TYPES.into_iter().find(|one| is_of(request.headers(), one)).unwrap_or("text/csv");
-    let file = body(request, expected).await?;
+    let expected =
+        OTHER_FILE_TYPES.into_iter().find(|one| has_content_type(request.headers(), one)).unwrap_or("text/csv");
+    let file = read_body(request, expected).await?;
     let is_sample = query.sample == Some(true);
     let is_dry = query.dry_run == Some(true);
     let options =
@@ -183,7 +184,7 @@ async fn import_register(
     responses((status = 200, body = RegisterEntryView)))]
 async fn register_entry(
     topic: State<Registers>,
-    who: Who,
+    who: Requester,
     Path(at): Path<InEntry>,
     Query(query): Query<EntryQuery>,
 ) -> ApiResult<Response> {
@@ -194,14 +195,14 @@ async fn register_entry(
 /// Create, replace or reopen an entry
 ///
 /// Its evidence stays. A new version has to be acknowledged again. Some kinds need a second person.
-#[utoipa::path(put, path = "/v1/registers/{kind}/{id}", tag = "controls", params(InEntry, SeenHeaderDoc),
+#[utoipa::path(put, path = "/v1/registers/{kind}/{id}", tag = "controls", params(InEntry, IfMatchHeaderDoc),
     request_body = RegisterEntryInput, responses((status = 200, body = RegisterEntryView)))]
 async fn put_register_entry(
     topic: State<Registers>,
-    who: Who,
+    who: Requester,
     Path(at): Path<InEntry>,
     _: NoQuery,
-    conditions: Conditions,
+    conditions: ConditionalHeaders,
     request: Json<RegisterEntryInput>,
 ) -> ApiResult<Response> {
     let (kind, id) = at.resolve()?;
@@ -215,7 +216,7 @@ async fn put_register_entry(
     responses((status = 200, body = RegisterEntryView)))]
 async fn close_register_entry(
     topic: State<Registers>,
-    who: Who,
+    who: Requester,
     Path(at): Path<InEntry>,
     _: NoQuery,
 ) -> ApiResult<Response> {
@@ -230,7 +231,7 @@ async fn close_register_entry(
     request_body = RegisterEvidenceInput, responses((status = 200, body = RegisterEntryView)))]
 async fn attest_register_entry(
     topic: State<Registers>,
-    who: Who,
+    who: Requester,
     Path(at): Path<InEntry>,
     Query(query): Query<EntryQuery>,
     request: Json<RegisterEvidenceInput>,
@@ -246,7 +247,7 @@ async fn attest_register_entry(
     request_body = RegisterAcknowledgement, responses((status = 200, body = RegisterEntryView)))]
 async fn acknowledge_register_entry(
     topic: State<Registers>,
-    who: Who,
+    who: Requester,
     Path(at): Path<InEntry>,
     _: NoQuery,
     request: Json<RegisterAcknowledgement>,

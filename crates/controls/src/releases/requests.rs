@@ -7,7 +7,7 @@ use crate::signed_report;
 use crate::types::{NewRelease, ReleaseList, ReleaseView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use keyring::mac::sha256;
 use machine::control::{Control, ControlCommand};
@@ -23,7 +23,7 @@ const DRILLS_MAX: usize = 20;
 const VERSION_BYTES_MAX: usize = 64;
 
 impl Releases {
-    pub async fn list(&self, who: &Who) -> ApiResult<ReleaseList> {
+    pub async fn list(&self, who: &Requester) -> ApiResult<ReleaseList> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, RESOURCE).await?;
         let control = self.node.control();
@@ -64,7 +64,7 @@ impl Releases {
     }
 
     /// Opens the proposal for a release; the same request registers it once a signer has approved that.
-    pub async fn propose(&self, who: &Who, release: NewRelease) -> ApiResult<ReleaseView> {
+    pub async fn propose(&self, who: &Requester, release: NewRelease) -> ApiResult<ReleaseView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let now_ms = self.node.world.clock.wall_ms();
         let testers = self.testers(&release, now_ms)?;

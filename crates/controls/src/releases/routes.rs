@@ -5,7 +5,7 @@ use crate::types::{NewRelease, ReleaseList, ReleaseView};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub fn router() -> OpenApiRouter<Arc<Releases>> {
 
 /// List the releases that were signed off
 #[utoipa::path(get, path = "/v1/releases", tag = "controls", responses((status = 200, body = ReleaseList)))]
-async fn releases(topic: State<Releases>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn releases(topic: State<Releases>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.list(&who).await?)
 }
 
@@ -29,7 +29,7 @@ async fn releases(topic: State<Releases>, who: Who, _: NoQuery) -> ApiResult<Res
     responses((status = 201, body = ReleaseView)))]
 async fn propose_release(
     topic: State<Releases>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<NewRelease>,
 ) -> ApiResult<Response> {

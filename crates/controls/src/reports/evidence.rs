@@ -5,8 +5,8 @@
 use super::countersign::{obtain, open_current, witnesses};
 use super::dossier::Dossier;
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
-use api::types::Who;
+use api::problem::{Problem, UnavailableReason};
+use api::types::Requester;
 use audit::AuditEvent;
 use audit::evidence::{BUNDLE_FORMAT, EvidenceBundle, EvidenceScope, InclusionProof, commitment};
 use iam::audit::reader::LogReader;
@@ -65,7 +65,12 @@ fn entry(control: &Control, entry: &RegisterEntry) -> Value {
 }
 
 /// Writes the hash of the content to the audit log, and returns the bundle.
-pub(super) async fn seal(node: &Arc<Node>, who: &Who, tenant: Option<&Tenant>, content: String) -> ApiResult<Vec<u8>> {
+pub(super) async fn seal(
+    node: &Arc<Node>,
+    who: &Requester,
+    tenant: Option<&Tenant>,
+    content: String,
+) -> ApiResult<Vec<u8>> {
     let content = RawValue::from_string(content).map_err(|error| internal("the content is not JSON", &error))?;
     let own = who.session.tenant();
     let hash = commitment(&content);
@@ -81,7 +86,8 @@ pub(super) async fn seal(node: &Arc<Node>, who: &Who, tenant: Option<&Tenant>, c
     }
     let request_id = draft.request_id.clone();
     node.record(own, draft).await?;
-    let lags = || Problem::unavailable(Unavailable::Timeout, "this node lags behind its region: retry", RETRY_AFTER);
+    let lags =
+        || Problem::unavailable(UnavailableReason::Timeout, "this node lags behind its region: retry", RETRY_AFTER);
     let log = open_current(node, group).await.ok_or_else(lags)?;
     let found = log.find_map(size_before..log.size, |index, leaf| {
         let text = std::str::from_utf8(leaf).ok().filter(|text| text.contains(&hash))?;

@@ -27,7 +27,7 @@ use crate::status::Assessor;
 use crate::types::{ControlsExport, ProcessingRecord};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use dossier::Dossier;
 use model::duration::DAY_MS;
 use model::{Tenant, TenantId};
@@ -58,7 +58,7 @@ impl Reports {
     /// Returns a document about a tenant or the cluster, for the period between two times in Unix milliseconds.
     async fn export(
         self: &Arc<Self>,
-        who: &Who,
+        who: &Requester,
         format: ControlsExport,
         named: Option<&str>,
         (from_ms, until_ms): (Option<u64>, Option<u64>),

@@ -6,8 +6,8 @@ use api::ApiResult;
 use api::extract::{Path, Query, State};
 use api::openapi::parameters::Octets;
 use api::problem::Problem;
-use api::response::{header, raw};
-use api::types::Who;
+use api::response::{header_value, raw};
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use http::header::CONTENT_DISPOSITION;
@@ -40,10 +40,10 @@ struct ExportQuery {
     #[param(max_length = 64)]
     tenant: Option<String>,
     /// The start of the period, in Unix milliseconds or RFC 3339; 91 days before its end by default.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     from_ms: Option<u64>,
     /// The end of the period; now by default.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     until_ms: Option<u64>,
 }
 
@@ -55,7 +55,7 @@ struct ExportQuery {
     responses((status = 200, body = inline(Octets), content_type = "application/octet-stream")))]
 async fn export_controls(
     topic: State<Reports>,
-    who: Who,
+    who: Requester,
     Path(path): Path<ExportPath>,
     Query(query): Query<ExportQuery>,
 ) -> ApiResult<Response> {
@@ -73,6 +73,6 @@ async fn export_controls(
     // Always a download, so that no page with users' text opens at the origin of the console.
     let mut response = raw(StatusCode::OK, "application/octet-stream", file.into());
     let disposition = format!("attachment; filename=\"{}.{extension}\"", replica::platform::word(&format));
-    response.headers_mut().insert(CONTENT_DISPOSITION, header(&disposition)?);
+    response.headers_mut().insert(CONTENT_DISPOSITION, header_value(&disposition)?);
     Ok(response)
 }

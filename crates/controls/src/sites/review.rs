@@ -8,7 +8,7 @@ use crate::registers::kinds::ENTRY_REVIEW;
 use crate::types::{SignSiteReview, SiteReconciliation, SiteVisit, SiteVisitor, VisitVerdict};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use identity::access::REVIEW_INTERVAL_MS;
 use keyring::mac::sha256;
@@ -37,7 +37,7 @@ pub(super) fn reviewed_until(site: &RegisterEntry) -> u64 {
 
 impl Sites {
     /// Refuses, and audits, a session of a customer's tenant.
-    pub(super) async fn require_platform(&self, who: &Who, resource: &str) -> ApiResult<()> {
+    pub(super) async fn require_platform(&self, who: &Requester, resource: &str) -> ApiResult<()> {
         if who.session.tenant() == TenantId::PLATFORM {
             return Ok(());
         }
@@ -53,7 +53,7 @@ impl Sites {
     /// Returns the visits of a period; by default from the last review until now.
     pub async fn reconcile(
         &self,
-        who: &Who,
+        who: &Requester,
         id: &str,
         from_ms: Option<u64>,
         until_ms: Option<u64>,
@@ -75,7 +75,7 @@ impl Sites {
     }
 
     /// Signs the visits of a period, which becomes the site's evidence. Reviews leave no gap between them.
-    pub async fn review(&self, who: &Who, id: &str, request: SignSiteReview) -> ApiResult<SiteReconciliation> {
+    pub async fn review(&self, who: &Requester, id: &str, request: SignSiteReview) -> ApiResult<SiteReconciliation> {
         let node = &*self.node;
         let resource = format!("sites/{id}/reviews");
         self.require_platform(who, &resource).await?;

@@ -6,7 +6,7 @@ use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State};
 use api::problem::Problem;
 use api::response::{check_reason_size, json};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -40,10 +40,10 @@ struct InSite {
 #[serde(deny_unknown_fields)]
 struct PeriodQuery {
     /// The beginning; by default the end of the last review.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     from_ms: Option<u64>,
     /// The end, exclusive; by default and at the latest two seconds ago.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     until_ms: Option<u64>,
 }
 
@@ -58,14 +58,14 @@ impl InSite {
 
 /// List the platform's sites
 #[utoipa::path(get, path = "/v1/sites", tag = "controls", responses((status = 200, body = SiteList)))]
-async fn list_sites(topic: State<Sites>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn list_sites(topic: State<Sites>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.list(&who).await?)
 }
 
 /// Get a site with its people, evidence, readers and sensors
 #[utoipa::path(get, path = "/v1/sites/{site}", tag = "controls", params(InSite),
     responses((status = 200, body = SiteView)))]
-async fn show_site(topic: State<Sites>, who: Who, Path(site): Path<InSite>, _: NoQuery) -> ApiResult<Response> {
+async fn show_site(topic: State<Sites>, who: Requester, Path(site): Path<InSite>, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.show(&who, site.id()?).await?)
 }
 
@@ -76,7 +76,7 @@ async fn show_site(topic: State<Sites>, who: Who, Path(site): Path<InSite>, _: N
     responses((status = 200, body = SiteReconciliation)))]
 async fn reconcile_site(
     topic: State<Sites>,
-    who: Who,
+    who: Requester,
     Path(site): Path<InSite>,
     Query(period): Query<PeriodQuery>,
 ) -> ApiResult<Response> {
@@ -90,7 +90,7 @@ async fn reconcile_site(
     request_body = SignSiteReview, responses((status = 200, body = SiteReconciliation)))]
 async fn review_site(
     topic: State<Sites>,
-    who: Who,
+    who: Requester,
     Path(site): Path<InSite>,
     _: NoQuery,
     request: Json<SignSiteReview>,

@@ -7,7 +7,7 @@ use super::{Sites, ledger, watch};
 use crate::permission::permit_reading;
 use crate::types::{SiteAttestation, SiteGrant, SiteList, SiteView};
 use api::ApiResult;
-use api::types::Who;
+use api::types::Requester;
 use identity::access::REVIEW_INTERVAL_MS;
 use machine::control::platform::VISITS;
 use model::TenantId;
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Sites {
-    pub async fn list(&self, who: &Who) -> ApiResult<SiteList> {
+    pub async fn list(&self, who: &Requester) -> ApiResult<SiteList> {
         self.require_platform(who, "sites").await?;
         permit_reading(&self.node, who, "sites").await?;
         self.node.viewed(who, "sites").await?;
@@ -26,7 +26,7 @@ impl Sites {
         Ok(SiteList { sites: if sites.is_empty() { Vec::new() } else { self.views(&sites)? } })
     }
 
-    pub async fn show(&self, who: &Who, id: &str) -> ApiResult<SiteView> {
+    pub async fn show(&self, who: &Requester, id: &str) -> ApiResult<SiteView> {
         let resource = format!("sites/{id}");
         self.require_platform(who, &resource).await?;
         permit_reading(&self.node, who, &resource).await?;

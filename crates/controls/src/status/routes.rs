@@ -9,7 +9,7 @@ use api::ApiResult;
 use api::extract::{NoQuery, Path, Query, State};
 use api::problem::Problem;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use replica::wait::aside;
@@ -37,7 +37,7 @@ struct AssessmentQuery {
     responses((status = 200, body = Assessment)))]
 async fn assess_measures(
     topic: State<Assessor>,
-    who: Who,
+    who: Requester,
     Query(query): Query<AssessmentQuery>,
 ) -> ApiResult<Response> {
     json(StatusCode::OK, &assessed(&topic, &who, &query, "controls").await?)
@@ -49,7 +49,7 @@ async fn assess_measures(
     responses((status = 200, body = MeasureDetail)))]
 async fn explain_measure(
     topic: State<Assessor>,
-    who: Who,
+    who: Requester,
     Path(id): Path<String>,
     Query(query): Query<AssessmentQuery>,
 ) -> ApiResult<Response> {
@@ -69,16 +69,21 @@ async fn explain_measure(
 ///
 /// Policies to acknowledge, requests and proposals to decide on, reviews to sign, and deadlines that you can meet.
 #[utoipa::path(get, path = "/v1/inbox", tag = "controls", responses((status = 200, body = Inbox)))]
-async fn inbox(topic: State<Assessor>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn inbox(topic: State<Assessor>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &crate::deadlines::view::inbox(&topic.node, &who).await?)
 }
 
 /// Returns the state of the measures that a session may see.
-pub async fn own_assessment(topic: &Arc<Assessor>, who: &Who) -> ApiResult<Assessment> {
+pub async fn own_assessment(topic: &Arc<Assessor>, who: &Requester) -> ApiResult<Assessment> {
     assessed(topic, who, &AssessmentQuery { tenant: None }, "controls").await
 }
 
-async fn assessed(topic: &Arc<Assessor>, who: &Who, query: &AssessmentQuery, resource: &str) -> ApiResult<Assessment> {
+async fn assessed(
+    topic: &Arc<Assessor>,
+    who: &Requester,
+    query: &AssessmentQuery,
+    resource: &str,
+) -> ApiResult<Assessment> {
     let tenant = scope(&topic.node, who, query.tenant.as_deref(), resource).await?;
     let topic = Arc::clone(topic);
     aside(move || topic.assess(tenant.as_deref())).await?

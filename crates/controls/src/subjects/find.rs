@@ -10,7 +10,7 @@ use crate::types::{SubjectAct, SubjectMatch, SubjectSearch, SubjectStep};
 use api::ApiResult;
 use api::extract::check_key;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::control::follow_up::{UNDONE, contains, each};
 use model::register::RegisterEntry;
@@ -31,7 +31,7 @@ impl Subjects {
     /// Returns the matches after a step, or `None` while it is searching.
     pub(super) async fn revise(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &Tenant,
         request: &RegisterEntry,
         act: &SubjectAct,
@@ -68,7 +68,7 @@ impl Subjects {
     /// Searches again before an export or an erasure, and refuses it if that finds matches that nobody has reviewed.
     pub(super) async fn confirm(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &Tenant,
         request: &RegisterEntry,
         act: &SubjectAct,
@@ -85,7 +85,7 @@ impl Subjects {
     }
 
     /// Applies the input of a step.
-    async fn apply(&self, who: &Who, tenant: &Tenant, act: &SubjectAct, matches: &mut Matches) -> ApiResult<()> {
+    async fn apply(&self, who: &Requester, tenant: &Tenant, act: &SubjectAct, matches: &mut Matches) -> ApiResult<()> {
         let control = self.node.control();
         let is_added = act.step != SubjectStep::Remove;
         if act.step == SubjectStep::Find {
@@ -111,7 +111,7 @@ impl Subjects {
         Ok(())
     }
 
-    fn add_values(&self, who: &Who, tenant: &Tenant, act: &SubjectAct, matches: &mut Matches) -> ApiResult<()> {
+    fn add_values(&self, who: &Requester, tenant: &Tenant, act: &SubjectAct, matches: &mut Matches) -> ApiResult<()> {
         // A search confirms guessed values, which no administrator of a strict tenant may do alone.
         if self.node.control().is_strict(tenant.id) && !tenant.tables.iter().any(|table| self.may_read(who, table.id)) {
             return Err(Problem::forbidden("in strict mode, a search needs a role that reads records"));
@@ -129,13 +129,13 @@ impl Subjects {
         Ok(())
     }
 
-    pub(super) fn may_read(&self, who: &Who, table: TableId) -> bool {
+    pub(super) fn may_read(&self, who: &Requester, table: TableId) -> bool {
         self.node.capability(&who.session).check_table(Action::RecordRead, table).is_ok()
     }
 
     /// Returns a predicate for the matches whose keys the session may not see, because they would reveal whose value
     /// was found: all in a table that it may not read in full, and all that may have been found through those.
-    pub(super) fn withheld(&self, who: &Who, tenant: &Tenant, all: &Matches) -> impl Fn(&Match) -> bool + use<> {
+    pub(super) fn withheld(&self, who: &Requester, tenant: &Tenant, all: &Matches) -> impl Fn(&Match) -> bool + use<> {
         let control = self.node.control();
         let tenant = tenant.id;
         let tables: BTreeSet<TableId> =
@@ -151,13 +151,13 @@ impl Subjects {
         }
     }
 
-    fn may_read_whole(&self, who: &Who, tenant: TenantId, table: TableId) -> bool {
+    fn may_read_whole(&self, who: &Requester, tenant: TenantId, table: TableId) -> bool {
         let mask = self.node.capability(&who.session).check_table(Action::RecordRead, table);
         mask.is_ok_and(|mask| mask.allows_all() || self.node.control().is_bucket(tenant, table))
     }
 
     /// Returns the records that a step names, and the ids of the versions that it names or has the subjects of.
-    async fn named(&self, who: &Who, tenant: &Tenant, act: &SubjectAct) -> ApiResult<Vec<(TableId, String)>> {
+    async fn named(&self, who: &Requester, tenant: &Tenant, act: &SubjectAct) -> ApiResult<Vec<(TableId, String)>> {
         if act.subjects.len() + act.records.values().map(|keys| keys.len()).sum::<usize>() > MATCHES_MAX {
             return Err(Problem::invalid("records", format!("at most {MATCHES_MAX}")));
         }
@@ -196,7 +196,13 @@ impl Subjects {
     }
 
     /// Returns a step in words.
-    pub(super) async fn summary(&self, who: &Who, tenant: &Tenant, act: &SubjectAct, matches: &Matches) -> String {
+    pub(super) async fn summary(
+        &self,
+        who: &Requester,
+        tenant: &Tenant,
+        act: &SubjectAct,
+        matches: &Matches,
+    ) -> String {
         let is_skipped =
             |bucket: &&Table| bucket.is_bucket() && !act.subjects.is_empty() && !self.may_read(who, bucket.id);
         let skipped: Vec<&str> = tenant.tables.iter().filter(is_skipped).map(|bucket| bucket.name.as_str()).collect();
@@ -217,7 +223,12 @@ impl Subjects {
     }
 
     /// Returns the result of a search, with the keys and names that the session may read.
-    pub(super) async fn search_view(&self, who: &Who, tenant: &Tenant, all: &Matches) -> ApiResult<SubjectSearch> {
+    pub(super) async fn search_view(
+        &self,
+        who: &Requester,
+        tenant: &Tenant,
+        all: &Matches,
+    ) -> ApiResult<SubjectSearch> {
         let control = self.node.control();
         let mut matches = Vec::new();
         let is_withheld = self.withheld(who, tenant, all);

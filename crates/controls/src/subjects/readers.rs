@@ -9,11 +9,11 @@ pub(super) use search::register;
 
 use super::{Subjects, entry};
 use crate::types::{SubjectReader, SubjectReaders, UnsearchedLog};
-use api::extract::{Id, Query, State};
+use api::extract::{IdPath, Query, State};
 use api::openapi::parameters::IdDoc;
-use api::page::Seal;
+use api::page::PageSealer;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use axum::response::Response;
 use futures::future::join_all;
@@ -61,8 +61,8 @@ struct ReadersQuery {
     responses((status = 200, body = SubjectReaders)))]
 async fn subject_readers(
     topic: State<Subjects>,
-    who: Who,
-    id: Id,
+    who: Requester,
+    id: IdPath,
     Query(query): Query<ReadersQuery>,
 ) -> ApiResult<Response> {
     if query.page_token.as_ref().is_some_and(|token| token.len() > api::limit::PAGE_TOKEN_BYTES_MAX) {
@@ -73,7 +73,7 @@ async fn subject_readers(
 
 impl Subjects {
     /// Returns a page of the readers of a request's records.
-    pub async fn readers(&self, who: &Who, id: &str, page_token: Option<&str>) -> ApiResult<SubjectReaders> {
+    pub async fn readers(&self, who: &Requester, id: &str, page_token: Option<&str>) -> ApiResult<SubjectReaders> {
         let node = &*self.node;
         let gate = Gate::open(&self.node, who);
         let (tenant, request) = permitted(node, who, id).await?;
@@ -83,7 +83,7 @@ impl Subjects {
         }
         // Earlier pages say nothing about records that were added since.
         let parameters = [Some(id), Some(&request.version.to_string())];
-        let seal = Seal::new(node.page_secrets(), &who.session, "readers", &parameters);
+        let seal = PageSealer::new(node.page_secrets(), &who.session, "readers", &parameters);
         let mut page = SubjectReaders::default();
         let positions = match seal.open(page_token)? {
             Some(text) => serde_json::from_str(&text).map_err(|_| Problem::invalid("page_token", "invalid token"))?,
@@ -97,7 +97,7 @@ impl Subjects {
 }
 
 /// Returns a request if the session may see its readers, and audits that.
-async fn permitted(node: &Node, who: &Who, id: &str) -> ApiResult<(Arc<Tenant>, Arc<RegisterEntry>)> {
+async fn permitted(node: &Node, who: &Requester, id: &str) -> ApiResult<(Arc<Tenant>, Arc<RegisterEntry>)> {
     let own = who.session.tenant();
     let resource = format!("subject-requests/{id}/readers");
     let tenant = node.own_tenant(who, &node.tenant_name(own).unwrap_or_default()).await?;

@@ -12,8 +12,8 @@ use crate::types::MatchState;
 use crate::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList, SubjectStep};
 use api::ApiResult;
 use api::problem::Problem;
-use api::relay::Place;
-use api::types::{Etag, RecordAt, RecordView, Who};
+use api::relay::TenantLocation;
+use api::types::{Etag, RecordAt, RecordView, Requester};
 use identity::Action;
 use machine::control::destroy::Discarded;
 use machine::control::follow_up::{FollowUp, contains, each};
@@ -40,7 +40,7 @@ const REFUSAL: &str = "refusal";
 const CLOSED_MAX: usize = 100;
 
 impl Subjects {
-    pub async fn list(&self, who: &Who) -> ApiResult<SubjectRequestList> {
+    pub async fn list(&self, who: &Requester) -> ApiResult<SubjectRequestList> {
         let tenant = self.tenant(who)?;
         let control = self.node.control();
         let mut requests: Vec<_> = control.register(tenant.id).entries_of_kind(KIND).collect();
@@ -58,7 +58,7 @@ impl Subjects {
         Ok(SubjectRequestList { requests: requests.iter().map(|one| self.view(who, &tenant, one)).collect() })
     }
 
-    pub async fn open(&self, who: &Who, request: NewSubjectRequest) -> ApiResult<SubjectRequest> {
+    pub async fn open(&self, who: &Requester, request: NewSubjectRequest) -> ApiResult<SubjectRequest> {
         self.node.permit(who, Action::TableManage, who.session.tenant(), RESOURCE).await?;
         let tenant = self.tenant(who)?;
         let control = self.node.control();
@@ -82,7 +82,7 @@ impl Subjects {
     }
 
     /// Takes a step. The request's owner may find, add, remove and export; everything else needs an administrator.
-    pub async fn act(&self, who: &Who, id: &str, act: SubjectAct) -> ApiResult<SubjectRequest> {
+    pub async fn act(&self, who: &Requester, id: &str, act: SubjectAct) -> ApiResult<SubjectRequest> {
         // A node that lags would erase a match that was just removed, or lift a restriction that it does not have yet.
         if !act.dry_run {
             self.retention.catch_up().await?;
@@ -110,7 +110,7 @@ impl Subjects {
     }
 
     /// Records the first refused erasure of a request's matches, so that a script which goes on does not close it.
-    async fn note_refusal(&self, who: &Who, request: &RegisterEntry) -> ApiResult<()> {
+    async fn note_refusal(&self, who: &Requester, request: &RegisterEntry) -> ApiResult<()> {
         let has_matches = !keys(request).is_empty() || Matches::of(request).undecided() > 0;
         if has_matches && request.latest_evidence(REFUSAL).is_none() && !is_erased(request) {
             let text = "was refused the erasure";
@@ -123,7 +123,7 @@ impl Subjects {
 
     async fn take_step(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &Arc<Tenant>,
         request: &RegisterEntry,
         act: &SubjectAct,
@@ -210,7 +210,7 @@ impl Subjects {
 
     async fn change_records(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &Tenant,
         request: &RegisterEntry,
         act: &SubjectAct,
@@ -241,7 +241,7 @@ impl Subjects {
     }
 
     /// Starts the erasure of a request's records, and returns the step in words.
-    async fn erase(&self, who: &Who, tenant: &Arc<Tenant>, id: &str, matches: Matches) -> ApiResult<String> {
+    async fn erase(&self, who: &Requester, tenant: &Arc<Tenant>, id: &str, matches: Matches) -> ApiResult<String> {
         let control = self.node.control();
         let count = each(&matches.included()).count();
         let keys = matches.covered(&control, tenant.id);
@@ -270,7 +270,7 @@ impl Subjects {
     /// the export would look complete.
     async fn export(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &Tenant,
         request: &RegisterEntry,
     ) -> ApiResult<BTreeMap<String, Vec<RecordView>>> {
@@ -299,7 +299,7 @@ impl Subjects {
                 let at = RecordAt { tenant: tenant.name.clone(), table: table.clone(), key };
                 match Box::pin(self.records.get_record(who, &at, &options)).await {
                     Ok(read) => exported.entry(at.table).or_default().push(read.value),
-                    Err(Problem::NotFound { what: "record" }) => {}
+                    Err(Problem::NotFound { object: "record" }) => {}
                     Err(problem) => return Err(problem),
                 }
             }
@@ -311,12 +311,12 @@ impl Subjects {
     /// Returns the version of a tenant's location on this node. After the error, the request is relayed to another one.
     fn place(&self, tenant: &Tenant) -> ApiResult<(u16, u64, u64)> {
         match self.node.place(tenant.id) {
-            Place::Here { version, .. } => Ok(version),
-            Place::Elsewhere => Err(failed(ProposeFailed::Moved)),
+            TenantLocation::Here { version, .. } => Ok(version),
+            TenantLocation::Elsewhere => Err(failed(ProposeFailed::Moved)),
         }
     }
 
-    fn step(&self, who: &Who, step: SubjectStep, text: &str) -> Evidence {
+    fn step(&self, who: &Requester, step: SubjectStep, text: &str) -> Evidence {
         let by = who.session.account().login.to_string();
         let dated_ms = self.node.world.clock.wall_ms();
         let topic = word(&step);
@@ -325,7 +325,13 @@ impl Subjects {
     }
 
     /// Stores changes, and returns the request after them. The audit entry has no keys.
-    async fn store(&self, who: &Who, id: &str, changes: Vec<RegisterChange>, text: &str) -> ApiResult<SubjectRequest> {
+    async fn store(
+        &self,
+        who: &Requester,
+        id: &str,
+        changes: Vec<RegisterChange>,
+        text: &str,
+    ) -> ApiResult<SubjectRequest> {
         let draft = self.node.draft(who, audit::Action::SubjectRequest);
         let draft = described(draft, format!("{RESOURCE}/{id}"), &serde_json::json!({"step": text}));
         let command = ControlCommand::Register { tenant: who.session.tenant(), changes, draft };
@@ -336,7 +342,7 @@ impl Subjects {
         Ok(self.view(who, &tenant, stored))
     }
 
-    fn view(&self, who: &Who, tenant: &Tenant, request: &RegisterEntry) -> SubjectRequest {
+    fn view(&self, who: &Requester, tenant: &Tenant, request: &RegisterEntry) -> SubjectRequest {
         let EntryContent { id, owner, expires_ms, .. } = request.content.clone();
         let sees_keys = self.is_administrator(who) || owner == who.session.account().login.as_str();
         SubjectRequest {
@@ -356,7 +362,12 @@ impl Subjects {
     }
 
     /// Returns the keys by table, without those that a search has found where the session may not read.
-    fn shown_keys(&self, who: &Who, tenant: &Tenant, request: &RegisterEntry) -> BTreeMap<String, BTreeSet<String>> {
+    fn shown_keys(
+        &self,
+        who: &Requester,
+        tenant: &Tenant,
+        request: &RegisterEntry,
+    ) -> BTreeMap<String, BTreeSet<String>> {
         let matches = Matches::of(request);
         let control = self.node.control();
         let mut all = matches.covered(&control, tenant.id);
@@ -373,11 +384,11 @@ impl Subjects {
         shown.collect()
     }
 
-    fn is_administrator(&self, who: &Who) -> bool {
+    fn is_administrator(&self, who: &Requester) -> bool {
         self.node.capability(&who.session).check_tenant(Action::TableManage, who.session.tenant()).is_ok()
     }
 
-    fn tenant(&self, who: &Who) -> ApiResult<Arc<Tenant>> {
+    fn tenant(&self, who: &Requester) -> ApiResult<Arc<Tenant>> {
         self.node.control().tenants.get(&who.session.tenant()).cloned().ok_or(Problem::not_found("tenant"))
     }
 }

@@ -3,10 +3,10 @@
 use super::Subjects;
 use crate::types::{NewSubjectRequest, SubjectAct, SubjectRequest, SubjectRequestList};
 use api::ApiResult;
-use api::extract::{Id, Json, NoQuery, State};
+use api::extract::{IdPath, Json, NoQuery, State};
 use api::openapi::parameters::IdDoc;
 use api::response::{check_reason_size, json};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub fn router() -> OpenApiRouter<Arc<Subjects>> {
 /// List the requests of one's own tenant's data subjects
 #[utoipa::path(get, path = "/v1/subject-requests", tag = "controls",
     responses((status = 200, body = SubjectRequestList)))]
-async fn subject_requests(topic: State<Subjects>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn subject_requests(topic: State<Subjects>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.list(&who).await?)
 }
 
@@ -31,7 +31,7 @@ async fn subject_requests(topic: State<Subjects>, who: Who, _: NoQuery) -> ApiRe
     responses((status = 201, body = SubjectRequest)))]
 async fn open_subject_request(
     topic: State<Subjects>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<NewSubjectRequest>,
 ) -> ApiResult<Response> {
@@ -43,8 +43,8 @@ async fn open_subject_request(
     responses((status = 200, body = SubjectRequest)))]
 async fn act_on_subject_request(
     topic: State<Subjects>,
-    who: Who,
-    id: Id,
+    who: Requester,
+    id: IdPath,
     _: NoQuery,
     request: Json<SubjectAct>,
 ) -> ApiResult<Response> {

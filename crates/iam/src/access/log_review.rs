@@ -8,7 +8,7 @@ use crate::audit::blocking;
 use crate::types::{LogKind as KindView, LogReview, SignLogReview};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use identity::access::LogKind;
 use machine::control::access::ReviewMarks;
@@ -36,13 +36,13 @@ const fn kind_of(kind: KindView) -> LogKind {
 impl Workflow {
     /// Summarises the entries since the last review, until a time or now. A request with the same `until_ms` continues
     /// a summary that is `cut`.
-    pub async fn log_review(&self, who: &Who, kind: KindView, until_ms: Option<u64>) -> ApiResult<LogReview> {
+    pub async fn log_review(&self, who: &Requester, kind: KindView, until_ms: Option<u64>) -> ApiResult<LogReview> {
         Ok(self.marked_review(who, kind, until_ms).await?.0)
     }
 
     async fn marked_review(
         &self,
-        who: &Who,
+        who: &Requester,
         kind: KindView,
         until_ms: Option<u64>,
     ) -> ApiResult<(LogReview, ReviewMarks)> {
@@ -132,7 +132,12 @@ impl Workflow {
     }
 
     /// Signs a review. Anything that is not fine becomes an alert.
-    pub async fn sign_log_review(&self, who: &Who, kind: KindView, request: SignLogReview) -> ApiResult<LogReview> {
+    pub async fn sign_log_review(
+        &self,
+        who: &Requester,
+        kind: KindView,
+        request: SignLogReview,
+    ) -> ApiResult<LogReview> {
         let (review, marks) = self.marked_review(who, kind, Some(request.until_ms)).await?;
         if let Some(percent) = review.read_percent {
             let message = format!("this node has read {percent}% of the period: repeat the request to continue");

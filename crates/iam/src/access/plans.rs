@@ -5,7 +5,7 @@ use crate::types::{ApprovedPlan, NewPlan, PlanStep};
 use api::extract::{Json, NoQuery, Path, State};
 use api::openapi::parameters::ProposalDoc;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
@@ -36,7 +36,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Workflow>> {
 /// once, with the header `Holdfast-Proposal`. Each still needs the permission of its route.
 #[utoipa::path(post, path = "/v1/access/plans", tag = "access", request_body = NewPlan,
     responses((status = 200, body = ApprovedPlan)))]
-async fn propose_plan(topic: State<Workflow>, who: Who, _: NoQuery, plan: Json<NewPlan>) -> ApiResult<Response> {
+async fn propose_plan(topic: State<Workflow>, who: Requester, _: NoQuery, plan: Json<NewPlan>) -> ApiResult<Response> {
     let node = &*topic.node;
     let NewPlan { tenant: name, steps, always } = plan.value;
     node.permit(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
@@ -72,7 +72,7 @@ fn step_text(PlanStep { method, path, body }: PlanStep) -> ApiResult<String> {
 /// Close a plan that you have carried out
 #[utoipa::path(delete, path = "/v1/access/plans/{number}", tag = "access", params(ProposalDoc),
     responses((status = 204, description = "Its proposal is done.")))]
-async fn end_plan(topic: State<Workflow>, who: Who, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
+async fn end_plan(topic: State<Workflow>, who: Requester, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
     topic.node.permit(&who, Action::UserManage, who.session.tenant(), "proposals").await?;
     topic.proposal(&who, id).await?;
     submit(&topic.node, &who, PlanChange::End(id), topic.node.draft(&who, audit::Action::ProposalDone)).await?;
@@ -80,12 +80,12 @@ async fn end_plan(topic: State<Workflow>, who: Who, Path(id): Path<u64>, _: NoQu
 }
 
 /// Lets this request use the approval of a plan.
-pub async fn begin_step(node: &Node, who: &Who, proposal: u64, step: String) -> ApiResult<()> {
+pub async fn begin_step(node: &Node, who: &Requester, proposal: u64, step: String) -> ApiResult<()> {
     node.permit(who, Action::UserManage, who.session.tenant(), "proposals").await?;
     submit(node, who, PlanChange::Begin(proposal, step), node.draft(who, audit::Action::View)).await.map(drop)
 }
 
-async fn submit(node: &Node, who: &Who, change: PlanChange, draft: AuditDraft) -> ApiResult<ControlOutcome> {
+async fn submit(node: &Node, who: &Requester, change: PlanChange, draft: AuditDraft) -> ApiResult<ControlOutcome> {
     let command = ControlCommand::Plan { by: who.session.user(), change, draft };
     match node.propose_control(&command).await.map_err(failed_in_control)? {
         ControlOutcome::Forbidden(reason) => Err(Problem::forbidden(reason)),

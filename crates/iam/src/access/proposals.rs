@@ -5,7 +5,7 @@ use super::Workflow;
 use crate::types::{ProposalDecision, ProposalList, ProposalView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Session;
 use identity::strict::{Proposal, ProposalStage};
 use machine::control::CLOSED_KEPT;
@@ -16,7 +16,7 @@ use replica::audit_log::record::described;
 use std::sync::Arc;
 
 impl Workflow {
-    pub async fn proposals(&self, who: &Who) -> ApiResult<ProposalList> {
+    pub async fn proposals(&self, who: &Requester) -> ApiResult<ProposalList> {
         self.require_person(&who.session)?;
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
@@ -31,13 +31,18 @@ impl Workflow {
         Ok(ProposalList { proposals })
     }
 
-    pub async fn proposal(&self, who: &Who, id: u64) -> ApiResult<ProposalView> {
+    pub async fn proposal(&self, who: &Requester, id: u64) -> ApiResult<ProposalView> {
         let found = self.find_proposal(who, id)?;
         self.node.viewed(who, &format!("proposals/{id}")).await?;
         Ok(found)
     }
 
-    pub async fn decide_proposal(&self, who: &Who, id: u64, decision: ProposalDecision) -> ApiResult<ProposalView> {
+    pub async fn decide_proposal(
+        &self,
+        who: &Requester,
+        id: u64,
+        decision: ProposalDecision,
+    ) -> ApiResult<ProposalView> {
         let found = self.find_proposal(who, id)?;
         let action = if decision.approve { audit::Action::ProposalApprove } else { audit::Action::ProposalRefuse };
         let values = serde_json::json!({"author": found.author, "effects": found.effects, "why": decision.why});
@@ -64,7 +69,7 @@ impl Workflow {
             as u64
     }
 
-    fn find_proposal(&self, who: &Who, id: u64) -> ApiResult<ProposalView> {
+    fn find_proposal(&self, who: &Requester, id: u64) -> ApiResult<ProposalView> {
         self.require_person(&who.session)?;
         let control = self.node.control();
         let found = control.proposals.get(&id).filter(self.visible_to(&control, &who.session));

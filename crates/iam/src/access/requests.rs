@@ -13,8 +13,8 @@ use crate::types::{
 };
 use crate::view::user_view;
 use api::ApiResult;
-use api::problem::{Problem, Unauthenticated};
-use api::types::Who;
+use api::problem::{AuthFailure, Problem};
+use api::types::Requester;
 use identity::access::{
     AccessGrant, AccessRequest, Attestation, AttestationDocument, WorkflowAction, WorkflowError, WorkflowStage,
 };
@@ -32,14 +32,14 @@ const HOW_BYTES_MAX: usize = 256;
 const ATTESTED_MAX: usize = 16;
 
 impl Workflow {
-    pub async fn access_policy(&self, who: &Who) -> ApiResult<ConceptView> {
+    pub async fn access_policy(&self, who: &Requester) -> ApiResult<ConceptView> {
         self.require_person(&who.session)?;
         self.node.viewed(who, "access/concept").await?;
         Ok(self.policy_view(who.session.tenant()))
     }
 
     /// Replaces the access policy, if `version` is still that of the current one.
-    pub async fn set_access_policy(&self, who: &Who, policy: ConceptView) -> ApiResult<ConceptView> {
+    pub async fn set_access_policy(&self, who: &Requester, policy: ConceptView) -> ApiResult<ConceptView> {
         self.node.permit(who, Action::UserManage, who.session.tenant(), "access/concept").await?;
         let outdated =
             || Problem::conflict("the access policy has changed: read it again, and send its current version");
@@ -57,7 +57,7 @@ impl Workflow {
         }
     }
 
-    pub async fn request_access(&self, who: &Who, request: AccessWish) -> ApiResult<AccessView> {
+    pub async fn request_access(&self, who: &Requester, request: AccessWish) -> ApiResult<AccessView> {
         let (act, action) = match (request.emergency, request.draft) {
             (true, true) => return Err(Problem::invalid("draft", "an emergency request cannot be a draft")),
             (true, false) => (WorkflowAction::Take, audit::Action::AccessEmergency),
@@ -76,7 +76,7 @@ impl Workflow {
         self.execute(who, action, AccessOrder { request, by, ..self.new_order(&who.session, act) }).await
     }
 
-    pub async fn accesses(&self, who: &Who, of: AccessOf) -> ApiResult<AccessList> {
+    pub async fn accesses(&self, who: &Requester, of: AccessOf) -> ApiResult<AccessList> {
         self.require_person(&who.session)?;
         let control = self.node.control();
         let now_ms = self.node.world.clock.wall_ms();
@@ -107,7 +107,7 @@ impl Workflow {
     }
 
     /// Returns a request or grant that the session's user holds, decides on, or may audit.
-    pub async fn access(&self, who: &Who, id: u64) -> ApiResult<AccessView> {
+    pub async fn access(&self, who: &Requester, id: u64) -> ApiResult<AccessView> {
         self.require_person(&who.session)?;
         let control = self.node.control();
         let access = control.access.accesses.get(&id).filter(|access| self.may_see(&control, access, &who.session));
@@ -117,7 +117,7 @@ impl Workflow {
     }
 
     /// Amends an access request. All approvals are void.
-    pub async fn edit_access(&self, who: &Who, id: u64, request: AccessWish) -> ApiResult<AccessView> {
+    pub async fn edit_access(&self, who: &Requester, id: u64, request: AccessWish) -> ApiResult<AccessView> {
         if request.emergency {
             return Err(Problem::invalid("emergency", "a request cannot become an emergency: make a new one"));
         }
@@ -126,7 +126,7 @@ impl Workflow {
         self.execute(who, audit::Action::AccessEdit, order).await
     }
 
-    pub async fn act_on_access(&self, who: &Who, id: u64, request: AccessAct) -> ApiResult<AccessView> {
+    pub async fn act_on_access(&self, who: &Requester, id: u64, request: AccessAct) -> ApiResult<AccessView> {
         let (act, action) = match request.act {
             AccessDecision::Approve => (WorkflowAction::Approve, audit::Action::AccessApprove),
             AccessDecision::Grant => (WorkflowAction::Grant, audit::Action::AccessGrant),
@@ -147,7 +147,7 @@ impl Workflow {
     }
 
     /// Lists the people of the tenant with their superiors, attestations and direct roles.
-    pub async fn access_people(&self, who: &Who) -> ApiResult<AccessPeople> {
+    pub async fn access_people(&self, who: &Requester) -> ApiResult<AccessPeople> {
         if !self.may_see_all(&who.session) {
             self.node.permit(who, Action::AuditRead, who.session.tenant(), "access/people").await?;
         }
@@ -166,7 +166,7 @@ impl Workflow {
     /// Changes a person's superior or attestations, or records a review of their direct roles.
     pub async fn change_access_person(
         &self,
-        who: &Who,
+        who: &Requester,
         login: &str,
         changes: AccessPersonChanges,
     ) -> ApiResult<AccessPerson> {
@@ -221,7 +221,7 @@ impl Workflow {
             }
             Ok(_) => Ok(()),
             Err(ScopeError::PasswordChangeNeeded) => Err(Problem::MustChangePassword),
-            Err(_) => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
+            Err(_) => Err(Problem::Unauthenticated(AuthFailure::MfaRequired)),
         }
     }
 
@@ -238,7 +238,7 @@ impl Workflow {
     }
 
     /// Checks a command against the local state, so that a refusal has a precise error, and then proposes it.
-    async fn execute(&self, who: &Who, action: audit::Action, order: AccessOrder) -> ApiResult<AccessView> {
+    async fn execute(&self, who: &Requester, action: audit::Action, order: AccessOrder) -> ApiResult<AccessView> {
         self.require_person(&who.session)?;
         let control = self.node.control();
         let known = order.id.map(|id| control.access.accesses.get(&id));

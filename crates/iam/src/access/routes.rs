@@ -7,11 +7,11 @@ use crate::types::{
     StrictView,
 };
 use api::ApiResult;
-use api::extract::{InTenant, InUser, Json, NoQuery, Path, Query, State};
-use api::openapi::parameters::{AccessDoc, ProposalDoc, TenantDoc, UserDoc};
+use api::extract::{Json, NoQuery, Path, Query, State, TenantPath, UserPath};
+use api::openapi::parameters::{AccessGrantDoc, ProposalDoc, TenantDoc, UserDoc};
 use api::problem::Problem;
 use api::response::{check_reason_size, json};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -61,13 +61,13 @@ pub(crate) struct AccessQuery {
 #[serde(deny_unknown_fields)]
 pub(crate) struct LogQuery {
     /// The end of what is reviewed; two seconds ago by default.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     until_ms: Option<u64>,
 }
 
 /// Get the access policy of one's own tenant
 #[utoipa::path(get, path = "/v1/access/concept", tag = "access", responses((status = 200, body = ConceptView)))]
-async fn access_concept(topic: State<Workflow>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn access_concept(topic: State<Workflow>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.access_policy(&who).await?)
 }
 
@@ -79,7 +79,7 @@ async fn access_concept(topic: State<Workflow>, who: Who, _: NoQuery) -> ApiResu
     responses((status = 200, body = ConceptView)))]
 async fn set_access_concept(
     topic: State<Workflow>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<ConceptView>,
 ) -> ApiResult<Response> {
@@ -89,7 +89,7 @@ async fn set_access_concept(
 /// List accesses, newest first
 #[utoipa::path(get, path = "/v1/access/requests", tag = "access", params(AccessQuery),
     responses((status = 200, body = AccessList)))]
-async fn accesses(topic: State<Workflow>, who: Who, Query(query): Query<AccessQuery>) -> ApiResult<Response> {
+async fn accesses(topic: State<Workflow>, who: Requester, Query(query): Query<AccessQuery>) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.accesses(&who, query.of).await?)
 }
 
@@ -100,7 +100,7 @@ async fn accesses(topic: State<Workflow>, who: Who, Query(query): Query<AccessQu
     responses((status = 201, body = AccessView)))]
 async fn request_access(
     topic: State<Workflow>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<AccessWish>,
 ) -> ApiResult<Response> {
@@ -109,20 +109,20 @@ async fn request_access(
 }
 
 /// Get an access
-#[utoipa::path(get, path = "/v1/access/requests/{number}", tag = "access", params(AccessDoc),
+#[utoipa::path(get, path = "/v1/access/requests/{number}", tag = "access", params(AccessGrantDoc),
     responses((status = 200, body = AccessView)))]
-async fn access(topic: State<Workflow>, who: Who, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
+async fn access(topic: State<Workflow>, who: Requester, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.access(&who, id).await?)
 }
 
 /// Amend an access request
 ///
 /// All approvals are void.
-#[utoipa::path(put, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessWish, params(AccessDoc),
+#[utoipa::path(put, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessWish, params(AccessGrantDoc),
     responses((status = 200, body = AccessView)))]
 async fn edit_access(
     topic: State<Workflow>,
-    who: Who,
+    who: Requester,
     Path(id): Path<u64>,
     _: NoQuery,
     request: Json<AccessWish>,
@@ -135,11 +135,11 @@ async fn edit_access(
 ///
 /// Nobody decides on their own, but everybody can withdraw it or give it back. Sessions of the person end with the
 /// access.
-#[utoipa::path(post, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessAct, params(AccessDoc),
+#[utoipa::path(post, path = "/v1/access/requests/{number}", tag = "access", request_body = AccessAct, params(AccessGrantDoc),
     responses((status = 200, body = AccessView)))]
 async fn act_on_access(
     topic: State<Workflow>,
-    who: Who,
+    who: Requester,
     Path(id): Path<u64>,
     _: NoQuery,
     request: Json<AccessAct>,
@@ -156,7 +156,7 @@ async fn act_on_access(
     responses((status = 200, body = LogReview)))]
 async fn log_review(
     topic: State<Workflow>,
-    who: Who,
+    who: Requester,
     Path(kind): Path<LogKind>,
     Query(query): Query<LogQuery>,
 ) -> ApiResult<Response> {
@@ -168,7 +168,7 @@ async fn log_review(
     responses((status = 200, body = LogReview)))]
 async fn sign_log_review(
     topic: State<Workflow>,
-    who: Who,
+    who: Requester,
     Path(kind): Path<LogKind>,
     _: NoQuery,
     request: Json<SignLogReview>,
@@ -178,7 +178,7 @@ async fn sign_log_review(
 
 /// List people's records in the access workflow
 #[utoipa::path(get, path = "/v1/access/people", tag = "access", responses((status = 200, body = AccessPeople)))]
-async fn access_people(topic: State<Workflow>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn access_people(topic: State<Workflow>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.access_people(&who).await?)
 }
 
@@ -189,8 +189,8 @@ async fn access_people(topic: State<Workflow>, who: Who, _: NoQuery) -> ApiResul
     params(UserDoc), responses((status = 200, body = AccessPerson)))]
 async fn change_access_person(
     topic: State<Workflow>,
-    who: Who,
-    InUser(login): InUser,
+    who: Requester,
+    UserPath(login): UserPath,
     _: NoQuery,
     request: Json<AccessPersonChanges>,
 ) -> ApiResult<Response> {
@@ -204,14 +204,14 @@ async fn change_access_person(
 ///
 /// In strict mode, a request that needs a second person is refused with `approval-required`, and opens a proposal.
 #[utoipa::path(get, path = "/v1/access/proposals", tag = "access", responses((status = 200, body = ProposalList)))]
-async fn proposals(topic: State<Workflow>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn proposals(topic: State<Workflow>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.proposals(&who).await?)
 }
 
 /// Get a proposal
 #[utoipa::path(get, path = "/v1/access/proposals/{number}", tag = "access", params(ProposalDoc),
     responses((status = 200, body = ProposalView)))]
-async fn proposal(topic: State<Workflow>, who: Who, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
+async fn proposal(topic: State<Workflow>, who: Requester, Path(id): Path<u64>, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.proposal(&who, id).await?)
 }
 
@@ -222,7 +222,7 @@ async fn proposal(topic: State<Workflow>, who: Who, Path(id): Path<u64>, _: NoQu
     params(ProposalDoc), responses((status = 200, body = ProposalView)))]
 async fn decide_proposal(
     topic: State<Workflow>,
-    who: Who,
+    who: Requester,
     Path(id): Path<u64>,
     _: NoQuery,
     request: Json<ProposalDecision>,
@@ -236,7 +236,12 @@ async fn decide_proposal(
 /// The tenant `platform` stands for the whole cluster.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/strict", tag = "access", params(TenantDoc),
     responses((status = 200, body = StrictView)))]
-async fn strict_mode(topic: State<Workflow>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
+async fn strict_mode(
+    topic: State<Workflow>,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
+    _: NoQuery,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.strict_mode(&who, &tenant).await?)
 }
 
@@ -245,8 +250,8 @@ async fn strict_mode(topic: State<Workflow>, who: Who, InTenant(tenant): InTenan
     params(TenantDoc), responses((status = 200, body = StrictView)))]
 async fn change_strict_mode(
     topic: State<Workflow>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<StrictChanges>,
 ) -> ApiResult<Response> {

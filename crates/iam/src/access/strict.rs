@@ -4,7 +4,7 @@ use super::Workflow;
 use crate::types::{StrictChanges, StrictRefusal, StrictView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::rights::{AssignedRole, RightsContext, WithheldReason};
 use identity::strict::{DELEGATION_HOURS_MAX, DelegationScope, StrictChange};
 use identity::{Account, Action, Role};
@@ -16,7 +16,7 @@ use replica::auth::authorize::ABSENT;
 use std::sync::Arc;
 
 impl Workflow {
-    pub async fn strict_mode(&self, who: &Who, tenant: &str) -> ApiResult<StrictView> {
+    pub async fn strict_mode(&self, who: &Requester, tenant: &str) -> ApiResult<StrictView> {
         let is_auditor =
             self.node.capability(&who.session).check_tenant(Action::AuditRead, who.session.tenant()).is_ok();
         let is_own = self.node.tenant_name(who.session.tenant()).is_some_and(|own| own == tenant);
@@ -28,7 +28,12 @@ impl Workflow {
         self.strict_view(&tenant)
     }
 
-    pub async fn change_strict_mode(&self, who: &Who, tenant: &str, changes: StrictChanges) -> ApiResult<StrictView> {
+    pub async fn change_strict_mode(
+        &self,
+        who: &Requester,
+        tenant: &str,
+        changes: StrictChanges,
+    ) -> ApiResult<StrictView> {
         let tenant = self.permitted_tenant(who, Action::UserManage, tenant).await?;
         let control = self.node.control();
         let change = parse(changes)?;
@@ -54,7 +59,7 @@ impl Workflow {
         self.strict_view(&tenant)
     }
 
-    async fn permitted_tenant(&self, who: &Who, action: Action, name: &str) -> ApiResult<Arc<Tenant>> {
+    async fn permitted_tenant(&self, who: &Requester, action: Action, name: &str) -> ApiResult<Arc<Tenant>> {
         let found = self.node.control().tenant(name).cloned();
         self.node.permit(who, action, found.as_ref().map_or(ABSENT, |tenant| tenant.id), &resource(name)).await?;
         found.ok_or(Problem::not_found("tenant"))

@@ -4,7 +4,7 @@ use super::Accounts;
 use crate::types::S3Credentials;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use machine::draft::AuditDraft;
 use replica::call::{Call, Calls};
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ impl Accounts {
         calls.on(self, |topic, _, _: Endpoint| async move { Some(topic.s3_url.get().cloned()) });
     }
 
-    async fn s3_endpoints(&self, who: &Who) -> BTreeMap<String, Vec<String>> {
+    async fn s3_endpoints(&self, who: &Requester) -> BTreeMap<String, Vec<String>> {
         let cluster = self.node.cluster();
         let tenant = self.node.control().tenants.get(&who.session.tenant()).cloned();
         let mut asking = Vec::new();
@@ -47,7 +47,7 @@ impl Accounts {
     }
 
     /// Returns the caller's credentials for S3, which are the same each time.
-    pub async fn s3_credentials(&self, who: &Who) -> ApiResult<S3Credentials> {
+    pub async fn s3_credentials(&self, who: &Requester) -> ApiResult<S3Credentials> {
         // Otherwise a ticket or a presigned link would lead to the secret behind it.
         if who.caller.access_key.is_some() {
             let why = "credentials for S3 need a bearer token";

@@ -8,7 +8,7 @@
 use super::Accounts;
 use super::hashing::Slot;
 use api::ApiResult;
-use api::problem::{Problem, Unauthenticated, Violation};
+use api::problem::{AuthFailure, Problem, Violation};
 use identity::lockout::{FailureCount, LockedOutError, LockoutPolicy, LoginFailures, counting_address};
 use identity::password::{self, PasswordHash};
 use identity::totp::{TotpError, TotpSecret, TotpStep};
@@ -155,7 +155,7 @@ impl Accounts {
 
     async fn refuse_locked(&self, attempt: &Attempt, (why, locked): (&str, LockedOutError)) -> Problem {
         match self.record_uncounted(attempt, why).await {
-            Ok(()) => Problem::TooMany { retry_after: Duration::from_millis(locked.retry_after_ms) },
+            Ok(()) => Problem::TooManyRequests { retry_after: Duration::from_millis(locked.retry_after_ms) },
             Err(unrecorded) => unrecorded,
         }
     }
@@ -168,7 +168,7 @@ impl Accounts {
     }
 
     /// Counts a failure for the account and for the address. Each count is committed together with its audit log entry.
-    pub(super) async fn refuse(&self, attempt: &Attempt, why: &str, cause: Unauthenticated) -> Problem {
+    pub(super) async fn refuse(&self, attempt: &Attempt, why: &str, cause: AuthFailure) -> Problem {
         let draft = AuditDraft { refused: Some(why.into()), ..attempt.draft.clone() };
         // Probes fail on purpose, and must not lock their own accounts. No client has their addresses.
         if model::probe::is_probe(attempt.address) {
@@ -281,8 +281,7 @@ impl Accounts {
         // No code was given, or the account has only passkeys, which have their own login.
         let (Some(secret), Some(code)) = (&account.totp, code) else {
             self.record_uncounted(attempt, "second factor missing").await?;
-            let needed =
-                if account.totp.is_some() { Unauthenticated::MfaRequired } else { Unauthenticated::PasskeyRequired };
+            let needed = if account.totp.is_some() { AuthFailure::MfaRequired } else { AuthFailure::PasskeyRequired };
             return Err(Problem::Unauthenticated(needed));
         };
         match self.use_code(account.id, secret, code, &attempt.draft).await {
@@ -315,7 +314,7 @@ impl Accounts {
         let known = self.node.control().profile(account.id);
         let Some(index) = known.recovery_codes.iter().position(|one| one.matches(code)) else {
             let now_ms = self.node.world.clock.wall_ms();
-            return Err(self.refuse(attempt, "recovery code", Unauthenticated::CodeWrong { now_ms }).await);
+            return Err(self.refuse(attempt, "recovery code", AuthFailure::CodeWrong { now_ms }).await);
         };
         let mut profile = Profile { version: known.version + 1, ..Profile::clone(&known) };
         profile.recovery_codes.remove(index);
@@ -330,7 +329,7 @@ impl Accounts {
         let account = stored.ok_or(Problem::not_found("user"))?;
         match self.node.propose_control(&ControlCommand::KeepUser { account, profile, draft }).await {
             Ok(ControlOutcome::User(_)) => Ok(true),
-            Ok(_) => Err(Problem::Unauthenticated(Unauthenticated::CodeUsed)),
+            Ok(_) => Err(Problem::Unauthenticated(AuthFailure::CodeUsed)),
             Err(failure) => Err(failed_in_control(failure)),
         }
     }
@@ -345,9 +344,9 @@ impl Accounts {
         let now_ms = self.node.world.clock.wall_ms();
         let step = secret.check(code, now_ms, last).map_err(|error| {
             Problem::Unauthenticated(match error {
-                TotpError::WrongCode => Unauthenticated::CodeWrong { now_ms },
-                TotpError::Late { seconds } => Unauthenticated::CodeLate { seconds },
-                TotpError::Replayed => Unauthenticated::CodeUsed,
+                TotpError::WrongCode => AuthFailure::CodeWrong { now_ms },
+                TotpError::Late { seconds } => AuthFailure::CodeLate { seconds },
+                TotpError::Replayed => AuthFailure::CodeUsed,
             })
         })?;
         // If two logins use the same code at once, the precondition accepts only the first.
@@ -355,7 +354,7 @@ impl Accounts {
         let set = vec![(STEP, MergeRule::Max, Value::Int(step.get().cast_signed()))];
         let draft = AuditDraft { action: audit::Action::LoginCode, ..draft.clone() };
         match self.node.keep(platform::FACTORS, key, condition, set, Vec::new(), draft).await {
-            Err(Problem::Conflict { .. }) => Err(Problem::Unauthenticated(Unauthenticated::CodeUsed)),
+            Err(Problem::Conflict { .. }) => Err(Problem::Unauthenticated(AuthFailure::CodeUsed)),
             done => done,
         }
     }

@@ -41,7 +41,7 @@ impl Hashing {
 
     /// Waits for a slot, or refuses if too many requests wait.
     pub(super) async fn slot(&self) -> ApiResult<Slot> {
-        let full = |_| Problem::TooMany { retry_after: RETRY_AFTER };
+        let full = |_| Problem::TooManyRequests { retry_after: RETRY_AFTER };
         let admission = Arc::clone(&self.admissions).try_acquire_owned().map_err(full)?;
         let slot = Arc::clone(&self.slots).acquire_owned().await;
         let slot = slot.map_err(|error| internal("semaphore closed", &error))?;
@@ -100,7 +100,7 @@ mod tests {
         while hashing.admissions.available_permits() > 0 || now.load(Ordering::SeqCst) < slots {
             tokio::task::yield_now().await;
         }
-        assert!(matches!(hashing.slot().await, Err(Problem::TooMany { .. })));
+        assert!(matches!(hashing.slot().await, Err(Problem::TooManyRequests { .. })));
         drop(release);
         while let Some(done) = tasks.join_next().await {
             assert_eq!(done.unwrap(), Ok(()));

@@ -5,7 +5,7 @@ use super::credentials::LoginProofError;
 use super::provider::{MatchBy, Provider};
 use crate::types::{LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use api::types::Caller;
 use identity::Account;
 use identity::challenge::ChallengePurpose;
@@ -138,5 +138,5 @@ impl Accounts {
 fn provider_failed(provider: &Provider, error: &anyhow::Error) -> Problem {
     tracing::warn!(issuer = provider.config.issuer, error = format!("{error:#}"), "an identity provider failed");
     let detail = "the identity provider is unreachable or rejects this cluster: see the node's log";
-    Problem::unavailable(Unavailable::Provider, detail, RETRY_AFTER)
+    Problem::unavailable(UnavailableReason::Provider, detail, RETRY_AFTER)
 }

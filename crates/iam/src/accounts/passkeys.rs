@@ -8,7 +8,7 @@ use super::service_accounts::next_profile;
 use crate::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions, PasskeyView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Caller, Who};
+use api::types::{Caller, Requester};
 use identity::challenge::{ChallengeContext, ChallengePurpose};
 use identity::passkey::{PASSKEYS_MAX, Passkey, VerifiedPasskey};
 use identity::{Account, RecoveryCode};
@@ -62,7 +62,7 @@ impl Accounts {
         }
     }
 
-    pub async fn passkey_options(&self, who: &Who) -> ApiResult<PasskeyOptions> {
+    pub async fn passkey_options(&self, who: &Requester) -> ApiResult<PasskeyOptions> {
         self.may_change_factors(who).await?;
         let challenge = self.challenge(&who.caller, ChallengePurpose::Enrolment(who.session.id()))?;
         let party = &self.logins()?.party;
@@ -72,7 +72,7 @@ impl Accounts {
         Ok(PasskeyOptions { public_key })
     }
 
-    pub async fn add_passkey(&self, who: &Who, request: NewPasskey) -> ApiResult<EnrolledPasskey> {
+    pub async fn add_passkey(&self, who: &Requester, request: NewPasskey) -> ApiResult<EnrolledPasskey> {
         self.may_change_factors(who).await?;
         let NewPasskey { name, credential } = request;
         if !(1..=NAME_CHARACTERS_MAX).contains(&name.chars().count()) || name.contains(char::is_control) {
@@ -107,7 +107,7 @@ impl Accounts {
         Ok(EnrolledPasskey { passkey: shown, recovery_codes })
     }
 
-    pub async fn passkeys(&self, who: &Who) -> ApiResult<PasskeyList> {
+    pub async fn passkeys(&self, who: &Requester) -> ApiResult<PasskeyList> {
         self.node.viewed(who, &format!("users/{}/passkeys", who.session.account().login)).await?;
         Ok(PasskeyList {
             passkeys: self.node.control().profile(who.session.user()).passkeys.iter().map(view).collect(),
@@ -115,7 +115,7 @@ impl Accounts {
     }
 
     /// Removes a passkey. Earlier sessions become void.
-    pub async fn remove_passkey(&self, who: &Who, id: &str) -> ApiResult<()> {
+    pub async fn remove_passkey(&self, who: &Requester, id: &str) -> ApiResult<()> {
         self.may_change_factors(who).await?;
         let mut profile = next_profile(&self.node.control(), who.session.user());
         let index = profile.passkeys.iter().position(|known| known.id() == id);
@@ -144,7 +144,7 @@ impl Accounts {
     }
 
     /// Checks that a session is a person's, and started recently with all factors of the account.
-    pub(super) async fn may_change_factors(&self, who: &Who) -> ApiResult<()> {
+    pub(super) async fn may_change_factors(&self, who: &Requester) -> ApiResult<()> {
         let control = self.node.control();
         let account: &Account = who.session.account();
         let why = if account.must_change {
@@ -195,7 +195,7 @@ impl Accounts {
         }
     }
 
-    fn passkey_draft(&self, who: &Who, id: &str, change: &str) -> AuditDraft {
+    fn passkey_draft(&self, who: &Requester, id: &str, change: &str) -> AuditDraft {
         AuditDraft {
             resource: Some(format!("users/{}/passkeys/{id}", who.session.account().login)),
             fields: vec![change.to_owned()],

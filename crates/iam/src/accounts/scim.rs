@@ -10,7 +10,7 @@ use crate::audit::deactivation;
 use crate::types::{ScimChange, ScimUser};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::password::PasswordHash;
 use identity::scim::DirectoryUser;
 use identity::{Account, Action, Profile};
@@ -46,14 +46,14 @@ impl Reach {
 
 impl Accounts {
     /// Lists the accounts, oldest first.
-    pub async fn scim_users(&self, who: &Who) -> ApiResult<Vec<ScimUser>> {
+    pub async fn scim_users(&self, who: &Requester) -> ApiResult<Vec<ScimUser>> {
         let (control, reach) = self.require_provisioner(who).await?;
         self.node.viewed(who, "users").await?;
         let linked = control.linked(who.session.tenant());
         linked.map(|(account, _)| reach.view(account, &control.profile(account.id))).collect()
     }
 
-    pub async fn scim_user(&self, who: &Who, login: &str) -> ApiResult<ScimUser> {
+    pub async fn scim_user(&self, who: &Requester, login: &str) -> ApiResult<ScimUser> {
         let (control, reach) = self.require_provisioner(who).await?;
         let account = self.find_or_deny(who, &control, login).await?;
         self.node.viewed(who, &format!("users/{login}")).await?;
@@ -61,7 +61,7 @@ impl Accounts {
     }
 
     /// Creates an account without roles and without a password.
-    pub async fn scim_create(&self, who: &Who, user: DirectoryUser) -> ApiResult<ScimUser> {
+    pub async fn scim_create(&self, who: &Requester, user: DirectoryUser) -> ApiResult<ScimUser> {
         let (control, reach) = self.require_provisioner(who).await?;
         if reach == Reach::Leavers {
             return Err(self.beyond_reach(who, "users".into()).await);
@@ -90,7 +90,7 @@ impl Accounts {
     }
 
     /// Changes an account. A deactivation takes effect even if a new name or id in the same request is refused.
-    pub async fn scim_change(&self, who: &Who, login: &str, change: ScimChange) -> ApiResult<ScimUser> {
+    pub async fn scim_change(&self, who: &Requester, login: &str, change: ScimChange) -> ApiResult<ScimUser> {
         let (mut control, reach) = self.require_provisioner(who).await?;
         let mut known = self.find_or_deny(who, &control, login).await?;
         let before = view(&known, &control.profile(known.id))?.user;
@@ -141,7 +141,7 @@ impl Accounts {
 
     /// Closes an account permanently. With [`DirectoryRights::DisableOnly`] it disables the account and fails, so that
     /// the directory retries.
-    pub async fn scim_delete(&self, who: &Who, login: &str) -> ApiResult<()> {
+    pub async fn scim_delete(&self, who: &Requester, login: &str) -> ApiResult<()> {
         let (control, reach) = self.require_provisioner(who).await?;
         let known = self.find_or_deny(who, &control, login).await?;
         if reach == Reach::Leavers {
@@ -155,7 +155,7 @@ impl Accounts {
     }
 
     /// Disables an active account, and changes nothing else.
-    async fn disable_leaver(&self, who: &Who, control: &Control, known: &Account) -> ApiResult<()> {
+    async fn disable_leaver(&self, who: &Requester, control: &Control, known: &Account) -> ApiResult<()> {
         let scim = Some(view(known, &control.profile(known.id))?.user.attributes().to_string());
         let account = Account { disabled: true, epoch: known.epoch + 1, ..known.clone() };
         let mut profile = Profile { scim_attributes: scim, ..next_profile(control, known.id) };
@@ -164,7 +164,7 @@ impl Accounts {
     }
 
     /// Checks that a session is that of a directory, and returns the state that it works on.
-    async fn require_provisioner(&self, who: &Who) -> ApiResult<(Arc<Control>, Reach)> {
+    async fn require_provisioner(&self, who: &Requester) -> ApiResult<(Arc<Control>, Reach)> {
         let control = self.node.control();
         let session = &who.session;
         // The roles may have changed since an exposed secret was let in.
@@ -176,12 +176,12 @@ impl Accounts {
         Ok((control, Reach::All))
     }
 
-    async fn beyond_reach(&self, who: &Who, resource: String) -> Problem {
+    async fn beyond_reach(&self, who: &Requester, resource: String) -> Problem {
         let why = "strict mode lets this directory only disable accounts: `holdfast strict show` names the reason";
         self.node.deny(who, resource, why, Problem::forbidden(why)).await
     }
 
-    async fn find_or_deny(&self, who: &Who, control: &Control, login: &str) -> ApiResult<Arc<Account>> {
+    async fn find_or_deny(&self, who: &Requester, control: &Control, login: &str) -> ApiResult<Arc<Account>> {
         if let Some(account) = find(control, who.session.tenant(), login) {
             return Ok(Arc::clone(account));
         }
@@ -191,7 +191,7 @@ impl Accounts {
 
     async fn provision(
         &self,
-        who: &Who,
+        who: &Requester,
         action: audit::Action,
         (account, profile): (Account, Profile),
         values: &Value,
@@ -208,7 +208,7 @@ impl Accounts {
             ControlOutcome::User(_) => Ok(()),
             ControlOutcome::Invalid(reason) => Err(Problem::conflict(reason)),
             // Another change came first. A directory would take a conflict for final, and the leaver would stay.
-            _ => Err(Problem::TooMany { retry_after: RETRY_AFTER }),
+            _ => Err(Problem::TooManyRequests { retry_after: RETRY_AFTER }),
         }
     }
 }

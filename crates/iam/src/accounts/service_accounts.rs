@@ -9,9 +9,9 @@ use super::open_sessions::is_logged_out;
 use crate::types::{Grant as GrantView, NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView, UserView};
 use crate::view::{check_separation, parse_grants, user_view};
 use api::ApiResult;
-use api::headers::Conditions;
+use api::headers::ConditionalHeaders;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::password::PasswordHash;
 use identity::service_account::{self, LIFETIME_MS_MAX, NETWORKS_MAX, Network, ServiceAccount};
 use identity::{Account, Action, Grant, Login, Profile, Role, Session};
@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 impl Accounts {
     /// Creates a service account with its first secret.
-    pub async fn create_service_account(&self, who: &Who, request: NewProgram) -> ApiResult<NewSecret> {
+    pub async fn create_service_account(&self, who: &Requester, request: NewProgram) -> ApiResult<NewSecret> {
         let control = self.node.control();
         let tenant = match &request.tenant {
             None => Some(TenantId::PLATFORM),
@@ -70,7 +70,7 @@ impl Accounts {
     }
 
     /// Lists the service accounts that the session owns, or may manage or audit.
-    pub async fn service_accounts(&self, who: &Who) -> ApiResult<ProgramList> {
+    pub async fn service_accounts(&self, who: &Requester) -> ApiResult<ProgramList> {
         let control = self.node.control();
         let capability = self.node.capability(&who.session);
         let is_visible = |account: &&Arc<Account>| {
@@ -92,10 +92,10 @@ impl Accounts {
 
     pub async fn change_service_account(
         &self,
-        who: &Who,
+        who: &Requester,
         name: &str,
         changes: ProgramChanges,
-        conditions: &Conditions,
+        conditions: &ConditionalHeaders,
     ) -> ApiResult<ProgramView> {
         self.node.catch_up_for(conditions).await?;
         let control = self.node.control();
@@ -157,7 +157,7 @@ impl Accounts {
 
     /// Gives a service account its next secret. Service accounts may do so for themselves, and owners for theirs. With
     /// `revoke_previous`, the previous secret ends at once.
-    pub async fn rotate_secret(&self, who: &Who, name: &str, revokes: bool) -> ApiResult<NewSecret> {
+    pub async fn rotate_secret(&self, who: &Requester, name: &str, revokes: bool) -> ApiResult<NewSecret> {
         let control = self.node.control();
         let found = control.user(name).filter(|account| owner_of(&control, account).is_some());
         let resource = format!("programs/{name}");

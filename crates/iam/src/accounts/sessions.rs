@@ -8,8 +8,8 @@ use super::{Accounts, open_sessions};
 use crate::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes};
 use crate::view::{held_roles, user_view};
 use api::ApiResult;
-use api::problem::{Problem, Unauthenticated};
-use api::types::{Caller, Who};
+use api::problem::{AuthFailure, Problem};
+use api::types::{Caller, Requester};
 use identity::password::is_similar;
 use identity::totp::TotpSecret;
 use identity::{Account, Profile, RecoveryCode, Session};
@@ -50,14 +50,14 @@ impl Accounts {
         let is_disabled = account.as_ref().is_some_and(|account| account.disabled);
         let Some(account) = account.filter(|_| is_right && !is_disabled) else {
             let why = if is_disabled { "account disabled" } else { "credentials" };
-            return Err(self.refuse(&attempt, why, Unauthenticated::CredentialsRefused).await);
+            return Err(self.refuse(&attempt, why, AuthFailure::CredentialsRefused).await);
         };
         let second_factor = self.second_factor(&attempt, &account, request.totp.as_deref()).await?;
         self.begin_session(caller, &account, second_factor, draft).await
     }
 
     /// Ends the session: on this node immediately, elsewhere after replication.
-    pub async fn logout(&self, who: &Who) -> ApiResult<()> {
+    pub async fn logout(&self, who: &Requester) -> ApiResult<()> {
         // Another region may be extending a service account's secret concurrently, so the revocation must outlast that.
         let is_secret = self.node.control().profile(who.session.user()).service_account.is_some();
         let until_ms =
@@ -70,14 +70,14 @@ impl Accounts {
     }
 
     /// Changes the password of the session's own user. Earlier sessions become void.
-    pub async fn change_password(&self, who: &Who, request: ChangePassword) -> ApiResult<PasswordChanged> {
+    pub async fn change_password(&self, who: &Requester, request: ChangePassword) -> ApiResult<PasswordChanged> {
         let account = Arc::clone(who.session.account());
         let login = account.login.as_str();
         let draft = self.node.draft(who, audit::Action::PasswordChange);
         // Count failures here too, so that a stolen token cannot be used to guess the password.
         let attempt = self.attempt(login, Some(Arc::clone(&account)), who.caller.address, draft.clone())?;
         if !self.is_password(&attempt, request.current.clone()).await? {
-            return Err(self.refuse(&attempt, "credentials", Unauthenticated::CredentialsRefused).await);
+            return Err(self.refuse(&attempt, "credentials", AuthFailure::CredentialsRefused).await);
         }
         // Check the new password before the one-time code, which can be used only once.
         let earlier = self.node.control().profile(account.id).password_history.clone();
@@ -99,7 +99,7 @@ impl Accounts {
 
     /// Replaces the session that has just changed its user's password. The new one has the same times, so that it
     /// prolongs no proof of a second factor. Returns `None` if the user has to log in instead.
-    pub async fn session_after_password_change(&self, who: &Who) -> Option<LoggedIn> {
+    pub async fn session_after_password_change(&self, who: &Requester) -> Option<LoggedIn> {
         let old = &who.session;
         let account = self.node.control().effective_account(old.user(), self.node.world.clock.wall_ms());
         // Any further change of the account has ended the new session too.
@@ -111,7 +111,7 @@ impl Accounts {
     }
 
     /// Enrols a second factor for the session's own user, or replaces it. Earlier sessions become void.
-    pub async fn change_second_factor(&self, who: &Who, request: ChangeSecondFactor) -> ApiResult<RecoveryCodes> {
+    pub async fn change_second_factor(&self, who: &Requester, request: ChangeSecondFactor) -> ApiResult<RecoveryCodes> {
         let account = Arc::clone(who.session.account());
         let draft = self.node.draft(who, audit::Action::FactorChange);
         let attempt =
@@ -121,7 +121,7 @@ impl Accounts {
             self.may_change_factors(who).await?;
             self.check_lockout(&attempt).await?;
         } else if !self.is_password(&attempt, request.current).await? {
-            return Err(self.refuse(&attempt, "credentials", Unauthenticated::CredentialsRefused).await);
+            return Err(self.refuse(&attempt, "credentials", AuthFailure::CredentialsRefused).await);
         }
         let secret = TotpSecret::from_base32(&request.secret);
         let secret = secret.ok_or_else(|| Problem::invalid("secret", "20 random bytes in base32"))?;
@@ -136,7 +136,7 @@ impl Accounts {
         Ok(RecoveryCodes { recovery_codes })
     }
 
-    pub async fn me(&self, who: &Who) -> ApiResult<Me> {
+    pub async fn me(&self, who: &Requester) -> ApiResult<Me> {
         let control = self.node.control();
         let login = who.session.account().login.as_str();
         let requests = control.register(who.session.tenant()).open_entries("request");
@@ -160,7 +160,7 @@ impl Accounts {
         AuditDraft {
             user: account.map(|account| account.login.as_str().to_owned()),
             address: Some(caller.address.to_canonical().to_string()),
-            request_id: Some(format!("{:032x}", caller.request)),
+            request_id: Some(format!("{:032x}", caller.request_id)),
             tenant: account.and_then(|account| self.node.tenant_name(account.tenant)),
             fields: vec![method.to_owned()],
             node: self.node.local.id,
@@ -186,7 +186,7 @@ impl Accounts {
             .record_refusal(TenantId::PLATFORM, caller.address, account.map(|account| account.id), draft)
             .await
         {
-            Ok(()) => Problem::Unauthenticated(Unauthenticated::ProofRefused(why)),
+            Ok(()) => Problem::Unauthenticated(AuthFailure::ProofRefused(why)),
             Err(unrecorded) => unrecorded,
         }
     }

@@ -10,9 +10,9 @@ use crate::defects;
 use crate::types::{CreatedUser, NewUser, UserChanges, UserList};
 use crate::view::{check_separation, etag, parse_grants, user_view};
 use api::ApiResult;
-use api::headers::Conditions;
+use api::headers::ConditionalHeaders;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::account::PERSON_BYTES_MAX;
 use identity::password::{self, PasswordHash};
 use identity::profile::{NAME_BYTES_MAX, is_email, is_valid_name};
@@ -34,10 +34,10 @@ impl Accounts {
     /// Changes an account, and ends all its sessions by raising its epoch. `changes.left` closes it permanently.
     pub async fn change_user(
         &self,
-        who: &Who,
+        who: &Requester,
         login: &str,
         changes: UserChanges,
-        conditions: &Conditions,
+        conditions: &ConditionalHeaders,
     ) -> ApiResult<CreatedUser> {
         self.node.catch_up_for(conditions).await?;
         let control = self.node.control();
@@ -156,7 +156,7 @@ impl Accounts {
 
     /// Creates a user. For roles that need a second factor, the response contains the TOTP enrolment; it is never shown
     /// again.
-    pub async fn create_user(&self, who: &Who, request: NewUser) -> ApiResult<CreatedUser> {
+    pub async fn create_user(&self, who: &Requester, request: NewUser) -> ApiResult<CreatedUser> {
         let tenant = match &request.tenant {
             None => Some(TenantId::PLATFORM),
             Some(name) => self.node.control().tenant(name).map(|tenant| tenant.id),
@@ -198,7 +198,7 @@ impl Accounts {
     }
 
     /// Lists the users that the session may see, by login.
-    pub async fn users(&self, who: &Who) -> ApiResult<UserList> {
+    pub async fn users(&self, who: &Requester) -> ApiResult<UserList> {
         let capability = self.node.capability(&who.session);
         let control = self.node.control();
         let is_visible = |account: &&Arc<Account>| {

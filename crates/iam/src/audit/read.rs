@@ -4,9 +4,9 @@ use super::reader::{LogReader, log_name};
 use super::{Auditor, blocking};
 use crate::types::{AuditFilter, AuditList, AuditLogView, AuditLogs, AuditProof, LogFile};
 use api::ApiResult;
-use api::list::{unknown, unknown_tenant};
+use api::list::{unknown_name_note, unknown_tenant_note};
 use api::problem::Problem;
-use api::types::{AuditEntry, Who};
+use api::types::{AuditEntry, Requester};
 use audit::{AuditEvent, Hash, tile};
 use bytes::Bytes;
 use futures::future::join_all;
@@ -41,7 +41,7 @@ const LIMITED: &str = "this session sees only the entries of the tables to which
 
 impl Auditor {
     /// Lists entries of the audit log, newest first. `filter.page.after` is the `next` of the previous page.
-    pub async fn audit_entries(&self, who: &Who, filter: &AuditFilter) -> ApiResult<AuditList> {
+    pub async fn audit_entries(&self, who: &Requester, filter: &AuditFilter) -> ApiResult<AuditList> {
         let gate = Gate::open(&self.node, who);
         let own = self.may_audit(who, "audit").await?;
         let note = self.unknown_name(who, filter, own.as_deref());
@@ -77,7 +77,7 @@ impl Auditor {
     }
 
     /// Returns a note if a filter names a tenant, a table or an account that the session knows not to exist.
-    fn unknown_name(&self, who: &Who, filter: &AuditFilter, own: Option<&str>) -> Option<String> {
+    fn unknown_name(&self, who: &Requester, filter: &AuditFilter, own: Option<&str>) -> Option<String> {
         let control = self.node.control();
         let selected = own.or(filter.tenant.as_deref());
         let tenants =
@@ -89,13 +89,13 @@ impl Auditor {
             control.user(login).is_some_and(|account| own.is_none() || account.tenant == who.session.tenant())
         };
         let table = filter.table.as_deref().filter(|_| reads_all_tables(&self.node, &who.session));
-        unknown_tenant(filter.tenant.as_deref(), own, |name| control.tenant_ids.contains_key(name))
-            .or_else(|| unknown("table or bucket", table, has_table))
-            .or_else(|| unknown("login", filter.actor.as_deref(), has_login))
+        unknown_tenant_note(filter.tenant.as_deref(), own, |name| control.tenant_ids.contains_key(name))
+            .or_else(|| unknown_name_note("table or bucket", table, has_table))
+            .or_else(|| unknown_name_note("login", filter.actor.as_deref(), has_login))
     }
 
     /// Returns a reason for which a list can be empty although something has happened.
-    fn caveat(&self, who: &Who, filter: &AuditFilter) -> Option<&'static str> {
+    fn caveat(&self, who: &Requester, filter: &AuditFilter) -> Option<&'static str> {
         if !reads_all_tables(&self.node, &who.session) {
             return Some(LIMITED);
         }
@@ -105,7 +105,7 @@ impl Auditor {
     }
 
     /// Lists the audit logs of this region with their sizes and root hashes.
-    pub async fn audit_logs(&self, who: &Who) -> ApiResult<AuditLogs> {
+    pub async fn audit_logs(&self, who: &Requester) -> ApiResult<AuditLogs> {
         self.may_audit_platform(who, "audit/logs").await?;
         let readers = self.audit_readers(None).await?;
         let view = |reader: LogReader| {
@@ -123,7 +123,7 @@ impl Auditor {
     }
 
     /// Returns a file of a log: its checkpoint, a hash tile or an entry tile (C2SP tlog-tiles).
-    pub async fn audit_log_file(&self, who: &Who, log: &str, file: LogFile) -> ApiResult<Bytes> {
+    pub async fn audit_log_file(&self, who: &Requester, log: &str, file: LogFile) -> ApiResult<Bytes> {
         self.may_audit_platform(who, "audit/files").await?;
         let reader = self.audit_readers(Some(log)).await?.pop().ok_or(Problem::not_found("log"))?;
         match file {
@@ -157,7 +157,7 @@ impl Auditor {
     }
 
     /// Proves that an entry which the session may see is in its log.
-    pub async fn audit_proof(&self, who: &Who, log: &str, index: u64) -> ApiResult<AuditProof> {
+    pub async fn audit_proof(&self, who: &Requester, log: &str, index: u64) -> ApiResult<AuditProof> {
         let gate = Gate::open(&self.node, who);
         let what = format!("audit/logs/{log}/proofs/{index}");
         self.may_audit(who, &what).await?;
@@ -195,7 +195,7 @@ impl Auditor {
         join_all(opening).await.into_iter().collect()
     }
 
-    async fn entry_rights(&self, who: &Who) -> ApiResult<EntryRights> {
+    async fn entry_rights(&self, who: &Requester) -> ApiResult<EntryRights> {
         let mut rights = EntryRights::of(&self.node, &who.session);
         if rights.limits_fields() {
             let control = LogReader::control(&self.node);
@@ -213,7 +213,7 @@ impl Auditor {
     }
 
     /// Checks and audits access to entries. Returns the only tenant whose entries the session may see, if it has one.
-    async fn may_audit(&self, who: &Who, what: &str) -> ApiResult<Option<String>> {
+    async fn may_audit(&self, who: &Requester, what: &str) -> ApiResult<Option<String>> {
         self.node.permit(who, Action::AuditRead, who.session.tenant(), what).await?;
         self.node.viewed(who, what).await?;
         // A tenant's auditor sees the entries of its own tenant; the platform's auditor sees all.
@@ -223,7 +223,7 @@ impl Auditor {
 
     /// Checks and audits access to whole logs. Entries concern all tenants, so that only the platform's own auditors
     /// have access.
-    pub(super) async fn may_audit_platform(&self, who: &Who, what: &str) -> ApiResult<()> {
+    pub(super) async fn may_audit_platform(&self, who: &Requester, what: &str) -> ApiResult<()> {
         if who.session.tenant() != TenantId::PLATFORM {
             self.node.permit(who, Action::AuditRead, who.session.tenant(), what).await?;
             let detail = "a log has the entries of all tenants, so only the platform's auditors can read and verify it \
@@ -236,7 +236,7 @@ impl Auditor {
     }
 
     /// Refuses an auditor who is limited to tables, for a response that covers all tables.
-    pub(crate) async fn refuse_limited(&self, who: &Who, what: &str) -> ApiResult<()> {
+    pub(crate) async fn refuse_limited(&self, who: &Requester, what: &str) -> ApiResult<()> {
         if reads_all_tables(&self.node, &who.session) {
             return Ok(());
         }
@@ -452,7 +452,7 @@ fn lists(detail: &serde_json::Value, key: &str) -> bool {
 mod tests {
     use super::*;
     use crate::audit::reader::{Source, at_once};
-    use api::types::Page;
+    use api::types::PageBounds;
     use audit::{Action, Outcome};
     use machine::keys;
     use storage::{Batch, Engine as _, MemoryEngine};
@@ -476,7 +476,7 @@ mod tests {
 
     /// Returns the entries of all pages.
     fn pages(logs: &[LogReader], limit: usize) -> Vec<Vec<AuditEntry>> {
-        let mut filter = AuditFilter { page: Page { after: None, limit }, ..AuditFilter::default() };
+        let mut filter = AuditFilter { page: PageBounds { after: None, limit }, ..AuditFilter::default() };
         let mut pages = Vec::new();
         loop {
             let AuditList { entries, next, .. } =

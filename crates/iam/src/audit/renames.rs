@@ -3,7 +3,7 @@
 
 use super::reader::{LogReader, at_once};
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use audit::{AuditEvent, Detail, Outcome};
 use memchr::memmem::Finder;
 use replica::problems::{RETRY_AFTER, internal};
@@ -30,7 +30,7 @@ impl Renames {
         self.read(log).map_err(|error| internal("the audit log cannot be read", &error))?;
         if self.next < log.size {
             let detail = "this node is still reading the history of field names, which a limit on fields needs: retry";
-            return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
+            return Err(Problem::unavailable(UnavailableReason::Starting, detail, RETRY_AFTER));
         }
         Ok(self.former.clone())
     }

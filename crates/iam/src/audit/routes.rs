@@ -4,12 +4,14 @@ use super::Auditor;
 use crate::types::{AuditFilter, AuditList, AuditLogs, AuditProof, AuditVerification, LogFile};
 use api::ApiResult;
 use api::extract::{NoQuery, Path, Query, State};
-use api::list::{check_name, named, page, period, reversed, seal_next};
+use api::list::{
+    check_name, check_name_length, check_period_units, parse_page, reversed_period_note, seal_next_position,
+};
 use api::openapi::parameters::{LogDoc, Octets, TileDoc};
-use api::page::Seal;
+use api::page::PageSealer;
 use api::problem::Problem;
 use api::response::{json, raw};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use model::limit::{KEY_BYTES_MAX, NAME_BYTES_MAX};
@@ -60,10 +62,10 @@ pub(crate) struct EntryQuery {
     #[param(max_length = 512)]
     log: Option<String>,
     /// Return only entries at or after this time, in Unix milliseconds or RFC 3339.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     from_ms: Option<u64>,
     /// Return only entries before this time.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     to_ms: Option<u64>,
     /// The highest number of entries to return: 1 to 500, default 100.
     #[serde(default, deserialize_with = "api::number::optional_integer")]
@@ -77,7 +79,7 @@ pub(crate) struct EntryQuery {
 /// List entries of the audit log, newest first
 #[utoipa::path(get, path = "/v1/audit/entries", tag = "audit", params(EntryQuery),
     responses((status = 200, body = AuditList)))]
-async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery>) -> ApiResult<Response> {
+async fn entries(topic: State<Auditor>, who: Requester, Query(query): Query<EntryQuery>) -> ApiResult<Response> {
     let from = query.from_ms.map(|ms| ms.to_string());
     let to = query.to_ms.map(|ms| ms.to_string());
     let parameters = [&query.tenant, &query.actor, &query.action, &query.table, &query.key, &query.log, &from, &to];
@@ -89,13 +91,13 @@ async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery
     if parameters.iter().flatten().any(|value| value.len() > NAME_BYTES_MAX.max(KEY_BYTES_MAX)) {
         return Err(Problem::invalid("query", format!("a parameter has more than {KEY_BYTES_MAX} bytes")));
     }
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "audit", &parameters);
-    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "audit", &parameters);
+    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let (tenant, table) = tenant_and_table(query.tenant, query.table)?;
     query.action.as_deref().map_or(Ok(()), check_action)?;
-    named("actor", query.actor.as_deref())?;
-    named("key", query.key.as_deref())?;
-    period(query.from_ms, query.to_ms)?;
+    check_name_length("actor", query.actor.as_deref())?;
+    check_name_length("key", query.key.as_deref())?;
+    check_period_units(query.from_ms, query.to_ms)?;
     let filter = AuditFilter {
         tenant,
         actor: query.actor,
@@ -110,8 +112,8 @@ async fn entries(topic: State<Auditor>, who: Who, Query(query): Query<EntryQuery
         page,
     };
     let mut list = topic.audit_entries(&who, &filter).await?;
-    list.note = list.note.or_else(|| reversed(filter.from_ms, filter.to_ms));
-    seal_next(&seal, &mut list.next);
+    list.note = list.note.or_else(|| reversed_period_note(filter.from_ms, filter.to_ms));
+    seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
@@ -147,7 +149,7 @@ fn check_action(name: &str) -> ApiResult<()> {
 
 /// List the audit logs of this region
 #[utoipa::path(get, path = "/v1/audit/logs", tag = "audit", responses((status = 200, body = AuditLogs)))]
-async fn logs(topic: State<Auditor>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn logs(topic: State<Auditor>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.audit_logs(&who).await?)
 }
 
@@ -156,7 +158,7 @@ async fn logs(topic: State<Auditor>, who: Who, _: NoQuery) -> ApiResult<Response
 /// The response is a signed note (C2SP tlog-checkpoint).
 #[utoipa::path(get, path = "/v1/audit/logs/{log}/checkpoint", tag = "audit", params(LogDoc),
     responses((status = 200, body = String, content_type = "text/plain")))]
-async fn checkpoint(topic: State<Auditor>, who: Who, Path(log): Path<String>, _: NoQuery) -> ApiResult<Response> {
+async fn checkpoint(topic: State<Auditor>, who: Requester, Path(log): Path<String>, _: NoQuery) -> ApiResult<Response> {
     file(&topic, &who, &log, LogFile::Checkpoint, "text/plain; charset=utf-8").await
 }
 
@@ -168,7 +170,7 @@ async fn checkpoint(topic: State<Auditor>, who: Who, Path(log): Path<String>, _:
     responses((status = 200, body = inline(Octets), content_type = "application/octet-stream")))]
 async fn tile(
     topic: State<Auditor>,
-    who: Who,
+    who: Requester,
     Path((log, path)): Path<(String, String)>,
     _: NoQuery,
 ) -> ApiResult<Response> {
@@ -176,7 +178,7 @@ async fn tile(
     file(&topic, &who, &log, LogFile::Tile(tile), "application/octet-stream").await
 }
 
-async fn file(topic: &Auditor, who: &Who, log: &str, file: LogFile, kind: &'static str) -> ApiResult<Response> {
+async fn file(topic: &Auditor, who: &Requester, log: &str, file: LogFile, kind: &'static str) -> ApiResult<Response> {
     model::schema::check_name(log).map_err(|_| Problem::not_found("log"))?;
     let bytes = topic.audit_log_file(who, log, file).await?;
     Ok(raw(StatusCode::OK, kind, bytes))
@@ -190,7 +192,7 @@ async fn file(topic: &Auditor, who: &Who, log: &str, file: LogFile, kind: &'stat
     responses((status = 200, body = AuditProof)))]
 async fn proof(
     topic: State<Auditor>,
-    who: Who,
+    who: Requester,
     Path((log, index)): Path<(String, u64)>,
     _: NoQuery,
 ) -> ApiResult<Response> {
@@ -215,7 +217,7 @@ struct VerificationQuery {
 /// complete.
 #[utoipa::path(get, path = "/v1/audit/verification", tag = "audit", params(VerificationQuery),
     responses((status = 200, body = AuditVerification), (status = 202, body = AuditVerification)))]
-async fn verify(topic: State<Auditor>, who: Who, Query(query): Query<VerificationQuery>) -> ApiResult<Response> {
+async fn verify(topic: State<Auditor>, who: Requester, Query(query): Query<VerificationQuery>) -> ApiResult<Response> {
     let wait = query.wait_ms.map(Duration::from_millis);
     let found = topic.audit_verify(&who, wait).await?;
     json(if found.complete { StatusCode::OK } else { StatusCode::ACCEPTED }, &found)

@@ -5,7 +5,7 @@ use super::verify::{IDLE_TIMEOUT, Progress, Run, is_over, problem, view};
 use super::{Auditor, blocking};
 use crate::types::AuditVerification;
 use api::ApiResult;
-use api::types::Who;
+use api::types::Requester;
 use machine::draft::AuditDraft;
 use model::TenantId;
 use parking_lot::Mutex;
@@ -21,13 +21,13 @@ const WAIT_MAX: Duration = Duration::from_secs(25);
 impl Auditor {
     /// Recomputes the hashes of the region's logs from their entries and compares them with the stored ones. Returns
     /// the results, or the progress if the run has not ended yet.
-    pub async fn audit_verify(&self, who: &Who, wait: Option<Duration>) -> ApiResult<AuditVerification> {
+    pub async fn audit_verify(&self, who: &Requester, wait: Option<Duration>) -> ApiResult<AuditVerification> {
         self.may_audit_platform(who, "audit/verification").await?;
         self.verification(who, wait).await
     }
 
     /// Verifies every log of this region. Returns the results, or the progress if the run has not ended yet.
-    async fn verification(&self, who: &Who, wait: Option<Duration>) -> ApiResult<AuditVerification> {
+    async fn verification(&self, who: &Requester, wait: Option<Duration>) -> ApiResult<AuditVerification> {
         let run = match self.current_run() {
             Some(run) => run,
             None => self.start_run(self.audit_readers(None).await?),

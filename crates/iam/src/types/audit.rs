@@ -1,6 +1,6 @@
 //! The audit log: lists of entries, log files and verification.
 
-use api::types::{AuditEntry, Page};
+use api::types::{AuditEntry, PageBounds};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -28,7 +28,7 @@ pub struct AuditFilter {
     /// Selects entries before this time, in Unix milliseconds.
     pub to_ms: Option<u64>,
     /// The page to return.
-    pub page: Page,
+    pub page: PageBounds,
 }
 
 /// A page of entries of the audit log.

@@ -21,7 +21,7 @@ pub struct NewProgram {
     #[schema(min_items = 1, max_items = 16)]
     pub grants: Vec<Grant>,
     /// The time at which the service account expires, at most a year from now, which is the default.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub expires_ms: Option<u64>,
     /// The networks from which the service account connects, such as `10.1.0.0/16`; any if empty.
     #[serde(default)]
@@ -40,7 +40,7 @@ pub struct ProgramChanges {
     #[schema(min_items = 1, max_items = 16)]
     pub grants: Option<Vec<Grant>>,
     /// The time at which the service account expires, at most a year from now.
-    #[serde(deserialize_with = "api::number::optional_time")]
+    #[serde(deserialize_with = "api::number::optional_timestamp")]
     pub expires_ms: Option<u64>,
     /// The networks from which the service account connects; any if empty.
     #[schema(max_items = 16)]

@@ -1,7 +1,7 @@
 //! The state of this region's data groups: from this node's replicas, or else from a node that holds the group.
 
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use futures::future::join_all;
 use model::{GroupId, PartitionId, RegionId, VersionVector};
 use replica::call::{Call, Calls};
@@ -61,7 +61,7 @@ pub(super) async fn digests(node: &Node, group: GroupId) -> ApiResult<Vec<Digest
     }
     node.call_other_holder(group, &ReadDigests(group)).await.map_err(|_| {
         let detail = format!("no node that holds group {} can be reached: retry", group.get());
-        Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER)
+        Problem::unavailable(UnavailableReason::NoQuorum, detail, RETRY_AFTER)
     })
 }
 

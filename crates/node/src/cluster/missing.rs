@@ -2,7 +2,7 @@
 //! it.
 
 use crate::types::{MissingData, NewRecovery};
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use identity::Action;
 use machine::control::ControlCommand;
@@ -46,7 +46,7 @@ pub(crate) fn reasons(node: &Node, counts: impl Fn(RegionId) -> bool) -> Vec<(St
 }
 
 /// Admits the platform's operators and the tenant's own administrators. Returns the tenant and the audited resource.
-async fn permitted(node: &Node, who: &Who, tenant: &str) -> ApiResult<(Arc<Tenant>, String)> {
+async fn permitted(node: &Node, who: &Requester, tenant: &str) -> ApiResult<(Arc<Tenant>, String)> {
     let resource = format!("tenants/{tenant}/missing");
     if who.session.tenant() == TenantId::PLATFORM {
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, &resource).await?;
@@ -74,14 +74,19 @@ async fn find(node: &Node, owner: &Tenant) -> MissingData {
     found
 }
 
-pub(super) async fn list(node: &Node, who: &Who, tenant: &str) -> ApiResult<MissingData> {
+pub(super) async fn list(node: &Node, who: &Requester, tenant: &str) -> ApiResult<MissingData> {
     let (owner, resource) = permitted(node, who, tenant).await?;
     node.viewed(who, &resource).await?;
     Ok(find(node, &owner).await)
 }
 
 /// Closes the gaps that the request names, and returns the data that is still missing.
-pub(super) async fn settle(node: &Node, who: &Who, tenant: &str, request: &NewRecovery) -> ApiResult<MissingData> {
+pub(super) async fn settle(
+    node: &Node,
+    who: &Requester,
+    tenant: &str,
+    request: &NewRecovery,
+) -> ApiResult<MissingData> {
     let (owner, resource) = permitted(node, who, tenant).await?;
     // Only what is missing counts: the request is safe to repeat, and tells the platform nothing of other tables.
     let control = node.control();

@@ -4,11 +4,11 @@ use super::{Overview, missing};
 use crate::types::{ClusterMetrics, ClusterStatus, ClusterUsage, Convergence, Endpoints};
 use crate::types::{MissingData, NewRecovery};
 use api::ApiResult;
-use api::extract::{InTenant, Json};
+use api::extract::{Json, TenantPath};
 use api::extract::{NoQuery, Query, State};
 use api::openapi::parameters::TenantDoc;
 use api::response::json;
-use api::types::{Health, Who};
+use api::types::{Health, Requester};
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -52,7 +52,7 @@ async fn endpoints(topic: State<Overview>, _: NoQuery) -> ApiResult<Response> {
 
 /// Get the status of the cluster, including everything that is stuck
 #[utoipa::path(get, path = "/v1/cluster/status", tag = "cluster", responses((status = 200, body = ClusterStatus)))]
-async fn status(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn status(topic: State<Overview>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.cluster_status(&who).await?)
 }
 
@@ -69,7 +69,7 @@ struct MetricsQuery {
 /// Get throughput, latency, errors, load, disk use and data at risk of all nodes over the last hours
 #[utoipa::path(get, path = "/v1/cluster/metrics", tag = "cluster", params(MetricsQuery),
     responses((status = 200, body = ClusterMetrics)))]
-async fn metrics(topic: State<Overview>, who: Who, Query(query): Query<MetricsQuery>) -> ApiResult<Response> {
+async fn metrics(topic: State<Overview>, who: Requester, Query(query): Query<MetricsQuery>) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.cluster_metrics(&who, query.minutes.unwrap_or(60)).await?)
 }
 
@@ -77,7 +77,7 @@ async fn metrics(topic: State<Overview>, who: Who, Query(query): Query<MetricsQu
 ///
 /// For the platform's administrators. The audit log of each tenant in the response records the look.
 #[utoipa::path(get, path = "/v1/cluster/usage", tag = "cluster", responses((status = 200, body = ClusterUsage)))]
-async fn cluster_usage(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn cluster_usage(topic: State<Overview>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.usage(&who).await?)
 }
 
@@ -95,7 +95,11 @@ struct ConvergenceQuery {
 /// Regions with equal vectors must have equal hashes.
 #[utoipa::path(get, path = "/v1/cluster/convergence", tag = "cluster", params(ConvergenceQuery),
     responses((status = 200, body = Convergence)))]
-async fn convergence(topic: State<Overview>, who: Who, Query(query): Query<ConvergenceQuery>) -> ApiResult<Response> {
+async fn convergence(
+    topic: State<Overview>,
+    who: Requester,
+    Query(query): Query<ConvergenceQuery>,
+) -> ApiResult<Response> {
     let mut found = topic.convergence(&who).await?;
     if query.replicas == Some(true) {
         found.replicas = Some(topic.compare_replicas().await);
@@ -107,7 +111,7 @@ async fn convergence(topic: State<Overview>, who: Who, Query(query): Query<Conve
 ///
 /// `GET /v1/cluster/convergence` has the result.
 #[utoipa::path(post, path = "/v1/cluster/convergence", tag = "cluster", responses((status = 204)))]
-async fn check_files(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn check_files(topic: State<Overview>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     topic.node.permit(&who, identity::Action::ClusterManage, model::TenantId::PLATFORM, "convergence").await?;
     topic.node.viewed(&who, "convergence").await?;
     topic.recordings.repair.check_again().await;
@@ -117,7 +121,12 @@ async fn check_files(topic: State<Overview>, who: Who, _: NoQuery) -> ApiResult<
 /// List the data of a tenant that is missing after a loss
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/missing", tag = "tenants", params(TenantDoc),
     responses((status = 200, body = MissingData)))]
-async fn missing_data(topic: State<Overview>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
+async fn missing_data(
+    topic: State<Overview>,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
+    _: NoQuery,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &missing::list(&topic.node, &who, &tenant).await?)
 }
 
@@ -128,8 +137,8 @@ async fn missing_data(topic: State<Overview>, who: Who, InTenant(tenant): InTena
     request_body = NewRecovery, responses((status = 200, body = MissingData)))]
 async fn recover(
     topic: State<Overview>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<NewRecovery>,
 ) -> ApiResult<Response> {

@@ -10,7 +10,7 @@ use crate::types::{
     ClusterMetrics, ClusterStatus, Convergence, DutyStatus, GroupStatus, LinkStatus, NodeStatus, PartitionHash, Stuck,
 };
 use api::ApiResult;
-use api::types::Who;
+use api::types::Requester;
 use backup::schedule::status::Status;
 use consensus::RaftRole;
 use futures::future::join_all;
@@ -31,20 +31,20 @@ const EXPOSED_MS_MAX: u64 = 30_000;
 
 impl Overview {
     /// Returns the state of nodes, groups and links, and everything that is stuck.
-    pub async fn cluster_status(&self, who: &Who) -> ApiResult<ClusterStatus> {
+    pub async fn cluster_status(&self, who: &Requester) -> ApiResult<ClusterStatus> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "cluster").await?;
         self.whole_status().await
     }
 
     /// Returns the main metrics of all nodes for the last minutes.
-    pub async fn cluster_metrics(&self, who: &Who, minutes: u64) -> ApiResult<ClusterMetrics> {
+    pub async fn cluster_metrics(&self, who: &Requester, minutes: u64) -> ApiResult<ClusterMetrics> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "cluster/metrics").await?;
         let from_ms = self.node.world.clock.wall_ms().saturating_sub(minutes.saturating_mul(60_000));
         Ok(self.history.lock().since(&self.node.cluster(), from_ms))
     }
 
     /// Returns the hash and version vector of each partition in this region. Equal vectors must have equal hashes.
-    pub async fn convergence(&self, who: &Who) -> ApiResult<Convergence> {
+    pub async fn convergence(&self, who: &Requester) -> ApiResult<Convergence> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, "convergence").await?;
         let control = self.node.control();
         // A partition is partial if one of its tenants is not stored in this region, so its hash may differ.

@@ -4,7 +4,7 @@ use super::Overview;
 use super::reading::is_for_data;
 use crate::types::{ClusterUsage, SlowRequest, TenantSize};
 use api::ApiResult;
-use api::types::Who;
+use api::types::Requester;
 use futures::future::join_all;
 use identity::Action;
 use model::TenantId;
@@ -42,7 +42,7 @@ pub(crate) fn register(calls: &mut Calls, topic: &Arc<Overview>) {
 }
 
 impl Overview {
-    pub(crate) fn note_slow(&self, slow: &api::Slow<'_>) {
+    pub(crate) fn note_slow(&self, slow: &api::SlowRequestInfo<'_>) {
         let control = self.node.control();
         let is_wanted = slow.tenant != TenantId::PLATFORM && is_for_data(slow.route);
         let Some(tenant) = control.tenants.get(&slow.tenant).filter(|_| is_wanted) else { return };
@@ -62,7 +62,7 @@ impl Overview {
         });
     }
 
-    pub(super) async fn usage(&self, who: &Who) -> ApiResult<ClusterUsage> {
+    pub(super) async fn usage(&self, who: &Requester) -> ApiResult<ClusterUsage> {
         let node = &*self.node;
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         node.viewed(who, RESOURCE).await?;

@@ -2,7 +2,7 @@
 //!
 //! The messages are written here, because the TLS library offers nothing weak.
 
-use api::Proxies;
+use api::TrustedProxies;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const SIGNATURES: [u16; 6] = [0x0403, 0x0503, 0x0603, 0x0807, 0x0804, 0x0401];
 /// Returns the weak offers that the API at this address accepts. The list should be empty.
 ///
 /// The API does not respond, or also refuses a strong offer, so that its refusals prove nothing.
-pub(super) async fn try_weak(api: SocketAddr, proxies: &Proxies) -> io::Result<Vec<&'static str>> {
+pub(super) async fn try_weak(api: SocketAddr, proxies: &TrustedProxies) -> io::Result<Vec<&'static str>> {
     let offers = [
         ("plain text", b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n".to_vec()),
         ("TLS 1.1", client_hello(TLS_1_1, &[STRONG_SUITES.as_slice(), WEAK_SUITES.as_slice()].concat())),
@@ -49,10 +49,10 @@ pub(super) async fn try_weak(api: SocketAddr, proxies: &Proxies) -> io::Result<V
 }
 
 /// Sends a message on a new connection. Returns the first byte of the response; `None` if it is closed without one.
-async fn first_byte(api: SocketAddr, proxies: &Proxies, message: &[u8]) -> io::Result<Option<u8>> {
+async fn first_byte(api: SocketAddr, proxies: &TrustedProxies, message: &[u8]) -> io::Result<Option<u8>> {
     let exchange = async {
         let mut stream = TcpStream::connect(api).await?;
-        if proxies.sends_protocol(stream.local_addr()?.ip()) {
+        if proxies.uses_proxy_protocol(stream.local_addr()?.ip()) {
             stream.write_all(b"PROXY UNKNOWN\r\n").await?;
         }
         stream.write_all(message).await?;
@@ -88,7 +88,7 @@ mod tests {
     /// Sends the offers to a test server, which handles each connection with `serve`.
     async fn against(serve: impl AsyncFn(TcpStream)) -> io::Result<Vec<&'static str>> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let proxies = Proxies::default();
+        let proxies = TrustedProxies::default();
         let address = listener.local_addr().unwrap();
         let serving = async {
             while let Ok((stream, _)) = listener.accept().await {

@@ -181,7 +181,9 @@ impl Observer {
             Check::Firewall => return self.next_firewall().await.map(|()| true),
             Check::Scanner => self.recordings.test_scanner().await,
             Check::Events => self.events(),
-            Check::Proxies if self.config.api.proxies.are_wide() => Err("too wide a network may name clients".into()),
+            Check::Proxies if self.config.api.proxies.has_wide_network() => {
+                Err("too wide a network may name clients".into())
+            }
             Check::Proxies => Ok("only narrow networks of proxies may name clients".into()),
             Check::SinkFolders => self.sink_folders(),
             Check::StrayFiles => machine::stray_files(&self.config.data)?,

@@ -280,7 +280,7 @@ async fn serve(mut prepared: Prepared, gate: Gate, threads: Threads) -> anyhow::
     if let Some(dialect) = config.api.sql_dialect {
         node.sql_dialect.get_or_init(|| dialect);
     }
-    let origins = api::Origins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
+    let origins = api::AllowedOrigins::parse(&config.api.origins).map_err(anyhow::Error::msg)?;
     let api = api.listen(LISTEN_BACKLOG).with_context(api_context)?;
     let (router, gateway) = crate::http::router(&topics, origins);
     let mut transfers = JoinSet::new();

@@ -62,7 +62,7 @@ pub(super) fn serve(
         drain: Duration::from_secs(settings.drain_seconds.into()),
         domains: hosts.iter().chain(settings.domains.iter().flatten()).map(|name| name.to_ascii_lowercase()).collect(),
         has_all_domains: settings.domains.is_some(),
-        origins: api::Origins::parse(&api.origins).map_err(anyhow::Error::msg)?,
+        origins: api::AllowedOrigins::parse(&api.origins).map_err(anyhow::Error::msg)?,
         region: topics.node.region.name.replace(['-', '_'], ""),
     };
     Ok(s3::serve(listener, tls, api.proxies.clone(), gateway, Arc::clone(&topics.recordings), options, stop))

@@ -4,7 +4,7 @@ use super::Rotations;
 use super::rotation::RESOURCE;
 use crate::types::{NewRotation, RotatedNode, RotationList, RotationView};
 use api::ApiResult;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::control::rotation::{Rotation, RotationChange};
 use machine::control::{ControlCommand, ControlOutcome};
@@ -14,7 +14,7 @@ use replica::problems::internal;
 
 impl Rotations {
     /// Asks all nodes to replace their keys.
-    pub async fn rotate_keys(&self, who: &Who, request: NewRotation) -> ApiResult<RotationView> {
+    pub async fn rotate_keys(&self, who: &Requester, request: NewRotation) -> ApiResult<RotationView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let action = if request.destroy { audit::Action::KeyDestroy } else { audit::Action::KeyRotate };
         let draft = AuditDraft { resource: Some(RESOURCE.into()), ..self.node.draft(who, action) };
@@ -29,7 +29,7 @@ impl Rotations {
     }
 
     /// Lists the rotations, newest first.
-    pub async fn rotations(&self, who: &Who) -> ApiResult<RotationList> {
+    pub async fn rotations(&self, who: &Requester) -> ApiResult<RotationList> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, RESOURCE).await?;
         let rotations =

@@ -5,7 +5,7 @@ use crate::types::{NewRotation, RotationList, RotationView};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -21,7 +21,12 @@ pub fn router() -> OpenApiRouter<Arc<Rotations>> {
 /// Each node generates a new key and destroys its old one while it serves. A node that is down does so when it is back.
 #[utoipa::path(post, path = "/v1/keys/rotations", tag = "cluster", request_body = NewRotation,
     responses((status = 202, body = RotationView)))]
-async fn rotate_keys(topic: State<Rotations>, who: Who, _: NoQuery, request: Json<NewRotation>) -> ApiResult<Response> {
+async fn rotate_keys(
+    topic: State<Rotations>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<NewRotation>,
+) -> ApiResult<Response> {
     json(StatusCode::ACCEPTED, &topic.rotate_keys(&who, request.value).await?)
 }
 
@@ -29,6 +34,6 @@ async fn rotate_keys(topic: State<Rotations>, who: Who, _: NoQuery, request: Jso
 ///
 /// Each one says which node has destroyed which keys.
 #[utoipa::path(get, path = "/v1/keys/rotations", tag = "cluster", responses((status = 200, body = RotationList)))]
-async fn rotations(topic: State<Rotations>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn rotations(topic: State<Rotations>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.rotations(&who).await?)
 }

@@ -1,7 +1,7 @@
 //! Relays a response that is too large for one frame: its node stores the remainder, and the other fetches it in
 //! chunks.
 
-use api::relay::{RelayFailed, RelayedResponse};
+use api::relay::{RelayError, RelayedResponse};
 use bytes::Bytes;
 use model::NodeId;
 use model::codec::{decode, encode};
@@ -70,14 +70,16 @@ pub(super) async fn complete(
     node: &Node,
     request: u128,
     mut response: RelayedResponse,
-) -> Result<RelayedResponse, RelayFailed> {
+) -> Result<RelayedResponse, RelayError> {
     let Some((_, header)) = response.headers_mut().pop_if(|(name, _)| name == HEADER) else { return Ok(response) };
-    let (keeper, size_bytes): (NodeId, usize) = decode(&header).map_err(|_| RelayFailed::Unknown)?;
+    let (keeper, size_bytes): (NodeId, usize) = decode(&header).map_err(|_| RelayError::OutcomeUnknown)?;
     let mut body = Vec::from(std::mem::take(response.body_mut()));
     let end = body.len() + size_bytes;
     body.reserve_exact(size_bytes);
     while body.len() < end {
-        body.extend_from_slice(&node.call(keeper, &NextPiece { request }).await.map_err(|_| RelayFailed::Unknown)?);
+        body.extend_from_slice(
+            &node.call(keeper, &NextPiece { request }).await.map_err(|_| RelayError::OutcomeUnknown)?,
+        );
     }
     *response.body_mut() = body.into();
     Ok(response)

@@ -6,7 +6,7 @@ use super::nodes::{Check, OwnFiles, Report, ask_all};
 use super::references::{joined, rules_folder, secret_urls};
 use super::{StoredSettings, own};
 use crate::types::{NodeSettings, SettingsChange, SettingsChanged, SettingsStatus, SettingsVersionView};
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use bytes::Bytes;
 use identity::Action;
@@ -24,7 +24,7 @@ const RESOURCE: &str = "settings";
 const REASON_BYTES_MAX: usize = 1_000;
 
 impl StoredSettings {
-    pub(super) async fn status(&self, who: &Who) -> ApiResult<SettingsStatus> {
+    pub(super) async fn status(&self, who: &Requester) -> ApiResult<SettingsStatus> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, RESOURCE).await?;
         let nodes = ask_all(&self.node, &Report).await.into_iter().map(|(_, node, applied)| NodeSettings {
@@ -44,7 +44,7 @@ impl StoredSettings {
         })
     }
 
-    pub(super) async fn version(&self, who: &Who, number: u64) -> ApiResult<Files> {
+    pub(super) async fn version(&self, who: &Requester, number: u64) -> ApiResult<Files> {
         let resource = format!("{RESOURCE}/{number}");
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, &resource).await?;
         self.node.viewed(who, &resource).await?;
@@ -60,7 +60,7 @@ impl StoredSettings {
     }
 
     /// Returns the settings in the nodes' own files.
-    pub(super) async fn of_nodes(&self, who: &Who, winners: &[&str]) -> ApiResult<Files> {
+    pub(super) async fn of_nodes(&self, who: &Requester, winners: &[&str]) -> ApiResult<Files> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, &format!("{RESOURCE}/nodes")).await?;
         if winners.iter().any(|name| self.node.cluster().node_by_name(name).is_none()) {
@@ -76,14 +76,14 @@ impl StoredSettings {
     }
 
     /// Administrators change all files, and the platform's analysts the rules and exceptions.
-    pub(super) async fn permit_changes(&self, who: &Who) -> ApiResult<()> {
+    pub(super) async fn permit_changes(&self, who: &Requester) -> ApiResult<()> {
         let is_analyst =
             self.node.capability(&who.session).check_tenant(Action::IncidentManage, TenantId::PLATFORM).is_ok();
         let action = if is_analyst { Action::IncidentManage } else { Action::ClusterManage };
         self.node.permit(who, action, TenantId::PLATFORM, RESOURCE).await.map(drop)
     }
 
-    pub(super) async fn change(&self, who: &Who, change: SettingsChange) -> ApiResult<SettingsChanged> {
+    pub(super) async fn change(&self, who: &Requester, change: SettingsChange) -> ApiResult<SettingsChanged> {
         let node = &*self.node;
         let SettingsChange { base, files, delete, reason, dry_run } = change;
         if reason.len() > REASON_BYTES_MAX {

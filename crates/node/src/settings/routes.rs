@@ -4,9 +4,9 @@ use super::StoredSettings;
 use super::files::BYTES_MAX;
 use crate::types::{SettingsChange, SettingsChanged, SettingsFiles, SettingsStatus};
 use api::ApiResult;
-use api::extract::{JsonWithin, NoQuery, Path, Query, State};
+use api::extract::{LimitedJson, NoQuery, Path, Query, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::extract::{FromRequest as _, Request};
 use axum::response::Response;
 use http::StatusCode;
@@ -28,7 +28,7 @@ pub fn router() -> OpenApiRouter<Arc<StoredSettings>> {
 
 /// List the versions of the stored settings, and the one that each node runs
 #[utoipa::path(get, path = "/v1/settings", tag = "cluster", responses((status = 200, body = SettingsStatus)))]
-async fn settings(topic: State<StoredSettings>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn settings(topic: State<StoredSettings>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.status(&who).await?)
 }
 
@@ -38,10 +38,15 @@ async fn settings(topic: State<StoredSettings>, who: Who, _: NoQuery) -> ApiResu
 /// administrators all files. The body may have 16 MiB.
 #[utoipa::path(patch, path = "/v1/settings", tag = "cluster", request_body = SettingsChange,
     responses((status = 200, body = SettingsChanged)))]
-async fn change_settings(topic: State<StoredSettings>, who: Who, _: NoQuery, request: Request) -> ApiResult<Response> {
+async fn change_settings(
+    topic: State<StoredSettings>,
+    who: Requester,
+    _: NoQuery,
+    request: Request,
+) -> ApiResult<Response> {
     // Before the body is read, since that may be large.
     topic.permit_changes(&who).await?;
-    let JsonWithin(change) = JsonWithin::<_, BODY_BYTES_MAX>::from_request(request, &()).await?;
+    let LimitedJson(change) = LimitedJson::<_, BODY_BYTES_MAX>::from_request(request, &()).await?;
     json(StatusCode::OK, &topic.change(&who, change).await?)
 }
 
@@ -51,7 +56,7 @@ async fn change_settings(topic: State<StoredSettings>, who: Who, _: NoQuery, req
     responses((status = 200, body = SettingsFiles)))]
 async fn settings_version(
     topic: State<StoredSettings>,
-    who: Who,
+    who: Requester,
     Path(number): Path<u64>,
     _: NoQuery,
 ) -> ApiResult<Response> {
@@ -73,7 +78,7 @@ struct NodeFilesQuery {
     responses((status = 200, body = SettingsFiles)))]
 async fn settings_of_nodes(
     topic: State<StoredSettings>,
-    who: Who,
+    who: Requester,
     Query(query): Query<NodeFilesQuery>,
 ) -> ApiResult<Response> {
     let winners: Vec<&str> = query.from.iter().flat_map(|names| names.split(',')).collect();

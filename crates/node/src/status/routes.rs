@@ -9,7 +9,7 @@ use crate::types::{StatusFinding, StatusReport, StatusScope};
 use api::ApiResult;
 use api::extract::{NoQuery, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use controls::deadlines::view::{self as deadlines, Line};
 use controls::status::routes::own_assessment;
@@ -45,7 +45,7 @@ pub fn router() -> OpenApiRouter<Arc<Examiner>> {
 /// Anything that could not be asked is `unknown`. Only the platform's administrators, SOC and auditors get the state of
 /// the cluster. Administrators and auditors get the deadlines of their tenant, and every account its own.
 #[utoipa::path(get, path = "/v1/status", tag = "cluster", responses((status = 200, body = StatusReport)))]
-async fn status_report(topic: State<Examiner>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn status_report(topic: State<Examiner>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     let node = &topic.node;
     let mut found = Findings::about(None);
     let mut scope = if deadlines::sees_tenant(node, &who) { StatusScope::Tenant } else { StatusScope::Own };

@@ -3,7 +3,7 @@
 use super::shop::{ACME, PEOPLE, Shop, names, text_field};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Page, RecordAt};
+use api::types::{PageBounds, RecordAt};
 use machine::control::table::TableChange;
 use model::limit::VALUE_BYTES_MAX;
 use model::{Defect, FieldKind, MergeRule};
@@ -83,7 +83,7 @@ async fn no_place_is_applied_to_another_table_of_the_same_name() {
     shop.write(PEOPLE, &names(&["k0"]), set("name", "Ann".into()), None).await.unwrap();
     shop.write(PEOPLE, &names(&["k7", "k8"]), set("city", "Basel".into()), None).await.unwrap();
     let options = ReadOptions::default();
-    let page = |after| Page { after, limit: 1 };
+    let page = |after| PageBounds { after, limit: 1 };
     let at = RecordAt { tenant: ACME.into(), table: PEOPLE.into(), key: "k0".into() };
     let range = |after| KeyRange { after, limit: 1, ..KeyRange::default() };
     let list = async |after| shop.topics.records.query(who, ACME, PEOPLE, &range(after), &options).await;

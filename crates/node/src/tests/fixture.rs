@@ -2,7 +2,7 @@
 
 use crate::start::{Disk, Running, Start};
 use crate::{Settings, Topics};
-use api::types::{Caller, Who};
+use api::types::{Caller, Requester};
 use bytes::Bytes;
 use detection::rollout::RolloutLimits;
 use detection::rules::RuleSet;
@@ -179,7 +179,7 @@ impl Fixture {
     }
 
     /// Logs a user in, as soon as the cluster is set up.
-    pub(crate) async fn log_in(&self, login: &str) -> Who {
+    pub(crate) async fn log_in(&self, login: &str) -> Requester {
         let caller = log_in(&self.topics, login).await;
         self.node.authenticate(caller).await.unwrap()
     }

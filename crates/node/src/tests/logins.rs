@@ -3,8 +3,8 @@
 use super::fixture::{Counted, account};
 use super::soc::Fixture;
 use api::ApiResult;
-use api::problem::{Problem, Unauthenticated};
-use api::types::{Caller, Who};
+use api::problem::{AuthFailure, Problem};
+use api::types::{Caller, Requester};
 use audit::AuditEvent;
 use iam::types::{ChangePassword, ChangeSecondFactor, LoggedIn, Login, NewUser};
 use identity::password::{HashCost, PasswordHash};
@@ -54,7 +54,7 @@ impl Fixture {
     }
 
     /// Logs a user in to a new session. A code works only once.
-    async fn session(&self, login: &str, totp: &TotpSecret) -> Who {
+    async fn session(&self, login: &str, totp: &TotpSecret) -> Requester {
         let begun = self.log_in(OFFICE, login, RIGHT, Some(totp.code(self.node.now_ms()))).await.unwrap();
         self.node.authenticate(Caller::new(OFFICE, Some(begun.token))).await.unwrap()
     }
@@ -172,10 +172,10 @@ async fn what_is_wrong_with_a_code_is_said() {
         });
     }
     let [missing, late, early, right, again] = responses[..] else { panic!("expected five responses") };
-    assert_eq!((missing, right, again), (Some(Unauthenticated::MfaRequired), None, Some(Unauthenticated::CodeUsed)));
-    assert!(matches!(late, Some(Unauthenticated::CodeLate { seconds: 60..=90 })), "{late:?}");
+    assert_eq!((missing, right, again), (Some(AuthFailure::MfaRequired), None, Some(AuthFailure::CodeUsed)));
+    assert!(matches!(late, Some(AuthFailure::CodeLate { seconds: 60..=90 })), "{late:?}");
     // A code for a later time will become valid, so the response must not confirm it. It has only the node's time.
-    assert!(matches!(early, Some(Unauthenticated::CodeWrong { .. })), "{early:?}");
+    assert!(matches!(early, Some(AuthFailure::CodeWrong { .. })), "{early:?}");
 }
 
 // Invariant (audit): Repeated refusals cannot fill the log, and each one is counted.

@@ -4,7 +4,7 @@ use super::fixture::{Counted, PASSWORD};
 use super::logins::kind;
 use super::soc::Fixture;
 use api::ApiResult;
-use api::types::{Caller, Who};
+use api::types::{Caller, Requester};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use iam::accounts::logins::{Logins, Sessions};
@@ -25,7 +25,7 @@ fn client_data(ceremony: &str, options: &Value) -> String {
 }
 
 impl Fixture {
-    pub(super) async fn enrol(&self, who: &Who) -> ApiResult<EnrolledPasskey> {
+    pub(super) async fn enrol(&self, who: &Requester) -> ApiResult<EnrolledPasskey> {
         let _ = self.topics.accounts.logins.set(Logins::open(&Sessions::default(), 1).unwrap());
         let options = self.topics.accounts.passkey_options(who).await?.public_key;
         let data = [&sha256(b"localhost")[..], &[0x45], &[0; 20], &[0, 16], &ID].concat();

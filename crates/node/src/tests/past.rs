@@ -2,7 +2,7 @@
 
 use super::shop::{ACME, PEOPLE, Shop, draft};
 use api::problem::Problem;
-use api::types::{Page, Precondition, RecordAt, WriteOptions};
+use api::types::{PageBounds, Precondition, RecordAt, WriteOptions};
 use machine::control::ControlCommand;
 use machine::control::erasure::ErasureChange;
 use machine::control::table::TableChange;
@@ -36,7 +36,7 @@ async fn a_retry_gets_its_result_although_the_request_is_invalid_by_now() {
 async fn versions_of_an_erased_record_are_hidden_before_they_are_removed() {
     let shop = Shop::start(None).await;
     let names = async || {
-        let page = Page { after: None, limit: 10 };
+        let page = PageBounds { after: None, limit: 10 };
         let options = ReadOptions::default();
         let read = shop.topics.records.versions(&shop.who, &ann(), &page, &options).await.unwrap();
         let records = read.value.versions.into_iter().filter_map(|version| version.record);

@@ -8,7 +8,7 @@ mod scanned;
 use super::fixture::{Counted, PASSWORD, account, bootstrap, log_in, start_of, until};
 use super::shop::draft;
 use crate::start::{Running, Start};
-use api::types::{Caller, Who};
+use api::types::{Caller, Requester};
 use blobs::files::{Files, MemoryFiles};
 use controls::types::{NewSubjectRequest, SubjectAct, SubjectRight, SubjectStep};
 use futures::TryStreamExt as _;
@@ -62,7 +62,7 @@ struct Exchange {
     tenant: TenantId,
     bucket: TableId,
     /// A session of an agent in each of the tenant's regions.
-    agents: Vec<Who>,
+    agents: Vec<Requester>,
 }
 
 fn described(regions: u8) -> Arc<Cluster> {
@@ -157,7 +157,7 @@ impl Exchange {
     }
 
     /// Creates an administrator, and logs in with a second factor.
-    async fn administrator(&self, login: &str, tenant: TenantId, role: Role) -> Who {
+    async fn administrator(&self, login: &str, tenant: TenantId, role: Role) -> Requester {
         let secret = identity::totp::TotpSecret::generate(&Counted::default());
         let account = Account { totp: Some(secret.clone()), ..account(login, tenant, &[role]) };
         self.control(ControlCommand::CreateUser { account, draft: draft() }).await;

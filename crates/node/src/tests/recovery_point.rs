@@ -4,7 +4,7 @@ use super::fixture::{account, log_in, until};
 use super::machines::Machines;
 use super::shop::{draft, text_field};
 use api::ApiResult;
-use api::types::{Durability, Precondition, Who, WriteOptions};
+use api::types::{Durability, Precondition, Requester, WriteOptions};
 use identity::Role;
 use machine::command::Condition;
 use machine::control::ControlCommand;
@@ -28,7 +28,7 @@ struct Bolt {
     machines: Machines,
     tenant: TenantId,
     /// A session of each of the tenant's regions.
-    sessions: Vec<Who>,
+    sessions: Vec<Requester>,
     /// The number of writes so far, which is also the key of the last one.
     writes: Cell<u64>,
 }

@@ -3,7 +3,7 @@
 use super::fixture::{Counted, PASSWORD, account, until};
 use super::logins::kind;
 use super::soc::Fixture;
-use api::types::{Caller, Who};
+use api::types::{Caller, Requester};
 use audit::AuditEvent;
 use iam::accounts::{Accounts, open_sessions};
 use iam::types::{ChangePassword, Login};
@@ -57,13 +57,13 @@ fn stored(fixture: &Fixture, login: &str) -> Account {
     Account::clone(fixture.node.control().user(login).unwrap())
 }
 
-async fn session(fixture: &Fixture, login: &str, totp: Option<&TotpSecret>) -> Who {
+async fn session(fixture: &Fixture, login: &str, totp: Option<&TotpSecret>) -> Requester {
     let code = totp.map(|totp| totp.code(fixture.node.world.clock.wall_ms()));
     let begun = fixture.log_in(OFFICE, login, PASSWORD, code).await.unwrap();
     fixture.node.authenticate(Caller::new(OFFICE, Some(begun.token))).await.unwrap()
 }
 
-async fn change(fixture: &Fixture, who: &Who, (current, new): (&str, &str), totp: Option<&str>) -> &'static str {
+async fn change(fixture: &Fixture, who: &Requester, (current, new): (&str, &str), totp: Option<&str>) -> &'static str {
     let request = ChangePassword { current: current.into(), new: new.into(), totp: totp.map(str::to_owned) };
     kind(&fixture.topics.accounts.change_password(who, request).await)
 }

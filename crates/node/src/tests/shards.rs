@@ -191,7 +191,7 @@ async fn how_a_shard_does_is_told_with_its_rules_on_trial_and_what_waits() {
 async fn rules_are_listed_with_how_each_stands() {
     let fixture = Fixture::start(&rules(3), RolloutLimits { shadow_ms: 60_000, ..RolloutLimits::default() }).await;
     let phases = |fixture: &Fixture| {
-        let filter = RuleFilter { page: api::types::Page { limit: 10, after: None } };
+        let filter = RuleFilter { page: api::types::PageBounds { limit: 10, after: None } };
         let list = fixture.topics.detection.rules_listed(None, &filter).unwrap();
         list.rules.into_iter().map(|rule| (rule.id, rule.kind, rule.status)).collect::<Vec<_>>()
     };

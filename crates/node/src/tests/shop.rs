@@ -3,7 +3,7 @@
 use super::fixture::{Fixture, FixtureOptions, account, until};
 use crate::Topics;
 use api::ApiResult;
-use api::types::{Precondition, Who, WriteOptions};
+use api::types::{Precondition, Requester, WriteOptions};
 use identity::Role;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
@@ -23,7 +23,7 @@ pub(super) struct Shop {
     pub(super) node: Arc<Node>,
     pub(super) topics: Arc<Topics>,
     pub(super) tenant: TenantId,
-    pub(super) who: Who,
+    pub(super) who: Requester,
     _fixture: Fixture,
 }
 

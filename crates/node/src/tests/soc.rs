@@ -2,7 +2,7 @@
 
 use super::fixture::{self, FixtureOptions, account, until};
 use crate::Topics;
-use api::types::{Precondition, Who};
+use api::types::{Precondition, Requester};
 use async_trait::async_trait;
 use detection::{Alert, Entity, EntityKind, EventId, EventSummary, IncidentId, RuleReference, SemanticHash, Severity};
 use identity::Role;
@@ -81,7 +81,7 @@ impl Sink for Scripted {
 pub(super) struct Fixture {
     pub(super) node: Arc<Node>,
     pub(super) topics: Arc<Topics>,
-    pub(super) who: Who,
+    pub(super) who: Requester,
     _fixture: fixture::Fixture,
 }
 

@@ -3,9 +3,9 @@
 use super::shop::Shop;
 use crate::host::telemetry::span_layer;
 use crate::http::{ROUTES, router};
-use api::relay::{Place, RelayFailed, RelayedRequest, RelayedResponse};
-use api::types::{Caller, TraceParent, Who};
-use api::{ApiResult, Gateway, Origins, Peer, Router};
+use api::relay::{RelayError, RelayedRequest, RelayedResponse, TenantLocation};
+use api::types::{Caller, Requester, TraceParent};
+use api::{AllowedOrigins, ApiResult, ClientAddress, Gateway, Router};
 use axum::body::Body;
 use axum::extract::Request;
 use model::TenantId;
@@ -46,25 +46,25 @@ impl Gateway for Relaying {
     fn request_id(&self) -> u128 {
         self.gateway.request_id()
     }
-    async fn authenticate(&self, caller: Caller) -> ApiResult<Who> {
+    async fn authenticate(&self, caller: Caller) -> ApiResult<Requester> {
         self.gateway.authenticate(caller).await
     }
-    fn observe(&self, _: &'static str, _: &str, _: u16, _: Duration) {}
-    fn transferred(&self, _: TenantId, _: u64) {}
-    fn is_leaving(&self) -> bool {
+    fn record_metrics(&self, _: &'static str, _: &str, _: u16, _: Duration) {}
+    fn record_traffic(&self, _: TenantId, _: u64) {}
+    fn is_stopping(&self) -> bool {
         false
     }
     fn start_span(&self, span: &Span, parent: Option<TraceParent>) -> Option<TraceParent> {
         self.gateway.start_span(span, parent)
     }
-    fn epoch(&self) -> u64 {
+    fn topology_epoch(&self) -> u64 {
         1
     }
-    fn place(&self, _: &str) -> Place {
-        Place::Elsewhere
+    fn tenant_location(&self, _: &str) -> TenantLocation {
+        TenantLocation::Elsewhere
     }
-    async fn relay(&self, _: &str, request: &RelayedRequest) -> Result<RelayedResponse, RelayFailed> {
-        request.clone().serve(self.holder.clone()).await.ok_or(RelayFailed::NothingDone)
+    async fn relay(&self, _: &str, request: &RelayedRequest) -> Result<RelayedResponse, RelayError> {
+        request.clone().serve(self.holder.clone()).await.ok_or(RelayError::NotExecuted)
     }
 }
 
@@ -81,8 +81,8 @@ async fn every_request_has_a_span_and_a_trace_goes_on_across_a_relay() {
     let _second = Dispatch::new(tracing_subscriber::registry().with(LevelFilter::OFF));
     let _default = tracing::subscriber::set_default(tracing_subscriber::registry().with(span_layer(&provider)));
     let shop = Shop::start(None).await;
-    let (holder, gateway) = router(&shop.topics, Origins::default());
-    let relaying = ROUTES.router(&shop.topics, Arc::new(Relaying { holder, gateway }), Origins::default());
+    let (holder, gateway) = router(&shop.topics, AllowedOrigins::default());
+    let relaying = ROUTES.router(&shop.topics, Arc::new(Relaying { holder, gateway }), AllowedOrigins::default());
     let send = async |method: &str, path: &str, flags: &str| {
         let request = Request::builder()
             .method(method)
@@ -91,7 +91,7 @@ async fn every_request_has_a_span_and_a_trace_goes_on_across_a_relay() {
             .header("content-type", "application/json")
             .header("if-none-match", "*")
             .header("traceparent", format!("00-{TRACE}-{CLIENT_SPAN}-{flags}"))
-            .extension(Peer(shop.who.caller.address));
+            .extension(ClientAddress(shop.who.caller.address));
         let body = if method == "PUT" { r#"{"fields": {"name": "marked value"}}"# } else { "" };
         collector.0.lock().clear();
         let response = relaying.clone().oneshot(request.body(Body::from(body)).unwrap()).await.unwrap();

@@ -129,7 +129,7 @@ async fn a_waiting_follower_is_told_that_its_table_is_gone() {
     let shop = Shop::start(None).await;
     let position = shop.position().await;
     let (read, ()) = tokio::join!(biased; shop.follow(Some(&position), 20), shop.replace());
-    assert!(matches!(read, Err(Problem::ChangesGone | Problem::NotFound { what: "table" })), "{read:?}");
+    assert!(matches!(read, Err(Problem::ChangesGone | Problem::NotFound { object: "table" })), "{read:?}");
 }
 
 // Invariant (sessions): A request that has waited is checked again.

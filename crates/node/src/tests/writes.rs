@@ -4,7 +4,7 @@ use super::fixture::{PASSWORD, account, log_in, until};
 use super::machines::Machines;
 use super::shop::{ACME, PEOPLE, Shop, draft, names};
 use api::problem::Problem;
-use api::types::{Caller, Precondition, RecordAt, Who, WriteOptions};
+use api::types::{Caller, Precondition, RecordAt, Requester, WriteOptions};
 use iam::types::Login;
 use identity::totp::TotpSecret;
 use identity::{Account, Role};
@@ -29,7 +29,7 @@ fn patch(body: Value) -> Change {
     Change::Patch(serde_json::from_value::<Patch>(body).unwrap())
 }
 
-async fn administrator(shop: &Shop, login: &str, roles: &[Role]) -> Who {
+async fn administrator(shop: &Shop, login: &str, roles: &[Role]) -> Requester {
     let secret = TotpSecret::generate(&*shop.node.world.entropy);
     let account = Account { totp: Some(secret.clone()), ..account(login, shop.tenant, roles) };
     shop.node.propose_control(&ControlCommand::CreateUser { account, draft: draft() }).await.unwrap();
@@ -45,7 +45,8 @@ async fn a_generated_key_is_repeated_and_its_record_changes_only_while_it_matche
     let shop = Shop::start(None).await;
     let records = &shop.topics.records;
     let insert = async |request: &str| {
-        let options = WriteOptions { idempotency_key: Some(request.into()), returns: true, ..WriteOptions::default() };
+        let options =
+            WriteOptions { idempotency_key: Some(request.into()), returns_record: true, ..WriteOptions::default() };
         let change = Change::Insert([("age".to_owned(), json!(1))].into());
         let written = records.write_record(&shop.who, &at(""), change, Precondition::Unstated, &options).await.unwrap();
         assert_eq!(written.record.map(|record| record.key), written.key);
@@ -62,7 +63,7 @@ async fn a_generated_key_is_repeated_and_its_record_changes_only_while_it_matche
     };
     let older = json!({"set": {"age": 2}, "if": "age < 2 AND name = null"});
     assert_eq!(write(&first, older.clone()).await, Ok(false));
-    assert_eq!(write(&first, older.clone()).await, Err(Problem::Unmatched));
+    assert_eq!(write(&first, older.clone()).await, Err(Problem::FilterMismatch));
     assert_eq!(write("none", older).await, Err(Problem::not_found("record")));
     assert_eq!(write("none", json!({"set": {"age": 2}, "if": "age < 2", "create": true})).await, Ok(true));
     assert!(matches!(write("none", json!({"set": {"age": 3}, "if": "size = 1"})).await, Err(Problem::Invalid { .. })));
@@ -76,7 +77,7 @@ async fn a_change_lists_the_records_in_its_way_only_to_those_who_may_read_them()
     shop.put(PEOPLE, "c", json!({"name": "Zoe", "city": "Bern"})).await;
     let reader = administrator(&shop, "rea", &[Role::TenantAdmin, Role::Reader]).await;
     let blind = administrator(&shop, "bli", &[Role::TenantAdmin]).await;
-    let change = async |who: &Who, body: &Value, check: Check| {
+    let change = async |who: &Requester, body: &Value, check: Check| {
         let changes = serde_json::from_value(body.clone()).unwrap();
         shop.topics.catalog.change_table(who, ACME, PEOPLE, changes, check).await
     };

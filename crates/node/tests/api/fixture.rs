@@ -307,9 +307,9 @@ impl Client {
     }
 
     /// Returns the session as handlers get it.
-    pub async fn who(&self) -> api::types::Who {
+    pub async fn who(&self) -> api::types::Requester {
         let caller = api::types::Caller::new(self.address, self.bearer.clone());
-        api::types::Who { session: self.node.verified(&caller).await.unwrap(), caller }
+        api::types::Requester { session: self.node.verified(&caller).await.unwrap(), caller }
     }
 
     /// Returns a client without a session.
@@ -327,7 +327,7 @@ impl Client {
         if let Some(token) = &self.bearer {
             request.headers_mut().entry("authorization").or_insert(format!("Bearer {token}").parse().unwrap());
         }
-        request.extensions_mut().insert(api::Peer(self.address));
+        request.extensions_mut().insert(api::ClientAddress(self.address));
         let (parts, body) = self.router.clone().oneshot(request).await.unwrap().into_parts();
         Answer { status: parts.status, headers: parts.headers, bytes: to_bytes(body, usize::MAX).await.unwrap().into() }
     }
@@ -404,7 +404,7 @@ fn account(login: &str, tenant: TenantId, roles: &[Role]) -> Account {
 }
 
 fn router(topics: &Topics, origins: &[&str]) -> Router {
-    node::http::router(topics, api::Origins::parse(origins).unwrap()).0.layer(from_fn(check_status))
+    node::http::router(topics, api::AllowedOrigins::parse(origins).unwrap()).0.layer(from_fn(check_status))
 }
 
 /// Panics on a response whose status the OpenAPI document does not list for the operation.

@@ -7,7 +7,7 @@ use crate::Recordings;
 use crate::error::Result;
 use crate::repair::Replacement;
 use crate::types::{LostEventFile, LostEventFiles, RestoreState};
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use blobs::Id;
 use bytes::Bytes;
@@ -21,7 +21,7 @@ const RESOURCE: &str = "archive/files";
 const LISTED_MAX: usize = 10_000;
 
 impl Recordings {
-    pub(crate) async fn lost_event_files(&self, who: &Who) -> ApiResult<LostEventFiles> {
+    pub(crate) async fn lost_event_files(&self, who: &Requester) -> ApiResult<LostEventFiles> {
         let node = &self.node;
         node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         node.viewed(who, RESOURCE).await?;
@@ -53,7 +53,7 @@ impl Recordings {
     /// Returns `Restored` only once a majority of the file's nodes has read an intact copy.
     pub(crate) async fn restore_event_file(
         &self,
-        who: &Who,
+        who: &Requester,
         id: Id,
         bytes: impl Stream<Item = Result<Bytes>> + Unpin,
     ) -> ApiResult<RestoreState> {

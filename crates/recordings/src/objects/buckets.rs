@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use crate::row::{Body, Kind, Row};
 use crate::rows::Rows;
 use api::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::control::table::TableChange;
 use machine::control::{ControlCommand, ControlOutcome};
@@ -36,14 +36,14 @@ pub struct Bucket {
 impl Recordings {
     /// Checks that a session may take an action on a bucket of its own tenant: `RecordRead`, `RecordWrite`,
     /// `RecordDelete`, or `TableRead` for its settings.
-    pub async fn bucket(&self, who: &Who, action: Action, name: &str) -> Result<Bucket> {
+    pub async fn bucket(&self, who: &Requester, action: Action, name: &str) -> Result<Bucket> {
         let bucket = self.permitted_bucket(who, action, name).await?;
         self.node.require_data(action, &bucket.tenant, bucket.id)?;
         Ok(bucket)
     }
 
     /// Like [`Self::authorize_bucket`], but also succeeds if this region has lost the bucket's content.
-    pub(super) async fn permitted_bucket(&self, who: &Who, action: Action, name: &str) -> Result<Bucket> {
+    pub(super) async fn permitted_bucket(&self, who: &Requester, action: Action, name: &str) -> Result<Bucket> {
         let tenant = self.tenant_with(who, name).await?;
         let target = match self.node.target_by(Tenant::bucket, who, action, &tenant.name, name).await {
             Err(Problem::NotFound { .. }) => return Err(Error::NoSuchBucket),
@@ -62,8 +62,8 @@ impl Recordings {
     }
 
     /// Checks the session and its rights again, for a request that has run for some time.
-    pub(crate) async fn confirm(&self, who: &Who, bucket: &Bucket) -> Result<Bucket> {
-        let who = Who { session: self.node.verified(&who.caller).await?, caller: who.caller.clone() };
+    pub(crate) async fn confirm(&self, who: &Requester, bucket: &Bucket) -> Result<Bucket> {
+        let who = Requester { session: self.node.verified(&who.caller).await?, caller: who.caller.clone() };
         let now = self.permitted_bucket(&who, bucket.action, &bucket.name).await?;
         if now.id == bucket.id { Ok(now) } else { Err(Error::NoSuchBucket) }
     }
@@ -77,13 +77,13 @@ impl Recordings {
     }
 
     /// Returns the draft of an entry about a row, or with the key `*` about many.
-    pub(crate) fn draft(&self, who: &Who, action: audit::Action, rows: &Rows<'_>, key: &str) -> AuditDraft {
+    pub(crate) fn draft(&self, who: &Requester, action: audit::Action, rows: &Rows<'_>, key: &str) -> AuditDraft {
         let fields = vec![bucket::field().name];
         AuditDraft { resource: Some(rows.resource(key)), fields, ..self.node.draft(who, action) }
     }
 
     /// Lists the buckets that a session may see, by name.
-    pub async fn buckets(&self, who: &Who) -> Result<Vec<Bucket>> {
+    pub async fn buckets(&self, who: &Requester) -> Result<Vec<Bucket>> {
         let tenant = self.own_tenant(who).await?;
         let capability = self.node.capability(&who.session);
         self.node.viewed(who, &format!("tenants/{}/buckets", tenant.name)).await?;
@@ -94,7 +94,7 @@ impl Recordings {
     }
 
     /// Returns the names of the cluster's regions that may not have the data of a session's tenant.
-    pub async fn excluded_regions(&self, who: &Who) -> Result<Vec<String>> {
+    pub async fn excluded_regions(&self, who: &Requester) -> Result<Vec<String>> {
         let tenant = self.own_tenant(who).await?;
         let topology = self.node.topology();
         let excluded = topology.cluster.regions.iter().filter(|region| !tenant.allows_region(region.id));
@@ -105,7 +105,7 @@ impl Recordings {
     /// because clients try to create a bucket before they upload.
     pub async fn create_bucket(
         &self,
-        who: &Who,
+        who: &Requester,
         name: &str,
         settings: BucketSettings,
         limits: BucketLimits,
@@ -140,7 +140,7 @@ impl Recordings {
     /// Changes the settings of a bucket.
     pub async fn configure(
         &self,
-        who: &Who,
+        who: &Requester,
         name: &str,
         change: impl FnOnce(&mut BucketSettings, &mut BucketLimits),
     ) -> Result<Bucket> {
@@ -189,7 +189,7 @@ impl Recordings {
     }
 
     /// Drops an empty bucket. It can be restored like a table, with any upload that raced the deletion.
-    pub async fn delete_bucket(&self, who: &Who, name: &str) -> Result<()> {
+    pub async fn delete_bucket(&self, who: &Requester, name: &str) -> Result<()> {
         let (bucket, resource) = self.managed(who, name).await?;
         self.node.resident(&bucket.tenant)?;
         self.node.require_data(Action::RecordDelete, &bucket.tenant, bucket.id)?;
@@ -208,14 +208,14 @@ impl Recordings {
         }
     }
 
-    pub(crate) async fn own_tenant(&self, who: &Who) -> Result<Arc<Tenant>> {
+    pub(crate) async fn own_tenant(&self, who: &Requester) -> Result<Arc<Tenant>> {
         let name = self.node.tenant_name(who.session.tenant()).unwrap_or_default();
         Ok(self.node.own_tenant(who, &name).await?)
     }
 
     /// Returns the session's tenant. If the bucket is unknown, first makes sure that this node's control plane is
     /// current.
-    async fn tenant_with(&self, who: &Who, bucket: &str) -> Result<Arc<Tenant>> {
+    async fn tenant_with(&self, who: &Requester, bucket: &str) -> Result<Arc<Tenant>> {
         let tenant = self.own_tenant(who).await?;
         if tenant.bucket(bucket).is_some() || !self.node.control.group.has_live_leader() {
             return Ok(tenant);
@@ -225,7 +225,7 @@ impl Recordings {
     }
 
     /// Returns a bucket that a session may manage, with its name in the audit log.
-    pub(super) async fn managed(&self, who: &Who, name: &str) -> Result<(Bucket, String)> {
+    pub(super) async fn managed(&self, who: &Requester, name: &str) -> Result<(Bucket, String)> {
         let tenant = self.tenant_with(who, name).await?;
         let shown: String = name.chars().take(model::limit::NAME_BYTES_MAX).collect();
         let resource = format!("tenants/{}/tables/{shown}", tenant.name);

@@ -9,7 +9,7 @@ use crate::lifecycle::home::{self, Act};
 use crate::metadata::check_name;
 use crate::row::{Body, Lock};
 use crate::rows::{ATTEMPTS_MAX, Write, contended};
-use api::types::Who;
+use api::types::Requester;
 use blobs::Id;
 use identity::Action;
 use machine::draft::AuditDraft;
@@ -26,7 +26,7 @@ pub struct Deleted {
 
 impl Recordings {
     /// Hides the current version of a name. It is no error if there is none.
-    pub async fn delete(&self, who: &Who, bucket: &Bucket, name: &str) -> Result<Deleted> {
+    pub async fn delete(&self, who: &Requester, bucket: &Bucket, name: &str) -> Result<Deleted> {
         check_name(name)?;
         let rows = self.rows(bucket, Action::RecordDelete)?;
         let id = Id::generate(&*self.node.world.entropy);
@@ -54,7 +54,7 @@ impl Recordings {
     /// `bypass_governance` ignores a governance retention, and needs the permission `lock.bypass`.
     pub async fn purge(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         name: &str,
         version_id: &str,

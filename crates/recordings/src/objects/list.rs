@@ -5,7 +5,7 @@ use crate::Recordings;
 use crate::error::{Error, Result};
 use crate::row::{Body, Kind, Metadata, Row, Upload, Version};
 use crate::rows::Rows;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use replica::release::Gate;
 
@@ -55,7 +55,7 @@ type Entry<T> = Option<(T, Option<String>)>;
 
 impl Recordings {
     /// Lists the current versions.
-    pub async fn list(&self, who: &Who, bucket: &Bucket, listing: &Listing) -> Result<Page<Version>> {
+    pub async fn list(&self, who: &Requester, bucket: &Bucket, listing: &Listing) -> Result<Page<Version>> {
         let entry = |row, place: &Place| match row {
             Row::Version(version) if place.is_first && version.content().is_some() => Some((version, None)),
             _ => None,
@@ -68,7 +68,7 @@ impl Recordings {
     /// deleted, which a legal hold can retain for a long time.
     pub async fn list_versions(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         listing: &Listing,
         with_replaced: bool,
@@ -84,7 +84,7 @@ impl Recordings {
     }
 
     /// Lists the open uploads of this region, the oldest of each name first.
-    pub async fn list_uploads(&self, who: &Who, bucket: &Bucket, listing: &Listing) -> Result<Page<Upload>> {
+    pub async fn list_uploads(&self, who: &Requester, bucket: &Bucket, listing: &Listing) -> Result<Page<Upload>> {
         let entry = |row, _: &Place| match row {
             Row::Upload(upload) if upload.region == self.node.region.id => {
                 Some((upload.clone(), Some(upload.id.to_string())))
@@ -96,7 +96,7 @@ impl Recordings {
 
     async fn page<T>(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         (kind, listing): (Kind, &Listing),
         entry: impl Fn(Row, &Place) -> Entry<T>,

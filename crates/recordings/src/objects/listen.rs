@@ -8,7 +8,7 @@ use crate::row::{Blob, Body, Kind, Layout, NULL, Part, Row, Version};
 use crate::rows::{Rows, Stored};
 use crate::{Recordings, defects, keys};
 use api::Problem;
-use api::types::Who;
+use api::types::Requester;
 use blobs::{BlobName, Id};
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
@@ -71,7 +71,7 @@ pub(super) fn with_content(found: Option<Version>, is_by_id: bool) -> Result<Ver
 impl Recordings {
     /// Returns a version that has content, by its id or else the current one. It audits only a failure: the caller goes
     /// on with [`Recordings::viewed`] or [`Recordings::listen`] before it shows anything.
-    pub async fn find(&self, who: &Who, bucket: &Bucket, name: &str, version: Option<&str>) -> Result<Version> {
+    pub async fn find(&self, who: &Requester, bucket: &Bucket, name: &str, version: Option<&str>) -> Result<Version> {
         let rows = self.rows(bucket, Action::RecordRead)?;
         let found = with_content(resolve(&rows, name, version).await?, version.is_some());
         match &found {
@@ -86,7 +86,7 @@ impl Recordings {
     }
 
     /// Audits that the metadata of a version is shown.
-    pub async fn viewed(&self, who: &Who, bucket: &Bucket, version: &Version) -> Result<()> {
+    pub async fn viewed(&self, who: &Requester, bucket: &Bucket, version: &Version) -> Result<()> {
         let rows = self.rows(bucket, Action::RecordRead)?;
         let draft = self.draft(who, audit::Action::RecordingView, &rows, &version.id.to_string());
         Ok(self.node.record(bucket.tenant.id, draft).await?)
@@ -101,7 +101,7 @@ impl Recordings {
     /// `link`, `copy` or `api`. It fails without a response if the first of them cannot be read.
     pub async fn listen(
         self: &Arc<Self>,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         version: &Version,
         range: Range<u64>,
@@ -126,7 +126,14 @@ impl Recordings {
     }
 
     /// Applies the categories of a version and its sources, and charges the bytes to the recipient or the budget.
-    async fn release(&self, who: &Who, bucket: &Bucket, version: &Version, bytes: u64, is_copy: bool) -> Result<()> {
+    async fn release(
+        &self,
+        who: &Requester,
+        bucket: &Bucket,
+        version: &Version,
+        bytes: u64,
+        is_copy: bool,
+    ) -> Result<()> {
         let node = &self.node;
         let control = self.node.control();
         let tenant = &*bucket.tenant;
@@ -162,7 +169,7 @@ impl Recordings {
     /// It ends as soon as this node knows of a restriction or an erasure.
     async fn download(
         self: &Arc<Self>,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         version: &Version,
         range: Range<u64>,

@@ -7,7 +7,7 @@ use crate::Recordings;
 use crate::error::{Error, Result};
 use crate::lifecycle::home::{self, Act};
 use crate::lifecycle::lock::LockChange;
-use api::types::Who;
+use api::types::Requester;
 use identity::{Action, Resource};
 
 impl Recordings {
@@ -15,7 +15,7 @@ impl Recordings {
     /// hold needs the permission `lock.bypass`; shortening a governance retention needs that and `bypass_governance`.
     pub async fn lock(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         (name, version): (&str, Option<&str>),
         change: LockChange,
@@ -36,7 +36,7 @@ impl Recordings {
 
     /// Returns whether a session may loosen locks. Clients request a bypass that they do not need, so a missing
     /// permission is an error only if a lock is in the way.
-    pub(super) fn may_unlock(&self, who: &Who) -> bool {
+    pub(super) fn may_unlock(&self, who: &Requester) -> bool {
         let tenant = who.session.tenant();
         let may = self.node.capability(&who.session).check_tenant(Action::LockBypass, tenant).is_ok();
         if may {

@@ -9,7 +9,7 @@ use crate::lifecycle::purge;
 use crate::metadata::check_metadata;
 use crate::row::{Body, Checksum, Content, Kind, Layout, Part, PartRef, Row, Upload, Version};
 use crate::rows::{ATTEMPTS_MAX, Rows, Stored, Write, contended, is_first};
-use api::types::Who;
+use api::types::Requester;
 use blobs::Id;
 use futures::{StreamExt as _, TryStreamExt as _};
 use identity::Action;
@@ -38,7 +38,7 @@ impl Assembly {
 }
 
 impl Recordings {
-    pub async fn begin_upload(&self, who: &Who, bucket: &Bucket, new: NewObject) -> Result<Upload> {
+    pub async fn begin_upload(&self, who: &Requester, bucket: &Bucket, new: NewObject) -> Result<Upload> {
         self.check_object(bucket, &new)?;
         let rows = self.rows(bucket, Action::RecordWrite)?;
         let NewObject { name, metadata, lock, checksum } = new;
@@ -69,7 +69,7 @@ impl Recordings {
     /// Makes the received bytes durable, and commits them as a part. It replaces an earlier one of its number.
     pub async fn put_part(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         (upload, number): (&Upload, u16),
         checksum: Option<Checksum>,
@@ -84,7 +84,7 @@ impl Recordings {
 
     async fn commit_part(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         (upload, number, checksum): (&Upload, u16, Option<Checksum>),
         durable: &Durable,
@@ -116,7 +116,7 @@ impl Recordings {
     }
 
     /// Returns an open upload with its parts, by number.
-    pub async fn parts(&self, who: &Who, bucket: &Bucket, name: &str, id: &str) -> Result<(Upload, Vec<Part>)> {
+    pub async fn parts(&self, who: &Requester, bucket: &Bucket, name: &str, id: &str) -> Result<(Upload, Vec<Part>)> {
         let rows = self.rows(bucket, Action::RecordWrite)?;
         let (upload, _) = open_upload(&rows, name, id).await?;
         let mut parts = purge::parts_of(&rows, upload.id).await?;
@@ -167,7 +167,7 @@ impl Recordings {
     /// Commits the parts as the current version of their name. `checksum` is that of the whole.
     pub async fn complete(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         assembly: Assembly,
         checksum: Option<Checksum>,
@@ -216,7 +216,7 @@ impl Recordings {
         Err(contended())
     }
 
-    pub async fn abort(&self, who: &Who, bucket: &Bucket, name: &str, id: &str) -> Result<()> {
+    pub async fn abort(&self, who: &Requester, bucket: &Bucket, name: &str, id: &str) -> Result<()> {
         let rows = self.rows(bucket, Action::RecordWrite)?;
         for _ in 0..ATTEMPTS_MAX {
             let (upload, stored) = open_upload(&rows, name, id).await?;
@@ -231,7 +231,7 @@ impl Recordings {
         Err(contended())
     }
 
-    fn upload_draft(&self, who: &Who, rows: &Rows<'_>, id: Id, values: serde_json::Value) -> AuditDraft {
+    fn upload_draft(&self, who: &Requester, rows: &Rows<'_>, id: Id, values: serde_json::Value) -> AuditDraft {
         let values = Some((None, Some(json!({"recording": values}).to_string())));
         AuditDraft { values, ..self.draft(who, audit::Action::RecordingUpload, rows, &id.to_string()) }
     }

@@ -9,7 +9,7 @@ use crate::metadata::{check_metadata, check_name};
 use crate::row::{Body, Checksum, Content, Kind, Layout, Lock, Metadata, Retention, Row, Version};
 use crate::rows::{Rows, Write, is_first};
 use crate::{Recordings, lineage};
-use api::types::Who;
+use api::types::Requester;
 use blobs::Id;
 use identity::Action;
 use jiff::Timestamp;
@@ -132,7 +132,7 @@ impl Recordings {
     /// Makes the received bytes durable, and commits them as the current version of a name.
     pub async fn put(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         new: NewObject,
         precondition: &Precondition,
@@ -151,7 +151,7 @@ impl Recordings {
 
     async fn commit_whole(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         (new, precondition): (&NewObject, &Precondition),
         durable: &Durable,
@@ -191,7 +191,7 @@ impl Recordings {
     /// returns whether the name has earlier versions.
     pub(super) async fn add_version(
         &self,
-        who: &Who,
+        who: &Requester,
         (bucket, rows): (&Bucket, &Rows<'_>),
         Addition { id, name, body, mut lock, precondition }: Addition<'_>,
         old: Option<&Row>,

@@ -15,7 +15,7 @@ use crate::row::{Blob, Body, Checksum, Content, Kind, Layout, Lock, PartRef, Row
 use crate::rows::{Rows, Stored, Write, contended, is_first};
 use crate::types::{RestoreProgress, RestoreState};
 use crate::{Recordings, keys};
-use api::types::Who;
+use api::types::Requester;
 use blobs::format::Sealer;
 use blobs::{BlobName, Id};
 use bytes::Bytes;
@@ -59,7 +59,7 @@ impl Version {
 
 struct Restore<'a> {
     topic: &'a Recordings,
-    who: &'a Who,
+    who: &'a Requester,
     bucket: &'a Bucket,
     rows: Rows<'a>,
     version: Version,
@@ -71,14 +71,14 @@ const fn progress(state: RestoreState) -> RestoreProgress {
 
 impl Recordings {
     /// Checks that a session may restore into a bucket: it writes, and states when and with which lock.
-    pub(crate) async fn bucket_to_restore(&self, who: &Who, name: &str) -> Result<Bucket> {
+    pub(crate) async fn bucket_to_restore(&self, who: &Requester, name: &str) -> Result<Bucket> {
         self.managed(who, name).await?;
         self.permitted_bucket(who, Action::RecordWrite, name).await
     }
 
     pub(crate) async fn restore(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         RestoreStep { version, is_replaced, part }: RestoreStep,
         bytes: impl Stream<Item = Result<Bytes>> + Unpin,

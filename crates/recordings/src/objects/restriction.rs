@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 use crate::row::{Kind, Row, Version};
 use crate::rows::Rows;
 use api::Problem;
-use api::types::Who;
+use api::types::Requester;
 use blobs::Id;
 use machine::control::erasure::Subject;
 use model::register::kind;
@@ -22,7 +22,7 @@ impl Rows<'_> {
     }
 
     /// Audits the refusal of a request for a restricted version, and returns its error.
-    pub(super) async fn refusal(&self, who: &Who, id: Id) -> Error {
+    pub(super) async fn refusal(&self, who: &Requester, id: Id) -> Error {
         let problem = Problem::NotInstructed { detail: "a data subject has had this recording restricted".into() };
         Box::pin(self.node.deny(who, self.resource(&id.to_string()), "restricted", problem)).await.into()
     }
@@ -47,7 +47,7 @@ impl Rows<'_> {
     }
 
     /// Fails if a version that is being sent was restricted or erased.
-    pub(super) async fn confirm_version(&self, who: &Who, version: &Version) -> Result<()> {
+    pub(super) async fn confirm_version(&self, who: &Requester, version: &Version) -> Result<()> {
         if self.restricts(version) {
             return Err(self.refusal(who, version.id).await);
         }

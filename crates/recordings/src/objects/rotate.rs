@@ -5,14 +5,14 @@ use crate::error::{Error, Result};
 use crate::keys::TenantKey;
 use crate::lifecycle::home::{self, Act};
 use crate::rows::{Rows, Write, contended};
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::draft::AuditDraft;
 use std::sync::Arc;
 
 impl Recordings {
     /// Creates a new key, or resumes rewrapping at a position `BUCKET:KEY`. Returns the next position.
-    pub async fn rotate_key(&self, who: &Who, position: Option<&str>) -> Result<Option<String>> {
+    pub async fn rotate_key(&self, who: &Requester, position: Option<&str>) -> Result<Option<String>> {
         let tenant = self.own_tenant(who).await?;
         let resource = format!("tenants/{}/recording-key", tenant.name);
         self.node.permit(who, Action::BucketManage, tenant.id, &resource).await?;

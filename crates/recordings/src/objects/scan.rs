@@ -3,7 +3,7 @@
 use super::buckets::Bucket;
 use crate::error::{Error, Result};
 use crate::{Recordings, ScannerTest};
-use api::types::Who;
+use api::types::Requester;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -33,7 +33,7 @@ impl Recordings {
     /// Refuses content that the scanner reports, or cannot judge. Without a scanner, it is not read.
     pub(super) async fn scan(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         (id, object): (blobs::Id, &str),
         content: BoxStream<'_, Result<Bytes>>,

@@ -8,7 +8,7 @@ use crate::lifecycle::home::{self, Act};
 use crate::metadata::check_metadata;
 use crate::row::Version;
 use crate::tags::{Tags, check};
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::compat::since;
 use replica::control::OLD_NODES;
@@ -17,7 +17,7 @@ impl Recordings {
     /// Replaces the tags of a version, by its id or else the current one, and returns it as it was.
     pub async fn tag(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         (name, id): (&str, Option<&str>),
         tags: Tags,
@@ -35,7 +35,7 @@ impl Recordings {
     /// Adds subjects to a version. None can be removed, or a writer could hide a recording from an erasure.
     pub async fn add_subjects(
         &self,
-        who: &Who,
+        who: &Requester,
         bucket: &Bucket,
         (name, id): (&str, Option<&str>),
         subjects: Vec<String>,

@@ -4,10 +4,10 @@ use super::parameters::{InBucket, enter};
 use super::views;
 use crate::Recordings;
 use crate::types::{BucketChanges, BucketList, BucketView, NewBucket, RecordingKeyRotation};
-use api::extract::{InTenant, Json, NoQuery, State};
+use api::extract::{Json, NoQuery, State, TenantPath};
 use api::openapi::parameters::TenantDoc;
 use api::response::{empty, json};
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use axum::response::Response;
 use http::StatusCode;
@@ -29,8 +29,8 @@ pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
     params(TenantDoc), responses((status = 201, body = BucketView)))]
 async fn create_bucket(
     topic: State<Recordings>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<NewBucket>,
 ) -> ApiResult<Response> {
@@ -58,7 +58,12 @@ async fn create_bucket(
 /// List the buckets that the session may see
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets", tag = "recordings", params(TenantDoc),
     responses((status = 200, body = BucketList)))]
-async fn buckets(topic: State<Recordings>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
+async fn buckets(
+    topic: State<Recordings>,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
+    _: NoQuery,
+) -> ApiResult<Response> {
     enter(&topic, &who, &tenant).await?;
     let visible = topic.buckets(&who).await?;
     let is_counted = visible
@@ -71,7 +76,7 @@ async fn buckets(topic: State<Recordings>, who: Who, InTenant(tenant): InTenant,
 /// Get a bucket
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}", tag = "recordings", params(InBucket),
     responses((status = 200, body = BucketView)))]
-async fn bucket(topic: State<Recordings>, who: Who, at: InBucket, _: NoQuery) -> ApiResult<Response> {
+async fn bucket(topic: State<Recordings>, who: Requester, at: InBucket, _: NoQuery) -> ApiResult<Response> {
     let found = at.open(&topic, &who, Action::TableRead).await?;
     let resource = format!("tenants/{}/tables/{}", at.tenant, at.bucket);
     topic.node.viewed(&who, &resource).await?;
@@ -83,7 +88,7 @@ async fn bucket(topic: State<Recordings>, who: Who, at: InBucket, _: NoQuery) ->
     params(InBucket), responses((status = 200, body = BucketView)))]
 async fn change_bucket(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     _: NoQuery,
     request: Json<BucketChanges>,
@@ -113,7 +118,7 @@ async fn change_bucket(
 /// It can be restored like a dropped table.
 #[utoipa::path(delete, path = "/v1/tenants/{tenant}/buckets/{bucket}", tag = "recordings", params(InBucket),
     responses((status = 204)))]
-async fn delete_bucket(topic: State<Recordings>, who: Who, at: InBucket, _: NoQuery) -> ApiResult<Response> {
+async fn delete_bucket(topic: State<Recordings>, who: Requester, at: InBucket, _: NoQuery) -> ApiResult<Response> {
     enter(&topic, &who, &at.tenant).await?;
     topic.delete_bucket(&who, &at.bucket).await?;
     Ok(empty(StatusCode::NO_CONTENT))
@@ -126,8 +131,8 @@ async fn delete_bucket(topic: State<Recordings>, who: Who, at: InBucket, _: NoQu
     request_body = RecordingKeyRotation, params(TenantDoc), responses((status = 200, body = RecordingKeyRotation)))]
 async fn rotate_recording_key(
     topic: State<Recordings>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<RecordingKeyRotation>,
 ) -> ApiResult<Response> {

@@ -5,8 +5,8 @@ use crate::feed::Feed;
 use crate::types::RecordingChangeList;
 use api::ApiResult;
 use api::extract::{Query, State, page_limit};
-use api::headers::{FollowHeaderDoc, consumer_token};
-use api::types::Who;
+use api::headers::{FeedHeaderDoc, consumer_token};
+use api::types::Requester;
 use axum::response::Response;
 use http::HeaderMap;
 use identity::Action;
@@ -44,12 +44,12 @@ struct FollowQuery {
 /// changes, and the token for those to come. The token works in every region. With `Accept: text/event-stream`, changes
 /// come as server-sent events, as those of a table do.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/buckets/{bucket}/changes", tag = "recordings",
-    params(InBucket, FollowQuery, FollowHeaderDoc),
+    params(InBucket, FollowQuery, FeedHeaderDoc),
     responses((status = 200, headers(("Holdfast-Session" = String)),
         content((RecordingChangeList = "application/json"), (String = "text/event-stream")))))]
 async fn follow_bucket(
     topic: State<Feed>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     Query(query): Query<FollowQuery>,
     headers: HeaderMap,

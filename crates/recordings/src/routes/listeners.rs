@@ -8,7 +8,7 @@ use crate::rows::Rows;
 use crate::types::ListenList;
 use api::extract::{Query, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use axum::response::Response;
 use http::StatusCode;
@@ -37,7 +37,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
     params(InBucket, VersionQuery), responses((status = 200, body = ListenList)))]
 async fn recording_listens(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     Query(query): Query<VersionQuery>,
 ) -> ApiResult<Response> {
@@ -88,7 +88,7 @@ async fn recording_listens(
 }
 
 /// Returns the rows of a bucket that the session may audit or read.
-async fn permitted_rows<'a>(topic: &'a Recordings, who: &Who, at: &InBucket) -> ApiResult<Rows<'a>> {
+async fn permitted_rows<'a>(topic: &'a Recordings, who: &Requester, at: &InBucket) -> ApiResult<Rows<'a>> {
     let node = &*topic.node;
     let tenant = enter(topic, who, &at.tenant).await?;
     let table = tenant.bucket(&at.bucket).map_or(ANY_TABLE, |bucket| bucket.id);
@@ -103,7 +103,7 @@ async fn permitted_rows<'a>(topic: &'a Recordings, who: &Who, at: &InBucket) -> 
 }
 
 /// Returns whether the session may see a bucket's entries of the audit log with their values, which have the names.
-fn may_audit(node: &Node, who: &Who, tenant: &Tenant, table: TableId) -> bool {
+fn may_audit(node: &Node, who: &Requester, tenant: &Tenant, table: TableId) -> bool {
     let capability = node.capability(&who.session);
     let covers = |grant: &Grant| grant.mask(table).allows(FIELD);
     let may = |action: Action| capability.permitting_grants(action, tenant.id).any(covers);

@@ -12,10 +12,10 @@ use crate::types::{
     RecordingSubjects, RecordingTags, RecordingView,
 };
 use api::extract::{Json, NoQuery, Query, State};
-use api::list::page;
-use api::page::Seal;
+use api::list::parse_page;
+use api::page::PageSealer;
 use api::response::{empty, json};
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use axum::response::Response;
 use base64::Engine as _;
@@ -105,7 +105,7 @@ struct ContentQuery {
     request_body = NewRecording, params(InBucket), responses((status = 201, body = RecordingView)))]
 async fn put_recording(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     _: NoQuery,
     _: Unconditional,
@@ -131,7 +131,7 @@ async fn put_recording(
     params(InBucket, ListQuery), responses((status = 200, body = RecordingList)))]
 async fn list_recordings(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     Query(query): Query<ListQuery>,
 ) -> ApiResult<Response> {
@@ -146,8 +146,8 @@ async fn list_recordings(
     let has_versions = query.versions == Some(true);
     let route = if has_versions { "recordings/versions" } else { "recordings" };
     let parameters = [Some(at.bucket.as_str()), Some(prefix.as_str()), delimiter.as_deref()];
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, route, &parameters);
-    let wanted = page(&seal, query.limit, query.page_token.as_deref())?;
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, route, &parameters);
+    let wanted = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     // A position is `ID:NAME`, without an id unless the page ended among the versions of a name.
     let position = wanted.after.as_deref().and_then(|position| position.split_once(':'));
     let after = position.map(|(_, name)| name.to_owned());
@@ -171,7 +171,7 @@ async fn list_recordings(
     params(InBucket, VersionQuery), responses((status = 200, body = RecordingView)))]
 async fn get_recording(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     Query(query): Query<VersionQuery>,
 ) -> ApiResult<Response> {
@@ -195,7 +195,7 @@ async fn get_recording(
     params(InBucket, DeleteQuery), responses((status = 200, body = RecordingDeletion)))]
 async fn delete_recording(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     Query(query): Query<DeleteQuery>,
     headers: HeaderMap,
@@ -219,7 +219,7 @@ async fn delete_recording(
     params(InBucket, ContentQuery), responses((status = 200, body = RecordingContent)))]
 async fn recording_content(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     Query(query): Query<ContentQuery>,
 ) -> ApiResult<Response> {
@@ -244,7 +244,7 @@ async fn recording_content(
     request_body = RecordingLockChange, params(InBucket, VersionQuery), responses((status = 204)))]
 async fn lock_recording(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     Query(query): Query<VersionQuery>,
     _: Unconditional,
@@ -270,7 +270,7 @@ async fn lock_recording(
     request_body = RecordingTags, params(InBucket, VersionQuery), responses((status = 204)))]
 async fn tag_recording(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     Query(query): Query<VersionQuery>,
     _: Unconditional,
@@ -289,7 +289,7 @@ async fn tag_recording(
     request_body = RecordingSubjects, params(InBucket, VersionQuery), responses((status = 204)))]
 async fn add_recording_subjects(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     Query(query): Query<VersionQuery>,
     _: Unconditional,

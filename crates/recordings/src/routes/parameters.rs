@@ -4,7 +4,7 @@ use crate::Recordings;
 use crate::objects::Bucket;
 use crate::row::NULL;
 use api::extract::Path;
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use axum::extract::FromRequestParts;
 use blobs::Id;
@@ -69,7 +69,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Unconditional {
 
 impl InBucket {
     /// Checks that the session may take an action on the bucket.
-    pub(super) async fn open(&self, topic: &Recordings, who: &Who, action: Action) -> ApiResult<Bucket> {
+    pub(super) async fn open(&self, topic: &Recordings, who: &Requester, action: Action) -> ApiResult<Bucket> {
         enter(topic, who, &self.tenant).await?;
         Ok(topic.bucket(who, action, &self.bucket).await?)
     }
@@ -93,7 +93,7 @@ pub(super) fn checked<'a>(name: &'a str, version: Option<&'a str>) -> ApiResult<
 }
 
 /// Returns the tenant of a path if it is the session's own, which the handlers of [`Recordings`] take for granted.
-pub(super) async fn enter(topic: &Recordings, who: &Who, tenant: &str) -> ApiResult<Arc<Tenant>> {
+pub(super) async fn enter(topic: &Recordings, who: &Requester, tenant: &str) -> ApiResult<Arc<Tenant>> {
     // An export promises that values are inspected and masked, which is impossible for sound.
     if who.caller.recipient.is_some() {
         return Err(Problem::malformed(

@@ -9,10 +9,10 @@ use super::views;
 use crate::Recordings;
 use crate::row::Row;
 use crate::types::RecordingLink;
-use api::extract::{NoQuery, Path, Query, Signer, State};
+use api::extract::{NoQuery, Path, Query, SignedCaller, State};
 use api::openapi::parameters::Octets;
-use api::response::{empty, header, json, raw};
-use api::types::Who;
+use api::response::{empty, header_value, json, raw};
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use axum::response::Response;
 use base64::Engine as _;
@@ -129,7 +129,7 @@ impl Claims {
     params(InBucket, VersionQuery), responses((status = 201, body = RecordingLink)))]
 async fn link_recording(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     Query(query): Query<VersionQuery>,
 ) -> ApiResult<Response> {
@@ -156,7 +156,7 @@ async fn link_recording(
     ))]
 async fn listen(
     topic: State<Recordings>,
-    signer: Signer,
+    signer: SignedCaller,
     Path(ticket): Path<String>,
     _: NoQuery,
     headers: HeaderMap,
@@ -205,7 +205,7 @@ async fn listen(
 }
 
 fn with_range(mut response: Response, range: &str, size: u64) -> ApiResult<Response> {
-    response.headers_mut().insert(CONTENT_RANGE, header(&format!("bytes {range}/{size}"))?);
+    response.headers_mut().insert(CONTENT_RANGE, header_value(&format!("bytes {range}/{size}"))?);
     Ok(response)
 }
 

@@ -8,7 +8,7 @@ use crate::{Error, Recordings};
 use api::extract::{NoQuery, Path, State};
 use api::limit::STALL_TIME_MAX;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use axum::body::Body;
 use axum::response::Response;
@@ -30,7 +30,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Recordings>> {
         .routes(routes!(restore_event_file))
 }
 
-fn pieces(who: &Who, body: Body) -> impl Stream<Item = crate::Result<Bytes>> + Unpin {
+fn pieces(who: &Requester, body: Body) -> impl Stream<Item = crate::Result<Bytes>> + Unpin {
     let traffic = &who.caller.traffic;
     Box::pin(
         stream::try_unfold(body.into_data_stream(), move |mut body| async move {
@@ -51,7 +51,7 @@ fn pieces(who: &Who, body: Body) -> impl Stream<Item = crate::Result<Bytes>> + U
     responses((status = 200, body = RestoreProgress)))]
 async fn restore_recording(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     at: InBucket,
     _: NoQuery,
     _: Unconditional,
@@ -77,7 +77,7 @@ async fn restore_recording(
 ///
 /// The files of the archive in this node's region of which no intact copy is known, also those whose loss was accepted.
 #[utoipa::path(get, path = "/v1/restores/events", tag = "recordings", responses((status = 200, body = LostEventFiles)))]
-async fn list_lost_event_files(topic: State<Recordings>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn list_lost_event_files(topic: State<Recordings>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.lost_event_files(&who).await?)
 }
 
@@ -90,7 +90,7 @@ async fn list_lost_event_files(topic: State<Recordings>, who: Who, _: NoQuery) -
     responses((status = 200, body = RestoreProgress)))]
 async fn restore_event_file(
     topic: State<Recordings>,
-    who: Who,
+    who: Requester,
     Path(file): Path<String>,
     _: NoQuery,
     _: Unconditional,

@@ -9,7 +9,7 @@ use crate::call::{Call, Calls};
 use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, internal};
 use crate::wait::{until, wait_caught_up_within};
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use consensus::RaftGroup;
 use machine::state::log_writer::first_entry;
 use model::{GroupId, NodeId};
@@ -118,7 +118,7 @@ pub fn is_unreached(error: &io::Error) -> bool {
 /// Converts a failed read to the error of the API.
 pub fn unreadable(error: io::Error) -> Problem {
     if is_unreached(&error) {
-        return Problem::unavailable(Unavailable::NoQuorum, format!("{error}: retry"), RETRY_AFTER);
+        return Problem::unavailable(UnavailableReason::NoQuorum, format!("{error}: retry"), RETRY_AFTER);
     }
     internal("the audit log cannot be read", &error)
 }

@@ -10,7 +10,7 @@ use crate::node::{DataGroup, Node};
 use crate::problems::{RETRY_AFTER, failed};
 use crate::raft::batch::ProposeFailed;
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use futures::future::join_all;
 use identity::rights::AssignedRole;
 use identity::role::TableCoverage;
@@ -54,7 +54,7 @@ impl Node {
         // Back pressure: if too many entries are unwritten, or for too long, the read waits until they are written.
         if reads.is_behind(now) && tokio::time::timeout(FLUSH_TIMEOUT, reads.flushed()).await.is_err() {
             let detail = "the audit log cannot be written, so no data is returned";
-            return Err(Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER));
+            return Err(Problem::unavailable(UnavailableReason::NoQuorum, detail, RETRY_AFTER));
         }
         match reads.add((clock.wall_ms(), draft), clock.monotonic()) {
             None => Ok(()),

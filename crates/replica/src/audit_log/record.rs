@@ -4,7 +4,7 @@ use super::refusals::{Kind, Series};
 use crate::node::Node;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use futures::future::try_join_all;
 use identity::lockout::counting_address;
 use machine::control::Control;
@@ -77,14 +77,14 @@ impl Node {
     }
 
     /// Audits a read of something other than records.
-    pub async fn viewed(&self, who: &Who, resource: &str) -> ApiResult<()> {
+    pub async fn viewed(&self, who: &Requester, resource: &str) -> ApiResult<()> {
         let draft = self.draft_about(who, audit::Action::View, who.session.tenant(), resource.to_owned());
         self.record(who.session.tenant(), draft).await
     }
 
     /// Audits that a response showed the platform's staff objects of these tenants, in addition to [`Node::viewed`].
     /// Each tenant gets an entry about `tenants/NAME/{subresource}`, which says nothing of the others.
-    pub async fn viewed_tenants(&self, who: &Who, what: &str, tenants: BTreeSet<String>) -> ApiResult<()> {
+    pub async fn viewed_tenants(&self, who: &Requester, what: &str, tenants: BTreeSet<String>) -> ApiResult<()> {
         if who.session.tenant() != TenantId::PLATFORM {
             return Ok(());
         }
@@ -107,7 +107,7 @@ impl Node {
     /// Creates the draft of an action on a resource. An action of the platform's staff is attributed to the affected
     /// tenant: `target`, or else the owner of the resource. Other actions stay with the actor's tenant, so that no
     /// tenant learns the accounts of another.
-    fn draft_about(&self, who: &Who, action: audit::Action, target: TenantId, resource: String) -> AuditDraft {
+    fn draft_about(&self, who: &Requester, action: audit::Action, target: TenantId, resource: String) -> AuditDraft {
         let mut draft = self.draft(who, action);
         if who.session.tenant() == TenantId::PLATFORM {
             let control = self.control();
@@ -119,7 +119,7 @@ impl Node {
     }
 
     /// Creates an audit draft for an authenticated caller.
-    pub fn draft(&self, who: &Who, action: audit::Action) -> AuditDraft {
+    pub fn draft(&self, who: &Requester, action: audit::Action) -> AuditDraft {
         let account = who.session.account();
         AuditDraft {
             tenant: self.tenant_name(account.tenant),
@@ -127,21 +127,21 @@ impl Node {
                 .then(|| account.login.as_str().to_owned()),
             session: Some(who.session.id()),
             address: Some(who.caller.address.to_canonical().to_string()),
-            request_id: Some(HexId::new(who.caller.request).as_str().to_owned()),
+            request_id: Some(HexId::new(who.caller.request_id).as_str().to_owned()),
             node: self.local.id,
             ..AuditDraft::new(action)
         }
     }
 
     /// Audits a denied request, and returns the problem to respond with.
-    pub async fn deny(&self, who: &Who, resource: String, why: &str, problem: Problem) -> Problem {
+    pub async fn deny(&self, who: &Requester, resource: String, why: &str, problem: Problem) -> Problem {
         self.deny_in(who, who.session.tenant(), resource, why, problem).await
     }
 
     /// Like [`Node::deny`], for a request on a tenant that the resource need not name, such as that of a new account.
     pub(crate) async fn deny_in(
         &self,
-        who: &Who,
+        who: &Requester,
         target: TenantId,
         resource: String,
         why: &str,
@@ -159,7 +159,7 @@ impl Node {
     /// Audits a refused operation on objects of the platform. Successful operations are audited when they commit.
     pub async fn audit_refusal<T>(
         &self,
-        who: &Who,
+        who: &Requester,
         action: audit::Action,
         resource: String,
         done: ApiResult<T>,

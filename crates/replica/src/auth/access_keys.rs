@@ -4,7 +4,7 @@
 
 use crate::node::Node;
 use api::ApiResult;
-use api::problem::{Problem, Unauthenticated};
+use api::problem::{AuthFailure, Problem};
 use identity::Session;
 use identity::access_key::{AccessKeyId, SecretPurpose};
 use machine::compat::since;
@@ -13,7 +13,7 @@ impl Node {
     /// Returns the id and the secret with which a session signs requests of S3. A person needs a second factor.
     pub fn access_key(&self, session: &Session) -> ApiResult<(String, String)> {
         if !session.has_second_factor() && self.control().profile(session.user()).service_account.is_none() {
-            return Err(Problem::Unauthenticated(Unauthenticated::MfaRequired));
+            return Err(Problem::Unauthenticated(AuthFailure::MfaRequired));
         }
         self.key_for(SecretPurpose::S3, session)
     }
@@ -40,7 +40,7 @@ impl Node {
         };
         // The session key or the service account's secret may have ended since the session was verified.
         let key = id.and_then(|id| Some((id.to_string(), self.secret_for(purpose, &id)?)));
-        key.ok_or(Problem::Unauthenticated(Unauthenticated::SessionRevoked))
+        key.ok_or(Problem::Unauthenticated(AuthFailure::SessionRevoked))
     }
 
     fn secret_for(&self, purpose: SecretPurpose, id: &AccessKeyId) -> Option<String> {

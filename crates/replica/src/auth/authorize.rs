@@ -10,8 +10,8 @@ use crate::node::Node;
 use crate::problems::failed;
 use crate::raft::batch::ProposeFailed;
 use api::ApiResult;
-use api::problem::{Problem, Unauthenticated};
-use api::types::Who;
+use api::problem::{AuthFailure, Problem};
+use api::types::Requester;
 use identity::{
     Account, Action, Capability, FieldMask, Grant, Resource, Role, ScopeError, Session, SessionKeys, Subject,
 };
@@ -115,7 +115,7 @@ impl Node {
     }
 
     /// Returns the session's own tenant if the request names it. Any other tenant is treated as if it did not exist.
-    pub async fn own_tenant(&self, who: &Who, name: &str) -> ApiResult<Arc<Tenant>> {
+    pub async fn own_tenant(&self, who: &Requester, name: &str) -> ApiResult<Arc<Tenant>> {
         let resource = || format!("tenants/{}", name.chars().take(model::limit::NAME_BYTES_MAX).collect::<String>());
         let Some(tenant) = self.control().tenant(name).cloned() else {
             return Err(self.deny(who, resource(), "no such tenant", Problem::not_found("tenant")).await);
@@ -127,7 +127,7 @@ impl Node {
             Err(ScopeError::OtherTenant) => {
                 Err(self.deny(who, resource(), "another tenant", Problem::not_found("tenant")).await)
             }
-            Err(ScopeError::SecondFactorNeeded) => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
+            Err(ScopeError::SecondFactorNeeded) => Err(Problem::Unauthenticated(AuthFailure::MfaRequired)),
             Err(ScopeError::PasswordChangeNeeded) => Err(Problem::MustChangePassword),
         }
     }
@@ -170,7 +170,7 @@ impl Node {
     }
 
     /// Checks access to a table for an action, and returns the table as the session may see it.
-    pub async fn target(&self, who: &Who, action: Action, tenant: &str, table: &str) -> ApiResult<Target> {
+    pub async fn target(&self, who: &Requester, action: Action, tenant: &str, table: &str) -> ApiResult<Target> {
         let target = self.target_by(Tenant::table, who, action, tenant, table).await?;
         self.require_data(action, &target.tenant, target.table.id).map(|()| target)
     }
@@ -188,14 +188,14 @@ impl Node {
             }
             false => "this region has lost its disks, and waits for this data from the tenant's other regions",
         };
-        Err(Problem::unavailable(api::Unavailable::DataMissing, detail, std::time::Duration::from_secs(1)))
+        Err(Problem::unavailable(api::UnavailableReason::DataMissing, detail, std::time::Duration::from_secs(1)))
     }
 
     /// Like [`Node::target`], for what `find` returns: a table or a bucket. It leaves out [`Node::require_data`].
     pub async fn target_by(
         &self,
         find: for<'a> fn(&'a Tenant, &str) -> Option<&'a Table>,
-        who: &Who,
+        who: &Requester,
         action: Action,
         tenant: &str,
         table: &str,
@@ -255,7 +255,7 @@ impl Node {
     /// Checks permission for an action on a tenant or on the platform.
     pub async fn permit(
         &self,
-        who: &Who,
+        who: &Requester,
         action: Action,
         tenant: TenantId,
         resource: &str,
@@ -269,7 +269,7 @@ impl Node {
                 self.auth.uses.note(&who.session, action, Resource::Tenant(tenant));
                 Ok(capability)
             }
-            Err(denied) if denied.needs_second_factor() => Err(Problem::Unauthenticated(Unauthenticated::MfaRequired)),
+            Err(denied) if denied.needs_second_factor() => Err(Problem::Unauthenticated(AuthFailure::MfaRequired)),
             Err(denied) => {
                 let why = denied.to_string();
                 let problem = Problem::forbidden(why.clone() + &role_hint(&who.session, &capability, action, tenant));

@@ -11,8 +11,8 @@ use crate::defects;
 use crate::node::Node;
 use crate::problems::{RETRY_AFTER, starting};
 use api::ApiResult;
-use api::problem::{Problem, Unauthenticated, Unavailable};
-use api::types::{Caller, Who};
+use api::problem::{AuthFailure, Problem, UnavailableReason};
+use api::types::{Caller, Requester};
 use identity::access_key::{AccessKeyId, SERVICE_ACCOUNT_PREFIX};
 use identity::lockout::counting_address;
 use identity::service_account::{self, PREFIX};
@@ -74,7 +74,7 @@ impl Node {
         // Outside strict mode, a secret that a leaver may know works until it expires.
         if control.is_strict(tenant)
             && control.is_exposed(user, session.id())
-            && !(caller.is_directory && control.may_only_disable(user, session.id(), now_ms))
+            && !(caller.is_scim && control.may_only_disable(user, session.id(), now_ms))
         {
             return Err(SessionError::Revoked(TokenOwner { session: session.id(), user, tenant }));
         }
@@ -82,7 +82,7 @@ impl Node {
     }
 
     /// Delays or refuses a request if its tenant has used up its quota.
-    pub(super) async fn within_quota(&self, who: &Who) -> ApiResult<()> {
+    pub(super) async fn within_quota(&self, who: &Requester) -> ApiResult<()> {
         let tenant = who.session.tenant();
         let Some(quota) = self.control().quotas.get(&tenant).copied() else { return Ok(()) };
         let Exceeded { limit, retry_after } = match self.auth.usage.admit(self.world.clock.monotonic(), tenant, quota) {
@@ -106,8 +106,8 @@ impl Node {
     ///
     /// A session whose password must be changed is accepted here. Authorisation then refuses it with
     /// [`Problem::MustChangePassword`], except for `me`, `change_password`, `change_second_factor` and `logout`.
-    pub async fn authenticate(&self, caller: Caller) -> ApiResult<Who> {
-        let mut who = Who { session: self.verified(&caller).await?, caller };
+    pub async fn authenticate(&self, caller: Caller) -> ApiResult<Requester> {
+        let mut who = Requester { session: self.verified(&caller).await?, caller };
         // Only a quota makes a request wait here. The session may end meanwhile, so it is verified again if necessary.
         let checked = self.control().quotas.contains_key(&who.session.tenant()).then(|| Checked::now(self));
         self.within_quota(&who).await?;
@@ -115,7 +115,7 @@ impl Node {
             who.session = Box::pin(self.verified(&who.caller)).await?;
         }
         // The bytes of the request and its response count against this tenant's quota.
-        who.caller.traffic.bear(who.session.tenant());
+        who.caller.traffic.charge_to(who.session.tenant());
         Ok(who)
     }
 
@@ -126,7 +126,7 @@ impl Node {
         match self.session_of(caller, &keys) {
             Ok(session) => {
                 if let Some(problem) = self.unconfirmed_problem(&session) {
-                    let who = Who { caller: caller.clone(), session };
+                    let who = Requester { caller: caller.clone(), session };
                     let draft = self.draft(&who, audit::Action::SessionRefused);
                     return Err(self.refuse_unconfirmed(caller, who.session.account(), draft, problem).await);
                 }
@@ -141,7 +141,7 @@ impl Node {
         let is_local = || session.started_in(self.region.id) || owner_of(&self.control(), session.account()).is_some();
         match self.honoured() {
             Honoured::All => None,
-            Honoured::Local => (!is_local()).then_some(Problem::Unauthenticated(Unauthenticated::SessionUnconfirmed)),
+            Honoured::Local => (!is_local()).then_some(Problem::Unauthenticated(AuthFailure::SessionUnconfirmed)),
             Honoured::None => Some(cut_off()),
         }
     }
@@ -169,7 +169,7 @@ impl Node {
             user: user.map(|account| account.login.as_str().to_owned()),
             session: holder.map(|holder| holder.session),
             address: Some(caller.address.to_canonical().to_string()),
-            request_id: Some(format!("{:032x}", caller.request)),
+            request_id: Some(format!("{:032x}", caller.request_id)),
             node: self.local.id,
             ..AuditDraft::new(audit::Action::SessionRefused)
         };
@@ -177,7 +177,7 @@ impl Node {
         let is_secret = is_service_account(caller);
         match self.record_refusal(tenant, caller.address, holder.map(|holder| holder.user), draft).await {
             Ok(()) if is_secret && matches!(error, SessionError::Revoked(_) | SessionError::AccountDisabled(_)) => {
-                Problem::Unauthenticated(Unauthenticated::SecretRevoked)
+                Problem::Unauthenticated(AuthFailure::SecretRevoked)
             }
             Ok(()) => Problem::from(*error),
             Err(unrecorded) => unrecorded,
@@ -248,7 +248,7 @@ impl Checked {
 /// Returns the problem of a node that accepts no session.
 pub fn cut_off() -> Problem {
     let detail = "this region is cut off, and cannot confirm any account: use another; nothing was done";
-    Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER)
+    Problem::unavailable(UnavailableReason::NoQuorum, detail, RETRY_AFTER)
 }
 
 /// Renews the confirmation until the node stops, and logs when the accepted sessions change. One region needs none.

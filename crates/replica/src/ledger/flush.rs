@@ -5,7 +5,7 @@ use super::row::system_draft;
 use crate::node::Node;
 use crate::problems::RETRY_AFTER;
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use machine::draft::AuditDraft;
 use model::TenantId;
 use model::duration::HOUR_MS;
@@ -30,8 +30,13 @@ impl Node {
 
     /// Waits for a running flush, whose counts are neither in memory nor stored yet. The guard holds up the next.
     pub async fn pause_ledger(&self) -> ApiResult<tokio::sync::MutexGuard<'_, ()>> {
-        let late =
-            |_| Problem::unavailable(Unavailable::NoQuorum, "the latest counts are not stored yet: retry", RETRY_AFTER);
+        let late = |_| {
+            Problem::unavailable(
+                UnavailableReason::NoQuorum,
+                "the latest counts are not stored yet: retry",
+                RETRY_AFTER,
+            )
+        };
         tokio::time::timeout(FLUSH_WAIT, self.ledger.flushing.lock()).await.map_err(late)
     }
 

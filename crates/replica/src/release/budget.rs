@@ -5,7 +5,7 @@ use crate::call::{Call, Calls};
 use crate::node::Node;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use identity::rights::AssignedRole;
 use identity::role::TableCoverage;
@@ -51,14 +51,14 @@ impl Node {
     }
 
     /// Returns whether a session's lists are masked. Applications get true values, because they write them back.
-    pub(super) fn masks_lists(&self, who: &Who, tenant: &Tenant) -> bool {
+    pub(super) fn masks_lists(&self, who: &Requester, tenant: &Tenant) -> bool {
         self.has_budgets(tenant.id) && self.control().profile(who.session.user()).service_account.is_none()
     }
 
     /// Like [`Self::spend_budget`], with the size of the budget in place of a refusal.
     pub(super) async fn take_budget(
         &self,
-        who: &Who,
+        who: &Requester,
         (tenant, table): (&Tenant, &Table),
         fields: &BTreeSet<String>,
         records: u64,
@@ -104,7 +104,7 @@ impl Node {
     /// Takes records with these fields from the session's budget for a table, or refuses the read.
     pub async fn spend_budget(
         &self,
-        who: &Who,
+        who: &Requester,
         (tenant, table): (&Tenant, &Table),
         fields: &BTreeSet<String>,
         records: u64,

@@ -8,7 +8,7 @@ use super::shown::Shown;
 use crate::auth::authorize::ABSENT;
 use crate::node::Node;
 use api::ApiResult;
-use api::types::{AuditEntry, Who};
+use api::types::{AuditEntry, Requester};
 use audit::AuditEvent;
 use identity::role::TableCoverage;
 use identity::{Action, FieldMask, Grant, Session};
@@ -303,7 +303,7 @@ async fn apply_budget(gate: &Gate<'_>, entry: &mut AuditEntry, is_list: bool) ->
 
 /// Audits a look at the leaves of a tile for their tenants. Verifying a log reads all its tiles, so a tenant gets one
 /// entry for a session as long as a table would stay open.
-pub async fn release_leaves(node: &Node, who: &Who, leaves: &[Vec<u8>]) -> ApiResult<()> {
+pub async fn release_leaves(node: &Node, who: &Requester, leaves: &[Vec<u8>]) -> ApiResult<()> {
     let control = node.control();
     let now = node.world.clock.monotonic();
     let mut readers = BTreeMap::new();

@@ -12,7 +12,7 @@ use api::ApiResult;
 use api::headers::NO_RECIPIENT;
 use api::problem::Problem;
 use api::types::Obstacle;
-use api::types::{ChangeView, ConflictView, Duplicate, Fields, RecordView, VersionView, Who};
+use api::types::{ChangeView, ConflictView, Duplicate, Fields, RecordView, Requester, VersionView};
 use identity::Action;
 use machine::control::Control;
 use machine::control::instructions::UNCLASSIFIED;
@@ -38,15 +38,15 @@ pub trait Exported: Serialize + Send + Sync {
 
 impl Node {
     /// Returns the recipient for which a request reads. An account that belongs to one reads for no other.
-    pub fn recipient(&self, who: &Who) -> Option<String> {
+    pub fn recipient(&self, who: &Requester) -> Option<String> {
         self.recipient_in(&self.control(), who).map(str::to_owned)
     }
 
-    pub(crate) fn recipient_in<'a>(&self, control: &'a Control, who: &'a Who) -> Option<&'a str> {
+    pub(crate) fn recipient_in<'a>(&self, control: &'a Control, who: &'a Requester) -> Option<&'a str> {
         control.recipient_of(who.session.account()).or(who.caller.recipient.as_deref())
     }
 
-    fn note_released(&self, control: &Control, who: &Who, tenant: &Tenant, table: &str) {
+    fn note_released(&self, control: &Control, who: &Requester, tenant: &Tenant, table: &str) {
         if let Some(table) = tenant.table_or_bucket(table) {
             self.note_use(control, &who.session, Action::RecordRead, table);
         }
@@ -68,7 +68,7 @@ impl Node {
     }
 
     /// Refuses recordings of these categories unless the request's recipient may have them, if it has one.
-    pub async fn admit_recordings(&self, who: &Who, tenant: &Tenant, categories: &[&str]) -> ApiResult<()> {
+    pub async fn admit_recordings(&self, who: &Requester, tenant: &Tenant, categories: &[&str]) -> ApiResult<()> {
         let named = self.recipient(who).filter(|_| !self.home().machine.has(defects::RECIPIENT_IGNORED));
         let Some(named) = named else { return Ok(()) };
         let refusal = self.control().check_transfer(tenant.id, &named, categories, self.world.clock.wall_ms()).err();
@@ -79,7 +79,13 @@ impl Node {
     }
 
     /// Audits and counts the delivery of a recording to a recipient that was admitted.
-    pub async fn deliver_recording(&self, who: &Who, tenant: &Tenant, bucket: &str, amount: Amount) -> ApiResult<()> {
+    pub async fn deliver_recording(
+        &self,
+        who: &Requester,
+        tenant: &Tenant,
+        bucket: &str,
+        amount: Amount,
+    ) -> ApiResult<()> {
         let control = self.control();
         let named = self.recipient(who).unwrap_or_default();
         self.note_released(&control, who, tenant, bucket);
@@ -93,7 +99,7 @@ impl Node {
     /// Releases a list of a table's records: as an export, or else within the budget and masked for people.
     pub async fn export_table<T: Exported>(
         &self,
-        who: &Who,
+        who: &Requester,
         target: &Target,
         fields: &[Field],
         items: &mut [T],
@@ -102,7 +108,7 @@ impl Node {
         self.export_records(who, target, fields, items).await
     }
 
-    fn mask_list<T: Exported>(&self, who: &Who, tenant: &Tenant, items: &mut [T]) {
+    fn mask_list<T: Exported>(&self, who: &Requester, tenant: &Tenant, items: &mut [T]) {
         if self.masks_lists(who, tenant) && self.recipient(who).is_none() {
             let mut inspection = Masker::except([]);
             items.iter_mut().for_each(|item| _ = item.mask(&mut inspection));
@@ -112,7 +118,7 @@ impl Node {
     /// Like [`Self::export_table`], for a record that is opened by its key, and so masked only for a recipient.
     pub async fn export_records<T: Exported>(
         &self,
-        who: &Who,
+        who: &Requester,
         target: &Target,
         fields: &[Field],
         items: &mut [T],
@@ -132,7 +138,7 @@ impl Node {
     /// Exports the record that a write returns. The write has succeeded, so a refusal only withholds the record.
     pub async fn export_written(
         &self,
-        who: &Who,
+        who: &Requester,
         readable: Option<&Target>,
         record: Option<RecordView>,
     ) -> Option<RecordView> {
@@ -145,7 +151,7 @@ impl Node {
     /// Otherwise the caller has charged them to their budgets.
     pub async fn export<T: Exported>(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &Tenant,
         fields: BTreeSet<(String, String)>,
         items: &mut [T],
@@ -206,7 +212,7 @@ impl Node {
 
     /// Refuses a person's walk through a whole table unless it names a recipient, if the tenant needs instructions.
     /// Service accounts have purposes of their own, and the owner of a data subject's open request has to search.
-    pub async fn require_recipient(&self, who: &Who, tenant: &Tenant) -> ApiResult<()> {
+    pub async fn require_recipient(&self, who: &Requester, tenant: &Tenant) -> ApiResult<()> {
         let control = self.control();
         let is_person = || control.profile(who.session.user()).service_account.is_none();
         let login = who.session.account().login.as_str();
@@ -218,7 +224,7 @@ impl Node {
         Err(Box::pin(self.refuse_export(who, tenant, NO_RECIPIENT, detail)).await)
     }
 
-    async fn refuse_export(&self, who: &Who, tenant: &Tenant, recipient: &str, detail: String) -> Problem {
+    async fn refuse_export(&self, who: &Requester, tenant: &Tenant, recipient: &str, detail: String) -> Problem {
         // The caller chooses the name, so only registered recipients are counted in the ledger.
         let is_registered = self.control().recipient(tenant.id, recipient).is_some();
         if is_registered {

@@ -5,8 +5,8 @@ use crate::auth::session::Checked;
 use crate::node::Node;
 use crate::problems::RETRY_AFTER;
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
-use api::types::Who;
+use api::problem::{Problem, UnavailableReason};
+use api::types::Requester;
 use identity::Session;
 use identity::strict::DelegationScope;
 use machine::control::Control;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// A request that returns values. The handler opens it first, and confirms it after it has last waited.
 pub struct Gate<'a> {
     pub(super) node: &'a Node,
-    pub(super) who: &'a Who,
+    pub(super) who: &'a Requester,
     checked: Checked,
 }
 
@@ -31,7 +31,7 @@ pub struct Admission {
 }
 
 impl<'a> Gate<'a> {
-    pub fn open(node: &'a Node, who: &'a Who) -> Self {
+    pub fn open(node: &'a Node, who: &'a Requester) -> Self {
         Self { node, who, checked: Checked::now(node) }
     }
 
@@ -94,5 +94,5 @@ impl Admission {
 /// Returns the problem of a response that was built with rights which have changed since.
 pub fn rights_changed() -> Problem {
     let detail = "the session's rights changed while the response was built: retry";
-    Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER)
+    Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER)
 }

@@ -7,8 +7,8 @@ use crate::auth::session::Checked;
 use crate::node::Node;
 use crate::problems::{RETRY_AFTER, internal};
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
-use api::types::Who;
+use api::problem::{Problem, UnavailableReason};
+use api::types::Requester;
 use identity::Action;
 use model::{FieldId, Record};
 use std::borrow::Cow;
@@ -21,7 +21,7 @@ pub const SCHEMA_WAIT: Duration = Duration::from_secs(2);
 
 /// The access check of a request that reads a table. The handler builds its response until [`Reading::is_current`].
 pub struct Reading<'a> {
-    pub who: Cow<'a, Who>,
+    pub who: Cow<'a, Requester>,
     pub target: Target,
     node: &'a Node,
     checked: Checked,
@@ -31,7 +31,7 @@ pub struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     /// Checks that a session may read a table.
-    pub async fn begin(node: &'a Node, who: &'a Who, tenant: &str, table: &str) -> ApiResult<Self> {
+    pub async fn begin(node: &'a Node, who: &'a Requester, tenant: &str, table: &str) -> ApiResult<Self> {
         let checked = Checked::now(node);
         let target = node.target(who, Action::RecordRead, tenant, table).await?;
         Ok(Self { who: Cow::Borrowed(who), target, node, checked, repeats: 0, includes_restricted: false })
@@ -49,7 +49,7 @@ impl<'a> Reading<'a> {
         if self.checked.is_outdated(self.node) && !Box::pin(self.check_again()).await? {
             self.repeats += 1;
             let detail = "the table keeps changing while it is read: retry";
-            let too_often = || Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER);
+            let too_often = || Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER);
             return if self.repeats > REPEATS_MAX { Err(too_often()) } else { Ok(false) };
         }
         self.repeats = 0;
@@ -116,7 +116,7 @@ impl Node {
 
 fn unknown_field() -> Problem {
     let detail = "a record may have a field that this node does not know yet: retry, or use another node";
-    Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER)
+    Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER)
 }
 
 /// Returns the highest id that a field of the table has had, hidden ones included. Later fields get higher ones.

@@ -29,19 +29,19 @@ pub fn continued(span: Span, request: Option<TraceParent>) -> Span {
 pub fn current() -> Option<ChangeTrace> {
     context_of(&Span::current())
         .filter(|here| here.sampled)
-        .map(|here| ChangeTrace { trace_id: here.trace, span_id: here.span })
+        .map(|here| ChangeTrace { trace_id: here.trace_id, span_id: here.span_id })
 }
 
 /// Makes a span continue the trace of a change from another region.
 pub fn followed(span: Span, trace: ChangeTrace) -> Span {
-    set_parent(&span, TraceParent { trace: trace.trace_id, span: trace.span_id, sampled: true }, true);
+    set_parent(&span, TraceParent { trace_id: trace.trace_id, span_id: trace.span_id, sampled: true }, true);
     span
 }
 
 fn set_parent(span: &Span, parent: TraceParent, is_remote: bool) {
     let context = SpanContext::new(
-        TraceId::from_bytes(parent.trace.to_be_bytes()),
-        SpanId::from_bytes(parent.span.to_be_bytes()),
+        TraceId::from_bytes(parent.trace_id.to_be_bytes()),
+        SpanId::from_bytes(parent.span_id.to_be_bytes()),
         if parent.sampled { TraceFlags::SAMPLED } else { TraceFlags::default() },
         is_remote,
         TraceState::default(),
@@ -55,8 +55,8 @@ fn context_of(span: &Span) -> Option<TraceParent> {
     let span = context.span();
     let here = span.span_context();
     here.is_valid().then(|| TraceParent {
-        trace: u128::from_be_bytes(here.trace_id().to_bytes()),
-        span: u64::from_be_bytes(here.span_id().to_bytes()),
+        trace_id: u128::from_be_bytes(here.trace_id().to_bytes()),
+        span_id: u64::from_be_bytes(here.span_id().to_bytes()),
         sampled: here.is_sampled(),
     })
 }

@@ -95,7 +95,7 @@ impl Access {
     ) -> Result<()> {
         let exchange = Exchange::of(extensions);
         let address = api::client_address(extensions)?;
-        let caller = Caller { request: exchange.id, access_key: Some(access_key), ..Caller::new(address, None) };
+        let caller = Caller { request_id: exchange.id, access_key: Some(access_key), ..Caller::new(address, None) };
         let tenant = self.host.authenticate(caller, is_write, extensions).await?;
         exchange.tenant.get_or_init(|| tenant);
         self.options.check_host(self.style(host), uri, |name| self.host.has_bucket(tenant, name))

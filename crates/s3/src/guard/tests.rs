@@ -108,7 +108,7 @@ impl Bench {
 
     /// Returns the status and the body of the response.
     async fn send(&self, mut request: Request<Body>) -> (u16, String) {
-        request.extensions_mut().insert(api::Peer([192, 0, 2, 1].into()));
+        request.extensions_mut().insert(api::ClientAddress([192, 0, 2, 1].into()));
         let (head, body) = Arc::clone(&self.guard).handle(request).await.into_parts();
         assert_eq!(head.headers["content-security-policy"], "sandbox");
         assert_eq!(head.headers["x-content-type-options"], "nosniff");

@@ -7,7 +7,7 @@ use super::metadata::{self, content};
 use crate::checksum::{self, with_checksum};
 use crate::error::Result;
 use crate::time;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use recordings::Id;
 use recordings::objects::Bucket;
@@ -17,7 +17,7 @@ use s3s::{S3Request, S3Response};
 
 pub async fn get(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetObjectAttributesInput>,
 ) -> Result<S3Response<dto::GetObjectAttributesOutput>> {
     let input = request.input;
@@ -47,7 +47,7 @@ pub async fn get(
 
 pub async fn view(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     bucket: &str,
     name: &str,
     id: Option<&str>,

@@ -3,7 +3,7 @@
 use super::endpoint::Endpoint;
 use crate::error::{Failure, Result};
 use crate::time;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use model::bucket::{BucketSettings, Versioning};
 use recordings::Error;
@@ -13,7 +13,7 @@ use s3s::{S3ErrorCode as Code, S3Request, S3Response};
 
 pub async fn list(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::ListBucketsInput>,
 ) -> Result<S3Response<dto::ListBucketsOutput>> {
     let input = request.input;
@@ -38,7 +38,7 @@ pub async fn list(
 /// Succeeds for a bucket that exists as requested, as S3 does in its first region: clients create before they upload.
 pub async fn create(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::CreateBucketInput>,
 ) -> Result<S3Response<dto::CreateBucketOutput>> {
     let name = &request.input.bucket;
@@ -70,7 +70,7 @@ fn same_region(one: &str, other: &str) -> bool {
 
 pub async fn head(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::HeadBucketInput>,
 ) -> Result<S3Response<dto::HeadBucketOutput>> {
     endpoint.view_bucket(who, &request.input.bucket).await?;
@@ -80,7 +80,7 @@ pub async fn head(
 
 pub async fn location(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetBucketLocationInput>,
 ) -> Result<S3Response<dto::GetBucketLocationOutput>> {
     endpoint.view_bucket(who, &request.input.bucket).await?;
@@ -90,7 +90,7 @@ pub async fn location(
 
 pub async fn delete(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::DeleteBucketInput>,
 ) -> Result<S3Response<dto::DeleteBucketOutput>> {
     endpoint.topic.delete_bucket(who, &request.input.bucket).await?;
@@ -99,7 +99,7 @@ pub async fn delete(
 
 pub async fn versioning(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetBucketVersioningInput>,
 ) -> Result<S3Response<dto::GetBucketVersioningOutput>> {
     let status = match endpoint.view_bucket(who, &request.input.bucket).await?.settings.versioning {
@@ -112,7 +112,7 @@ pub async fn versioning(
 
 pub async fn set_versioning(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::PutBucketVersioningInput>,
 ) -> Result<S3Response<dto::PutBucketVersioningOutput>> {
     let versioning = match request.input.versioning_configuration.status.as_ref().map(Status::as_str) {

@@ -7,7 +7,7 @@ use crate::checksum::{self, Algorithm, Hasher, with_checksum};
 use crate::error::{Failure, Result};
 use crate::guard::Exchange;
 use crate::time;
-use api::types::Who;
+use api::types::Requester;
 use futures::TryStreamExt as _;
 use identity::Action;
 use recordings::objects::{Bucket, Incoming, NewObject};
@@ -26,7 +26,7 @@ struct Source {
 
 pub async fn object(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     mut request: S3Request<dto::CopyObjectInput>,
 ) -> Result<S3Response<dto::CopyObjectOutput>> {
     let user = request.input.metadata.take();
@@ -79,7 +79,7 @@ pub async fn object(
 
 pub async fn part(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::UploadPartCopyInput>,
 ) -> Result<S3Response<dto::UploadPartCopyOutput>> {
     let topic = &endpoint.topic;
@@ -108,7 +108,7 @@ pub async fn part(
 impl Source {
     async fn find(
         endpoint: &Endpoint,
-        who: &Who,
+        who: &Requester,
         source: &CopySource,
         sent: &http::HeaderMap,
         range: Option<Range<u64>>,
@@ -133,7 +133,7 @@ impl Source {
 
     /// Refuses a copy that would drop tags or metadata of its request. The error reveals something about the version,
     /// so it is audited as a view.
-    async fn refuse<T>(&self, endpoint: &Endpoint, who: &Who, needs: &str) -> Result<T> {
+    async fn refuse<T>(&self, endpoint: &Endpoint, who: &Requester, needs: &str) -> Result<T> {
         endpoint.topic.viewed(who, &self.bucket, &self.version).await?;
         Err(Failure::new(Code::InvalidRequest, format!("a copy with other {needs}: REPLACE")))
     }
@@ -142,7 +142,7 @@ impl Source {
     async fn copy(
         &self,
         endpoint: &Endpoint,
-        who: &Who,
+        who: &Requester,
         (target, transfer): (&Bucket, &Transfer),
         algorithm: Option<Algorithm>,
     ) -> Result<(Incoming, Option<Checksum>)> {

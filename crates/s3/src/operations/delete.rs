@@ -2,7 +2,7 @@
 
 use super::endpoint::Endpoint;
 use crate::error::{Failure, Result};
-use api::types::Who;
+use api::types::Requester;
 use futures::future::join_all;
 use identity::Action;
 use recordings::objects::{Bucket, Deleted};
@@ -16,7 +16,7 @@ const CONCURRENT_MAX: usize = 32;
 
 pub async fn object(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::DeleteObjectInput>,
 ) -> Result<S3Response<dto::DeleteObjectOutput>> {
     let input = request.input;
@@ -30,7 +30,7 @@ pub async fn object(
 
 pub async fn objects(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::DeleteObjectsInput>,
 ) -> Result<S3Response<dto::DeleteObjectsOutput>> {
     let input = request.input;
@@ -70,7 +70,7 @@ pub async fn objects(
 
 async fn delete(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     bucket: &Bucket,
     object: &ObjectIdentifier,
     bypasses: bool,

@@ -1,7 +1,7 @@
 //! The state of the handlers, and the limits on their transfers: how many run at once, and how fast.
 
 use crate::error::{Failure, Result};
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use model::TenantId;
 use parking_lot::Mutex;
@@ -47,7 +47,7 @@ impl Endpoint {
         Self { topic, options, slots: Slots::default() }
     }
 
-    pub fn begin_transfer(&self, who: &Who) -> Result<Transfer> {
+    pub fn begin_transfer(&self, who: &Requester) -> Result<Transfer> {
         let Some(slot) = self.slots.take(who.session.tenant()) else {
             return Err(Failure::new(Code::SlowDown, "this node has too many transfers at once: try again later"));
         };
@@ -55,7 +55,7 @@ impl Endpoint {
     }
 
     /// Returns a bucket whose settings are about to be shown.
-    pub async fn view_bucket(&self, who: &Who, name: &str) -> Result<Bucket> {
+    pub async fn view_bucket(&self, who: &Requester, name: &str) -> Result<Bucket> {
         let bucket = self.topic.bucket(who, Action::TableRead, name).await?;
         self.topic.node.viewed(who, &format!("tenants/{}/tables/{}", bucket.tenant.name, bucket.name)).await?;
         Ok(bucket)
@@ -66,7 +66,7 @@ impl Endpoint {
     }
 
     /// Returns the owner of everything that a session sees: its tenant.
-    pub fn owner(&self, who: &Who) -> Owner {
+    pub fn owner(&self, who: &Requester) -> Owner {
         let name = self.topic.node.tenant_name(who.session.tenant());
         Owner { display_name: name.clone(), id: name }
     }

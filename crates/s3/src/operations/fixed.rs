@@ -4,7 +4,7 @@ use super::attributes::view;
 use super::endpoint::Endpoint;
 use crate::error::{Failure, Result};
 use crate::guard::{ORIGINS, RIGHTS};
-use api::types::Who;
+use api::types::Requester;
 use s3s::{S3ErrorCode as Code, S3Request, S3Response, dto};
 
 /// Returns the default document, which turns nothing on.
@@ -61,7 +61,7 @@ pub fn encryption() -> Result<dto::GetBucketEncryptionOutput> {
 
 pub async fn cors(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetBucketCorsInput>,
 ) -> Result<S3Response<dto::GetBucketCorsOutput>> {
     endpoint.view_bucket(who, &request.input.bucket).await?;
@@ -72,7 +72,7 @@ pub async fn cors(
 /// Accepts the rule that every bucket has.
 pub async fn set_cors(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::PutBucketCorsInput>,
 ) -> Result<S3Response<dto::PutBucketCorsOutput>> {
     endpoint.view_bucket(who, &request.input.bucket).await?;
@@ -88,7 +88,7 @@ pub async fn set_cors(
 }
 
 fn cors_rule(endpoint: &Endpoint) -> Option<dto::CORSRule> {
-    let allowed_origins = endpoint.options.origins.list();
+    let allowed_origins = endpoint.options.origins.to_strings();
     let all = || Some(vec!["*".into()]);
     (!allowed_origins.is_empty()).then(|| dto::CORSRule {
         allowed_origins,
@@ -101,7 +101,7 @@ fn cors_rule(endpoint: &Endpoint) -> Option<dto::CORSRule> {
 
 pub async fn bucket_acl(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetBucketAclInput>,
 ) -> Result<S3Response<dto::GetBucketAclOutput>> {
     endpoint.view_bucket(who, &request.input.bucket).await?;
@@ -113,7 +113,7 @@ pub async fn bucket_acl(
 
 pub async fn object_acl(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetObjectAclInput>,
 ) -> Result<S3Response<dto::GetObjectAclOutput>> {
     let input = request.input;
@@ -128,7 +128,7 @@ pub async fn object_acl(
 
 pub async fn set_bucket_acl(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::PutBucketAclInput>,
 ) -> Result<S3Response<dto::PutBucketAclOutput>> {
     endpoint.view_bucket(who, &request.input.bucket).await?;
@@ -137,7 +137,7 @@ pub async fn set_bucket_acl(
 
 pub async fn set_object_acl(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::PutObjectAclInput>,
 ) -> Result<S3Response<dto::PutObjectAclOutput>> {
     let input = request.input;

@@ -6,7 +6,7 @@ use super::metadata::{self, checksum_headers, content};
 use crate::error::{Failure, Result};
 use crate::guard::Link;
 use crate::{headers, time};
-use api::types::Who;
+use api::types::Requester;
 use futures::TryStreamExt as _;
 use http::HeaderMap;
 use http_body::Frame;
@@ -39,13 +39,13 @@ enum Selection {
 
 pub async fn object(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<GetObjectInput>,
 ) -> Result<S3Response<dto::GetObjectOutput>> {
     let transfer = Arc::new(endpoint.begin_transfer(who)?);
     let Reading { bucket, version, range, headers } = prepare(endpoint, who, &request).await?;
     let via = if request.extensions.get::<Link>().is_some() { "link" } else { "s3" };
-    let id = who.caller.request;
+    let id = who.caller.request_id;
     let download = endpoint.topic.listen(who, &bucket, &version, range, via).await?;
     let frames = download.and_then(move |bytes| {
         let transfer = Arc::clone(&transfer);
@@ -65,7 +65,7 @@ pub async fn object(
 
 pub async fn head(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::HeadObjectInput>,
 ) -> Result<S3Response<dto::HeadObjectOutput>> {
     let request = request.map_input(as_get);
@@ -93,7 +93,7 @@ fn as_get(head: dto::HeadObjectInput) -> GetObjectInput {
     }
 }
 
-async fn prepare(endpoint: &Endpoint, who: &Who, request: &S3Request<GetObjectInput>) -> Result<Reading> {
+async fn prepare(endpoint: &Endpoint, who: &Requester, request: &S3Request<GetObjectInput>) -> Result<Reading> {
     let topic = &endpoint.topic;
     let input = &request.input;
     let bucket = topic.bucket(who, Action::RecordRead, &input.bucket).await?;

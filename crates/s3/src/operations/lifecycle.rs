@@ -3,7 +3,7 @@
 use super::endpoint::Endpoint;
 use crate::error::{Failure, Result};
 use crate::{headers, time};
-use api::types::Who;
+use api::types::Requester;
 use model::bucket::LifecycleRule;
 use model::duration::DAY_MS;
 use recordings::objects::Bucket;
@@ -14,7 +14,7 @@ const RETENTION_ID: &str = "holdfast-retention";
 
 pub async fn get(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetBucketLifecycleConfigurationInput>,
 ) -> Result<S3Response<dto::GetBucketLifecycleConfigurationOutput>> {
     let bucket = endpoint.view_bucket(who, &request.input.bucket).await?;
@@ -29,7 +29,7 @@ pub async fn get(
 
 pub async fn put(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::PutBucketLifecycleConfigurationInput>,
 ) -> Result<S3Response<dto::PutBucketLifecycleConfigurationOutput>> {
     let (name, Some(given)) = (request.input.bucket, request.input.lifecycle_configuration) else {
@@ -52,7 +52,7 @@ pub async fn put(
 
 pub async fn delete(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::DeleteBucketLifecycleInput>,
 ) -> Result<S3Response<dto::DeleteBucketLifecycleOutput>> {
     endpoint.topic.configure(who, &request.input.bucket, |_, limits| limits.lifecycle.clear()).await?;

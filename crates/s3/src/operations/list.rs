@@ -5,7 +5,7 @@ use super::metadata::{self, content};
 use crate::error::{Failure, Result};
 use crate::guard::Exchange;
 use crate::{checksum, time};
-use api::types::Who;
+use api::types::Requester;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use identity::Action;
@@ -26,7 +26,7 @@ enum Encoding {
 
 pub async fn objects(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::ListObjectsInput>,
 ) -> Result<S3Response<dto::ListObjectsOutput>> {
     let input = request.input;
@@ -53,7 +53,7 @@ pub async fn objects(
 
 pub async fn objects_v2(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::ListObjectsV2Input>,
 ) -> Result<S3Response<dto::ListObjectsV2Output>> {
     let input = request.input;
@@ -83,7 +83,7 @@ pub async fn objects_v2(
 
 pub async fn versions(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::ListObjectVersionsInput>,
 ) -> Result<S3Response<dto::ListObjectVersionsOutput>> {
     let input = request.input;
@@ -118,7 +118,7 @@ pub async fn versions(
 
 pub async fn uploads(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::ListMultipartUploadsInput>,
 ) -> Result<S3Response<dto::ListMultipartUploadsOutput>> {
     let input = request.input;

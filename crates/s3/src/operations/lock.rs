@@ -4,7 +4,7 @@ use super::endpoint::Endpoint;
 use super::metadata::{hold_name, mode_name, parse_hold, parse_mode};
 use crate::error::{Failure, Result};
 use crate::time;
-use api::types::Who;
+use api::types::Requester;
 use http::StatusCode;
 use identity::Action;
 use model::bucket::{BucketSettings, DefaultRetention, LockMode, RETENTION_DAYS_MAX};
@@ -18,7 +18,7 @@ const YEAR_DAYS: u32 = 365;
 
 pub async fn settings(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetObjectLockConfigurationInput>,
 ) -> Result<S3Response<dto::GetObjectLockConfigurationOutput>> {
     let settings = endpoint.view_bucket(who, &request.input.bucket).await?.settings;
@@ -40,7 +40,7 @@ pub async fn settings(
 /// Turns object lock on, and replaces the default retention.
 pub async fn enable(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::PutObjectLockConfigurationInput>,
 ) -> Result<S3Response<dto::PutObjectLockConfigurationOutput>> {
     let wanted = request.input.object_lock_configuration.unwrap_or_default();
@@ -57,7 +57,7 @@ pub async fn enable(
 
 pub async fn retention(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetObjectRetentionInput>,
 ) -> Result<S3Response<dto::GetObjectRetentionOutput>> {
     let input = request.input;
@@ -72,7 +72,7 @@ pub async fn retention(
 
 pub async fn set_retention(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::PutObjectRetentionInput>,
 ) -> Result<S3Response<dto::PutObjectRetentionOutput>> {
     let input = request.input;
@@ -93,7 +93,7 @@ pub async fn set_retention(
 
 pub async fn hold(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetObjectLegalHoldInput>,
 ) -> Result<S3Response<dto::GetObjectLegalHoldOutput>> {
     let input = request.input;
@@ -104,7 +104,7 @@ pub async fn hold(
 
 pub async fn set_hold(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::PutObjectLegalHoldInput>,
 ) -> Result<S3Response<dto::PutObjectLegalHoldOutput>> {
     let input = request.input;
@@ -117,7 +117,7 @@ pub async fn set_hold(
 }
 
 /// Returns the lock of a version, which is about to be shown.
-async fn view(endpoint: &Endpoint, who: &Who, bucket: &str, name: &str, version: Option<&str>) -> Result<Lock> {
+async fn view(endpoint: &Endpoint, who: &Requester, bucket: &str, name: &str, version: Option<&str>) -> Result<Lock> {
     let bucket = endpoint.topic.bucket(who, Action::RecordRead, bucket).await?;
     if !bucket.settings.has_lock {
         return Err(Error::NoLock.into());

@@ -9,7 +9,7 @@ use crate::error::{Failure, Result};
 use crate::guard::Exchange;
 use crate::{headers, time};
 use api::Problem;
-use api::types::Who;
+use api::types::Requester;
 use http::HeaderMap;
 use identity::Action;
 use recordings::objects::{Assembly, Bucket, NewObject};
@@ -21,7 +21,7 @@ use s3s::{S3ErrorCode as Code, S3Request, S3Response};
 
 pub async fn create(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::CreateMultipartUploadInput>,
 ) -> Result<S3Response<dto::CreateMultipartUploadOutput>> {
     let input = request.input;
@@ -44,7 +44,7 @@ pub async fn create(
 
 pub async fn parts(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::ListPartsInput>,
 ) -> Result<S3Response<dto::ListPartsOutput>> {
     let input = request.input;
@@ -76,7 +76,7 @@ pub async fn parts(
 
 pub async fn complete(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<CompleteMultipartUploadInput>,
 ) -> Result<S3Response<dto::CompleteMultipartUploadOutput>> {
     let topic = &endpoint.topic;
@@ -112,7 +112,7 @@ pub async fn complete(
 
 pub async fn abort(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::AbortMultipartUploadInput>,
 ) -> Result<S3Response<dto::AbortMultipartUploadOutput>> {
     let input = request.input;
@@ -123,7 +123,7 @@ pub async fn abort(
 
 async fn commit(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     bucket: &Bucket,
     request: &S3Request<CompleteMultipartUploadInput>,
     listed: &[(u16, String)],

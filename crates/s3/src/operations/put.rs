@@ -6,7 +6,7 @@ use super::metadata::{self, checksum_headers, encryption};
 use crate::checksum::{self, Algorithm};
 use crate::error::Result;
 use crate::guard::Payload;
-use api::types::Who;
+use api::types::Requester;
 use http::HeaderMap;
 use identity::Action;
 use recordings::Recordings;
@@ -16,7 +16,7 @@ use s3s::{S3Request, S3Response, dto};
 
 pub async fn object(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     mut request: S3Request<dto::PutObjectInput>,
 ) -> Result<S3Response<dto::PutObjectOutput>> {
     let topic = &endpoint.topic;
@@ -45,7 +45,7 @@ pub async fn object(
 
 pub async fn part(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     mut request: S3Request<dto::UploadPartInput>,
 ) -> Result<S3Response<dto::UploadPartOutput>> {
     let topic = &endpoint.topic;

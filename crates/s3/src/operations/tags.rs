@@ -4,14 +4,14 @@ use super::attributes::view;
 use super::endpoint::Endpoint;
 use super::metadata::{content, distinct, own_id};
 use crate::error::Result;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use recordings::objects::Tags;
 use s3s::{S3Request, S3Response, dto};
 
 pub async fn get(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::GetObjectTaggingInput>,
 ) -> Result<S3Response<dto::GetObjectTaggingOutput>> {
     let input = request.input;
@@ -26,7 +26,7 @@ pub async fn get(
 
 pub async fn put(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::PutObjectTaggingInput>,
 ) -> Result<S3Response<dto::PutObjectTaggingOutput>> {
     let input = request.input;
@@ -40,7 +40,7 @@ pub async fn put(
 
 pub async fn delete(
     endpoint: &Endpoint,
-    who: &Who,
+    who: &Requester,
     request: S3Request<dto::DeleteObjectTaggingInput>,
 ) -> Result<S3Response<dto::DeleteObjectTaggingOutput>> {
     let input = request.input;

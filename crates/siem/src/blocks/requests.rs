@@ -10,7 +10,7 @@ use crate::permission::{may_see, may_store_everywhere};
 use crate::types::{BlockFormat, BlockList, BlockView, NewBlock};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::draft::AuditDraft;
 use model::duration::MINUTE_MS;
@@ -27,7 +27,7 @@ const REASON_CHARACTERS_MAX: usize = 256;
 
 impl Blocks {
     /// Returns the blocks of the session's tenant, or of the named one. `*` means all that the session may see.
-    pub async fn list(&self, who: &Who, tenant: Option<&str>) -> ApiResult<BlockList> {
+    pub async fn list(&self, who: &Requester, tenant: Option<&str>) -> ApiResult<BlockList> {
         let may_see_all =
             self.node.capability(&who.session).check_tenant(Action::IncidentRead, TenantId::PLATFORM).is_ok();
         let blocks = match tenant {
@@ -45,7 +45,7 @@ impl Blocks {
     }
 
     /// Returns the blocked addresses in the form that another program loads.
-    pub async fn export(&self, who: &Who, format: BlockFormat) -> ApiResult<String> {
+    pub async fn export(&self, who: &Requester, format: BlockFormat) -> ApiResult<String> {
         let mut ends = Ends::new();
         for block in self.viewed(who, None).await? {
             let end = ends.entry(block.address).or_default();
@@ -54,7 +54,7 @@ impl Blocks {
         Ok(formats::write(format, &ends, self.node.world.clock.wall_ms()))
     }
 
-    pub async fn add(&self, who: &Who, tenant: Option<&str>, request: NewBlock) -> ApiResult<BlockView> {
+    pub async fn add(&self, who: &Requester, tenant: Option<&str>, request: NewBlock) -> ApiResult<BlockView> {
         let tenant = self.permitted(who, tenant, Action::IncidentManage, RESOURCE).await?;
         self.resolve_nodes().await;
         let done = self.store(who, &tenant, request).await;
@@ -62,7 +62,7 @@ impl Blocks {
     }
 
     /// Ends all blocks of an address.
-    pub async fn lift(&self, who: &Who, tenant: Option<&str>, address: &str) -> ApiResult<()> {
+    pub async fn lift(&self, who: &Requester, tenant: Option<&str>, address: &str) -> ApiResult<()> {
         let tenant = self.permitted(who, tenant, Action::IncidentManage, &resource(RESOURCE, address)).await?;
         let address = parse(address)?;
         let now_ms = self.node.world.clock.wall_ms();
@@ -79,7 +79,13 @@ impl Blocks {
     }
 
     /// Checks a permission, and returns the named tenant or else the session's.
-    async fn permitted(&self, who: &Who, name: Option<&str>, action: Action, resource: &str) -> ApiResult<Arc<Tenant>> {
+    async fn permitted(
+        &self,
+        who: &Requester,
+        name: Option<&str>,
+        action: Action,
+        resource: &str,
+    ) -> ApiResult<Arc<Tenant>> {
         let id = who.session.tenant();
         let control = self.node.control();
         self.node.permit(who, action, id, resource).await?;
@@ -96,12 +102,12 @@ impl Blocks {
     }
 
     /// Returns an entry for the audit log of the tenant whose list changes.
-    fn draft(&self, who: &Who, tenant: &Tenant, action: audit::Action) -> AuditDraft {
+    fn draft(&self, who: &Requester, tenant: &Tenant, action: audit::Action) -> AuditDraft {
         AuditDraft { tenant: Some(tenant.name.clone()), ..self.node.draft(who, action) }
     }
 
     /// Checks and audits a read, and returns the blocks in force.
-    async fn viewed(&self, who: &Who, name: Option<&str>) -> ApiResult<Vec<Block>> {
+    async fn viewed(&self, who: &Requester, name: Option<&str>) -> ApiResult<Vec<Block>> {
         let tenant = self.permitted(who, name, Action::BlockRead, RESOURCE).await?;
         self.node.viewed(who, RESOURCE).await?;
         self.node.viewed_tenants(who, RESOURCE, [tenant.name.clone()].into()).await?;
@@ -114,14 +120,14 @@ impl Blocks {
         Ok(blocks)
     }
 
-    async fn store(&self, who: &Who, tenant: &Tenant, request: NewBlock) -> ApiResult<BlockView> {
+    async fn store(&self, who: &Requester, tenant: &Tenant, request: NewBlock) -> ApiResult<BlockView> {
         let node = &*self.node;
         let address = self.check(&request)?;
         may_store_everywhere(node, tenant.id, "blocks by hand")?;
         if self.in_force(tenant)?.len() >= BLOCKS_MAX {
             return Err(Problem::conflict(format!("{BLOCKS_MAX} blocks are in force already: lift one")));
         }
-        let id = HexId::new(who.caller.request).as_str().to_owned();
+        let id = HexId::new(who.caller.request_id).as_str().to_owned();
         let by = who.session.account().login.as_str();
         let cause = Cause { alert: None, by: Some(by.to_owned()), why: Some(request.why) };
         let mut block = Block { tenant: tenant.id, address, id, until_ms: request.until_ms, cause };

@@ -5,7 +5,7 @@ use crate::types::{BlockFormat, BlockList, BlockView, NewBlock};
 use api::ApiResult;
 use api::extract::{Json, Path, Query, State};
 use api::response::{empty, json, raw};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -40,7 +40,7 @@ pub(crate) struct BlocksQuery {
 /// List the blocks of a tenant
 #[utoipa::path(get, path = "/v1/blocks", tag = "detection", params(BlocksQuery),
     responses((status = 200, body = BlockList)))]
-async fn blocks(topic: State<Blocks>, who: Who, Query(query): Query<BlocksQuery>) -> ApiResult<Response> {
+async fn blocks(topic: State<Blocks>, who: Requester, Query(query): Query<BlocksQuery>) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.list(&who, query.tenant.as_deref()).await?)
 }
 
@@ -49,7 +49,7 @@ async fn blocks(topic: State<Blocks>, who: Who, Query(query): Query<BlocksQuery>
     responses((status = 201, body = BlockView)))]
 async fn add_block(
     topic: State<Blocks>,
-    who: Who,
+    who: Requester,
     Query(query): Query<BlocksQuery>,
     request: Json<NewBlock>,
 ) -> ApiResult<Response> {
@@ -64,7 +64,7 @@ async fn add_block(
     responses((status = 204)))]
 async fn lift_block(
     topic: State<Blocks>,
-    who: Who,
+    who: Requester,
     Path(address): Path<String>,
     Query(query): Query<BlocksQuery>,
 ) -> ApiResult<Response> {
@@ -75,7 +75,7 @@ async fn lift_block(
 /// Get the blocked addresses of your tenant for nftables, Kamailio or another program
 #[utoipa::path(get, path = "/v1/blocklist", tag = "detection", params(BlocklistQuery),
     responses((status = 200, body = String, content_type = "text/plain")))]
-async fn blocklist(topic: State<Blocks>, who: Who, Query(query): Query<BlocklistQuery>) -> ApiResult<Response> {
+async fn blocklist(topic: State<Blocks>, who: Requester, Query(query): Query<BlocklistQuery>) -> ApiResult<Response> {
     let text = topic.export(&who, query.format.unwrap_or_default()).await?;
     Ok(raw(StatusCode::OK, "text/plain; charset=utf-8", text.into()))
 }

@@ -10,7 +10,7 @@ use crate::types::{
     RuleList, RuleOnTrial, RulesOnTrial, ShardReport, ShardStatus, StreamStatus, TenantLimits,
 };
 use api::ApiResult;
-use api::types::{Page, Who};
+use api::types::{PageBounds, Requester};
 use detection::SemanticHash;
 use detection::report::{TenantRules, list_tenants};
 use replica::audit_log::holder::{Freshness, GroupLog, unreadable};
@@ -22,31 +22,31 @@ const LOSSES: [&str; 7] =
     ["keys_evicted", "entries_lost", "early", "forgotten_early", "late_unseen", "not_numbers", "rows_lost"];
 
 impl Detection {
-    pub async fn detection(&self, who: &Who) -> ApiResult<DetectionStatus> {
+    pub async fn detection(&self, who: &Requester) -> ApiResult<DetectionStatus> {
         may_see(&self.node, who, "detection").await?;
         self.whole_status().await
     }
 
     /// Lists the rules that this node has loaded, by id. A tenant's own SOC sees those that apply to the tenant.
-    pub async fn rules(&self, who: &Who, filter: &RuleFilter) -> ApiResult<RuleList> {
+    pub async fn rules(&self, who: &Requester, filter: &RuleFilter) -> ApiResult<RuleList> {
         let tenant = may_see_alerts(&self.node, who, "detection/rules").await?;
         self.rules_listed(tenant.as_deref(), filter)
     }
 
     /// Returns one rule by its id or name.
-    pub async fn rule(&self, who: &Who, id: &str) -> ApiResult<RuleDetail> {
+    pub async fn rule(&self, who: &Requester, id: &str) -> ApiResult<RuleDetail> {
         let tenant = may_see_alerts(&self.node, who, &format!("detection/rules/{id}")).await?;
         self.rule_detail(tenant.as_deref(), id)
     }
 
     /// Lists the exceptions that this node has loaded. They may name people of any tenant, so no tenant sees them.
-    pub async fn exceptions(&self, who: &Who, page: &Page) -> ApiResult<RuleExceptionList> {
+    pub async fn exceptions(&self, who: &Requester, page: &PageBounds) -> ApiResult<RuleExceptionList> {
         may_see(&self.node, who, "detection/exceptions").await?;
         self.exceptions_listed(page)
     }
 
     /// Promotes a rule: makes it active without waiting for the end of its shadow phase.
-    pub async fn promote_now(&self, who: &Who, id: &str, request: ChargeRule) -> ApiResult<RuleDetail> {
+    pub async fn promote_now(&self, who: &Requester, id: &str, request: ChargeRule) -> ApiResult<RuleDetail> {
         let what = format!("detection/rules/{id}");
         may_manage(&self.node, who, &what).await?;
         let done = self.promote_rule(who, id, request).await;

@@ -4,10 +4,10 @@ use super::Detection;
 use crate::types::{ChargeRule, DetectionStatus, RuleDetail, RuleExceptionList, RuleFilter, RuleList};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Path, Query, State};
-use api::list::{ListQuery, seal_next};
-use api::page::Seal;
+use api::list::{ListQuery, seal_next_position};
+use api::page::PageSealer;
 use api::response::{check_reason_size, json};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub fn router() -> OpenApiRouter<Arc<Detection>> {
 /// For every shard: the node that runs it, the active rules and those on trial, counters and backlog. Any node of the
 /// region answers.
 #[utoipa::path(get, path = "/v1/detection", tag = "detection", responses((status = 200, body = DetectionStatus)))]
-async fn detection(topic: State<Detection>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn detection(topic: State<Detection>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.detection(&who).await?)
 }
 
@@ -37,11 +37,11 @@ async fn detection(topic: State<Detection>, who: Who, _: NoQuery) -> ApiResult<R
 /// A tenant's own SOC sees the rules that apply to the tenant.
 #[utoipa::path(get, path = "/v1/detection/rules", tag = "detection", params(ListQuery),
     responses((status = 200, body = RuleList)))]
-async fn rules(topic: State<Detection>, who: Who, Query(query): Query<ListQuery>) -> ApiResult<Response> {
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "detection/rules", &[]);
+async fn rules(topic: State<Detection>, who: Requester, Query(query): Query<ListQuery>) -> ApiResult<Response> {
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "detection/rules", &[]);
     let filter = RuleFilter { page: query.page(&seal)? };
     let mut list = topic.rules(&who, &filter).await?;
-    seal_next(&seal, &mut list.next);
+    seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
@@ -49,7 +49,7 @@ async fn rules(topic: State<Detection>, who: Who, Query(query): Query<ListQuery>
 #[utoipa::path(get, path = "/v1/detection/rules/{id}", tag = "detection",
     params(("id" = String, Path, description = "The rule's id or name.")),
     responses((status = 200, body = RuleDetail)))]
-async fn rule(topic: State<Detection>, who: Who, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
+async fn rule(topic: State<Detection>, who: Requester, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.rule(&who, &id).await?)
 }
 
@@ -58,11 +58,15 @@ async fn rule(topic: State<Detection>, who: Who, Path(id): Path<String>, _: NoQu
 /// An exception is a Sigma filter in a file of rules, and changes only with that file.
 #[utoipa::path(get, path = "/v1/detection/exceptions", tag = "detection", params(ListQuery),
     responses((status = 200, body = RuleExceptionList)))]
-async fn rule_exceptions(topic: State<Detection>, who: Who, Query(query): Query<ListQuery>) -> ApiResult<Response> {
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "detection/exceptions", &[]);
+async fn rule_exceptions(
+    topic: State<Detection>,
+    who: Requester,
+    Query(query): Query<ListQuery>,
+) -> ApiResult<Response> {
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "detection/exceptions", &[]);
     let page = query.page(&seal)?;
     let mut list = topic.exceptions(&who, &page).await?;
-    seal_next(&seal, &mut list.next);
+    seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
@@ -75,7 +79,7 @@ async fn rule_exceptions(topic: State<Detection>, who: Who, Query(query): Query<
     responses((status = 202, body = RuleDetail)))]
 async fn charge(
     topic: State<Detection>,
-    who: Who,
+    who: Requester,
     Path(id): Path<String>,
     _: NoQuery,
     request: Json<ChargeRule>,

@@ -18,7 +18,7 @@ use crate::types::{
 };
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Page, Who};
+use api::types::{PageBounds, Requester};
 use detection::alert::fields_for_kind;
 use detection::report::{ListedRule, list_rules};
 use detection::sigma::{Audience, FilterTarget, Rule, RuleHeader, SigmaFilter};
@@ -46,7 +46,7 @@ impl Detection {
     }
 
     /// Lists the filters of the platform and of all tenants.
-    pub(super) fn exceptions_listed(&self, page: &Page) -> ApiResult<RuleExceptionList> {
+    pub(super) fn exceptions_listed(&self, page: &PageBounds) -> ApiResult<RuleExceptionList> {
         let loaded = self.rules.borrow().clone();
         let (filters, next) = paged(loaded.rules.filters().iter().collect(), page)?;
         Ok(RuleExceptionList { exceptions: filters.into_iter().map(exception_view).collect(), next })
@@ -114,7 +114,7 @@ impl Detection {
     }
 
     /// Stores a request to promote a rule. The shards poll for such requests.
-    pub(super) async fn promote_rule(&self, who: &Who, id: &str, request: ChargeRule) -> ApiResult<RuleDetail> {
+    pub(super) async fn promote_rule(&self, who: &Requester, id: &str, request: ChargeRule) -> ApiResult<RuleDetail> {
         let loaded = self.rules.borrow().clone();
         let reference = {
             let all = list_rules(&loaded.rules, None);

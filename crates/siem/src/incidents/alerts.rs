@@ -10,9 +10,9 @@ use crate::list::{self, paged_by, resource};
 use crate::permission::may_see_alerts;
 use crate::types::{AlertDetail, AlertEvent, AlertFilter, AlertList, AlertView, AlertsOfRule, EventExplanation};
 use api::ApiResult;
-use api::list::unknown;
+use api::list::unknown_name_note;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use detection::sigma::RuleHeader;
 use detection::{AlertId, EventSummary, entity};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 impl Incidents {
     /// Lists alerts, newest first. `filter.page.after` is the `next` of the previous page.
-    pub async fn alerts(&self, who: &Who, filter: &AlertFilter) -> ApiResult<AlertList> {
+    pub async fn alerts(&self, who: &Requester, filter: &AlertFilter) -> ApiResult<AlertList> {
         let tenant = may_see_alerts(&self.node, who, "alerts").await?;
         let involved = filter.entity.as_ref().map(|(kind, name)| {
             entity::parse(kind, name).ok_or_else(|| Problem::invalid("entity", "kind and name, such as user:ann"))
@@ -53,13 +53,15 @@ impl Incidents {
         if alerts.is_empty() {
             note = list::note(&self.node, tenant.as_deref(), filter.tenant.as_deref(), filter.entity.as_ref())?
                 .or_else(|| {
-                    unknown("rule with the id or name", filter.rule.as_deref(), |name| rules.header(name).is_some())
+                    unknown_name_note("rule with the id or name", filter.rule.as_deref(), |name| {
+                        rules.header(name).is_some()
+                    })
                 });
         }
         Ok(AlertList { alerts, next, counts, note })
     }
 
-    pub async fn alert(&self, who: &Who, id: &str) -> ApiResult<AlertDetail> {
+    pub async fn alert(&self, who: &Requester, id: &str) -> ApiResult<AlertDetail> {
         let (stored, tenant) = self.visible_alert(who, id).await?;
         self.node.viewed_tenants(who, &resource("alerts", id), stored.tenants()).await?;
         let view =
@@ -69,13 +71,13 @@ impl Incidents {
     }
 
     /// Explains why an event is part of an alert. The session must be allowed to find the event by a search.
-    pub async fn explain_event(&self, who: &Who, id: &str, event: &str) -> ApiResult<EventExplanation> {
+    pub async fn explain_event(&self, who: &Requester, id: &str, event: &str) -> ApiResult<EventExplanation> {
         let (stored, _) = self.visible_alert(who, id).await?;
         self.search.explain(who, &stored.alert, event).await
     }
 
     /// Checks and audits access to one alert. Returns it, and the session's tenant unless that is the platform.
-    async fn visible_alert(&self, who: &Who, id: &str) -> ApiResult<(Stored, Option<String>)> {
+    async fn visible_alert(&self, who: &Requester, id: &str) -> ApiResult<(Stored, Option<String>)> {
         let tenant = may_see_alerts(&self.node, who, &resource("alerts", id)).await?;
         let id: AlertId = id.parse().map_err(|_| Problem::not_found("alert"))?;
         let is_visible = |stored: &Stored| tenant.as_deref().is_none_or(|tenant| stored.is_for(tenant));

@@ -7,7 +7,7 @@ use crate::permission::{may_manage, may_see};
 use crate::types::{MuteList, MuteView, NewMute};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use detection::entity;
 use incidents::IncidentEngine;
 use incidents::mute::{MUTES_MAX, Mute, MuteError, MuteSubject, VERSION, seen_entities};
@@ -21,7 +21,7 @@ const BUILT_IN_PREFIX: &str = "holdfast-";
 
 impl Incidents {
     /// Lists the entities and rules whose notifications are muted.
-    pub async fn mutes(&self, who: &Who) -> ApiResult<MuteList> {
+    pub async fn mutes(&self, who: &Requester) -> ApiResult<MuteList> {
         may_see(&self.node, who, "mutes").await?;
         let mut mutes = active_mutes(&self.node)?;
         mutes.sort_by_key(|mute| (mute.until_ms, mute.id()));
@@ -29,14 +29,14 @@ impl Incidents {
     }
 
     /// Mutes notifications about an entity or a rule. A later mute of the same entity or rule replaces it.
-    pub async fn mute(&self, who: &Who, request: NewMute) -> ApiResult<MuteView> {
+    pub async fn mute(&self, who: &Requester, request: NewMute) -> ApiResult<MuteView> {
         may_manage(&self.node, who, "mutes").await?;
         let done = self.new_mute(who, request).await;
         self.node.audit_refusal(who, audit::Action::IncidentMute, "mutes".to_owned(), done).await
     }
 
     /// Ends a mute by storing it as expired.
-    pub async fn unmute(&self, who: &Who, id: &str) -> ApiResult<()> {
+    pub async fn unmute(&self, who: &Requester, id: &str) -> ApiResult<()> {
         may_manage(&self.node, who, &resource("mutes", id)).await?;
         let mutes = active_mutes(&self.node)?;
         let mute = mutes.into_iter().find(|mute| mute.id().to_string() == id).ok_or(Problem::not_found("mute"))?;
@@ -44,7 +44,7 @@ impl Incidents {
         self.store_mute(who, audit::Action::IncidentUnmute, &ended).await
     }
 
-    async fn new_mute(&self, who: &Who, request: NewMute) -> ApiResult<MuteView> {
+    async fn new_mute(&self, who: &Requester, request: NewMute) -> ApiResult<MuteView> {
         if let Some(name) = &request.tenant
             && self.node.control().tenant(name).is_none()
         {
@@ -72,7 +72,7 @@ impl Incidents {
         Ok(view(&mute))
     }
 
-    async fn store_mute(&self, who: &Who, action: audit::Action, mute: &Mute) -> ApiResult<()> {
+    async fn store_mute(&self, who: &Requester, action: audit::Action, mute: &Mute) -> ApiResult<()> {
         let id = mute.id().to_string();
         let draft = AuditDraft { resource: Some(format!("mutes/{id}")), ..self.node.draft(who, action) };
         self.node.keep_json(platform::MUTES, id, Condition::Nothing, mute, draft).await

@@ -9,7 +9,7 @@ use crate::permission::{may_manage, may_see};
 use crate::types::{IncidentAction, IncidentFilter, IncidentList, IncidentView, IncidentsRevision, Timeline};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Precondition, Who};
+use api::types::{Precondition, Requester};
 use detection::{EntityKind, IncidentId, VersionId};
 use identity::Action;
 use incidents::{ChangeKind, HistoryEntry, Incident, IncidentEffect, IncidentInput, IncidentRefusal, timeline};
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl Incidents {
-    pub async fn incidents(&self, who: &Who, filter: &IncidentFilter) -> ApiResult<IncidentList> {
+    pub async fn incidents(&self, who: &Requester, filter: &IncidentFilter) -> ApiResult<IncidentList> {
         may_see(&self.node, who, "incidents").await?;
         let context = self.view_context()?;
         let shared = match filter.tenant.as_deref() {
@@ -40,14 +40,16 @@ impl Incidents {
         let mut list = found.await??;
         if list.total == 0 {
             let assignee = filter.assignee.as_deref().filter(|login| !login.is_empty());
-            list.note = crate::list::note(&self.node, None, filter.tenant.as_deref(), filter.entity.as_ref())?
-                .or_else(|| api::list::unknown("login", assignee, |login| self.node.control().user(login).is_some()));
+            list.note =
+                crate::list::note(&self.node, None, filter.tenant.as_deref(), filter.entity.as_ref())?.or_else(|| {
+                    api::list::unknown_name_note("login", assignee, |login| self.node.control().user(login).is_some())
+                });
         }
         Ok(list)
     }
 
     /// Returns a value that changes with the incidents. It shows no data, so it is not audited.
-    pub async fn incidents_revision(&self, who: &Who) -> ApiResult<IncidentsRevision> {
+    pub async fn incidents_revision(&self, who: &Requester) -> ApiResult<IncidentsRevision> {
         self.node.permit(who, Action::IncidentRead, TenantId::PLATFORM, "incidents").await?;
         let hash = self.cache.look(|engine| {
             let lengths = engine.iter().flat_map(|incident| incident.history.len().to_be_bytes());
@@ -57,13 +59,13 @@ impl Incidents {
     }
 
     /// Returns one incident with its alerts, events, entities, reporting deadlines and history.
-    pub async fn incident(&self, who: &Who, id: &str) -> ApiResult<IncidentView> {
+    pub async fn incident(&self, who: &Requester, id: &str) -> ApiResult<IncidentView> {
         let id = self.visible_incident(who, id).await?;
         self.incident_view(id).await
     }
 
     /// Returns the incident's events, alerts and actions in chronological order.
-    pub async fn incident_timeline(&self, who: &Who, id: &str) -> ApiResult<Timeline> {
+    pub async fn incident_timeline(&self, who: &Requester, id: &str) -> ApiResult<Timeline> {
         let id = self.visible_incident(who, id).await?;
         self.cache
             .read_one(id, |index, incident| {
@@ -81,7 +83,7 @@ impl Incidents {
     }
 
     /// Checks access to an incident's alerts, and audits it for the platform and for each tenant that they concern.
-    async fn visible_incident(&self, who: &Who, id: &str) -> ApiResult<IncidentId> {
+    async fn visible_incident(&self, who: &Requester, id: &str) -> ApiResult<IncidentId> {
         let what = resource("incidents", id);
         may_see(&self.node, who, &what).await?;
         let id = incident_id(id)?;
@@ -90,7 +92,7 @@ impl Incidents {
     }
 
     /// Records in the log of each tenant that an incident names that the platform's staff see it.
-    async fn audit_tenants(&self, who: &Who, id: IncidentId, what: &str) -> ApiResult<()> {
+    async fn audit_tenants(&self, who: &Requester, id: IncidentId, what: &str) -> ApiResult<()> {
         let tenants = self.cache.read_one(id, |_, incident| {
             let named = incident.entities.iter().filter(|entity| entity.kind == EntityKind::Tenant);
             Ok(BTreeSet::from_iter(named.map(|entity| entity.name.to_string()).chain([incident.tenant.to_string()])))
@@ -103,7 +105,7 @@ impl Incidents {
     /// of these versions; other preconditions are ignored.
     pub async fn act_on_incident(
         &self,
-        who: &Who,
+        who: &Requester,
         id: &str,
         action: IncidentAction,
         precondition: Precondition,
@@ -168,7 +170,7 @@ impl Incidents {
 
     async fn execute_action(
         &self,
-        who: &Who,
+        who: &Requester,
         id: &str,
         action: IncidentAction,
         precondition: Precondition,

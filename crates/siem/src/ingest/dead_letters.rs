@@ -10,8 +10,8 @@ use crate::types::{
     ChosenLetters, ComponentStatus, DeadLetterFilter, DeadLetterList, DeadLetterView, LettersDone, PipelineStatus,
 };
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
-use api::types::Who;
+use api::problem::{Problem, UnavailableReason};
+use api::types::Requester;
 use encryption::FileCipher;
 use pipeline::dead_letter::{self, DeadLetter, LetterFilter, LetterId, LetterOperationKind};
 use pipeline::record::Record;
@@ -26,7 +26,7 @@ use std::time::Duration;
 const GAUGES: [&str; 3] = ["buffered_events", "buffered_bytes", "running"];
 
 impl Ingestion {
-    pub async fn pipeline(&self, who: &Who) -> ApiResult<PipelineStatus> {
+    pub async fn pipeline(&self, who: &Requester) -> ApiResult<PipelineStatus> {
         may_see(&self.node, who, "pipeline").await?;
         let mut status = self.running_pipeline()?.monitor.status();
         let components = std::mem::take(&mut status.components);
@@ -48,7 +48,7 @@ impl Ingestion {
     }
 
     /// Lists events that this node could not process, oldest first.
-    pub async fn dead_letters(&self, who: &Who, filter: &DeadLetterFilter) -> ApiResult<DeadLetterList> {
+    pub async fn dead_letters(&self, who: &Requester, filter: &DeadLetterFilter) -> ApiResult<DeadLetterList> {
         let gate = Gate::open(&self.node, who);
         may_see(&self.node, who, "pipeline/dead-letters").await?;
         let wanted = LetterFilter { component: filter.component.clone(), code: filter.code.clone(), ids: None };
@@ -68,7 +68,7 @@ impl Ingestion {
             && list.total == 0
         {
             let exists = |name: &str| pipeline.monitor.status().components.iter().any(|(known, _)| **known == *name);
-            list.note = api::list::unknown("component", filter.component.as_deref(), exists);
+            list.note = api::list::unknown_name_note("component", filter.component.as_deref(), exists);
         }
         let tenants = list.letters.iter().filter_map(|letter| letter.tenant.clone()).collect();
         self.node.viewed_tenants(who, "pipeline/dead-letters", tenants).await?;
@@ -84,22 +84,24 @@ impl Ingestion {
     }
 
     /// Processes dead letters again.
-    pub async fn replay_letters(&self, who: &Who, chosen: ChosenLetters) -> ApiResult<LettersDone> {
+    pub async fn replay_letters(&self, who: &Requester, chosen: ChosenLetters) -> ApiResult<LettersDone> {
         self.change_dead_letters(who, chosen, LetterOperationKind::Replay).await
     }
 
-    pub async fn drop_letters(&self, who: &Who, chosen: ChosenLetters) -> ApiResult<LettersDone> {
+    pub async fn drop_letters(&self, who: &Requester, chosen: ChosenLetters) -> ApiResult<LettersDone> {
         self.change_dead_letters(who, chosen, LetterOperationKind::Drop).await
     }
 
     fn running_pipeline(&self) -> ApiResult<&RunningPipeline> {
         let starting = || "the pipeline has not been started yet".to_owned();
-        self.piped.get().ok_or_else(|| Problem::unavailable(Unavailable::Starting, starting(), Duration::from_secs(1)))
+        self.piped
+            .get()
+            .ok_or_else(|| Problem::unavailable(UnavailableReason::Starting, starting(), Duration::from_secs(1)))
     }
 
     async fn change_dead_letters(
         &self,
-        who: &Who,
+        who: &Requester,
         chosen: ChosenLetters,
         doing: LetterOperationKind,
     ) -> ApiResult<LettersDone> {

@@ -6,7 +6,7 @@ use crate::sources::API_PREFIX;
 use crate::types::Ingested;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use bytes::Bytes;
 use detection::normalise::{has_timestamp, normalise};
 use detection::rules::TENANT_FIELD;
@@ -23,7 +23,7 @@ impl Ingestion {
     /// used again, the same lines are stored once, and different lines give [`Problem::IdempotencyReuse`].
     pub async fn ingest(
         &self,
-        who: &Who,
+        who: &Requester,
         source: &str,
         lines: Vec<Bytes>,
         idempotency_key: Option<&str>,

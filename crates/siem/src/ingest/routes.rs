@@ -3,15 +3,15 @@
 use super::Ingestion;
 use crate::types::{ChosenLetters, DeadLetterFilter, DeadLetterList, Ingested, LettersDone, PipelineStatus};
 use api::ApiResult;
-use api::extract::{Json, NoQuery, Query, State, body, is_of};
+use api::extract::{Json, NoQuery, Query, State, has_content_type, read_body};
 use api::headers::{IdempotencyDoc, IdempotencyKey};
 use api::limit::{EVENT_BYTES_MAX, EVENTS_MAX, VIOLATIONS_MAX};
-use api::list::{named, page, seal_next};
+use api::list::{check_name_length, parse_page, seal_next_position};
 use api::openapi::parameters::EventListDoc;
-use api::page::Seal;
+use api::page::PageSealer;
 use api::problem::{Problem, Violation};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::extract::{FromRequest, Request};
 use axum::response::Response;
 use bytes::Bytes;
@@ -59,22 +59,26 @@ pub(crate) struct DeadLetterQuery {
 
 /// Get the status of the responding node's pipeline
 #[utoipa::path(get, path = "/v1/pipeline", tag = "pipeline", responses((status = 200, body = PipelineStatus)))]
-async fn pipeline(topic: State<Ingestion>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn pipeline(topic: State<Ingestion>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.pipeline(&who).await?)
 }
 
 /// List events that the responding node could not process, oldest first
 #[utoipa::path(get, path = "/v1/pipeline/dead-letters", tag = "pipeline", params(DeadLetterQuery),
     responses((status = 200, body = DeadLetterList)))]
-async fn dead_letters(topic: State<Ingestion>, who: Who, Query(query): Query<DeadLetterQuery>) -> ApiResult<Response> {
-    named("component", query.component.as_deref())?;
-    named("code", query.code.as_deref())?;
+async fn dead_letters(
+    topic: State<Ingestion>,
+    who: Requester,
+    Query(query): Query<DeadLetterQuery>,
+) -> ApiResult<Response> {
+    check_name_length("component", query.component.as_deref())?;
+    check_name_length("code", query.code.as_deref())?;
     let about = [query.component.as_deref(), query.code.as_deref()];
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "pipeline/dead-letters", &about);
-    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "pipeline/dead-letters", &about);
+    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = DeadLetterFilter { component: query.component, code: query.code, page };
     let mut list = topic.dead_letters(&who, &filter).await?;
-    seal_next(&seal, &mut list.next);
+    seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
@@ -83,7 +87,7 @@ async fn dead_letters(topic: State<Ingestion>, who: Who, Query(query): Query<Dea
     responses((status = 200, body = LettersDone)))]
 async fn replay_letters(
     topic: State<Ingestion>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<ChosenLetters>,
 ) -> ApiResult<Response> {
@@ -96,7 +100,7 @@ async fn replay_letters(
     responses((status = 200, body = LettersDone)))]
 async fn drop_letters(
     topic: State<Ingestion>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<ChosenLetters>,
 ) -> ApiResult<Response> {
@@ -105,14 +109,14 @@ async fn drop_letters(
 }
 
 fn check_chosen(chosen: &ChosenLetters) -> Result<(), Problem> {
-    named("node", Some(&chosen.node))?;
-    named("component", chosen.component.as_deref())?;
-    named("code", chosen.code.as_deref())?;
+    check_name_length("node", Some(&chosen.node))?;
+    check_name_length("component", chosen.component.as_deref())?;
+    check_name_length("code", chosen.code.as_deref())?;
     if let Some(ids) = &chosen.ids {
         if ids.is_empty() || ids.len() > IDS_MAX {
             return Err(Problem::invalid("ids", format!("1 to {IDS_MAX} names")));
         }
-        ids.iter().try_for_each(|id| named("ids", Some(id)))?;
+        ids.iter().try_for_each(|id| check_name_length("ids", Some(id)))?;
     }
     let is_narrowed = chosen.ids.is_some() || chosen.component.is_some() || chosen.code.is_some();
     match is_narrowed != chosen.all {
@@ -137,9 +141,9 @@ pub(crate) struct Lines(Vec<Bytes>);
 impl<S: Send + Sync> FromRequest<S> for Lines {
     type Rejection = Problem;
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        let is_json = is_of(request.headers(), "application/json");
+        let is_json = has_content_type(request.headers(), "application/json");
         let expected = if is_json { "application/json" } else { "application/x-ndjson" };
-        lines(&body(request, expected).await?).map(Self)
+        lines(&read_body(request, expected).await?).map(Self)
     }
 }
 
@@ -218,7 +222,7 @@ fn check_line(line: &[u8]) -> Result<(), String> {
     responses((status = 202, body = Ingested)))]
 async fn ingest(
     topic: State<Ingestion>,
-    who: Who,
+    who: Requester,
     Query(query): Query<SourceQuery>,
     IdempotencyKey(key): IdempotencyKey,
     Lines(lines): Lines,

@@ -6,7 +6,7 @@ use super::scope::{ALL, Scope};
 use crate::types::{EventExplanation, FieldMatch, RuleMatch};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use archive::merge::EventMerger;
 use archive::query::SearchProgress;
 use archive::{Archive, ArchiveError, Span, Tenants};
@@ -25,7 +25,7 @@ const FIND_WITHIN: Duration = Duration::from_secs(5);
 
 impl Search {
     /// Explains an event of an alert that the session may see.
-    pub(crate) async fn explain(&self, who: &Who, alert: &Alert, event: &str) -> ApiResult<EventExplanation> {
+    pub(crate) async fn explain(&self, who: &Requester, alert: &Alert, event: &str) -> ApiResult<EventExplanation> {
         let gate = Gate::open(&self.node, who);
         let summary = alert.events.iter().find(|summary| summary.id.to_string() == event);
         let summary = Arc::clone(summary.ok_or(Problem::not_found("event"))?);

@@ -6,7 +6,7 @@ use super::scope::{ALL, Scope};
 use crate::types::{EventHunt, JobView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use archive::hunt::{self, Hunt, HuntResult};
 use archive::job::JobOutcome;
 use archive::query::{SearchLimits, SearchProgress};
@@ -24,7 +24,7 @@ use std::sync::Arc;
 const NAMED_MAX: usize = 64;
 
 impl Search {
-    pub async fn hunt_events(&self, who: &Who, request: EventHunt) -> ApiResult<JobView> {
+    pub async fn hunt_events(&self, who: &Requester, request: EventHunt) -> ApiResult<JobView> {
         let gate = Gate::open(&self.node, who);
         let scope = self.scope(who, request.tenant.as_deref()).await?;
         let span = self.span(request.from_ms, request.to_ms)?;

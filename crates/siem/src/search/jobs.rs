@@ -5,8 +5,8 @@ use super::scope::{ALL, Scope};
 use super::worker::ArchiveWorker;
 use crate::types::{ArchiveTenant, ArchiveView, EventSearch, JobList, JobState, JobView};
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
-use api::types::Who;
+use api::problem::{Problem, UnavailableReason};
+use api::types::Requester;
 use archive::job::{JobInfo, JobOutcome, SearchJob};
 use archive::layout::format_day;
 use archive::query::{self, QueryText, SearchLimits, SearchProgress, SearchQuery};
@@ -50,7 +50,7 @@ pub(super) fn empty_result_note(name: &str, span: Span, has_found: bool) -> Opti
 impl Search {
     /// Searches stored events. Returns the result, or the job's progress if it takes longer than the client waits. The
     /// search is in the audit log before it starts.
-    pub async fn search_events(&self, who: &Who, request: EventSearch) -> ApiResult<JobView> {
+    pub async fn search_events(&self, who: &Requester, request: EventSearch) -> ApiResult<JobView> {
         let gate = Gate::open(&self.node, who);
         let scope = self.scope(who, request.tenant.as_deref()).await?;
         let span = self.span(request.from_ms, request.to_ms)?;
@@ -100,7 +100,7 @@ impl Search {
 
     /// Lists the session's searches and hunts. Operators of the cluster also see the jobs of others, but not their
     /// queries or results.
-    pub async fn event_jobs(&self, who: &Who) -> ApiResult<JobList> {
+    pub async fn event_jobs(&self, who: &Requester) -> ApiResult<JobList> {
         let capability = self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let owner = owner(&who.session);
         let manages = capability.check_tenant(Action::ClusterManage, TenantId::PLATFORM).is_ok();
@@ -116,7 +116,7 @@ impl Search {
     }
 
     /// Returns one job with at most `limit` rows, skipping the first `after`.
-    pub async fn event_job(&self, who: &Who, id: u128, after: usize, limit: usize) -> ApiResult<JobView> {
+    pub async fn event_job(&self, who: &Requester, id: u128, after: usize, limit: usize) -> ApiResult<JobView> {
         // The access was audited when the job was started.
         let job = self.own_job(who, id).await?;
         Ok(view(id, &job, after, limit))
@@ -124,7 +124,7 @@ impl Search {
 
     /// Cancels a job, or deletes it if it has ended. Operators of the cluster can also cancel jobs of others, which is
     /// audited for their tenant.
-    pub async fn cancel_event_job(&self, who: &Who, id: u128) -> ApiResult<()> {
+    pub async fn cancel_event_job(&self, who: &Requester, id: u128) -> ApiResult<()> {
         let capability = self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let job = self.worker()?.jobs.get(id).ok_or(Problem::not_found("job"))?;
         if job.info.owner != owner(&who.session) {
@@ -144,7 +144,7 @@ impl Search {
         Ok(())
     }
 
-    pub async fn event_archive(&self, who: &Who) -> ApiResult<ArchiveView> {
+    pub async fn event_archive(&self, who: &Requester) -> ApiResult<ArchiveView> {
         self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/archive").await?;
         self.node.viewed(who, "events/archive").await?;
         let is_platform = who.session.tenant() == TenantId::PLATFORM;
@@ -204,21 +204,21 @@ impl Search {
     pub(super) fn worker(&self) -> ApiResult<&ArchiveWorker> {
         let none = || {
             let detail = "this node has no archive: use another node of the region";
-            Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER)
+            Problem::unavailable(UnavailableReason::Starting, detail, RETRY_AFTER)
         };
         self.archive().map(Arc::as_ref).ok_or_else(none)
     }
 
     /// Determines the events that the session may search. Sessions of a tenant may search its own events; those of the
     /// platform may also search events of other tenants if the policy permits it, and strict ones admit them.
-    pub(super) async fn scope(&self, who: &Who, wanted: Option<&str>) -> ApiResult<Scope> {
+    pub(super) async fn scope(&self, who: &Requester, wanted: Option<&str>) -> ApiResult<Scope> {
         let archived = self.archive().map(|worker| worker.archive());
         Scope::of(&self.node, who, wanted, archived.as_deref()).await
     }
 
     pub(super) fn span(&self, from_ms: Option<u64>, to_ms: Option<u64>) -> ApiResult<Span> {
         let now_ms = self.node.world.clock.wall_ms();
-        api::list::period(from_ms, to_ms)?;
+        api::list::check_period_units(from_ms, to_ms)?;
         // Includes events of the current millisecond.
         let to_ms = to_ms.unwrap_or(now_ms + 1);
         let from_ms = from_ms.unwrap_or_else(|| to_ms.saturating_sub(SPAN_MS));
@@ -231,7 +231,7 @@ impl Search {
     /// Audits a search before it starts. The tenants whose events are searched see the entry.
     pub(super) async fn audit_search(
         &self,
-        who: &Who,
+        who: &Requester,
         action: audit::Action,
         (name, searched): (&str, &Tenants),
         (request, span): (&Value, Span),
@@ -273,7 +273,7 @@ impl Search {
         let _permit = self.worker()?.starts.acquire().await.map_err(|error| internal("semaphore closed", &error))?;
         let Some(program) = searcher::find_binary() else {
             let detail = "the program holdfast-search is not installed beside this node's holdfast";
-            return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
+            return Err(Problem::unavailable(UnavailableReason::Starting, detail, RETRY_AFTER));
         };
         let ask = ask.clone();
         let started =
@@ -313,7 +313,7 @@ impl Search {
         let jobs = &self.worker()?.jobs;
         let mut scopes = self.scopes.lock();
         let begun = jobs.start(id, about, move || clock.wall_ms(), work);
-        begun.map_err(|_| Problem::TooMany { retry_after: RETRY_AFTER })?;
+        begun.map_err(|_| Problem::TooManyRequests { retry_after: RETRY_AFTER })?;
         scopes.retain(|id, _| jobs.get(*id).is_some());
         scopes.insert(id, scope);
         Ok(id)
@@ -323,7 +323,7 @@ impl Search {
     pub(super) async fn first_rows(
         &self,
         gate: &Gate<'_>,
-        who: &Who,
+        who: &Requester,
         id: u128,
         wait_ms: Option<u64>,
     ) -> ApiResult<JobView> {
@@ -340,7 +340,7 @@ impl Search {
         Ok(view(id, &job, 0, FIRST_ROWS))
     }
 
-    async fn own_job(&self, who: &Who, id: u128) -> ApiResult<Arc<SearchJob>> {
+    async fn own_job(&self, who: &Requester, id: u128) -> ApiResult<Arc<SearchJob>> {
         self.node.permit(who, Action::EventSearch, who.session.tenant(), "events/jobs").await?;
         let job = self.worker()?.jobs.get(id);
         let job = job.filter(|job| job.info.owner == owner(&who.session)).ok_or(Problem::not_found("job"))?;
@@ -349,7 +349,7 @@ impl Search {
     }
 
     /// Refuses the result of a job that has read events which the session may no longer see.
-    async fn check_released(&self, who: &Who, id: u128) -> ApiResult<()> {
+    async fn check_released(&self, who: &Requester, id: u128) -> ApiResult<()> {
         if self.is_released(&who.session, id) {
             return Ok(());
         }
@@ -364,7 +364,7 @@ impl Search {
 }
 
 pub(super) fn unreachable_file(error: &ArchiveError) -> Problem {
-    Problem::unavailable(Unavailable::DataMissing, error.to_string(), RETRY_AFTER)
+    Problem::unavailable(UnavailableReason::DataMissing, error.to_string(), RETRY_AFTER)
 }
 
 fn hold_text(hold: &crate::config::LegalHold) -> String {

@@ -6,7 +6,7 @@ use crate::permission::may_store_everywhere;
 use crate::types::{NewSavedSearch, SavedSearch, SavedSearchList, SearchLanguage};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::command::{Condition, OperationChange, RecordOperation};
 use machine::control::platform::SEARCHES;
@@ -20,7 +20,7 @@ const RESOURCE: &str = "events/searches";
 
 impl Search {
     /// Lists the searches by name.
-    pub async fn saved_searches(&self, who: &Who) -> ApiResult<SavedSearchList> {
+    pub async fn saved_searches(&self, who: &Requester) -> ApiResult<SavedSearchList> {
         let mut searches = self.own_searches(who).await?;
         self.node.viewed(who, RESOURCE).await?;
         // Earlier releases stored no dialect, and had no setting for it.
@@ -32,7 +32,7 @@ impl Search {
     }
 
     /// Saves a search, and replaces one with the same name.
-    pub async fn save_search(&self, who: &Who, request: NewSavedSearch) -> ApiResult<SavedSearch> {
+    pub async fn save_search(&self, who: &Requester, request: NewSavedSearch) -> ApiResult<SavedSearch> {
         let NewSavedSearch { name, language, text, dialect } = request;
         let dialect = (language == SearchLanguage::Sql).then(|| self.node.dialect(dialect));
         let existing = self.own_searches(who).await?;
@@ -51,7 +51,7 @@ impl Search {
         Ok(search)
     }
 
-    pub async fn delete_saved_search(&self, who: &Who, id: &str) -> ApiResult<()> {
+    pub async fn delete_saved_search(&self, who: &Requester, id: &str) -> ApiResult<()> {
         if self.own_searches(who).await?.iter().all(|search| search.id != id) {
             return Err(Problem::not_found("search"));
         }
@@ -60,7 +60,7 @@ impl Search {
     }
 
     /// Checks the permission, and returns the searches of the session's tenant.
-    async fn own_searches(&self, who: &Who) -> ApiResult<Vec<SavedSearch>> {
+    async fn own_searches(&self, who: &Requester) -> ApiResult<Vec<SavedSearch>> {
         self.node.permit(who, Action::EventSearch, who.session.tenant(), RESOURCE).await?;
         let found = self.node.json_records(SEARCHES, &key(who.session.tenant(), ""))?;
         Ok(found.into_iter().map(|(_, _, search)| search).collect())

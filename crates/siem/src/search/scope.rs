@@ -2,7 +2,7 @@
 
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use archive::{Archive, AuditScope, Span, Tenants};
 use identity::{Action, Session};
 use model::TenantId;
@@ -27,7 +27,12 @@ pub(super) struct Scope {
 }
 
 impl Scope {
-    pub(super) async fn of(node: &Node, who: &Who, wanted: Option<&str>, archive: Option<&Archive>) -> ApiResult<Self> {
+    pub(super) async fn of(
+        node: &Node,
+        who: &Requester,
+        wanted: Option<&str>,
+        archive: Option<&Archive>,
+    ) -> ApiResult<Self> {
         let own = who.session.tenant();
         node.permit(who, Action::EventSearch, own, "events").await?;
         let own_name = node.tenant_name(own).ok_or(Problem::not_found("tenant"))?;
@@ -75,7 +80,7 @@ impl Scope {
 }
 
 /// Checks that a session of the platform may search the events of a tenant, or of [`ALL`].
-async fn permit_platform(node: &Node, who: &Who, name: &str) -> ApiResult<()> {
+async fn permit_platform(node: &Node, who: &Requester, name: &str) -> ApiResult<()> {
     let control = node.control();
     let resource = format!("tenants/{name}/events");
     let tenants: Vec<TenantId> = if name == ALL {

@@ -6,7 +6,7 @@ use super::counts::Reading;
 use crate::permission::may_see_alerts;
 use crate::types::{SourceReport, SourceView, UnfedRules};
 use api::ApiResult;
-use api::types::Who;
+use api::types::Requester;
 use detection::LogSource;
 use detection::report::{EventCatalog, find_inactive_rules};
 use detection::rules::{RuleSet, TENANT_FIELD};
@@ -31,7 +31,7 @@ impl Call for Tally {
 }
 
 impl Sources {
-    pub async fn report(&self, who: &Who) -> ApiResult<SourceReport> {
+    pub async fn report(&self, who: &Requester) -> ApiResult<SourceReport> {
         let node = &*self.node;
         let tenant = may_see_alerts(node, who, "detection/sources").await?;
         let members = node.region_nodes();

@@ -5,7 +5,7 @@ use crate::types::SourceReport;
 use api::ApiResult;
 use api::extract::{NoQuery, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -20,6 +20,6 @@ pub fn router() -> OpenApiRouter<Arc<Sources>> {
 ///
 /// Any node answers for its region. A tenant's own SOC sees the tenant's sources, and the rules that apply to it.
 #[utoipa::path(get, path = "/v1/detection/sources", tag = "detection", responses((status = 200, body = SourceReport)))]
-async fn sources(topic: State<Sources>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn sources(topic: State<Sources>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.report(&who).await?)
 }

@@ -1,7 +1,7 @@
 //! Alerts as the API returns them.
 
 use super::severity::Severity;
-use api::types::Page;
+use api::types::PageBounds;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -128,7 +128,7 @@ pub struct AlertFilter {
     /// Whether the alerts are counted by rule too.
     pub counts: bool,
     /// The page to return.
-    pub page: Page,
+    pub page: PageBounds,
 }
 
 /// A page of alerts.

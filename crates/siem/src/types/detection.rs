@@ -2,7 +2,7 @@
 
 use super::alert::Concerned;
 use super::severity::Severity;
-use api::types::Page;
+use api::types::PageBounds;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -173,7 +173,7 @@ pub struct TenantLimits {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleFilter {
     /// The page to return.
-    pub page: Page,
+    pub page: PageBounds,
 }
 
 /// A page of rules.

@@ -3,7 +3,7 @@
 use super::alert::{About, AlertView, Concerned};
 use super::incident_act::ClockView;
 use super::severity::{IncidentStatus, Priority, Severity};
-use api::types::{Etag, Page};
+use api::types::{Etag, PageBounds};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,7 @@ pub struct IncidentFilter {
     /// The order of the list.
     pub sort: IncidentSort,
     /// The page to return.
-    pub page: Page,
+    pub page: PageBounds,
 }
 
 /// A page of incidents.

@@ -163,7 +163,7 @@ pub struct Undo {
 #[serde(deny_unknown_fields)]
 pub struct Suppress {
     /// The time at which the mute ends, in Unix milliseconds; at most seven days ahead.
-    #[serde(deserialize_with = "api::number::a_moment")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
     /// The reason.
     #[schema(min_length = 1, max_length = 2048)]
@@ -211,7 +211,7 @@ pub struct StartClock {
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
     /// The time at which the incident became known, in Unix milliseconds; now if absent.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub aware_ms: Option<u64>,
     /// The contractual limit in hours; never more than the law allows.
     #[serde(default, deserialize_with = "api::number::optional_integer")]
@@ -231,7 +231,7 @@ pub struct MeetClock {
     #[schema(min_length = 1, max_length = 2048)]
     pub subject: String,
     /// The time of the report, in Unix milliseconds; now if absent.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub at_ms: Option<u64>,
     /// The recipient's reference number.
     #[schema(min_length = 1, max_length = 2048)]
@@ -287,7 +287,7 @@ pub struct NewMute {
     /// The tenant to whose alerts the mute is restricted; all tenants if absent.
     pub tenant: Option<String>,
     /// The time at which the mute ends, in Unix milliseconds; at most seven days ahead.
-    #[serde(deserialize_with = "api::number::a_moment")]
+    #[serde(deserialize_with = "api::number::timestamp")]
     pub until_ms: u64,
     /// The reason.
     #[schema(min_length = 1, max_length = 2048)]

@@ -1,7 +1,7 @@
 //! Notifications that a sink permanently rejected.
 
 use super::severity::Severity;
-use api::types::Page;
+use api::types::PageBounds;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -11,7 +11,7 @@ pub struct RefusedFilter {
     /// Selects notifications to this sink.
     pub sink: Option<String>,
     /// The page to return.
-    pub page: Page,
+    pub page: PageBounds,
 }
 
 /// A page of permanently rejected notifications.

@@ -1,6 +1,6 @@
 //! The event pipeline of one node: its components and its dead letters.
 
-use api::types::Page;
+use api::types::PageBounds;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -46,7 +46,7 @@ pub struct DeadLetterFilter {
     /// Selects dead letters with this reason code.
     pub code: Option<String>,
     /// The page to return.
-    pub page: Page,
+    pub page: PageBounds,
 }
 
 /// A page of the responding node's dead letters.

@@ -16,10 +16,10 @@ pub struct EventSearch {
     /// `*` for all; each tenant sees the search in its audit log.
     pub tenant: Option<String>,
     /// The time of the first events to search, in Unix milliseconds; a day before `to_ms` if absent.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub from_ms: Option<u64>,
     /// The exclusive end of the searched time span, in Unix milliseconds; now if absent.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub to_ms: Option<u64>,
     /// Search terms such as `user:ann severity>=3 "session opened"`. Returns the newest matching events.
     #[schema(max_length = 16384)]
@@ -53,10 +53,10 @@ pub struct EventHunt {
     /// The tenant whose events to use, as for a search.
     pub tenant: Option<String>,
     /// The start of the time span, as for a search. An alert is found if its last event is in the span.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub from_ms: Option<u64>,
     /// The end of the time span, as for a search.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     pub to_ms: Option<u64>,
     /// Sigma rules as YAML; the rules of the responding node if absent.
     #[schema(max_length = 1048576)]

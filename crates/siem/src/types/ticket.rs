@@ -1,6 +1,6 @@
 //! Tickets: the work on an incident as tracked in other systems.
 
-use api::types::{Etag, Page};
+use api::types::{Etag, PageBounds};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -86,7 +86,7 @@ pub struct TicketFilter {
     /// Selects tickets in this state.
     pub state: Option<TicketState>,
     /// The page to return.
-    pub page: Page,
+    pub page: PageBounds,
 }
 
 /// A page of tickets.

@@ -8,7 +8,7 @@ use super::obstacles::{Schema, Survey, Test};
 use crate::types::TableCheck;
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{Obstacle, Who};
+use api::types::{Obstacle, Requester};
 use identity::Action;
 use machine::command::Select;
 use machine::control::table::{TableChange, TableDetails};
@@ -48,7 +48,7 @@ impl Catalog {
     /// Returns the result of the check, if one was made, or the refusal of the change.
     pub(super) async fn check_change(
         &self,
-        who: &Who,
+        who: &Requester,
         owner: &Tenant,
         table: &Table,
         changes: &[TableChange],
@@ -88,7 +88,7 @@ impl Catalog {
     /// Checks the constraints whose fields the session may read, and reports the others as unchecked.
     async fn apply_tests(
         &self,
-        who: &Who,
+        who: &Requester,
         owner: &Tenant,
         before: Schema,
         after: Schema,
@@ -127,7 +127,13 @@ impl Catalog {
     }
 
     /// Returns the table and those that the constraints refer to, if the session may read them in this region.
-    async fn readable(&self, who: &Who, owner: &Tenant, table: TableId, tests: &[Test]) -> ApiResult<Arc<Targets>> {
+    async fn readable(
+        &self,
+        who: &Requester,
+        owner: &Tenant,
+        table: TableId,
+        tests: &[Test],
+    ) -> ApiResult<Arc<Targets>> {
         let mut targets = Targets::new();
         let capability = self.node.capability(&who.session);
         let is_here = !tests.is_empty() && self.node.serves(owner.id) && self.node.resident(owner).is_ok();

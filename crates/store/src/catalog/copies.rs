@@ -4,7 +4,7 @@ use super::Catalog;
 use crate::types::{NewCopy, TableCopy};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::{Action, Capability};
 use machine::control::{ControlCommand, ControlOutcome};
 use model::schema::check_name;
@@ -14,7 +14,12 @@ use replica::problems::internal;
 
 impl Catalog {
     /// Starts to copy a table. [`super::copy_task`] copies the records.
-    async fn begin_copy(&self, who: &Who, (tenant, table): (&str, &str), request: NewCopy) -> ApiResult<TableCopy> {
+    async fn begin_copy(
+        &self,
+        who: &Requester,
+        (tenant, table): (&str, &str),
+        request: NewCopy,
+    ) -> ApiResult<TableCopy> {
         let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
         let capability = self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
@@ -51,7 +56,13 @@ impl Catalog {
         })
     }
 
-    pub async fn copy_table(&self, who: &Who, tenant: &str, table: &str, request: NewCopy) -> ApiResult<TableCopy> {
+    pub async fn copy_table(
+        &self,
+        who: &Requester,
+        tenant: &str,
+        table: &str,
+        request: NewCopy,
+    ) -> ApiResult<TableCopy> {
         self.begin_copy(who, (tenant, table), request).await
     }
 }

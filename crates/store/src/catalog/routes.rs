@@ -5,12 +5,12 @@ use crate::types::{
     NewCopy, NewTable, NewTenant, TableChanges, TableCopy, TableList, TableView, TenantChanges, TenantList, TenantView,
 };
 use api::ApiResult;
-use api::extract::{InTable, InTenant, Json, NoQuery, Query, State};
-use api::headers::{Conditions, SeenHeaderDoc};
+use api::extract::{Json, NoQuery, Query, State, TablePath, TenantPath};
+use api::headers::{ConditionalHeaders, IfMatchHeaderDoc};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::problem::Problem;
 use api::response::{empty, json};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -32,32 +32,42 @@ pub fn router() -> OpenApiRouter<Arc<Catalog>> {
 /// Create a tenant
 #[utoipa::path(post, path = "/v1/tenants", tag = "tenants", request_body = NewTenant,
     responses((status = 201, body = TenantView)))]
-async fn create_tenant(topic: State<Catalog>, who: Who, _: NoQuery, request: Json<NewTenant>) -> ApiResult<Response> {
+async fn create_tenant(
+    topic: State<Catalog>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<NewTenant>,
+) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.create_tenant(&who, request.value).await?)
 }
 
 /// List the tenants that the session may see
 #[utoipa::path(get, path = "/v1/tenants", tag = "tenants", responses((status = 200, body = TenantList)))]
-async fn tenants(topic: State<Catalog>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn tenants(topic: State<Catalog>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.tenants(&who).await?)
 }
 
 /// Get a tenant
 #[utoipa::path(get, path = "/v1/tenants/{tenant}", tag = "tenants", params(TenantDoc),
     responses((status = 200, body = TenantView)))]
-async fn tenant(topic: State<Catalog>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
+async fn tenant(
+    topic: State<Catalog>,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
+    _: NoQuery,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.tenant(&who, &tenant).await?)
 }
 
 /// Change a tenant
 #[utoipa::path(patch, path = "/v1/tenants/{tenant}", tag = "tenants", request_body = TenantChanges,
-    params(TenantDoc, SeenHeaderDoc), responses((status = 200, body = TenantView)))]
+    params(TenantDoc, IfMatchHeaderDoc), responses((status = 200, body = TenantView)))]
 async fn change_tenant(
     topic: State<Catalog>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     _: NoQuery,
-    conditions: Conditions,
+    conditions: ConditionalHeaders,
     request: Json<TenantChanges>,
 ) -> ApiResult<Response> {
     if request.value == TenantChanges::default() {
@@ -71,8 +81,8 @@ async fn change_tenant(
     responses((status = 201, body = TableView)))]
 async fn create_table(
     topic: State<Catalog>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<NewTable>,
 ) -> ApiResult<Response> {
@@ -83,14 +93,19 @@ async fn create_table(
 /// List the tables of a tenant
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables", tag = "tables", params(TenantDoc),
     responses((status = 200, body = TableList)))]
-async fn tables(topic: State<Catalog>, who: Who, InTenant(tenant): InTenant, _: NoQuery) -> ApiResult<Response> {
+async fn tables(
+    topic: State<Catalog>,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
+    _: NoQuery,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.tables(&who, &tenant).await?)
 }
 
 /// Get a table
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", params(TenantDoc, TableDoc),
     responses((status = 200, body = TableView)))]
-async fn table(topic: State<Catalog>, who: Who, at: InTable, _: NoQuery) -> ApiResult<Response> {
+async fn table(topic: State<Catalog>, who: Requester, at: TablePath, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.table(&who, &at.tenant, &at.table).await?)
 }
 
@@ -111,15 +126,15 @@ struct ChangeTableQuery {
 /// Clients continue reading and writing meanwhile. A new index is built in the background in each region; until it is
 /// `ready`, lists of records do not use it. After `200`, a new constraint holds in every region.
 #[utoipa::path(patch, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", request_body = TableChanges,
-    params(TenantDoc, TableDoc, ChangeTableQuery, SeenHeaderDoc), responses((status = 200, body = TableView),
+    params(TenantDoc, TableDoc, ChangeTableQuery, IfMatchHeaderDoc), responses((status = 200, body = TableView),
     (status = 202, body = TableView, description = "The table is changed, but `pending_regions` may still accept writes \
         that break its new constraints. Repeat the request to learn when they do not.")))]
 async fn change_table(
     topic: State<Catalog>,
-    who: Who,
-    at: InTable,
+    who: Requester,
+    at: TablePath,
     Query(query): Query<ChangeTableQuery>,
-    conditions: Conditions,
+    conditions: ConditionalHeaders,
     request: Json<TableChanges>,
 ) -> ApiResult<Response> {
     model::value::check_integers(&request.bytes).map_err(|error| Problem::invalid("body", error.to_string()))?;
@@ -141,7 +156,7 @@ async fn change_table(
 /// Its records are hidden, and can be restored with it. Another table can have its name.
 #[utoipa::path(delete, path = "/v1/tenants/{tenant}/tables/{table}", tag = "tables", params(TenantDoc, TableDoc),
     responses((status = 204)))]
-async fn drop_table(topic: State<Catalog>, who: Who, at: InTable, _: NoQuery) -> ApiResult<Response> {
+async fn drop_table(topic: State<Catalog>, who: Requester, at: TablePath, _: NoQuery) -> ApiResult<Response> {
     topic.drop_table(&who, &at.tenant, &at.table).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
@@ -163,8 +178,8 @@ struct RestoreQuery {
     params(TenantDoc, TableDoc, RestoreQuery), responses((status = 200, body = TableView)))]
 async fn restore_table(
     topic: State<Catalog>,
-    who: Who,
-    at: InTable,
+    who: Requester,
+    at: TablePath,
     Query(query): Query<RestoreQuery>,
 ) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.restore_table(&who, &at.tenant, &at.table, query.dropped_ms).await?)
@@ -178,8 +193,8 @@ async fn restore_table(
     params(TenantDoc, TableDoc), responses((status = 202, body = TableCopy)))]
 async fn copy_table(
     topic: State<Catalog>,
-    who: Who,
-    at: InTable,
+    who: Requester,
+    at: TablePath,
     _: NoQuery,
     request: Json<NewCopy>,
 ) -> ApiResult<Response> {

@@ -6,9 +6,9 @@ use super::check::Check;
 use crate::replication::fence;
 use crate::types::{DroppedTable, FieldSpec, NewTable, TableChanges, TableList, TableView};
 use api::ApiResult;
-use api::headers::Conditions;
+use api::headers::ConditionalHeaders;
 use api::problem::{Problem, Violation};
-use api::types::Who;
+use api::types::Requester;
 use identity::{Action, Capability};
 use machine::control::destroy::Discarded;
 use machine::control::source::Source;
@@ -27,7 +27,7 @@ use replica::problems::internal;
 const HISTORY_DAYS_MAX: u16 = 3650;
 
 impl Catalog {
-    pub async fn create_table(&self, who: &Who, tenant: &str, request: NewTable) -> ApiResult<TableView> {
+    pub async fn create_table(&self, who: &Requester, tenant: &str, request: NewTable) -> ApiResult<TableView> {
         let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{}", request.name);
         self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
@@ -89,11 +89,11 @@ impl Catalog {
 
     pub(super) async fn alter_table(
         &self,
-        who: &Who,
+        who: &Requester,
         (tenant, table): (&str, &str),
         changes: TableChanges,
         check: Check,
-        conditions: &Conditions,
+        conditions: &ConditionalHeaders,
     ) -> ApiResult<TableView> {
         self.node.catch_up_for(conditions).await?;
         let owner = self.node.own_tenant(who, tenant).await?;
@@ -156,7 +156,7 @@ impl Catalog {
     }
 
     /// Drops a table. It can be restored until retention destroys it.
-    pub async fn drop_table(&self, who: &Who, tenant: &str, table: &str) -> ApiResult<()> {
+    pub async fn drop_table(&self, who: &Requester, tenant: &str, table: &str) -> ApiResult<()> {
         let owner = self.node.own_tenant(who, tenant).await?;
         let resource = format!("tenants/{tenant}/tables/{table}");
         self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
@@ -173,7 +173,7 @@ impl Catalog {
 
     pub async fn restore_table(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         table: &str,
         dropped_ms: Option<u64>,
@@ -304,18 +304,18 @@ impl Catalog {
     /// Changes a table. The API has checked only the shape of the JSON.
     pub async fn change_table(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         table: &str,
         changes: TableChanges,
         check: Check,
     ) -> ApiResult<TableView> {
-        self.alter_table(who, (tenant, table), changes, check, &Conditions::default()).await
+        self.alter_table(who, (tenant, table), changes, check, &ConditionalHeaders::default()).await
     }
 
     /// Lists the tables of a tenant, by name, with only the fields that the session may see. Buckets are listed only
     /// once they are dropped.
-    pub async fn tables(&self, who: &Who, tenant: &str) -> ApiResult<TableList> {
+    pub async fn tables(&self, who: &Requester, tenant: &str) -> ApiResult<TableList> {
         let owner = self.node.own_tenant(who, tenant).await?;
         let capability = self.node.capability(&who.session);
         let readable = |table: &Table| {
@@ -344,7 +344,7 @@ impl Catalog {
         Ok(TableList { tables, dropped: dropped.collect(), copying })
     }
 
-    pub async fn table(&self, who: &Who, tenant: &str, table: &str) -> ApiResult<TableView> {
+    pub async fn table(&self, who: &Requester, tenant: &str, table: &str) -> ApiResult<TableView> {
         let target = self.node.target(who, Action::TableRead, tenant, table).await?;
         self.node.viewed(who, &format!("tenants/{tenant}/tables/{table}")).await?;
         self.visible_view(&self.node.capability(&who.session), &target.tenant, &target.table)

@@ -3,9 +3,9 @@
 use super::Catalog;
 use crate::types::{NewTenant, Quota as QuotaView, TenantChanges, TenantList, TenantView};
 use api::ApiResult;
-use api::headers::Conditions;
+use api::headers::ConditionalHeaders;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::control::tag::Tagged;
 use machine::control::{ControlCommand, ControlOutcome};
@@ -25,7 +25,7 @@ const REQUESTS: RangeInclusive<u32> = 1..=1_000_000;
 const BYTES: RangeInclusive<u64> = 1_000..=1_000_000_000_000;
 
 impl Catalog {
-    pub async fn create_tenant(&self, who: &Who, request: NewTenant) -> ApiResult<TenantView> {
+    pub async fn create_tenant(&self, who: &Requester, request: NewTenant) -> ApiResult<TenantView> {
         let resource = format!("tenants/{}", request.name);
         self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let allowed_regions = if request.allowed_regions.is_empty() {
@@ -68,7 +68,7 @@ impl Catalog {
     }
 
     /// Lists the tenants that the session may see, by name.
-    pub async fn tenants(&self, who: &Who) -> ApiResult<TenantList> {
+    pub async fn tenants(&self, who: &Requester) -> ApiResult<TenantList> {
         let capability = self.node.capability(&who.session);
         let control = self.node.control();
         let is_visible = |tenant: &&Arc<Tenant>| {
@@ -81,7 +81,7 @@ impl Catalog {
         Ok(TenantList { tenants })
     }
 
-    pub async fn tenant(&self, who: &Who, name: &str) -> ApiResult<TenantView> {
+    pub async fn tenant(&self, who: &Requester, name: &str) -> ApiResult<TenantView> {
         let found = self.node.control().tenant(name).cloned();
         let capability = self.node.capability(&who.session);
         match found.filter(|tenant| capability.check_tenant(Action::TenantRead, tenant.id).is_ok()) {
@@ -99,10 +99,10 @@ impl Catalog {
 
     pub async fn change_tenant(
         &self,
-        who: &Who,
+        who: &Requester,
         name: &str,
         changes: TenantChanges,
-        conditions: &Conditions,
+        conditions: &ConditionalHeaders,
     ) -> ApiResult<TenantView> {
         let resource = format!("tenants/{name}");
         self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;

@@ -6,8 +6,8 @@ use crate::patterns::Patterns;
 use crate::retention::erasure::task::delete_at_once;
 use crate::types::{Change, Patch};
 use api::ApiResult;
-use api::problem::{Problem, Unavailable, Violation};
-use api::types::{Fields, Precondition, Who};
+use api::problem::{Problem, UnavailableReason, Violation};
+use api::types::{Fields, Precondition, Requester};
 use identity::{Action, Capability, FieldMask, Session};
 use machine::command::{Condition, KnownTable, OnValues, OperationChange, RecordOperation};
 use model::filter::Filter;
@@ -68,7 +68,7 @@ impl Records {
     /// Converts a requested change; `None` only checks the precondition. The error lists all violations.
     pub(super) async fn convert(
         &self,
-        who: &Who,
+        who: &Requester,
         target: &Target,
         key: &str,
         change: Option<&Change>,
@@ -84,7 +84,7 @@ impl Records {
                 if let Some(region) = Box::pin(delete_at_once(&self.node, id, &erasure)).await.first() {
                     let detail =
                         format!("this key is being erased, and {region} has yet to do so: nothing was written");
-                    return Err(Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER));
+                    return Err(Problem::unavailable(UnavailableReason::NoQuorum, detail, RETRY_AFTER));
                 }
             }
         }
@@ -116,7 +116,7 @@ impl Records {
     }
 
     /// Returns whether a change fills a table for a restore, which must bring restricted records back too.
-    fn restores(&self, who: &Who, target: &Target, change: Option<&Change>, precondition: &Precondition) -> bool {
+    fn restores(&self, who: &Requester, target: &Target, change: Option<&Change>, precondition: &Precondition) -> bool {
         let control = self.node.control();
         let tenant = target.tenant.id;
         let table = target.table.id;
@@ -132,7 +132,7 @@ impl Records {
     /// Returns the filter of `if` with the names of its fields. The response reveals them, so they must be readable.
     async fn convert_filter(
         &self,
-        who: &Who,
+        who: &Requester,
         target: &Target,
         text: &str,
         at: &str,

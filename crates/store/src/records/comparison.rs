@@ -6,7 +6,7 @@
 use super::Records;
 use crate::retention::search::{Identifiers, terms};
 use crate::types::{Change, Comparison, Operation};
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::command::{Difference, Written};
 use machine::control::Control;
@@ -29,7 +29,7 @@ pub(super) enum Mode {
 
 impl Records {
     /// Returns the fields that an operation can change, if the session may read them all.
-    pub(super) fn comparable(&self, who: &Who, target: &Target, operation: &Operation) -> Option<Vec<Field>> {
+    pub(super) fn comparable(&self, who: &Requester, target: &Target, operation: &Operation) -> Option<Vec<Field>> {
         let is_written = |field: &&Field| match &operation.change {
             Some(Change::Patch(patch)) => {
                 patch.set.contains_key(&field.name) || patch.increment.contains_key(&field.name)
@@ -44,7 +44,7 @@ impl Records {
 
     /// Returns the audit drafts by which the detection rules for bulk reads count a dry run: one row for each table,
     /// like an aggregate in SQL.
-    pub(super) fn dry_run_drafts(&self, who: &Who, tenant: &str, operations: &[Operation]) -> Vec<AuditDraft> {
+    pub(super) fn dry_run_drafts(&self, who: &Requester, tenant: &str, operations: &[Operation]) -> Vec<AuditDraft> {
         let draft = |table| AuditDraft {
             resource: Some(format!("tenants/{tenant}/tables/{table}/dry-run")),
             values: Some((None, Some("1".to_owned()))),

@@ -5,7 +5,7 @@ use super::Records;
 use super::cursor::{Basis, bind, invalid_token, unbind};
 use crate::types::{ConflictList, ValueForm};
 use api::ApiResult;
-use api::types::{ConflictView, Page, Who};
+use api::types::{ConflictView, PageBounds, Requester};
 use identity::{Action, Capability};
 use machine::draft::AuditDraft;
 use machine::reads::page::PAGE_BYTES;
@@ -22,7 +22,13 @@ const READS_MAX: usize = 10;
 
 impl Records {
     /// Lists concurrent overwrites with the values that lost, newest first. `page.after` is the previous `next`.
-    pub async fn conflicts(&self, who: &Who, tenant: &str, page: &Page, values: ValueForm) -> ApiResult<ConflictList> {
+    pub async fn conflicts(
+        &self,
+        who: &Requester,
+        tenant: &str,
+        page: &PageBounds,
+        values: ValueForm,
+    ) -> ApiResult<ConflictList> {
         let gate = Gate::open(&self.node, who);
         let tenant = self.node.own_tenant(who, tenant).await?;
         let bases = [Basis::region(&self.node)];

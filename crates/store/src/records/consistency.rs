@@ -5,8 +5,8 @@ use super::cursor::SEPARATOR;
 use super::recovery_point::REMOTE_WAIT_MS;
 use crate::types::Durable;
 use api::ApiResult;
-use api::problem::{Missing, Problem};
-use api::types::{Durability, Who};
+use api::problem::{MissingSequence, Problem};
+use api::types::{Durability, Requester};
 use identity::ConsistencyToken;
 use model::{RegionId, Stamp, Tenant, TenantId, VersionVector};
 use replica::problems::{RETRY_AFTER, internal, starting};
@@ -54,7 +54,12 @@ impl Records {
 
     /// Like `catch_up`, for a write that is already authorised and converted. If the account or the tenant's tables
     /// change during the wait, it fails with `Behind`, and the client sends it again.
-    pub(super) async fn catch_up_to_write(&self, who: &Who, tenant: &Tenant, token: Option<&str>) -> ApiResult<()> {
+    pub(super) async fn catch_up_to_write(
+        &self,
+        who: &Requester,
+        tenant: &Tenant,
+        token: Option<&str>,
+    ) -> ApiResult<()> {
         let Some(token) = token else { return Ok(()) };
         let missing = self.missing(tenant.id, &self.seen_by(tenant.id, token)?);
         if missing.is_empty() {
@@ -66,18 +71,18 @@ impl Records {
     }
 
     /// Returns whether the account and the tenant's tables are still those with which a write was authorised.
-    pub(super) async fn is_unchanged(&self, who: &Who, tenant: &Tenant) -> ApiResult<bool> {
+    pub(super) async fn is_unchanged(&self, who: &Requester, tenant: &Tenant) -> ApiResult<bool> {
         Ok(Box::pin(self.node.verified(&who.caller)).await?.account() == who.session.account()
             && self.node.control().tenants.get(&tenant.id).is_some_and(|now| now.tables == tenant.tables))
     }
 
     /// Returns the origins for which this node has fewer changes than `wanted`.
-    fn missing(&self, tenant: TenantId, wanted: &VersionVector) -> Vec<Missing> {
+    fn missing(&self, tenant: TenantId, wanted: &VersionVector) -> Vec<MissingSequence> {
         let known = self.node.data_of(tenant).machine.vector(self.node.partition_of(tenant));
         wanted
             .iter()
             .filter(|(origin, sequence)| known.get(*origin) < *sequence)
-            .map(|(origin, wanted)| Missing { origin: origin.to_string(), wanted, known: known.get(origin) })
+            .map(|(origin, wanted)| MissingSequence { origin: origin.to_string(), wanted, known: known.get(origin) })
             .collect()
     }
 

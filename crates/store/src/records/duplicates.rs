@@ -6,7 +6,7 @@ use super::find::{check_pinned, fields_basis};
 use crate::types::DuplicateList;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Duplicate, Page};
+use api::types::{Duplicate, PageBounds};
 use machine::records::index::{IndexState, Phase};
 use model::column::ColumnName;
 use model::{Column, Index, Value};
@@ -27,7 +27,7 @@ impl Records {
         &self,
         reading: &Reading<'_>,
         names: &[String],
-        page: &Page,
+        page: &PageBounds,
     ) -> ApiResult<DuplicateList> {
         let Reading { who, target, .. } = reading;
         let gate = Gate::open(&self.node, who);

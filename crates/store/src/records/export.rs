@@ -12,7 +12,7 @@ use super::{Records, filter, find, read};
 use crate::types::{Read, ReadOptions, RecordPage};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{RecordView, Who};
+use api::types::{RecordView, Requester};
 use machine::draft::AuditDraft;
 use model::Record;
 use replica::auth::authorize::Target;
@@ -50,7 +50,7 @@ impl Records {
     /// Returns a page of an export. The token is a position in the table's change feed.
     pub async fn export_page(
         &self,
-        who: &Who,
+        who: &Requester,
         (tenant, table): (&str, &str),
         wanted: &Wanted<'_>,
         options: &ReadOptions,

@@ -13,7 +13,7 @@ use super::{Records, filter, versions};
 use crate::defects;
 use crate::types::{ChangeList, Follow, Read, ReadOptions};
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use api::types::{ChangeView, RecordView};
 use machine::draft::AuditDraft;
 use machine::history::Version;
@@ -137,7 +137,7 @@ impl Records {
                 Rest::UnknownField if began.elapsed() >= follow.wait.max(SCHEMA_WAIT) => {
                     let detail =
                         "the next change has a field that this node does not know yet: retry, or use another node";
-                    return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+                    return Err(Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER));
                 }
                 Rest::UnknownField => _ = timeout(POLL_INTERVAL, schema.changed()).await,
             }
@@ -149,7 +149,7 @@ impl Records {
         let data = self.node.data_of(tenant);
         let Some(index) = data.group.read_index().await else {
             let detail = "this node cannot confirm that it has the latest changes: retry, or use another node";
-            return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+            return Err(Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER));
         };
         reach(data, index).await
     }

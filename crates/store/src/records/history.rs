@@ -10,8 +10,8 @@ use super::report::copy_target;
 use super::{Records, versions};
 use crate::types::{KeyRange, Read, ReadOptions, RecordCount, VersionPage};
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
-use api::types::{Page, RecordView, VersionView};
+use api::problem::{Problem, UnavailableReason};
+use api::types::{PageBounds, RecordView, VersionView};
 use machine::command::{Command, IndexRange, Search};
 use machine::draft::AuditDraft;
 use machine::history::Version;
@@ -91,7 +91,7 @@ impl Records {
             Some(count) => Ok(Read { value: RecordCount { count }, token: self.sign(id, vector)? }),
             None => {
                 let detail = "there are too many records to count in time: narrow the filter, or add an index";
-                Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER))
+                Err(Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER))
             }
         }
     }
@@ -117,7 +117,7 @@ impl Records {
         &self,
         reading: &Reading<'_>,
         key: &str,
-        page: &Page,
+        page: &PageBounds,
         options: &ReadOptions,
     ) -> ApiResult<Read<VersionPage>> {
         let bases = [Basis::table(&reading.target), Basis::region(&self.node)];

@@ -10,7 +10,7 @@ use crate::replication::home;
 use crate::types::{KeyRange, Level, Read, ReadOptions, RecordPage};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use machine::command::{IndexRange, Plan, Select, TextOrder};
 use machine::compat::since;
 use machine::records::mask::first_hidden;
@@ -40,7 +40,7 @@ impl Records {
     /// Reads a page of records by key or by index. `range.limit` is validated; `range.after` is from the page token.
     pub async fn query(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         table: &str,
         range: &KeyRange,

@@ -6,7 +6,7 @@ use super::read::{requested_fields, unsortable, view};
 use crate::types::{LookupResult, Read, ReadOptions};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{RecordView, Who};
+use api::types::{RecordView, Requester};
 use machine::command::Select;
 use machine::reads::page::LOOKUP_BYTES_MAX;
 use model::Record;
@@ -18,7 +18,7 @@ impl Records {
     /// Reads records by their keys, which are validated. Restricted records are missing, as they are in lists.
     pub async fn lookup(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         table: &str,
         mut keys: Vec<String>,

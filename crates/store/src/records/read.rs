@@ -10,7 +10,7 @@ use crate::types::{
 };
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Page, RecordAt, RecordView, Who};
+use api::types::{PageBounds, RecordAt, RecordView, Requester};
 use machine::command::{Command, Found, Outcome, Read as ReadCommand, Refusal, Select};
 use machine::draft::AuditDraft;
 use machine::reads::page::UNSORTABLE;
@@ -54,7 +54,12 @@ pub(super) type Fetched = (Found, Option<AuditDraft>);
 
 impl Records {
     /// Reads one record, or returns [`Problem::NotFound`]. The read is journaled for the audit log before this returns.
-    pub async fn get_record(&self, who: &Who, at: &RecordAt, options: &ReadOptions) -> ApiResult<Read<RecordView>> {
+    pub async fn get_record(
+        &self,
+        who: &Requester,
+        at: &RecordAt,
+        options: &ReadOptions,
+    ) -> ApiResult<Read<RecordView>> {
         let span = trace::continued(tracing::debug_span!("read", node = %self.node.local.name), who.caller.trace);
         let work = async {
             let mut reading = Reading::begin(&self.node, who, &at.tenant, &at.table).await?;
@@ -77,7 +82,7 @@ impl Records {
 
     pub async fn count(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         table: &str,
         range: &KeyRange,
@@ -96,9 +101,9 @@ impl Records {
     /// Lists the versions of a record, newest first. `page.after` is the `next` of the previous page.
     pub async fn versions(
         &self,
-        who: &Who,
+        who: &Requester,
         at: &RecordAt,
-        page: &Page,
+        page: &PageBounds,
         options: &ReadOptions,
     ) -> ApiResult<Read<VersionPage>> {
         let mut reading = Reading::begin(&self.node, who, &at.tenant, &at.table).await?;
@@ -114,11 +119,11 @@ impl Records {
     /// Lists records that have the same values in these fields. `page.after` is the `next` of the previous page.
     pub async fn duplicates(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         table: &str,
         fields: &[String],
-        page: &Page,
+        page: &PageBounds,
     ) -> ApiResult<DuplicateList> {
         let mut reading = Reading::begin(&self.node, who, tenant, table).await?;
         loop {
@@ -134,7 +139,7 @@ impl Records {
     /// changes, only the current position.
     pub async fn changes(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         table: &str,
         follow: &Follow,
@@ -144,7 +149,7 @@ impl Records {
     }
 
     /// Returns which other regions have made the writes of a consistency token (from `Holdfast-Session`) durable.
-    pub async fn durability(&self, who: &Who, tenant: &str, token: &str) -> ApiResult<DurabilityView> {
+    pub async fn durability(&self, who: &Requester, tenant: &str, token: &str) -> ApiResult<DurabilityView> {
         let tenant = self.node.own_tenant(who, tenant).await?;
         let seen = self.seen_by(tenant.id, token)?;
         let progress = self.node.data_of(tenant.id).machine.progress();
@@ -159,7 +164,7 @@ impl Records {
     }
 
     /// Refuses a request that names a restricted record, which would otherwise look as if it were missing.
-    pub(super) async fn refuse_restricted(&self, who: &Who, target: &Target, key: &str) -> ApiResult<()> {
+    pub(super) async fn refuse_restricted(&self, who: &Requester, target: &Target, key: &str) -> ApiResult<()> {
         if !target.restricted.has(key) {
             return Ok(());
         }
@@ -169,7 +174,7 @@ impl Records {
 
     pub(super) fn read_draft(
         &self,
-        who: &Who,
+        who: &Requester,
         action: audit::Action,
         resource: String,
         wanted: &[Field],
@@ -178,7 +183,7 @@ impl Records {
         AuditDraft { resource: Some(resource), fields, ..self.node.draft(who, action) }
     }
 
-    pub(super) fn read_entry(&self, who: &Who, target: &Target, draft: AuditDraft) -> ReadEntry {
+    pub(super) fn read_entry(&self, who: &Requester, target: &Target, draft: AuditDraft) -> ReadEntry {
         ReadEntry { draft, is_guarded: self.node.has_budgets(target.tenant.id) || self.node.recipient(who).is_some() }
     }
 
@@ -259,7 +264,7 @@ impl Records {
             Ok((_, Outcome::Records(found))) => Ok(found),
             Ok((_, Outcome::Refused(Refusal::TooLarge))) => Err(unsortable()),
             Ok((_, Outcome::Refused(_))) => Err(Problem::conflict("the index is not ready in the other region")),
-            Ok((_, Outcome::Crowded)) => Err(Problem::TooMany { retry_after: RETRY_AFTER }),
+            Ok((_, Outcome::Crowded)) => Err(Problem::TooManyRequests { retry_after: RETRY_AFTER }),
             Ok((_, other)) => Err(internal("a read in another region had an unexpected result", &format!("{other:?}"))),
             Err(error) => Err(remote_problem(error, &self.node.region_name(region))),
         }

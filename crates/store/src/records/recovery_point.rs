@@ -11,8 +11,8 @@ pub use super::recovery_limits::{ANALYSIS, Analysis, AnalysisCache};
 use super::Records;
 use crate::types::Durable;
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
-use api::types::Who;
+use api::problem::{Problem, UnavailableReason};
+use api::types::Requester;
 use machine::draft::AuditDraft;
 use model::register::safeguard;
 use model::{RegionId, Stamp, Tenant, VersionVector};
@@ -55,7 +55,7 @@ impl Records {
     }
 
     /// Delays or refuses an authorised write that is about to be proposed in this region.
-    pub(super) async fn admit(&self, who: &Who, tenant: &Tenant, guard: Guard) -> ApiResult<()> {
+    pub(super) async fn admit(&self, who: &Requester, tenant: &Tenant, guard: Guard) -> ApiResult<()> {
         // With an RPO of 0, each write waits after its commit. Once one has timed out, further ones would only pile up.
         let limit_ms = if guard.limit_ms == 0 { REMOTE_WAIT_MS } else { guard.limit_ms };
         let machine = &self.node.data_of(tenant.id).machine;
@@ -81,7 +81,7 @@ impl Records {
             return Ok(());
         }
         let detail = "the account or the table changed while the write waited for another region; nothing was done";
-        Err(Problem::unavailable(Unavailable::RpoGuard, detail, RETRY_AFTER))
+        Err(Problem::unavailable(UnavailableReason::RpoGuard, detail, RETRY_AFTER))
     }
 
     /// Waits until the exposure of the changes up to a committed one is below the limit. Returns `None` if the
@@ -155,7 +155,7 @@ impl Records {
         Some(if after >= last { 0 } else { age_ms })
     }
 
-    async fn refuse_exposed(&self, who: &Who, tenant: &Tenant, why: &str) -> Problem {
+    async fn refuse_exposed(&self, who: &Requester, tenant: &Tenant, why: &str) -> Problem {
         self.count_guarded("refused");
         let refused = Some(why.to_owned());
         let resource = Some(format!("tenants/{}", tenant.name));
@@ -163,7 +163,7 @@ impl Records {
         // An entry that fails is written later. Its error would tell the client that the outcome is unknown.
         let _ = self.node.record_refusal(tenant.id, who.caller.address, Some(who.session.user()), draft).await;
         let detail = format!("{why}; nothing was done: retry later, or in another region");
-        Problem::unavailable(Unavailable::RpoGuard, detail, RETRY_AFTER)
+        Problem::unavailable(UnavailableReason::RpoGuard, detail, RETRY_AFTER)
     }
 
     fn count_guarded(&self, what: &str) {

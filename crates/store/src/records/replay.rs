@@ -5,7 +5,7 @@
 use super::Records;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Who, WriteOptions};
+use api::types::{Requester, WriteOptions};
 use identity::Session;
 use machine::command::{Command, Idempotency, KnownTables, Outcome, Transact, Write, Written};
 use machine::compat::since;
@@ -18,7 +18,7 @@ impl Records {
     pub(super) async fn replayed_or(
         &self,
         problem: Problem,
-        who: &Who,
+        who: &Requester,
         tenant: TenantId,
         write: &WriteOptions,
         operations: usize,

@@ -2,7 +2,7 @@
 
 use super::Records;
 use api::ApiResult;
-use api::types::Who;
+use api::types::Requester;
 use machine::reads::reader::Reader;
 use model::Tenant;
 use replica::auth::authorize::Target;
@@ -15,7 +15,7 @@ impl Records {
     /// for the audit entry that takes the place of a read index while there is none.
     pub(super) async fn report_snapshot(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &Tenant,
         token: Option<&str>,
         resource: String,

@@ -13,8 +13,8 @@ use super::report::copy_target;
 use super::validity::Validity;
 use crate::types::{Read, ReadOptions, SQL_BYTES_MAX, SqlColumn, SqlQuery, SqlResult};
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
-use api::types::Who;
+use api::problem::{Problem, UnavailableReason};
+use api::types::Requester;
 use machine::draft::AuditDraft;
 use model::limit::{NAME_BYTES_MAX, PAGE_RECORDS_MAX};
 use model::sensitive::Masker;
@@ -65,7 +65,7 @@ impl Records {
 
     pub async fn sql(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         query: &SqlQuery,
         options: &ReadOptions,
@@ -89,7 +89,7 @@ impl Records {
     /// can reveal something about the values.
     async fn run_query<T, F: Future<Output = ApiResult<T>>>(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &Tenant,
         query: Query,
         token: Option<&str>,
@@ -130,7 +130,7 @@ impl Records {
             }
             if Validity::of(&self.node, tenant.id, &tables) != validity {
                 let detail = "records were erased or moved while the query ran: retry";
-                return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+                return Err(Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER));
             }
             match answer {
                 Ok(answer) => release(answer, fields_read(&sources)).await.map(Ok),
@@ -153,7 +153,7 @@ impl Records {
     async fn start_program(&self, tenant: &Tenant, query: Query) -> ApiResult<Program> {
         let Some(path) = self.locate_engine.get().and_then(|locate| locate()) else {
             let detail = "the program holdfast-search is not installed beside this node's holdfast";
-            return Err(Problem::unavailable(Unavailable::Starting, detail, RETRY_AFTER));
+            return Err(Problem::unavailable(UnavailableReason::Starting, detail, RETRY_AFTER));
         };
         let slot = self.query_slots.take(tenant.id).await?;
         let spare = Arc::clone(&self.spare_engine);
@@ -167,7 +167,12 @@ impl Records {
     }
 
     /// Checks that the session may read the tables.
-    async fn open_tables<'a>(&'a self, who: &'a Who, tenant: &str, names: &[String]) -> ApiResult<Vec<Reading<'a>>> {
+    async fn open_tables<'a>(
+        &'a self,
+        who: &'a Requester,
+        tenant: &str,
+        names: &[String],
+    ) -> ApiResult<Vec<Reading<'a>>> {
         if names.len() > TABLES_MAX {
             return Err(Problem::invalid("sql", format!("a query may name {TABLES_MAX} tables")));
         }
@@ -175,7 +180,7 @@ impl Records {
         for name in names {
             match Reading::begin(&self.node, who, tenant, name).await {
                 Ok(reading) => readings.push(reading),
-                Err(Problem::NotFound { what: "table" }) => {
+                Err(Problem::NotFound { object: "table" }) => {
                     let name: String = name.chars().take(NAME_BYTES_MAX).collect();
                     return Err(Problem::invalid("sql", format!("there is no table '{name}'")));
                 }
@@ -187,7 +192,7 @@ impl Records {
 
     /// Returns the audit draft for one table of a query. Its old value is the number of records read. Its new value is
     /// the number returned, which the detection rules for bulk reads count.
-    fn sql_draft(&self, who: &Who, source: &Source, returned: u64) -> AuditDraft {
+    fn sql_draft(&self, who: &Requester, source: &Source, returned: u64) -> AuditDraft {
         let Source { target, fields, count, .. } = source;
         AuditDraft {
             resource: Some(format!("tenants/{}/tables/{}/sql", target.tenant.name, target.table.name)),
@@ -200,7 +205,7 @@ impl Records {
     /// Masks the rows of a result, and treats them as an export if they are for a recipient or longer than a page.
     async fn release_rows<R: Exported>(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &Tenant,
         fields: Fields,
         rows: &mut [R],

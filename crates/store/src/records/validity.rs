@@ -1,6 +1,6 @@
 //! Detects that a snapshot may no longer be read, because records were erased or the tenant has moved.
 
-use api::relay::Place;
+use api::relay::TenantLocation;
 use machine::control::erasure::Subject;
 use model::{TableId, TenantId};
 use replica::Node;
@@ -16,7 +16,7 @@ pub(super) struct Validity {
 
 impl Validity {
     pub(super) fn of(node: &Node, tenant: TenantId, tables: &[TableId]) -> Self {
-        let place = if let Place::Here { version, .. } = node.place(tenant) { Some(version) } else { None };
+        let place = if let TenantLocation::Here { version, .. } = node.place(tenant) { Some(version) } else { None };
         let concerns = |subject: &Subject| match subject {
             Subject::Tenant => true,
             Subject::Records(records) => tables.iter().any(|table| records.contains_key(table)),

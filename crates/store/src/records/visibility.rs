@@ -4,7 +4,7 @@
 //!
 //! No digest depends on a record's key, or on a field that the session may not see.
 
-use api::types::Who;
+use api::types::Requester;
 use model::codec::encode;
 use replica::Node;
 use replica::auth::authorize::Target;
@@ -25,7 +25,7 @@ pub(super) struct Visibility {
 }
 
 impl Visibility {
-    pub(super) fn of(node: &Node, who: &Who, target: &Target) -> Self {
+    pub(super) fn of(node: &Node, who: &Requester, target: &Target) -> Self {
         let last_field = target.table.fields.iter().map(|field| u64::from(field.id.get())).max().unwrap_or(0);
         let fields = fields_digest(target, last_field);
         let records = records_digest(node, target);

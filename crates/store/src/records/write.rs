@@ -13,8 +13,8 @@ use crate::defects;
 use crate::replication::home::{self, HomeFailed, remote_problem};
 use crate::types::{Change, Durable, INCOMPLETE, Operation, OperationResult, Transacted, ValueForm, Written};
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
-use api::types::{Precondition, RecordAt, Who, WriteOptions};
+use api::problem::{Problem, UnavailableReason};
+use api::types::{Precondition, RecordAt, Requester, WriteOptions};
 use identity::Action;
 use machine::command::{
     Command, Compare, Condition, Deferral, Difference, KnownTables, OperationChange, Outcome, RecordOperation, Refusal,
@@ -54,7 +54,7 @@ impl Records {
     /// Changes one record. See [`Precondition`] for how each precondition applies to each [`Change`].
     pub async fn write_record(
         &self,
-        who: &Who,
+        who: &Requester,
         at: &RecordAt,
         change: Change,
         precondition: Precondition,
@@ -62,7 +62,7 @@ impl Records {
     ) -> ApiResult<Written> {
         let span = trace::continued(tracing::debug_span!("write", node = %self.node.local.name), who.caller.trace);
         let work = async {
-            let gate = write.returns.then(|| Gate::open(&self.node, who));
+            let gate = write.returns_record.then(|| Gate::open(&self.node, who));
             let (target, readable, (done, records, _)) = loop {
                 let known = self.node.control().version;
                 let target = self.node.target(who, action_of(&change), &at.tenant, &at.table).await?;
@@ -82,7 +82,7 @@ impl Records {
                         break (target, None, (done, Vec::new(), Vec::new()));
                     }
                 }
-                let readable = match write.returns {
+                let readable = match write.returns_record {
                     true => Some(self.node.target(who, Action::RecordRead, &at.tenant, &at.table).await?),
                     false => None,
                 };
@@ -125,7 +125,7 @@ impl Records {
     /// Changes several records of one tenant: all or nothing.
     pub async fn transact(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         requested: Vec<Operation>,
         write: &WriteOptions,
@@ -136,7 +136,7 @@ impl Records {
     pub(super) async fn transact_in(
         &self,
         mode: Mode,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         requested: Vec<Operation>,
         write: &WriteOptions,
@@ -177,7 +177,7 @@ impl Records {
                         Err(problem) => {
                             let is_restricted =
                                 matches!(problem, Problem::NotInstructed { .. }) && target.restricted.has(&request.key);
-                            let problem = problem.of_operation(is_restricted.then_some(index));
+                            let problem = problem.in_operation(is_restricted.then_some(index));
                             let count = requested.len();
                             let done = Box::pin(self.replayed_or(problem, who, owner.id, write, count)).await?;
                             break 'attempts (owner, (done, Vec::new(), Vec::new()));
@@ -226,7 +226,7 @@ impl Records {
     /// Commits a transaction. Returns `None` if it was built from an outdated schema or list of regions.
     async fn commit(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &Tenant,
         mut changes: Vec<Converted>,
         write: &WriteOptions,
@@ -377,7 +377,7 @@ impl Records {
             None => "values".to_owned(),
         };
         let message = format!("another record has the same {shared}, which must be unique");
-        Problem::conflict(message).of_operation(is_several(&operations[..count]).then_some(at as usize))
+        Problem::conflict(message).in_operation(is_several(&operations[..count]).then_some(at as usize))
     }
 }
 
@@ -401,7 +401,7 @@ fn stock_unreachable(region: &str) -> Problem {
         "a counter's share in this region is too small to stay above zero, and region {region}, which may have more, \
          cannot be reached; nothing was done"
     );
-    Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER)
+    Problem::unavailable(UnavailableReason::NoQuorum, detail, RETRY_AFTER)
 }
 
 fn deferred(deferral: &Deferral) -> Problem {
@@ -411,7 +411,7 @@ fn deferred(deferral: &Deferral) -> Problem {
         Deferral::Expiring => "the record has expired, and is deleted once all regions of the tenant respond",
         Deferral::Stock(_) => "this needs stock that another region holds or may hold, and it has not been handed over",
     };
-    Problem::unavailable(Unavailable::NoQuorum, format!("{why}; nothing was done"), RETRY_AFTER)
+    Problem::unavailable(UnavailableReason::NoQuorum, format!("{why}; nothing was done"), RETRY_AFTER)
 }
 
 /// Appends an existence check for each referenced record, unless the transaction writes that record itself.
@@ -462,10 +462,10 @@ fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
         if several { format!("operations[{index}].{at}") } else { at }
     };
     match refusal {
-        Refusal::NotFound(index) => Problem::not_found("record").of_operation(of(index)),
-        Refusal::PreconditionRequired(index) => Problem::PreconditionRequired.of_operation(of(index)),
+        Refusal::NotFound(index) => Problem::not_found("record").in_operation(of(index)),
+        Refusal::PreconditionRequired(index) => Problem::PreconditionRequired.in_operation(of(index)),
         Refusal::PreconditionFailed(index) => Problem::PreconditionFailed { operation: of(index) },
-        Refusal::Unmatched(index) => Problem::Unmatched.of_operation(of(index)),
+        Refusal::Unmatched(index) => Problem::FilterMismatch.in_operation(of(index)),
         Refusal::Required(index, field) => Problem::invalid(path(index, field), "the record is new, and needs a value"),
         Refusal::IdempotencyReuse => Problem::IdempotencyReuse,
         Refusal::TooLarge => Problem::TooLarge { max_bytes: limit::TRANSACTION_BYTES_MAX as u64 },
@@ -479,10 +479,10 @@ fn refused(refusal: Refusal, operations: &[RecordOperation]) -> Problem {
             let name = operations.get(index as usize).and_then(|operation| operation.names.get(&field));
             let name = name.map_or("the counter", String::as_str);
             let message = format!("'{name}' would fall below zero");
-            Problem::conflict(message).of_operation(of(index))
+            Problem::conflict(message).in_operation(of(index))
         }
         Refusal::NotUnique(..) => Problem::conflict("another record has the same values"),
-        Refusal::Incomplete(index) => Problem::forbidden(INCOMPLETE).of_operation(of(index)),
+        Refusal::Incomplete(index) => Problem::forbidden(INCOMPLETE).in_operation(of(index)),
         Refusal::RecordsTooLarge => {
             let most = limit::TRANSACTION_RECORDS_BYTES_MAX / (1024 * 1024);
             let message = format!("the changed records exceed {most} MiB in total: change fewer at once");

@@ -6,7 +6,7 @@
 //! Invariant: a forwarded command other than a fence is executed only if both regions may hold the tenant's data.
 
 use crate::defects;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use machine::command::{Command, Compare, Deferral, Outcome, Write};
@@ -266,5 +266,5 @@ pub(crate) fn remote_problem(failure: HomeFailed, region: &str) -> Problem {
         }
         HomeFailed::Group(failure) => return failed(failure),
     };
-    Problem::unavailable(Unavailable::NoQuorum, detail, RETRY_AFTER)
+    Problem::unavailable(UnavailableReason::NoQuorum, detail, RETRY_AFTER)
 }

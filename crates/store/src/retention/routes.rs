@@ -3,11 +3,11 @@
 use super::Retention;
 use crate::types::{ErasureList, ErasureView, NewErasure, RetentionChanges, RetentionView, TenantView};
 use api::ApiResult;
-use api::extract::{InTenant, Json, NoQuery, State};
+use api::extract::{Json, NoQuery, State, TenantPath};
 use api::openapi::parameters::TenantDoc;
 use api::problem::Problem;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -34,8 +34,8 @@ pub fn router() -> OpenApiRouter<Arc<Retention>> {
     responses((status = 202, body = ErasureView)))]
 async fn delete_tenant(
     topic: State<Retention>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     _: NoQuery,
 ) -> ApiResult<Response> {
     json(StatusCode::ACCEPTED, &topic.delete_tenant(&who, &tenant).await?)
@@ -46,8 +46,8 @@ async fn delete_tenant(
     responses((status = 200, body = TenantView)))]
 async fn restore_tenant(
     topic: State<Retention>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     _: NoQuery,
 ) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.restore_tenant(&who, &tenant).await?)
@@ -63,8 +63,8 @@ async fn restore_tenant(
     request_body = NewErasure, responses((status = 202, body = ErasureView)))]
 async fn erase(
     topic: State<Retention>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     _: NoQuery,
     request: Json<NewErasure>,
 ) -> ApiResult<Response> {
@@ -75,13 +75,13 @@ async fn erase(
 ///
 /// Each one says which region has removed what, and until when backups have the data.
 #[utoipa::path(get, path = "/v1/erasures", tag = "tenants", responses((status = 200, body = ErasureList)))]
-async fn erasures(topic: State<Retention>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn erasures(topic: State<Retention>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.erasures(&who).await?)
 }
 
 /// Get the retention periods and legal holds
 #[utoipa::path(get, path = "/v1/retention", tag = "cluster", responses((status = 200, body = RetentionView)))]
-async fn retention(topic: State<Retention>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn retention(topic: State<Retention>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.retention(&who).await?)
 }
 
@@ -92,7 +92,7 @@ async fn retention(topic: State<Retention>, who: Who, _: NoQuery) -> ApiResult<R
     responses((status = 200, body = RetentionView)))]
 async fn change_retention(
     topic: State<Retention>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<RetentionChanges>,
 ) -> ApiResult<Response> {

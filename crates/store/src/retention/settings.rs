@@ -4,7 +4,7 @@ use super::Retention;
 use crate::types::{LegalHold, LogRetention, RetentionChanges, RetentionView, TableRetention};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::control::retention::{Kept, RetentionChange};
 use machine::control::{ControlCommand, ControlOutcome};
@@ -21,14 +21,14 @@ const REASON_BYTES_MAX: usize = 2048;
 const RESOURCE: &str = "retention";
 
 impl Retention {
-    pub async fn retention(&self, who: &Who) -> ApiResult<RetentionView> {
+    pub async fn retention(&self, who: &Requester) -> ApiResult<RetentionView> {
         self.node.permit(who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
         self.node.viewed(who, RESOURCE).await?;
         Ok(self.retention_view())
     }
 
     /// Applies all of the changes or none.
-    pub async fn change_retention(&self, who: &Who, changes: RetentionChanges) -> ApiResult<RetentionView> {
+    pub async fn change_retention(&self, who: &Requester, changes: RetentionChanges) -> ApiResult<RetentionView> {
         self.node.permit(who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
         let values = serde_json::json!({
             "logs": changes.logs, "tables": changes.tables, "holds": changes.holds,

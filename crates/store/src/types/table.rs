@@ -30,7 +30,7 @@ pub struct NewTable {
     #[serde(default)]
     pub strong: bool,
     /// The number of days for which earlier versions of records are kept.
-    #[serde(default, deserialize_with = "api::number::a_whole")]
+    #[serde(default, deserialize_with = "api::number::integer")]
     #[schema(maximum = 3650)]
     pub history_days: u16,
     /// Whether a session's reads by key share entries of the audit log, as the records of a query do.
@@ -118,11 +118,11 @@ pub struct FieldSpec {
     #[schema(pattern = "^[a-z][a-z0-9_-]{0,63}$", example = "city")]
     pub name: String,
     /// The type of the values.
-    #[schema(schema_with = api::openapi::schemas::kind)]
+    #[schema(schema_with = api::openapi::schemas::field_kind)]
     pub kind: FieldKind,
     /// The rule for merging concurrent writes: `lww`, `counter`, `max` or `min`.
     #[serde(default)]
-    #[schema(schema_with = api::openapi::schemas::merge)]
+    #[schema(schema_with = api::openapi::schemas::merge_rule)]
     pub merge: MergeRule,
     /// Whether a record needs a value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

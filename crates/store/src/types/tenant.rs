@@ -15,7 +15,7 @@ pub struct NewTenant {
     #[serde(default)]
     pub allowed_regions: Vec<String>,
     /// The continuity class, from 0 (real time) to 3 (supporting).
-    #[serde(default, deserialize_with = "api::number::a_whole")]
+    #[serde(default, deserialize_with = "api::number::integer")]
     #[schema(maximum = 3)]
     pub continuity_class: u8,
 }

@@ -8,7 +8,7 @@ use crate::types::{CutPosition, LossList, RecordingLoss, RegionLoss, TenantLoss}
 use api::ApiResult;
 use api::extract::{NoQuery, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use identity::Action;
@@ -34,7 +34,7 @@ pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
 ///
 /// It has each region that is fenced or forgotten, or has returned. The losses are a lower bound.
 #[utoipa::path(get, path = "/v1/topology/losses", tag = "cluster", responses((status = 200, body = LossList)))]
-async fn list_losses(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn list_losses(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     topic.node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
     topic.node.viewed(&who, RESOURCE).await?;
     let mut losses = list(&topic.node.control());

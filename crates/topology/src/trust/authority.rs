@@ -7,7 +7,7 @@ use super::report::{self, Reports};
 use super::submit::{RESOURCE, submit};
 use crate::manager::Manager;
 use crate::types::NewAuthority;
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use machine::control::Control;
 use machine::control::secrets::{Hidden, SecretChange};
@@ -82,7 +82,7 @@ impl Manager {
 }
 
 /// Starts a rotation. It supersedes a running one, whose authority may have been stolen meanwhile.
-pub(super) async fn rotate(manager: &Manager, who: &Who, request: &NewAuthority) -> ApiResult<()> {
+pub(super) async fn rotate(manager: &Manager, who: &Requester, request: &NewAuthority) -> ApiResult<()> {
     let node = &manager.node;
     let hours = request.api_after_hours;
     if hours > API_AFTER_HOURS_MAX {

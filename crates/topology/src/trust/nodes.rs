@@ -3,7 +3,7 @@
 use super::report;
 use crate::manager::Manager;
 use crate::types::NewRevocation;
-use api::types::Who;
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use machine::draft::AuditDraft;
 use model::topology::{CertificateIssuer, Fingerprint};
@@ -73,7 +73,7 @@ fn revoke_in(next: &mut Topology, request: &NewRevocation) -> ApiResult<()> {
     }
 }
 
-pub(super) async fn revoke(manager: &Manager, who: &Who, request: &NewRevocation) -> ApiResult<()> {
+pub(super) async fn revoke(manager: &Manager, who: &Requester, request: &NewRevocation) -> ApiResult<()> {
     let node = &manager.node;
     // An impossible revocation does not adopt the cluster.
     revoke_in(&mut node.topology().next(), request)?;

@@ -10,7 +10,7 @@ use crate::types::{
 use api::ApiResult;
 use api::extract::{Json, NoQuery, State};
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use identity::Action;
@@ -32,7 +32,7 @@ pub(crate) fn router() -> OpenApiRouter<Arc<Manager>> {
 
 /// Get the state of certificates and keys
 #[utoipa::path(get, path = "/v1/trust", tag = "cluster", responses((status = 200, body = TrustView)))]
-async fn get_trust(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn get_trust(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     topic.node.permit(&who, Action::ClusterRead, TenantId::PLATFORM, RESOURCE).await?;
     topic.node.viewed(&who, RESOURCE).await?;
     json(StatusCode::OK, &view(&topic).await)
@@ -43,7 +43,12 @@ async fn get_trust(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Res
 /// The other nodes close its connections, and refuse it for ever.
 #[utoipa::path(post, path = "/v1/trust/revocations", tag = "cluster", request_body = NewRevocation,
     responses((status = 200, body = TrustView)))]
-async fn revoke_node(topic: State<Manager>, who: Who, _: NoQuery, request: Json<NewRevocation>) -> ApiResult<Response> {
+async fn revoke_node(
+    topic: State<Manager>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<NewRevocation>,
+) -> ApiResult<Response> {
     topic.node.permit(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
     let done = nodes::revoke(&topic, &who, &request.value).await;
     topic.node.audit_refusal(&who, audit::Action::NodeRevoke, RESOURCE.into(), done).await?;
@@ -57,7 +62,7 @@ async fn revoke_node(topic: State<Manager>, who: Who, _: NoQuery, request: Json<
     responses((status = 202, body = TrustView)))]
 async fn rotate_authority(
     topic: State<Manager>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<NewAuthority>,
 ) -> ApiResult<Response> {
@@ -72,7 +77,7 @@ async fn rotate_authority(
 /// `holdfast cluster sign` signs it, so that clients need no other authority.
 #[utoipa::path(get, path = "/v1/trust/signing-requests", tag = "cluster",
     responses((status = 200, body = SigningRequests)))]
-async fn get_signing_requests(topic: State<Manager>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn get_signing_requests(topic: State<Manager>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     topic.node.permit(&who, Action::ClusterManage, TenantId::PLATFORM, RESOURCE).await?;
     json(StatusCode::OK, &signatures::requests(&topic.node).await?)
 }
@@ -84,7 +89,7 @@ async fn get_signing_requests(topic: State<Manager>, who: Who, _: NoQuery) -> Ap
     responses((status = 200, body = TrustView)))]
 async fn store_signatures(
     topic: State<Manager>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<NewSignatures>,
 ) -> ApiResult<Response> {
@@ -102,7 +107,7 @@ async fn store_signatures(
     responses((status = 202, body = TrustView)))]
 async fn rotate_session_key(
     topic: State<Manager>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<NewSessionKey>,
 ) -> ApiResult<Response> {
@@ -119,7 +124,7 @@ async fn rotate_session_key(
     responses((status = 200, body = TrustView)))]
 async fn rotate_audit_key(
     topic: State<Manager>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<NewAuditKey>,
 ) -> ApiResult<Response> {

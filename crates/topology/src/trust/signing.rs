@@ -3,8 +3,8 @@
 use super::submit::{RESOURCE, submit};
 use crate::manager::Manager;
 use crate::types::{NewAuditKey, NewSessionKey};
-use api::types::Who;
-use api::{ApiResult, Problem, Unavailable};
+use api::types::Requester;
+use api::{ApiResult, Problem, UnavailableReason};
 use audit::checkpoint::CosignerKey;
 use identity::SessionKey;
 use keyring::{Secret, SigningKey};
@@ -44,7 +44,7 @@ pub(super) fn register(calls: &mut Calls, node: &Arc<Node>) {
     });
 }
 
-pub(super) async fn rotate_session_key(manager: &Manager, who: &Who, request: &NewSessionKey) -> ApiResult<()> {
+pub(super) async fn rotate_session_key(manager: &Manager, who: &Requester, request: &NewSessionKey) -> ApiResult<()> {
     let node = &manager.node;
     let key = SessionKey::generate(node.control().next_session_key(), &*node.world.entropy);
     let id = key.id.get();
@@ -74,12 +74,13 @@ pub(super) async fn advance(manager: &Manager) -> ApiResult<()> {
     submit(manager, change, Vec::new(), draft).await
 }
 
-pub(super) async fn rotate_audit_key(manager: &Manager, who: &Who, request: &NewAuditKey) -> ApiResult<()> {
+pub(super) async fn rotate_audit_key(manager: &Manager, who: &Requester, request: &NewAuditKey) -> ApiResult<()> {
     let node = &manager.node;
     let name = &request.region;
     let region = node.cluster().region_by_name(name).map(|region| region.id).ok_or(Problem::not_found("region"))?;
     let salt = Hidden(hex::encode(Secret::generate(&*node.world.entropy).as_bytes()));
-    let silent = || Problem::unavailable(Unavailable::Timeout, format!("no node of {name} responds"), RETRY_AFTER);
+    let silent =
+        || Problem::unavailable(UnavailableReason::Timeout, format!("no node of {name} responds"), RETRY_AFTER);
     let verifiers = node.call_region(region, node.home_id(), &Verifiers(salt.clone())).await.ok_or_else(silent)?;
     let draft = node.draft(who, audit::Action::AuditKeyRotate);
     let draft = described(draft, format!("regions/{name}"), &json!({"key": verifiers[1]}));

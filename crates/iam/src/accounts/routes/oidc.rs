@@ -3,7 +3,7 @@
 use crate::accounts::Accounts;
 use crate::types::{LoggedIn, OidcLogin, OidcOptions, OidcProviders, OidcStart};
 use api::ApiResult;
-use api::extract::{AnonymousJson, Anyone, NoQuery, State};
+use api::extract::{AnonymousJson, NoQuery, State, UnverifiedCaller};
 use api::response::json;
 use axum::response::Response;
 use http::StatusCode;
@@ -29,9 +29,9 @@ async fn oidc_providers(topic: State<Accounts>, _: NoQuery) -> ApiResult<Respons
     responses((status = 200, body = OidcOptions)))]
 async fn oidc_options(
     topic: State<Accounts>,
-    Anyone(caller): Anyone,
+    UnverifiedCaller(caller): UnverifiedCaller,
     _: NoQuery,
-    api::extract::JsonWithin(request): AnonymousJson<OidcStart>,
+    api::extract::LimitedJson(request): AnonymousJson<OidcStart>,
 ) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.oidc_options(&caller, request).await?)
 }
@@ -43,9 +43,9 @@ async fn oidc_options(
     responses((status = 201, body = LoggedIn)))]
 async fn oidc_login(
     topic: State<Accounts>,
-    Anyone(caller): Anyone,
+    UnverifiedCaller(caller): UnverifiedCaller,
     _: NoQuery,
-    api::extract::JsonWithin(request): AnonymousJson<OidcLogin>,
+    api::extract::LimitedJson(request): AnonymousJson<OidcLogin>,
 ) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.oidc_login(&caller, request).await?)
 }

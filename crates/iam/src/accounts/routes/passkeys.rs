@@ -3,10 +3,10 @@
 use crate::accounts::Accounts;
 use crate::types::{EnrolledPasskey, LoggedIn, NewPasskey, PasskeyList, PasskeyLogin, PasskeyOptions};
 use api::ApiResult;
-use api::extract::{AnonymousJson, Anyone, Json, NoQuery, Path, State};
+use api::extract::{AnonymousJson, Json, NoQuery, Path, State, UnverifiedCaller};
 use api::openapi::parameters::IdDoc;
 use api::response::{empty, json};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -25,7 +25,11 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
 /// Get the challenge for a login with a passkey
 #[utoipa::path(post, path = "/v1/sessions/passkey/options", tag = "sessions", security(()),
     responses((status = 200, body = PasskeyOptions)))]
-async fn passkey_login_options(topic: State<Accounts>, Anyone(caller): Anyone, _: NoQuery) -> ApiResult<Response> {
+async fn passkey_login_options(
+    topic: State<Accounts>,
+    UnverifiedCaller(caller): UnverifiedCaller,
+    _: NoQuery,
+) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.passkey_login_options(&caller).await?)
 }
 
@@ -36,9 +40,9 @@ async fn passkey_login_options(topic: State<Accounts>, Anyone(caller): Anyone, _
     responses((status = 201, body = LoggedIn)))]
 async fn passkey_login(
     topic: State<Accounts>,
-    Anyone(caller): Anyone,
+    UnverifiedCaller(caller): UnverifiedCaller,
     _: NoQuery,
-    api::extract::JsonWithin(request): AnonymousJson<PasskeyLogin>,
+    api::extract::LimitedJson(request): AnonymousJson<PasskeyLogin>,
 ) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.passkey_login(&caller, request).await?)
 }
@@ -48,7 +52,7 @@ async fn passkey_login(
 /// Needs a login of the last ten minutes.
 #[utoipa::path(post, path = "/v1/me/passkeys/options", tag = "sessions",
     responses((status = 200, body = PasskeyOptions)))]
-async fn passkey_options(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn passkey_options(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.passkey_options(&who).await?)
 }
 
@@ -57,13 +61,18 @@ async fn passkey_options(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiRes
 /// Needs a login of the last ten minutes. The password alone begins no session afterwards.
 #[utoipa::path(post, path = "/v1/me/passkeys", tag = "sessions", request_body = NewPasskey,
     responses((status = 201, body = EnrolledPasskey)))]
-async fn add_passkey(topic: State<Accounts>, who: Who, _: NoQuery, request: Json<NewPasskey>) -> ApiResult<Response> {
+async fn add_passkey(
+    topic: State<Accounts>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<NewPasskey>,
+) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.add_passkey(&who, request.value).await?)
 }
 
 /// List the passkeys of the current user
 #[utoipa::path(get, path = "/v1/me/passkeys", tag = "sessions", responses((status = 200, body = PasskeyList)))]
-async fn passkeys(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn passkeys(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.passkeys(&who).await?)
 }
 
@@ -71,7 +80,12 @@ async fn passkeys(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Res
 ///
 /// Needs a login of the last ten minutes. Ends all sessions of the user, including this one.
 #[utoipa::path(delete, path = "/v1/me/passkeys/{id}", tag = "sessions", params(IdDoc), responses((status = 204)))]
-async fn remove_passkey(topic: State<Accounts>, who: Who, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
+async fn remove_passkey(
+    topic: State<Accounts>,
+    who: Requester,
+    Path(id): Path<String>,
+    _: NoQuery,
+) -> ApiResult<Response> {
     topic.remove_passkey(&who, &id).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

@@ -4,10 +4,10 @@
 use crate::accounts::Accounts;
 use crate::types::{ScimChange, ScimUser};
 use api::ApiResult;
-use api::extract::{Directory, Path, State, body, is_of, parse_json};
+use api::extract::{Path, ScimCaller, State, has_content_type, parse_json, read_body};
 use api::problem::Problem;
-use api::response::{empty, header, raw};
-use api::types::Who;
+use api::response::{empty, header_value, raw};
+use api::types::Requester;
 use axum::extract::Request;
 use axum::response::Response;
 use http::StatusCode;
@@ -39,7 +39,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
 
 async fn serve(
     topic: State<Accounts>,
-    directory: Result<Directory, Problem>,
+    directory: Result<ScimCaller, Problem>,
     path: Result<Path<String>, Problem>,
     request: Request,
 ) -> Response {
@@ -47,7 +47,7 @@ async fn serve(
     response.await.unwrap_or_else(|problem| error_response(&problem))
 }
 
-async fn dispatch(topic: &Accounts, who: Who, path: &str, request: Request) -> ApiResult<Response> {
+async fn dispatch(topic: &Accounts, who: Requester, path: &str, request: Request) -> ApiResult<Response> {
     let host =
         request.uri().authority().map(|host| host.as_str()).or_else(|| request.headers().get(HOST)?.to_str().ok());
     let base = host.map(|host| format!("https://{host}")).unwrap_or_default() + "/scim/v2";
@@ -62,7 +62,7 @@ async fn dispatch(topic: &Accounts, who: Who, path: &str, request: Request) -> A
             let user = DirectoryUser::parse(&read_body(request).await?)?;
             let created = topic.scim_create(&who, user).await?;
             let mut response = raw(StatusCode::CREATED, MEDIA_TYPE, search.render(&created, &base).to_string().into());
-            response.headers_mut().insert(LOCATION, header(&format!("{base}/Users/{}", created.login))?);
+            response.headers_mut().insert(LOCATION, header_value(&format!("{base}/Users/{}", created.login))?);
             return Ok(response);
         }
         ("GET", _, Some(id)) => search.render(&topic.scim_user(&who, id).await?, &base),
@@ -89,8 +89,9 @@ async fn dispatch(topic: &Accounts, who: Who, path: &str, request: Request) -> A
 }
 
 async fn read_body<T: serde::de::DeserializeOwned>(request: Request) -> Result<T, Problem> {
-    let expected = if is_of(request.headers(), "application/json") { "application/json" } else { MEDIA_TYPE };
-    parse_json(&body(request, expected).await?).map_err(|problem| match problem {
+    let expected =
+        if has_content_type(request.headers(), "application/json") { "application/json" } else { MEDIA_TYPE };
+    parse_json(&read_body(request, expected).await?).map_err(|problem| match problem {
         Problem::Invalid { violations } => {
             Problem::malformed(violations.into_iter().map(|one| one.message).collect::<String>())
         }
@@ -144,9 +145,9 @@ impl Search {
 /// Returns a problem as an error of SCIM, with the headers that it has everywhere.
 fn error_response(problem: &Problem) -> Response {
     let mut response = empty(problem.status());
-    problem.write(&mut response, 0);
+    problem.write_to(&mut response, 0);
     let mut error =
-        json!({"schemas": ["urn:ietf:params:scim:api:messages:2.0:Error"], "detail": problem.document(0)["detail"]});
+        json!({"schemas": ["urn:ietf:params:scim:api:messages:2.0:Error"], "detail": problem.to_document(0)["detail"]});
     match problem {
         Problem::Invalid { violations } => {
             *response.status_mut() = StatusCode::BAD_REQUEST;

@@ -3,12 +3,12 @@
 use crate::accounts::Accounts;
 use crate::types::{NewProgram, NewSecret, ProgramChanges, ProgramList, ProgramView};
 use api::ApiResult;
-use api::extract::{InUser, Json, NoQuery, Query, State};
-use api::headers::{Conditions, SeenHeaderDoc};
-use api::openapi::parameters::ProgramDoc;
+use api::extract::{Json, NoQuery, Query, State, UserPath};
+use api::headers::{ConditionalHeaders, IfMatchHeaderDoc};
+use api::openapi::parameters::ServiceAccountDoc;
 use api::problem::Problem;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -32,7 +32,7 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
     responses((status = 201, body = NewSecret)))]
 async fn create_program(
     topic: State<Accounts>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<NewProgram>,
 ) -> ApiResult<Response> {
@@ -41,19 +41,19 @@ async fn create_program(
 
 /// List the service accounts that the session may manage
 #[utoipa::path(get, path = "/v1/programs", tag = "programs", responses((status = 200, body = ProgramList)))]
-async fn programs(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn programs(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.service_accounts(&who).await?)
 }
 
 /// Change a service account
 #[utoipa::path(patch, path = "/v1/programs/{program}", tag = "programs", request_body = ProgramChanges,
-    params(ProgramDoc, SeenHeaderDoc), responses((status = 200, body = ProgramView)))]
+    params(ServiceAccountDoc, IfMatchHeaderDoc), responses((status = 200, body = ProgramView)))]
 async fn change_program(
     topic: State<Accounts>,
-    who: Who,
-    InUser(name): InUser,
+    who: Requester,
+    UserPath(name): UserPath,
     _: NoQuery,
-    conditions: Conditions,
+    conditions: ConditionalHeaders,
     request: Json<ProgramChanges>,
 ) -> ApiResult<Response> {
     if request.value == ProgramChanges::default() {
@@ -74,12 +74,12 @@ struct RotationQuery {
 /// Rotate a service account's secret
 ///
 /// The previous secret stays valid for a day. A service account may rotate its own secret.
-#[utoipa::path(post, path = "/v1/programs/{program}/secret", tag = "programs", params(ProgramDoc, RotationQuery),
+#[utoipa::path(post, path = "/v1/programs/{program}/secret", tag = "programs", params(ServiceAccountDoc, RotationQuery),
     responses((status = 201, body = NewSecret)))]
 async fn rotate_secret(
     topic: State<Accounts>,
-    who: Who,
-    InUser(name): InUser,
+    who: Requester,
+    UserPath(name): UserPath,
     Query(query): Query<RotationQuery>,
 ) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.rotate_secret(&who, &name, query.revoke == Some(true)).await?)

@@ -5,10 +5,10 @@ use crate::types::{
     ChangePassword, ChangeSecondFactor, LoggedIn, Login, Me, PasswordChanged, RecoveryCodes, S3Credentials,
 };
 use api::ApiResult;
-use api::extract::{AnonymousJson, Anyone, Json, NoQuery, State};
+use api::extract::{AnonymousJson, Json, NoQuery, State, UnverifiedCaller};
 use api::headers::{PREFERENCE_APPLIED, PreferDoc, wants_representation};
 use api::response::{empty, json};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use std::sync::Arc;
@@ -35,23 +35,23 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
     responses((status = 201, body = LoggedIn)))]
 async fn login(
     topic: State<Accounts>,
-    Anyone(caller): Anyone,
+    UnverifiedCaller(caller): UnverifiedCaller,
     _: NoQuery,
-    api::extract::JsonWithin(request): AnonymousJson<Login>,
+    api::extract::LimitedJson(request): AnonymousJson<Login>,
 ) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.login(&caller, request).await?)
 }
 
 /// End the session in every region
 #[utoipa::path(delete, path = "/v1/sessions/current", tag = "sessions", responses((status = 204)))]
-async fn logout(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn logout(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     topic.logout(&who).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// Get the current session and its user
 #[utoipa::path(get, path = "/v1/me", tag = "sessions", responses((status = 200, body = Me)))]
-async fn me(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn me(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.me(&who).await?)
 }
 
@@ -63,7 +63,7 @@ async fn me(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response>
     responses((status = 200, body = PasswordChanged), (status = 204, headers(("Holdfast-Warning" = String)))))]
 async fn change_password(
     topic: State<Accounts>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     headers: HeaderMap,
     request: Json<ChangePassword>,
@@ -90,7 +90,7 @@ async fn change_password(
     responses((status = 200, body = RecoveryCodes)))]
 async fn change_second_factor(
     topic: State<Accounts>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<ChangeSecondFactor>,
 ) -> ApiResult<Response> {
@@ -102,6 +102,6 @@ async fn change_second_factor(
 /// They have the rights of this session or secret, end with it, and work from the same addresses. A person needs a
 /// second factor.
 #[utoipa::path(post, path = "/v1/s3-credentials", tag = "sessions", responses((status = 200, body = S3Credentials)))]
-async fn s3_credentials(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn s3_credentials(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.s3_credentials(&who).await?)
 }

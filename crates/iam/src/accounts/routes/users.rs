@@ -3,12 +3,12 @@
 use crate::accounts::Accounts;
 use crate::types::{CreatedUser, NewUser, UserChanges, UserList};
 use api::ApiResult;
-use api::extract::{InUser, Json, NoQuery, State};
-use api::headers::{Conditions, SeenHeaderDoc};
+use api::extract::{Json, NoQuery, State, UserPath};
+use api::headers::{ConditionalHeaders, IfMatchHeaderDoc};
 use api::openapi::parameters::UserDoc;
 use api::problem::Problem;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -25,7 +25,12 @@ pub(super) fn router() -> OpenApiRouter<Arc<Accounts>> {
 /// must change the password at the first login.
 #[utoipa::path(post, path = "/v1/users", tag = "users", request_body = NewUser,
     responses((status = 201, body = CreatedUser)))]
-async fn create_user(topic: State<Accounts>, who: Who, _: NoQuery, request: Json<NewUser>) -> ApiResult<Response> {
+async fn create_user(
+    topic: State<Accounts>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<NewUser>,
+) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.create_user(&who, request.value).await?)
 }
 
@@ -34,13 +39,13 @@ async fn create_user(topic: State<Accounts>, who: Who, _: NoQuery, request: Json
 /// Ends all sessions of the user, in other regions once it has replicated. If the user gets a second factor, the
 /// response contains its TOTP enrolment, which is not shown again.
 #[utoipa::path(patch, path = "/v1/users/{login}", tag = "users", request_body = UserChanges,
-    params(UserDoc, SeenHeaderDoc), responses((status = 200, body = CreatedUser)))]
+    params(UserDoc, IfMatchHeaderDoc), responses((status = 200, body = CreatedUser)))]
 async fn change_user(
     topic: State<Accounts>,
-    who: Who,
-    InUser(login): InUser,
+    who: Requester,
+    UserPath(login): UserPath,
     _: NoQuery,
-    conditions: Conditions,
+    conditions: ConditionalHeaders,
     request: Json<UserChanges>,
 ) -> ApiResult<Response> {
     // `change` only names a change request (a ticket), so it is no change by itself.
@@ -52,6 +57,6 @@ async fn change_user(
 
 /// List the users that the session may see
 #[utoipa::path(get, path = "/v1/users", tag = "users", responses((status = 200, body = UserList)))]
-async fn users(topic: State<Accounts>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn users(topic: State<Accounts>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.users(&who).await?)
 }

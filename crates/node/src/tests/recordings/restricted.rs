@@ -10,7 +10,7 @@ pub(super) fn assert_restricted<T>(result: Result<T, Error>) {
 
 impl Exchange {
     /// Opens a request with the recording of this name. Returns an administrator.
-    pub(super) async fn request_for(&self, name: &str) -> Who {
+    pub(super) async fn request_for(&self, name: &str) -> Requester {
         let admin = self.administrator("tia", self.tenant, Role::TenantAdmin).await;
         let new = serde_json::from_value(json!({"id": "ticket", "right": "restriction", "owner": "ann"})).unwrap();
         self.nodes[0].topics.subjects.open(&admin, new).await.unwrap();
@@ -18,7 +18,7 @@ impl Exchange {
         admin
     }
 
-    pub(super) async fn take_step(&self, who: &Who, step: Value) {
+    pub(super) async fn take_step(&self, who: &Requester, step: Value) {
         self.nodes[0].topics.subjects.act(who, "ticket", serde_json::from_value(step).unwrap()).await.unwrap();
     }
 

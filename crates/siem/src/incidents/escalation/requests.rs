@@ -7,7 +7,7 @@ use crate::permission::{may_manage, may_see};
 use crate::types::{ApplyPolicy, EscalationList, EscalationView, OnCallList, OnCallView, PolicyView};
 use api::ApiResult;
 use api::problem::{Problem, Violation};
-use api::types::{Etag, Precondition, Who};
+use api::types::{Etag, Precondition, Requester};
 use incidents::escalation::{EscalationConfig, EscalationRun, RunStatus, StopReason};
 use machine::command::Condition;
 use machine::control::platform;
@@ -33,7 +33,7 @@ impl PolicyDocument {
 }
 
 impl Incidents {
-    pub async fn escalation_policy(&self, who: &Who) -> ApiResult<PolicyView> {
+    pub async fn escalation_policy(&self, who: &Requester) -> ApiResult<PolicyView> {
         may_see(&self.node, who, "escalation/policy").await?;
         policy_document(&self.node)?.ok_or(Problem::not_found("policy"))?.view(self)
     }
@@ -42,7 +42,7 @@ impl Incidents {
     /// existing policy needs a precondition.
     pub async fn apply_escalation_policy(
         &self,
-        who: &Who,
+        who: &Requester,
         request: ApplyPolicy,
         precondition: Precondition,
     ) -> ApiResult<PolicyView> {
@@ -53,7 +53,7 @@ impl Incidents {
     }
 
     /// Lists who is on call at a time; now if `at_ms` is `None`.
-    pub async fn on_call(&self, who: &Who, at_ms: Option<u64>) -> ApiResult<OnCallList> {
+    pub async fn on_call(&self, who: &Requester, at_ms: Option<u64>) -> ApiResult<OnCallList> {
         may_see(&self.node, who, "escalation/on-call").await?;
         let at_ms = at_ms.unwrap_or_else(|| self.node.world.clock.wall_ms());
         let config = match policy_document(&self.node)? {
@@ -72,7 +72,7 @@ impl Incidents {
         Ok(OnCallList { at_ms, schedules: schedules.collect() })
     }
 
-    pub async fn escalations(&self, who: &Who) -> ApiResult<EscalationList> {
+    pub async fn escalations(&self, who: &Requester) -> ApiResult<EscalationList> {
         may_see(&self.node, who, "escalations").await?;
         let runs = self.node.json_records::<EscalationRun>(platform::ESCALATIONS, "")?;
         let mut runs: Vec<EscalationRun> = runs.into_iter().map(|(_, _, run)| run).collect();
@@ -85,7 +85,7 @@ impl Incidents {
 
     async fn replace_policy(
         &self,
-        who: &Who,
+        who: &Requester,
         request: ApplyPolicy,
         precondition: Precondition,
     ) -> ApiResult<PolicyView> {

@@ -8,7 +8,7 @@ use crate::permission::{may_manage, may_see};
 use crate::types::{ChosenNotices, NoticesDone, RefusedFilter, RefusedList, RefusedNotice, WaitingNotice};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use machine::command::RecordOperation;
 use replica::problems::internal;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ const AT_ONCE: usize = 64;
 
 impl Incidents {
     /// Lists notifications that a sink has permanently rejected.
-    pub async fn refused_notices(&self, who: &Who, filter: &RefusedFilter) -> ApiResult<RefusedList> {
+    pub async fn refused_notices(&self, who: &Requester, filter: &RefusedFilter) -> ApiResult<RefusedList> {
         may_see(&self.node, who, "notices/refused").await?;
         let mut all = letters(&self.node, filter.sink.as_deref())?;
         all.sort_by(|one, other| (other.refused_ms, &other.key).cmp(&(one.refused_ms, &one.key)));
@@ -28,7 +28,7 @@ impl Incidents {
         let (page, next) = paged(all, &filter.page)?;
         let notices = page.into_iter().map(|rejected| self.refused_view(rejected)).collect();
         let is_sink = |name: &str| self.sinks.current().iter().any(|sink| sink.name() == name);
-        let note = api::list::unknown("sink", filter.sink.as_deref().filter(|_| total == 0), is_sink);
+        let note = api::list::unknown_name_note("sink", filter.sink.as_deref().filter(|_| total == 0), is_sink);
         Ok(RefusedList { notices, total, waiting: self.waiting_notices(filter.sink.as_deref())?, next, note })
     }
 
@@ -42,11 +42,11 @@ impl Incidents {
     }
 
     /// Marks rejected notifications, so that the outbox sends them again.
-    pub async fn replay_notices(&self, who: &Who, chosen: ChosenNotices) -> ApiResult<NoticesDone> {
+    pub async fn replay_notices(&self, who: &Requester, chosen: ChosenNotices) -> ApiResult<NoticesDone> {
         self.change_rejected(who, chosen, |rejected| rejected.for_replay().put()).await
     }
 
-    pub async fn drop_notices(&self, who: &Who, chosen: ChosenNotices) -> ApiResult<NoticesDone> {
+    pub async fn drop_notices(&self, who: &Requester, chosen: ChosenNotices) -> ApiResult<NoticesDone> {
         self.change_rejected(who, chosen, |one| Ok(RejectedNotification::delete(&one.sink, &one.key))).await
     }
 
@@ -93,7 +93,7 @@ impl Incidents {
     /// Applies an operation to the chosen notifications, or to all of the sink if no keys are given.
     async fn change_rejected(
         &self,
-        who: &Who,
+        who: &Requester,
         chosen: ChosenNotices,
         operation: impl Fn(&RejectedNotification) -> ApiResult<RecordOperation>,
     ) -> ApiResult<NoticesDone> {

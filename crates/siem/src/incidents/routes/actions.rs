@@ -10,12 +10,12 @@ use crate::types::{
     StartClock, StopClock, Suppress, Undo,
 };
 use api::ApiResult;
-use api::extract::{Id, Json, NoQuery};
-use api::headers::{Conditions, ReadHead, SeenHeaderDoc};
+use api::extract::{IdPath, Json, NoQuery};
+use api::headers::{ConditionalHeaders, IfMatchHeaderDoc, ReadHeaders};
 use api::openapi::parameters::IdDoc;
 use api::problem::Problem;
 use api::response::REASON_BYTES_MAX;
-use api::types::{Precondition, Who};
+use api::types::{Precondition, Requester};
 use axum::extract::FromRequestParts;
 use axum::response::Response;
 use http::request::Parts;
@@ -52,30 +52,30 @@ pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
 /// The parts that all requests for an action have.
 struct ActionRequest {
     topic: Arc<Incidents>,
-    who: Who,
-    id: Id,
-    head: ReadHead,
+    who: Requester,
+    id: IdPath,
+    head: ReadHeaders,
 }
 
 impl FromRequestParts<Arc<Incidents>> for ActionRequest {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, topic: &Arc<Incidents>) -> Result<Self, Problem> {
-        let who = Who::from_request_parts(parts, topic).await?;
-        let id = Id::from_request_parts(parts, topic).await?;
+        let who = Requester::from_request_parts(parts, topic).await?;
+        let id = IdPath::from_request_parts(parts, topic).await?;
         NoQuery::from_request_parts(parts, topic).await?;
-        Ok(Self { topic: Arc::clone(topic), who, id, head: ReadHead::from_request_parts(parts, topic).await? })
+        Ok(Self { topic: Arc::clone(topic), who, id, head: ReadHeaders::from_request_parts(parts, topic).await? })
     }
 }
 
 impl ActionRequest {
     async fn act(self, action: IncidentAction) -> ApiResult<Response> {
         let Self { topic, who, id, head } = self;
-        let precondition = head.conditions.precondition();
+        let precondition = head.conditions.into_precondition();
         if matches!(precondition, Precondition::Absent | Precondition::Differs(_) | Precondition::ExistsOtherwise(_)) {
             return Err(Problem::invalid("If-None-Match", "not supported for actions: use If-Match"));
         }
         let view = topic.act_on_incident(&who, &id.0, action, precondition).await?;
-        tagged(&view, Some(&view.etag), &Conditions::default())
+        tagged(&view, Some(&view.etag), &ConditionalHeaders::default())
     }
 }
 
@@ -110,14 +110,14 @@ fn check_count(at: &str, items: &[String]) -> Result<(), Problem> {
 /// Acknowledge an incident
 ///
 /// Stops the notifications about it until its severity rises or it is reopened.
-#[utoipa::path(post, path = "/v1/incidents/{id}/acknowledge", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/acknowledge", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     responses((status = 200, body = IncidentView)))]
 async fn acknowledge(on: ActionRequest) -> ApiResult<Response> {
     on.act(IncidentAction::Acknowledge).await
 }
 
 /// Assign an incident to a user
-#[utoipa::path(post, path = "/v1/incidents/{id}/assign", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/assign", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Assign, responses((status = 200, body = IncidentView)))]
 async fn assign(on: ActionRequest, request: Json<Assign>) -> ApiResult<Response> {
     check_reason("assignee", &request.value.assignee)?;
@@ -125,14 +125,14 @@ async fn assign(on: ActionRequest, request: Json<Assign>) -> ApiResult<Response>
 }
 
 /// Remove the assignee of an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/unassign", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/unassign", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     responses((status = 200, body = IncidentView)))]
 async fn unassign(on: ActionRequest) -> ApiResult<Response> {
     on.act(IncidentAction::Unassign).await
 }
 
 /// Comment on an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/comments", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/comments", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Comment, responses((status = 200, body = IncidentView)))]
 async fn comment(on: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
     check_text("text", &request.value.text)?;
@@ -143,7 +143,7 @@ async fn comment(on: ActionRequest, request: Json<Comment>) -> ApiResult<Respons
 ///
 /// The new status is `in_progress`, `on_hold` or `resolved`. Closing has its own route. Reopening an incident needs a
 /// reason.
-#[utoipa::path(post, path = "/v1/incidents/{id}/status", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/status", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = SetStatus, responses((status = 200, body = IncidentView)))]
 async fn set_status(on: ActionRequest, request: Json<SetStatus>) -> ApiResult<Response> {
     check_why(request.value.why.as_deref())?;
@@ -151,7 +151,7 @@ async fn set_status(on: ActionRequest, request: Json<SetStatus>) -> ApiResult<Re
 }
 
 /// Set the severity of an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/severity", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/severity", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = SetSeverity, responses((status = 200, body = IncidentView)))]
 async fn set_severity(on: ActionRequest, request: Json<SetSeverity>) -> ApiResult<Response> {
     check_why(request.value.why.as_deref())?;
@@ -159,7 +159,7 @@ async fn set_severity(on: ActionRequest, request: Json<SetSeverity>) -> ApiResul
 }
 
 /// Set the priority of an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/priority", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/priority", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = SetPriority, responses((status = 200, body = IncidentView)))]
 async fn set_priority(on: ActionRequest, request: Json<SetPriority>) -> ApiResult<Response> {
     check_why(request.value.why.as_deref())?;
@@ -169,7 +169,7 @@ async fn set_priority(on: ActionRequest, request: Json<SetPriority>) -> ApiResul
 /// Write the post-mortem of an incident
 ///
 /// A later one replaces it; the history keeps both.
-#[utoipa::path(post, path = "/v1/incidents/{id}/post-mortem", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/post-mortem", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Comment, responses((status = 200, body = IncidentView)))]
 async fn post_mortem(on: ActionRequest, request: Json<Comment>) -> ApiResult<Response> {
     check_text("text", &request.value.text)?;
@@ -180,7 +180,7 @@ async fn post_mortem(on: ActionRequest, request: Json<Comment>) -> ApiResult<Res
 ///
 /// Needs the cause and the actions taken, which are appended to the post-mortem, unless a post-mortem was written
 /// before. Refused while a reporting deadline is open.
-#[utoipa::path(post, path = "/v1/incidents/{id}/close", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/close", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Close, responses((status = 200, body = IncidentView)))]
 async fn close(on: ActionRequest, request: Json<Close>) -> ApiResult<Response> {
     match (&request.value.cause, &request.value.actions) {
@@ -202,7 +202,7 @@ async fn close(on: ActionRequest, request: Json<Close>) -> ApiResult<Response> {
 /// Merge incidents into this one
 ///
 /// Each merge is a separate change that can be undone. If one of them is refused, the previous ones remain.
-#[utoipa::path(post, path = "/v1/incidents/{id}/merge", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/merge", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Merge, responses((status = 200, body = IncidentView)))]
 async fn merge(on: ActionRequest, request: Json<Merge>) -> ApiResult<Response> {
     check_count("incidents", &request.value.incidents)?;
@@ -211,7 +211,7 @@ async fn merge(on: ActionRequest, request: Json<Merge>) -> ApiResult<Response> {
 }
 
 /// Move some alerts to a new incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/split", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/split", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Split, responses((status = 200, body = IncidentView)))]
 async fn split(on: ActionRequest, request: Json<Split>) -> ApiResult<Response> {
     check_count("alerts", &request.value.alerts)?;
@@ -220,7 +220,7 @@ async fn split(on: ActionRequest, request: Json<Split>) -> ApiResult<Response> {
 }
 
 /// Undo a merge, a split or an undo
-#[utoipa::path(post, path = "/v1/incidents/{id}/undo", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/undo", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Undo, responses((status = 200, body = IncidentView)))]
 async fn undo(on: ActionRequest, request: Json<Undo>) -> ApiResult<Response> {
     check_reason("why", &request.value.why)?;
@@ -230,7 +230,7 @@ async fn undo(on: ActionRequest, request: Json<Undo>) -> ApiResult<Response> {
 /// Mute the notifications of an incident for a while
 ///
 /// Its risk is still computed, and a rise in severity still notifies people.
-#[utoipa::path(post, path = "/v1/incidents/{id}/suppress", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/suppress", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = Suppress, responses((status = 200, body = IncidentView)))]
 async fn suppress(on: ActionRequest, request: Json<Suppress>) -> ApiResult<Response> {
     check_reason("why", &request.value.why)?;
@@ -238,7 +238,7 @@ async fn suppress(on: ActionRequest, request: Json<Suppress>) -> ApiResult<Respo
 }
 
 /// Unmute the notifications of an incident
-#[utoipa::path(post, path = "/v1/incidents/{id}/unsuppress", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/unsuppress", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     responses((status = 200, body = IncidentView)))]
 async fn unsuppress(on: ActionRequest) -> ApiResult<Response> {
     on.act(IncidentAction::Unsuppress).await
@@ -247,7 +247,7 @@ async fn unsuppress(on: ActionRequest) -> ApiResult<Response> {
 /// Start a reporting deadline
 ///
 /// The time runs from the moment the incident became known. An incident cannot be closed while a deadline is open.
-#[utoipa::path(post, path = "/v1/incidents/{id}/clocks", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/clocks", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = StartClock, responses((status = 200, body = IncidentView)))]
 async fn start_clock(on: ActionRequest, request: Json<StartClock>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
@@ -256,7 +256,7 @@ async fn start_clock(on: ActionRequest, request: Json<StartClock>) -> ApiResult<
 }
 
 /// Record that a report was made
-#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/met", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/met", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = MeetClock, responses((status = 200, body = IncidentView)))]
 async fn meet_clock(on: ActionRequest, request: Json<MeetClock>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;
@@ -265,7 +265,7 @@ async fn meet_clock(on: ActionRequest, request: Json<MeetClock>) -> ApiResult<Re
 }
 
 /// Cancel a reporting deadline because no report is needed
-#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/stopped", tag = "incidents", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(post, path = "/v1/incidents/{id}/clocks/stopped", tag = "incidents", params(IdDoc, IfMatchHeaderDoc),
     request_body = StopClock, responses((status = 200, body = IncidentView)))]
 async fn stop_clock(on: ActionRequest, request: Json<StopClock>) -> ApiResult<Response> {
     check_reason("subject", &request.value.subject)?;

@@ -4,12 +4,14 @@ use crate::incidents::Incidents;
 use crate::types::{AlertDetail, AlertFilter, AlertList, EventExplanation, Severity};
 use api::ApiResult;
 use api::extract::{NoQuery, Path, Query, State};
-use api::list::{bounded, entity, page, period, reversed, seal_next};
+use api::list::{
+    check_lengths, check_period_units, parse_entity, parse_page, reversed_period_note, seal_next_position,
+};
 use api::openapi::parameters::IdDoc;
-use api::page::Seal;
+use api::page::PageSealer;
 use api::problem::Problem;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -44,10 +46,10 @@ pub(crate) struct AlertQuery {
     )]
     entity: Option<String>,
     /// Return only alerts completed at or after this time, in Unix milliseconds or RFC 3339.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     from_ms: Option<u64>,
     /// Return only alerts completed before this time.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     to_ms: Option<u64>,
     /// Whether to include alerts that a late event invalidated.
     superseded: Option<bool>,
@@ -71,19 +73,19 @@ impl AlertQuery {
         serde_json::to_string(self).map_err(|_| Problem::Internal)
     }
 
-    fn filter(self, seal: &Seal) -> Result<AlertFilter, Problem> {
-        bounded([("rule", &self.rule), ("tenant", &self.tenant), ("entity", &self.entity)])?;
-        period(self.from_ms, self.to_ms)?;
+    fn filter(self, seal: &PageSealer) -> Result<AlertFilter, Problem> {
+        check_lengths([("rule", &self.rule), ("tenant", &self.tenant), ("entity", &self.entity)])?;
+        check_period_units(self.from_ms, self.to_ms)?;
         Ok(AlertFilter {
             rule: self.rule,
             severity: self.severity,
             tenant: self.tenant,
-            entity: self.entity.as_deref().map(entity).transpose()?,
+            entity: self.entity.as_deref().map(parse_entity).transpose()?,
             from_ms: self.from_ms,
             to_ms: self.to_ms,
             superseded: self.superseded.unwrap_or(false),
             counts: self.counts.unwrap_or(false),
-            page: page(seal, self.limit, self.page_token.as_deref())?,
+            page: parse_page(seal, self.limit, self.page_token.as_deref())?,
         })
     }
 }
@@ -91,20 +93,20 @@ impl AlertQuery {
 /// List alerts, newest first
 #[utoipa::path(get, path = "/v1/alerts", tag = "detection", params(AlertQuery),
     responses((status = 200, body = AlertList)))]
-async fn alerts(topic: State<Incidents>, who: Who, Query(query): Query<AlertQuery>) -> ApiResult<Response> {
+async fn alerts(topic: State<Incidents>, who: Requester, Query(query): Query<AlertQuery>) -> ApiResult<Response> {
     let sealed = query.sealed()?;
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "alerts", &[Some(&sealed)]);
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "alerts", &[Some(&sealed)]);
     let filter = query.filter(&seal)?;
     let mut list = topic.alerts(&who, &filter).await?;
-    list.note = list.note.or_else(|| reversed(filter.from_ms, filter.to_ms));
-    seal_next(&seal, &mut list.next);
+    list.note = list.note.or_else(|| reversed_period_note(filter.from_ms, filter.to_ms));
+    seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
 /// Get an alert with its events
 #[utoipa::path(get, path = "/v1/alerts/{id}", tag = "detection", params(IdDoc),
     responses((status = 200, body = AlertDetail)))]
-async fn alert(topic: State<Incidents>, who: Who, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
+async fn alert(topic: State<Incidents>, who: Requester, Path(id): Path<String>, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.alert(&who, &id).await?)
 }
 
@@ -117,7 +119,7 @@ async fn alert(topic: State<Incidents>, who: Who, Path(id): Path<String>, _: NoQ
     responses((status = 200, body = EventExplanation)))]
 async fn explain_event(
     topic: State<Incidents>,
-    who: Who,
+    who: Requester,
     Path((id, event)): Path<(String, String)>,
     _: NoQuery,
 ) -> ApiResult<Response> {

@@ -5,10 +5,10 @@ use crate::incidents::Incidents;
 use crate::types::{ApplyPolicy, EscalationList, OnCallList, PolicyView};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Query, State};
-use api::headers::{Conditions, KnownHeaderDoc, PreconditionDoc, ReadHead};
+use api::headers::{ConditionalHeaders, IfNoneMatchHeaderDoc, PreconditionDoc, ReadHeaders};
 use api::problem::Problem;
 use api::response::{check_reason_size, json};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -25,9 +25,9 @@ pub(super) fn router() -> OpenApiRouter<Arc<Incidents>> {
 }
 
 /// Get the current escalation policy
-#[utoipa::path(get, path = "/v1/escalation/policy", tag = "escalation", params(KnownHeaderDoc),
+#[utoipa::path(get, path = "/v1/escalation/policy", tag = "escalation", params(IfNoneMatchHeaderDoc),
     responses((status = 200, body = PolicyView, headers(("ETag" = String))), (status = 304)))]
-async fn policy(topic: State<Incidents>, who: Who, _: NoQuery, head: ReadHead) -> ApiResult<Response> {
+async fn policy(topic: State<Incidents>, who: Requester, _: NoQuery, head: ReadHeaders) -> ApiResult<Response> {
     let view = topic.escalation_policy(&who).await?;
     tagged(&view, Some(&view.etag), &head.conditions)
 }
@@ -40,9 +40,9 @@ async fn policy(topic: State<Incidents>, who: Who, _: NoQuery, head: ReadHead) -
     request_body = ApplyPolicy, responses((status = 200, body = PolicyView, headers(("ETag" = String)))))]
 async fn apply_policy(
     topic: State<Incidents>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
-    head: ReadHead,
+    head: ReadHeaders,
     request: Json<ApplyPolicy>,
 ) -> ApiResult<Response> {
     let ApplyPolicy { text, why } = &request.value;
@@ -50,8 +50,8 @@ async fn apply_policy(
         return Err(Problem::invalid("text", format!("1 to {POLICY_BYTES_MAX} bytes of TOML")));
     }
     check_reason_size(why.as_ref())?;
-    let view = topic.apply_escalation_policy(&who, request.value, head.conditions.precondition()).await?;
-    tagged(&view, Some(&view.etag), &Conditions::default())
+    let view = topic.apply_escalation_policy(&who, request.value, head.conditions.into_precondition()).await?;
+    tagged(&view, Some(&view.etag), &ConditionalHeaders::default())
 }
 
 /// The parameters of a query for the people on call.
@@ -60,19 +60,19 @@ async fn apply_policy(
 #[serde(deny_unknown_fields)]
 pub(crate) struct OnCallQuery {
     /// The time to query, in Unix milliseconds or RFC 3339; now if absent.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     at_ms: Option<u64>,
 }
 
 /// List who is on call
 #[utoipa::path(get, path = "/v1/escalation/on-call", tag = "escalation", params(OnCallQuery),
     responses((status = 200, body = OnCallList)))]
-async fn on_call(topic: State<Incidents>, who: Who, Query(query): Query<OnCallQuery>) -> ApiResult<Response> {
+async fn on_call(topic: State<Incidents>, who: Requester, Query(query): Query<OnCallQuery>) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.on_call(&who, query.at_ms).await?)
 }
 
 /// List the escalations of incidents
 #[utoipa::path(get, path = "/v1/escalations", tag = "escalation", responses((status = 200, body = EscalationList)))]
-async fn escalations(topic: State<Incidents>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn escalations(topic: State<Incidents>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.escalations(&who).await?)
 }

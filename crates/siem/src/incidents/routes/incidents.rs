@@ -6,14 +6,14 @@ use crate::types::{
     NewMute, Priority, Severity, Timeline,
 };
 use api::ApiResult;
-use api::extract::{Id, Json, NoQuery, Query, State};
-use api::headers::{Conditions, KnownHeaderDoc, ReadHead};
-use api::list::{bounded, entity, page, seal_next};
+use api::extract::{IdPath, Json, NoQuery, Query, State};
+use api::headers::{ConditionalHeaders, IfNoneMatchHeaderDoc, ReadHeaders};
+use api::list::{check_lengths, parse_entity, parse_page, seal_next_position};
 use api::openapi::parameters::IdDoc;
-use api::page::Seal;
+use api::page::PageSealer;
 use api::problem::Problem;
-use api::response::{empty, json, quoted, raw, serialised};
-use api::types::{Etag, Who};
+use api::response::{empty, etag_header, json, raw, to_json_bytes};
+use api::types::{Etag, Requester};
 use axum::response::Response;
 use http::StatusCode;
 use http::header::ETAG;
@@ -101,20 +101,20 @@ fn statuses(text: &str) -> Result<BTreeSet<IncidentStatus>, Problem> {
 }
 
 impl IncidentQuery {
-    fn filter(self, seal: &Seal) -> Result<IncidentFilter, Problem> {
-        bounded([("assignee", &self.assignee), ("entity", &self.entity)])?;
-        bounded([("tenant", &self.tenant), ("text", &self.text)])?;
+    fn filter(self, seal: &PageSealer) -> Result<IncidentFilter, Problem> {
+        check_lengths([("assignee", &self.assignee), ("entity", &self.entity)])?;
+        check_lengths([("tenant", &self.tenant), ("text", &self.text)])?;
         Ok(IncidentFilter {
             statuses: self.status.as_deref().map(statuses).transpose()?.unwrap_or_default(),
             severity: self.severity,
             priority: self.priority,
             assignee: self.assignee,
             tenant: self.tenant,
-            entity: self.entity.as_deref().map(entity).transpose()?,
+            entity: self.entity.as_deref().map(parse_entity).transpose()?,
             text: self.text,
             alike: self.alike.unwrap_or(false),
             sort: self.sort.unwrap_or_default(),
-            page: page(seal, self.limit, self.page_token.as_deref())?,
+            page: parse_page(seal, self.limit, self.page_token.as_deref())?,
         })
     }
 }
@@ -123,13 +123,13 @@ impl IncidentQuery {
 ///
 /// Incidents that were merged into others are not listed. A client that polls can send the `ETag` as `If-None-Match`
 /// and gets 304 while the response is unchanged.
-#[utoipa::path(get, path = "/v1/incidents", tag = "incidents", params(IncidentQuery, KnownHeaderDoc),
+#[utoipa::path(get, path = "/v1/incidents", tag = "incidents", params(IncidentQuery, IfNoneMatchHeaderDoc),
     responses((status = 200, body = IncidentList, headers(("ETag" = String))), (status = 304)))]
 async fn incidents(
     topic: State<Incidents>,
-    who: Who,
+    who: Requester,
     Query(query): Query<IncidentQuery>,
-    head: ReadHead,
+    head: ReadHeaders,
 ) -> ApiResult<Response> {
     let severity = query.severity.map(|severity| format!("{severity:?}"));
     let priority = query.priority.map(|priority| format!("{priority:?}"));
@@ -138,9 +138,9 @@ async fn incidents(
     let texts = [&query.status, &query.assignee, &query.tenant, &query.entity, &query.text];
     let words = [&severity, &priority, &sort, &alike];
     let parameters: Vec<Option<&str>> = texts.into_iter().chain(words).map(Option::as_deref).collect();
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "incidents", &parameters);
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "incidents", &parameters);
     let mut list = topic.incidents(&who, &query.filter(&seal)?).await?;
-    seal_next(&seal, &mut list.next);
+    seal_next_position(&seal, &mut list.next);
     tagged(&list, None, &head.conditions)
 }
 
@@ -149,21 +149,25 @@ async fn incidents(
 /// A live view polls this, and reads incidents again when it changes. It shows no data and is not in the audit log.
 #[utoipa::path(get, path = "/v1/incidents/revision", tag = "incidents",
     responses((status = 200, body = IncidentsRevision)))]
-async fn incidents_revision(topic: State<Incidents>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn incidents_revision(topic: State<Incidents>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.incidents_revision(&who).await?)
 }
 
 /// Returns a response with an entity tag, or 304 if the client already has this version. If `etag` is `None`, the tag
 /// is a hash of the body.
-pub(crate) fn tagged(value: &impl Serialize, etag: Option<&Etag>, conditions: &Conditions) -> ApiResult<Response> {
-    let bytes = serialised(value)?;
+pub(crate) fn tagged(
+    value: &impl Serialize,
+    etag: Option<&Etag>,
+    conditions: &ConditionalHeaders,
+) -> ApiResult<Response> {
+    let bytes = to_json_bytes(value)?;
     let of_bytes = Etag::new(blake3::hash(&bytes).to_hex()[..32].to_owned());
     let etag = etag.cloned().or(of_bytes).ok_or(Problem::Internal)?;
-    let mut response = match conditions.is_known(&etag)? {
+    let mut response = match conditions.is_not_modified(&etag)? {
         true => empty(StatusCode::NOT_MODIFIED),
         false => raw(StatusCode::OK, "application/json", bytes),
     };
-    response.headers_mut().insert(ETAG, quoted(&etag)?);
+    response.headers_mut().insert(ETAG, etag_header(&etag)?);
     Ok(response)
 }
 
@@ -171,22 +175,28 @@ pub(crate) fn tagged(value: &impl Serialize, etag: Option<&Etag>, conditions: &C
 ///
 /// The response contains its alerts, events, entity graph, risk, ATT&CK techniques, reporting deadlines and history.
 /// The `ETag` changes with actions and alerts, but not while the risk decreases or a burst continues.
-#[utoipa::path(get, path = "/v1/incidents/{id}", tag = "incidents", params(IdDoc, KnownHeaderDoc),
+#[utoipa::path(get, path = "/v1/incidents/{id}", tag = "incidents", params(IdDoc, IfNoneMatchHeaderDoc),
     responses((status = 200, body = IncidentView, headers(("ETag" = String))), (status = 304)))]
-async fn incident(topic: State<Incidents>, who: Who, id: Id, _: NoQuery, head: ReadHead) -> ApiResult<Response> {
+async fn incident(
+    topic: State<Incidents>,
+    who: Requester,
+    id: IdPath,
+    _: NoQuery,
+    head: ReadHeaders,
+) -> ApiResult<Response> {
     let view = topic.incident(&who, &id.0).await?;
     tagged(&view, Some(&view.etag), &head.conditions)
 }
 
 /// Get the timeline of an incident: events, alerts and actions in chronological order
-#[utoipa::path(get, path = "/v1/incidents/{id}/timeline", tag = "incidents", params(IdDoc, KnownHeaderDoc),
+#[utoipa::path(get, path = "/v1/incidents/{id}/timeline", tag = "incidents", params(IdDoc, IfNoneMatchHeaderDoc),
     responses((status = 200, body = Timeline, headers(("ETag" = String))), (status = 304)))]
 async fn incident_timeline(
     topic: State<Incidents>,
-    who: Who,
-    id: Id,
+    who: Requester,
+    id: IdPath,
     _: NoQuery,
-    head: ReadHead,
+    head: ReadHeaders,
 ) -> ApiResult<Response> {
     let timeline = topic.incident_timeline(&who, &id.0).await?;
     tagged(&timeline, None, &head.conditions)
@@ -194,7 +204,7 @@ async fn incident_timeline(
 
 /// List the entities and rules whose notifications are muted
 #[utoipa::path(get, path = "/v1/mutes", tag = "incidents", responses((status = 200, body = MuteList)))]
-async fn mutes(topic: State<Incidents>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn mutes(topic: State<Incidents>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.mutes(&who).await?)
 }
 
@@ -203,13 +213,13 @@ async fn mutes(topic: State<Incidents>, who: Who, _: NoQuery) -> ApiResult<Respo
 /// Its alerts still open and join incidents and add to their risk, but nobody is notified.
 #[utoipa::path(post, path = "/v1/mutes", tag = "incidents", request_body = NewMute,
     responses((status = 201, body = MuteView)))]
-async fn mute(topic: State<Incidents>, who: Who, _: NoQuery, request: Json<NewMute>) -> ApiResult<Response> {
+async fn mute(topic: State<Incidents>, who: Requester, _: NoQuery, request: Json<NewMute>) -> ApiResult<Response> {
     json(StatusCode::CREATED, &topic.mute(&who, request.value).await?)
 }
 
 /// Unmute notifications about an entity or a rule
 #[utoipa::path(delete, path = "/v1/mutes/{id}", tag = "incidents", params(IdDoc), responses((status = 204)))]
-async fn unmute(topic: State<Incidents>, who: Who, id: Id, _: NoQuery) -> ApiResult<Response> {
+async fn unmute(topic: State<Incidents>, who: Requester, id: IdPath, _: NoQuery) -> ApiResult<Response> {
     topic.unmute(&who, &id.0).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

@@ -4,11 +4,11 @@ use crate::incidents::Incidents;
 use crate::types::{ChosenNotices, NoticesDone, RefusedFilter, RefusedList};
 use api::ApiResult;
 use api::extract::{Json, NoQuery, Query, State};
-use api::list::{bounded, named, page, seal_next};
-use api::page::Seal;
+use api::list::{check_lengths, check_name_length, parse_page, seal_next_position};
+use api::page::PageSealer;
 use api::problem::Problem;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -44,13 +44,13 @@ pub(crate) struct RefusedQuery {
 /// List notifications that a sink permanently rejected, newest first
 #[utoipa::path(get, path = "/v1/notices/refused", tag = "notices", params(RefusedQuery),
     responses((status = 200, body = RefusedList)))]
-async fn refused(topic: State<Incidents>, who: Who, Query(query): Query<RefusedQuery>) -> ApiResult<Response> {
-    bounded([("sink", &query.sink)])?;
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "notices/refused", &[query.sink.as_deref()]);
-    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+async fn refused(topic: State<Incidents>, who: Requester, Query(query): Query<RefusedQuery>) -> ApiResult<Response> {
+    check_lengths([("sink", &query.sink)])?;
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "notices/refused", &[query.sink.as_deref()]);
+    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = RefusedFilter { sink: query.sink, page };
     let mut list = topic.refused_notices(&who, &filter).await?;
-    seal_next(&seal, &mut list.next);
+    seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
@@ -59,7 +59,12 @@ async fn refused(topic: State<Incidents>, who: Who, Query(query): Query<RefusedQ
 /// They keep their keys. Pages that are no longer needed are deleted instead.
 #[utoipa::path(post, path = "/v1/notices/refused/replay", tag = "notices", request_body = ChosenNotices,
     responses((status = 200, body = NoticesDone)))]
-async fn replay(topic: State<Incidents>, who: Who, _: NoQuery, request: Json<ChosenNotices>) -> ApiResult<Response> {
+async fn replay(
+    topic: State<Incidents>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<ChosenNotices>,
+) -> ApiResult<Response> {
     check(&request.value)?;
     json(StatusCode::OK, &topic.replay_notices(&who, request.value).await?)
 }
@@ -69,7 +74,7 @@ async fn replay(topic: State<Incidents>, who: Who, _: NoQuery, request: Json<Cho
     responses((status = 200, body = NoticesDone)))]
 async fn drop_refused(
     topic: State<Incidents>,
-    who: Who,
+    who: Requester,
     _: NoQuery,
     request: Json<ChosenNotices>,
 ) -> ApiResult<Response> {
@@ -78,10 +83,10 @@ async fn drop_refused(
 }
 
 fn check(chosen: &ChosenNotices) -> Result<(), Problem> {
-    named("sink", Some(&chosen.sink))?;
+    check_name_length("sink", Some(&chosen.sink))?;
     let Some(keys) = &chosen.keys else { return Ok(()) };
     if keys.is_empty() || keys.len() > KEYS_MAX {
         return Err(Problem::invalid("keys", format!("1 to {KEYS_MAX} keys")));
     }
-    keys.iter().try_for_each(|key| named("keys", Some(key)))
+    keys.iter().try_for_each(|key| check_name_length("keys", Some(key)))
 }

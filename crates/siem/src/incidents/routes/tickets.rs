@@ -5,14 +5,14 @@ use super::incidents::tagged;
 use crate::incidents::Incidents;
 use crate::types::{ChangeTicket, NewTicket, TicketFilter, TicketList, TicketState, TicketView};
 use api::ApiResult;
-use api::extract::{Id, Json, NoQuery, Query, State};
-use api::headers::{Conditions, KnownHeaderDoc, ReadHead, SeenHeaderDoc};
-use api::list::{bounded, named, page, seal_next};
+use api::extract::{IdPath, Json, NoQuery, Query, State};
+use api::headers::{ConditionalHeaders, IfMatchHeaderDoc, IfNoneMatchHeaderDoc, ReadHeaders};
+use api::list::{check_lengths, check_name_length, parse_page, seal_next_position};
 use api::openapi::parameters::IdDoc;
-use api::page::Seal;
+use api::page::PageSealer;
 use api::problem::Problem;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -51,15 +51,15 @@ pub(crate) struct TicketQuery {
 /// List tickets, most recently changed first
 #[utoipa::path(get, path = "/v1/tickets", tag = "tickets", params(TicketQuery),
     responses((status = 200, body = TicketList)))]
-async fn tickets(topic: State<Incidents>, who: Who, Query(query): Query<TicketQuery>) -> ApiResult<Response> {
-    bounded([("incident", &query.incident), ("queue", &query.queue)])?;
+async fn tickets(topic: State<Incidents>, who: Requester, Query(query): Query<TicketQuery>) -> ApiResult<Response> {
+    check_lengths([("incident", &query.incident), ("queue", &query.queue)])?;
     let state = query.state.map(|state| format!("{state:?}"));
     let parameters = [query.incident.as_deref(), query.queue.as_deref(), state.as_deref()];
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "tickets", &parameters);
-    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "tickets", &parameters);
+    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let filter = TicketFilter { incident: query.incident, queue: query.queue, state: query.state, page };
     let mut list = topic.tickets(&who, &filter).await?;
-    seal_next(&seal, &mut list.next);
+    seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
@@ -69,9 +69,14 @@ async fn tickets(topic: State<Incidents>, who: Who, Query(query): Query<TicketQu
 /// same key for every attempt.
 #[utoipa::path(post, path = "/v1/tickets", tag = "tickets", request_body = NewTicket,
     responses((status = 201, body = TicketView)))]
-async fn open_ticket(topic: State<Incidents>, who: Who, _: NoQuery, request: Json<NewTicket>) -> ApiResult<Response> {
-    named("queue", Some(&request.value.queue))?;
-    named("title", request.value.title.as_deref())?;
+async fn open_ticket(
+    topic: State<Incidents>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<NewTicket>,
+) -> ApiResult<Response> {
+    check_name_length("queue", Some(&request.value.queue))?;
+    check_name_length("title", request.value.title.as_deref())?;
     if request.value.description.len() > TEXT_BYTES_MAX {
         return Err(Problem::invalid("description", format!("at most {TEXT_BYTES_MAX} bytes")));
     }
@@ -79,9 +84,15 @@ async fn open_ticket(topic: State<Incidents>, who: Who, _: NoQuery, request: Jso
 }
 
 /// Get a ticket with its synchronisation status
-#[utoipa::path(get, path = "/v1/tickets/{id}", tag = "tickets", params(IdDoc, KnownHeaderDoc),
+#[utoipa::path(get, path = "/v1/tickets/{id}", tag = "tickets", params(IdDoc, IfNoneMatchHeaderDoc),
     responses((status = 200, body = TicketView, headers(("ETag" = String))), (status = 304)))]
-async fn ticket(topic: State<Incidents>, who: Who, id: Id, _: NoQuery, head: ReadHead) -> ApiResult<Response> {
+async fn ticket(
+    topic: State<Incidents>,
+    who: Requester,
+    id: IdPath,
+    _: NoQuery,
+    head: ReadHeaders,
+) -> ApiResult<Response> {
     let view = topic.ticket(&who, &id.0).await?;
     tagged(&view, Some(&view.etag), &head.conditions)
 }
@@ -89,24 +100,24 @@ async fn ticket(topic: State<Incidents>, who: Who, id: Id, _: NoQuery, head: Rea
 /// Change a ticket
 ///
 /// Makes all requested changes or none.
-#[utoipa::path(patch, path = "/v1/tickets/{id}", tag = "tickets", params(IdDoc, SeenHeaderDoc),
+#[utoipa::path(patch, path = "/v1/tickets/{id}", tag = "tickets", params(IdDoc, IfMatchHeaderDoc),
     request_body = ChangeTicket, responses((status = 200, body = TicketView, headers(("ETag" = String)))))]
 async fn change_ticket(
     topic: State<Incidents>,
-    who: Who,
-    id: Id,
+    who: Requester,
+    id: IdPath,
     _: NoQuery,
-    head: ReadHead,
+    head: ReadHeaders,
     request: Json<ChangeTicket>,
 ) -> ApiResult<Response> {
     if request.value == ChangeTicket::default() {
         return Err(Problem::invalid("body", "nothing to change"));
     }
     let ChangeTicket { title, comment, link, unlink, .. } = &request.value;
-    named("title", title.as_deref())?;
-    named("link", link.as_deref())?;
-    named("unlink", unlink.as_deref())?;
+    check_name_length("title", title.as_deref())?;
+    check_name_length("link", link.as_deref())?;
+    check_name_length("unlink", unlink.as_deref())?;
     comment.as_deref().map_or(Ok(()), |comment| check_text("comment", comment))?;
-    let view = topic.change_ticket(&who, &id.0, request.value, head.conditions.precondition()).await?;
-    tagged(&view, Some(&view.etag), &Conditions::default())
+    let view = topic.change_ticket(&who, &id.0, request.value, head.conditions.into_precondition()).await?;
+    tagged(&view, Some(&view.etag), &ConditionalHeaders::default())
 }

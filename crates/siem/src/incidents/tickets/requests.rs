@@ -13,7 +13,7 @@ use crate::types as wire;
 use crate::types::{ChangeTicket, NewTicket, TicketFilter, TicketList, TicketView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::{Etag, Precondition, Who};
+use api::types::{Etag, Precondition, Requester};
 use incidents::escalation::ticket::{
     SyncStatus, Ticket, TicketChange, TicketChangeKind, TicketError, TicketState, ticket_id,
 };
@@ -29,7 +29,7 @@ const ATTEMPTS: usize = 16;
 
 impl Incidents {
     /// Lists tickets, most recently changed first.
-    pub async fn tickets(&self, who: &Who, filter: &TicketFilter) -> ApiResult<TicketList> {
+    pub async fn tickets(&self, who: &Requester, filter: &TicketFilter) -> ApiResult<TicketList> {
         may_see(&self.node, who, "tickets").await?;
         let incident = filter.incident.as_deref().map(incident_id).transpose();
         let incident = incident.map_err(|_| Problem::invalid("incident", "the whole id, of 32 hexadecimal digits"))?;
@@ -47,13 +47,13 @@ impl Incidents {
         Ok(TicketList { tickets: tickets.into_iter().map(seen).collect::<ApiResult<_>>()?, next })
     }
 
-    pub async fn ticket(&self, who: &Who, id: &str) -> ApiResult<TicketView> {
+    pub async fn ticket(&self, who: &Requester, id: &str) -> ApiResult<TicketView> {
         may_see(&self.node, who, &resource("tickets", id)).await?;
         let ticket = stored_ticket(&self.node, id)?.0;
         view(ticket, &ticket_head(&self.node, id)?)
     }
 
-    pub async fn open_ticket(&self, who: &Who, request: NewTicket) -> ApiResult<TicketView> {
+    pub async fn open_ticket(&self, who: &Requester, request: NewTicket) -> ApiResult<TicketView> {
         let what = resource("tickets", &request.incident);
         may_manage(&self.node, who, &what).await?;
         let done = self.open_new_ticket(who, request).await;
@@ -63,7 +63,7 @@ impl Incidents {
     /// Changes a ticket: all requested changes or none.
     pub async fn change_ticket(
         &self,
-        who: &Who,
+        who: &Requester,
         id: &str,
         request: ChangeTicket,
         precondition: Precondition,
@@ -74,7 +74,7 @@ impl Incidents {
         self.node.audit_refusal(who, audit::Action::TicketUpdate, what, done).await
     }
 
-    async fn open_new_ticket(&self, who: &Who, request: NewTicket) -> ApiResult<TicketView> {
+    async fn open_new_ticket(&self, who: &Requester, request: NewTicket) -> ApiResult<TicketView> {
         let incident = incident_id(&request.incident)?;
         let known_title = self.cache.read_one(incident, |_, incident| Ok(incident.title.to_string())).await?;
         if stored_ticket(&self.node, &ticket_id(incident, &request.queue).to_string()).is_ok() {
@@ -94,7 +94,7 @@ impl Incidents {
 
     async fn apply_changes(
         &self,
-        who: &Who,
+        who: &Requester,
         id: &str,
         request: ChangeTicket,
         precondition: Precondition,
@@ -132,7 +132,7 @@ impl Incidents {
     /// Stores changes, together with a notification about the new state of the ticket.
     async fn store_ticket(
         &self,
-        who: &Who,
+        who: &Requester,
         ticket: Ticket,
         changes: Vec<TicketChange>,
         head: Head,

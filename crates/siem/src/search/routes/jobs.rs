@@ -7,7 +7,7 @@ use api::extract::{Json, NoQuery, Path, Query, State};
 use api::openapi::parameters::JobDoc;
 use api::problem::Problem;
 use api::response::{empty, json};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use model::limit::NAME_BYTES_MAX;
@@ -56,7 +56,12 @@ fn job_response(view: &JobView) -> ApiResult<Response> {
 /// result can be read later.
 #[utoipa::path(post, path = "/v1/events/search", tag = "events", request_body = EventSearch,
     responses((status = 200, body = JobView), (status = 202, body = JobView)))]
-async fn search_events(topic: State<Search>, who: Who, _: NoQuery, request: Json<EventSearch>) -> ApiResult<Response> {
+async fn search_events(
+    topic: State<Search>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<EventSearch>,
+) -> ApiResult<Response> {
     let request = request.value;
     let texts = [("query", request.query.as_ref(), QUERY_BYTES_MAX), ("sql", request.sql.as_ref(), QUERY_BYTES_MAX)];
     check_sizes(request.tenant.as_ref(), &texts)?;
@@ -72,7 +77,12 @@ async fn search_events(topic: State<Search>, who: Who, _: NoQuery, request: Json
 /// Run detection rules over stored events
 #[utoipa::path(post, path = "/v1/events/hunt", tag = "events", request_body = EventHunt,
     responses((status = 200, body = JobView), (status = 202, body = JobView)))]
-async fn hunt_events(topic: State<Search>, who: Who, _: NoQuery, request: Json<EventHunt>) -> ApiResult<Response> {
+async fn hunt_events(
+    topic: State<Search>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<EventHunt>,
+) -> ApiResult<Response> {
     let request = request.value;
     check_sizes(request.tenant.as_ref(), &[("rules", request.rules.as_ref(), RULES_BYTES_MAX)])?;
     if request.only.len() > ONLY_MAX {
@@ -91,7 +101,7 @@ async fn hunt_events(topic: State<Search>, who: Who, _: NoQuery, request: Json<E
 
 /// List searches and hunts that are running or ended within the last hour
 #[utoipa::path(get, path = "/v1/events/jobs", tag = "events", responses((status = 200, body = JobList)))]
-async fn event_jobs(topic: State<Search>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn event_jobs(topic: State<Search>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.event_jobs(&who).await?)
 }
 
@@ -119,7 +129,7 @@ fn id(text: &str) -> Result<u128, Problem> {
     responses((status = 200, body = JobView)))]
 async fn event_job(
     topic: State<Search>,
-    who: Who,
+    who: Requester,
     Path(text): Path<String>,
     Query(query): Query<JobQuery>,
 ) -> ApiResult<Response> {
@@ -133,13 +143,18 @@ async fn event_job(
 
 /// Cancel a search or hunt, or delete one that has ended
 #[utoipa::path(delete, path = "/v1/events/jobs/{id}", tag = "events", params(JobDoc), responses((status = 204)))]
-async fn cancel_event_job(topic: State<Search>, who: Who, Path(text): Path<String>, _: NoQuery) -> ApiResult<Response> {
+async fn cancel_event_job(
+    topic: State<Search>,
+    who: Requester,
+    Path(text): Path<String>,
+    _: NoQuery,
+) -> ApiResult<Response> {
     topic.cancel_event_job(&who, id(&text)?).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 /// Describe the event archive of the responding node
 #[utoipa::path(get, path = "/v1/events/archive", tag = "events", responses((status = 200, body = ArchiveView)))]
-async fn event_archive(topic: State<Search>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn event_archive(topic: State<Search>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.event_archive(&who).await?)
 }

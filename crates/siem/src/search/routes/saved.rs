@@ -3,11 +3,11 @@
 use crate::search::Search;
 use crate::types::{NewSavedSearch, SavedSearch, SavedSearchList};
 use api::ApiResult;
-use api::extract::{Id, Json, NoQuery, State};
+use api::extract::{IdPath, Json, NoQuery, State};
 use api::openapi::parameters::IdDoc;
 use api::problem::Problem;
 use api::response::{empty, json};
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use std::sync::Arc;
@@ -25,14 +25,19 @@ pub(super) fn router() -> OpenApiRouter<Arc<Search>> {
 
 /// List the saved searches of one's own tenant
 #[utoipa::path(get, path = "/v1/events/searches", tag = "events", responses((status = 200, body = SavedSearchList)))]
-async fn saved_searches(topic: State<Search>, who: Who, _: NoQuery) -> ApiResult<Response> {
+async fn saved_searches(topic: State<Search>, who: Requester, _: NoQuery) -> ApiResult<Response> {
     json(StatusCode::OK, &topic.saved_searches(&who).await?)
 }
 
 /// Save a search for all analysts of one's own tenant
 #[utoipa::path(post, path = "/v1/events/searches", tag = "events", request_body = NewSavedSearch,
     responses((status = 200, body = SavedSearch)))]
-async fn save_search(topic: State<Search>, who: Who, _: NoQuery, request: Json<NewSavedSearch>) -> ApiResult<Response> {
+async fn save_search(
+    topic: State<Search>,
+    who: Requester,
+    _: NoQuery,
+    request: Json<NewSavedSearch>,
+) -> ApiResult<Response> {
     let request = request.value;
     if request.name.trim().is_empty() || request.name.len() > NAME_BYTES_MAX {
         return Err(Problem::invalid("name", format!("1 to {NAME_BYTES_MAX} bytes")));
@@ -45,7 +50,7 @@ async fn save_search(topic: State<Search>, who: Who, _: NoQuery, request: Json<N
 
 /// Delete a saved search
 #[utoipa::path(delete, path = "/v1/events/searches/{id}", tag = "events", params(IdDoc), responses((status = 204)))]
-async fn delete_saved_search(topic: State<Search>, who: Who, id: Id, _: NoQuery) -> ApiResult<Response> {
+async fn delete_saved_search(topic: State<Search>, who: Requester, id: IdPath, _: NoQuery) -> ApiResult<Response> {
     topic.delete_saved_search(&who, &id.0).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }

@@ -6,7 +6,7 @@ use crate::records::cursor::Position;
 use crate::records::visibility::Visibility;
 use crate::types::Read;
 use api::ApiResult;
-use api::types::Who;
+use api::types::Requester;
 use replica::auth::authorize::Target;
 use replication::{ChangeHeader, Op};
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ impl Records {
     /// read.
     pub async fn follow_log<T: Send>(
         &self,
-        (who, target): (&Who, &Target),
+        (who, target): (&Requester, &Target),
         token: Option<&str>,
         (wait, limit): (Duration, usize),
         select: impl Fn(&ChangeHeader, &[&Op]) -> Option<T> + Send,

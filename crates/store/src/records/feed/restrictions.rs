@@ -7,7 +7,7 @@ use crate::records::cursor::Position;
 use crate::records::images::matches;
 use crate::records::read::view;
 use api::ApiResult;
-use api::problem::{Problem, Unavailable};
+use api::problem::{Problem, UnavailableReason};
 use api::types::ChangeView;
 use machine::reads::page::PAGE_BYTES;
 use model::Record;
@@ -18,7 +18,7 @@ impl Records {
     pub(super) async fn require_restrictions(&self, is_behind: bool) -> ApiResult<()> {
         if is_behind && self.node.confirmed_now().await.is_none() {
             let detail = "this node does not know the latest restrictions yet: retry, or use another node";
-            return Err(Problem::unavailable(Unavailable::Timeout, detail, RETRY_AFTER));
+            return Err(Problem::unavailable(UnavailableReason::Timeout, detail, RETRY_AFTER));
         }
         Ok(())
     }

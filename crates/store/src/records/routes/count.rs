@@ -4,11 +4,11 @@ use super::records::read_options;
 use crate::records::Records;
 use crate::types::{KeyRange, RecordCount};
 use api::ApiResult;
-use api::extract::{InTable, Query, State};
-use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
+use api::extract::{Query, State, TablePath};
+use api::headers::{ReadHeaderDoc, ReadHeaders, SESSION};
 use api::openapi::parameters::{TableDoc, TenantDoc};
-use api::response::{header, json};
-use api::types::Who;
+use api::response::{header_value, json};
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -39,15 +39,15 @@ pub(crate) struct CountQuery {
     responses((status = 200, body = RecordCount, headers(("Holdfast-Session" = String)))))]
 async fn count_records(
     topic: State<Records>,
-    who: Who,
-    at: InTable,
+    who: Requester,
+    at: TablePath,
     Query(query): Query<CountQuery>,
-    head: ReadHead,
+    head: ReadHeaders,
 ) -> ApiResult<Response> {
     let options = read_options(None, None, None, head.token)?;
     let range = KeyRange { filter: query.filter, ..KeyRange::default() };
     let read = topic.count(&who, &at.tenant, &at.table, &range, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;
-    response.headers_mut().insert(SESSION, header(&read.token)?);
+    response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
 }

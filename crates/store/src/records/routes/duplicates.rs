@@ -3,12 +3,12 @@
 use crate::records::Records;
 use crate::types::DuplicateList;
 use api::ApiResult;
-use api::extract::{InTable, Query, State};
-use api::list::{page, seal_next};
+use api::extract::{Query, State, TablePath};
+use api::list::{parse_page, seal_next_position};
 use api::openapi::parameters::{TableDoc, TenantDoc};
-use api::page::Seal;
+use api::page::PageSealer;
 use api::response::json;
-use api::types::Who;
+use api::types::Requester;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
@@ -47,15 +47,15 @@ pub(crate) struct DuplicatesQuery {
     params(TenantDoc, TableDoc, DuplicatesQuery), responses((status = 200, body = DuplicateList)))]
 async fn duplicates(
     topic: State<Records>,
-    who: Who,
-    at: InTable,
+    who: Requester,
+    at: TablePath,
     Query(query): Query<DuplicatesQuery>,
 ) -> ApiResult<Response> {
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), Some(&query.fields)];
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "duplicates/2", &parameters);
-    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "duplicates/2", &parameters);
+    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let fields: Vec<String> = query.fields.split(',').map(str::to_owned).collect();
     let mut list = topic.duplicates(&who, &at.tenant, &at.table, &fields, &page).await?;
-    seal_next(&seal, &mut list.next);
+    seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }

@@ -5,12 +5,12 @@ use crate::records::Records;
 use crate::records::export::Wanted;
 use crate::types::ValueForm;
 use api::ApiResult;
-use api::extract::{InTable, Query, State, page_limit};
-use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
+use api::extract::{Query, State, TablePath, page_limit};
+use api::headers::{ReadHeaderDoc, ReadHeaders, SESSION};
 use api::openapi::parameters::{TableDoc, TenantDoc};
-use api::page::Seal;
-use api::response::{header, page};
-use api::types::{RecordList, Who};
+use api::page::PageSealer;
+use api::response::{header_value, record_page};
+use api::types::{RecordList, Requester};
 use axum::response::Response;
 use model::limit::PAGE_RECORDS_MAX;
 use serde::Deserialize;
@@ -60,24 +60,24 @@ pub(crate) struct ExportParameters {
     responses((status = 200, body = RecordList, headers(("Holdfast-Session" = String)))))]
 async fn export_records(
     topic: State<Records>,
-    who: Who,
-    at: InTable,
+    who: Requester,
+    at: TablePath,
     Query(query): Query<ExportParameters>,
-    head: ReadHead,
+    head: ReadHeaders,
 ) -> ApiResult<Response> {
     let options = read_options(None, query.fields.as_deref(), query.values, head.token)?;
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), query.filter.as_deref(), query.fields.as_deref()];
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "export", &parameters);
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "export", &parameters);
     let after = seal.open(query.page_token.as_deref())?;
     let limit = page_limit(query.limit.or(Some(PAGE_RECORDS_MAX)))?;
     if query.end == Some(true) {
         topic.end_export(after.as_deref())?;
-        return page(&RecordList { records: Vec::new(), next_page_token: None });
+        return record_page(&RecordList { records: Vec::new(), next_page_token: None });
     }
     let wanted = Wanted { filter: query.filter.as_deref(), after: after.as_deref(), limit };
     let read = topic.export_page(&who, (&at.tenant, &at.table), &wanted, &options).await?;
     let next_page_token = read.value.more.map(|after| seal.seal(&after));
-    let mut response = page(&RecordList { records: read.value.records, next_page_token })?;
-    response.headers_mut().insert(SESSION, header(&read.token)?);
+    let mut response = record_page(&RecordList { records: read.value.records, next_page_token })?;
+    response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
 }

@@ -4,12 +4,12 @@ use super::records::read_options;
 use crate::records::Records;
 use crate::types::{ChangeList, Follow, Read, ValueForm};
 use api::ApiResult;
-use api::extract::{InTable, Query, State, page_limit};
-use api::headers::{FollowHeaderDoc, SESSION, consumer_token};
+use api::extract::{Query, State, TablePath, page_limit};
+use api::headers::{FeedHeaderDoc, SESSION, consumer_token};
 use api::openapi::parameters::{TableDoc, TenantDoc};
 use api::problem::Problem;
-use api::response::{header, json, raw, serialised};
-use api::types::Who;
+use api::response::{header_value, json, raw, to_json_bytes};
+use api::types::Requester;
 use axum::response::Response;
 use bytes::Bytes;
 use http::header::ACCEPT;
@@ -74,13 +74,13 @@ pub(crate) struct FollowQuery {
 /// With `Accept: text/event-stream`, changes come as server-sent events named `change`, followed by one named
 /// `position`; clients connect again by themselves.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/changes", tag = "records",
-    params(TenantDoc, TableDoc, FollowQuery, FollowHeaderDoc),
+    params(TenantDoc, TableDoc, FollowQuery, FeedHeaderDoc),
     responses((status = 200, headers(("Holdfast-Session" = String)),
         content((ChangeList = "application/json"), (String = "text/event-stream")))))]
 async fn follow(
     topic: State<Records>,
-    who: Who,
-    at: InTable,
+    who: Requester,
+    at: TablePath,
     Query(query): Query<FollowQuery>,
     headers: HeaderMap,
 ) -> ApiResult<Response> {
@@ -117,7 +117,7 @@ pub fn changes_response(
         true => raw(StatusCode::OK, EVENT_STREAM, events(changes, &read.token, more, stale)?),
         false => json(StatusCode::OK, &read.value)?,
     };
-    response.headers_mut().insert(SESSION, header(&read.token)?);
+    response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
 }
 
@@ -127,7 +127,7 @@ fn events(changes: &[impl Serialize], token: &str, more: bool, stale: bool) -> R
     let mut text = format!("retry: {RETRY_MS}\n\n").into_bytes();
     for change in changes {
         // JSON has no line breaks, which would divide the data.
-        text.extend([b"event: change\ndata: ", &*serialised(change)?, b"\n\n"].concat());
+        text.extend([b"event: change\ndata: ", &*to_json_bytes(change)?, b"\n\n"].concat());
     }
     let stale = if stale { r#","stale":true"# } else { "" };
     // Some clients drop the id of a block without data. The event name hides it from handlers of `change` events.

@@ -4,12 +4,12 @@ use super::records::read_options;
 use crate::records::Records;
 use crate::types::ValueForm;
 use api::ApiResult;
-use api::extract::{At, Query, State, page_limit};
-use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
+use api::extract::{Query, RecordPath, State, page_limit};
+use api::headers::{ReadHeaderDoc, ReadHeaders, SESSION};
 use api::openapi::parameters::{RecordDoc, TableDoc, TenantDoc};
-use api::page::Seal;
-use api::response::{header, json};
-use api::types::{Page, VersionView, Who};
+use api::page::PageSealer;
+use api::response::{header_value, json};
+use api::types::{PageBounds, Requester, VersionView};
 use axum::response::Response;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
@@ -58,18 +58,18 @@ pub(crate) struct VersionList {
     responses((status = 200, body = VersionList, headers(("Holdfast-Session" = String)))))]
 async fn record_versions(
     topic: State<Records>,
-    who: Who,
-    At(at): At,
+    who: Requester,
+    RecordPath(at): RecordPath,
     Query(query): Query<VersionsQuery>,
-    head: ReadHead,
+    head: ReadHeaders,
 ) -> ApiResult<Response> {
     let options = read_options(None, None, query.values, head.token)?;
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), Some(&at.key)];
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "versions/2", &parameters);
-    let page = Page { after: seal.open(query.page_token.as_deref())?, limit: page_limit(query.limit)? };
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "versions/2", &parameters);
+    let page = PageBounds { after: seal.open(query.page_token.as_deref())?, limit: page_limit(query.limit)? };
     let read = topic.versions(&who, &at, &page, &options).await?;
     let next_page_token = read.value.next.map(|after| seal.seal(&after));
     let mut response = json(StatusCode::OK, &VersionList { versions: read.value.versions, next_page_token })?;
-    response.headers_mut().insert(SESSION, header(&read.token)?);
+    response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
 }

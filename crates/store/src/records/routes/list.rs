@@ -4,13 +4,13 @@ use super::records::read_options;
 use crate::records::Records;
 use crate::types::{KeyRange, Level, Lookup, LookupResult, ValueForm};
 use api::ApiResult;
-use api::extract::{InTable, Json, Query, State, check_key, page_limit, parameters};
-use api::headers::{ReadHead, ReadHeaderDoc, SESSION};
+use api::extract::{Json, Query, State, TablePath, check_key, page_limit, parse_query};
+use api::headers::{ReadHeaderDoc, ReadHeaders, SESSION};
 use api::openapi::parameters::{TableDoc, TenantDoc};
-use api::page::Seal;
+use api::page::PageSealer;
 use api::problem::Problem;
-use api::response::{header, json, page};
-use api::types::{RecordList, Who};
+use api::response::{header_value, json, record_page};
+use api::types::{RecordList, Requester};
 use axum::extract::FromRequestParts;
 use axum::response::Response;
 use http::StatusCode;
@@ -79,7 +79,7 @@ struct Range(RangeQuery);
 impl<S: Send + Sync> FromRequestParts<S> for Range {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        parameters(&parts.uri).map(Self).map_err(|mut wrong| {
+        parse_query(&parts.uri).map(Self).map_err(|mut wrong| {
             if wrong.is_unknown {
                 wrong.message += "; to find records by the values of their fields, use 'filter'";
             }
@@ -111,10 +111,10 @@ struct LookupQuery {
     responses((status = 200, body = RecordList, headers(("Holdfast-Session" = String)))))]
 async fn query_records(
     topic: State<Records>,
-    who: Who,
-    at: InTable,
+    who: Requester,
+    at: TablePath,
     Range(query): Range,
-    head: ReadHead,
+    head: ReadHeaders,
 ) -> ApiResult<Response> {
     for (name, bound) in [("from", &query.from), ("to", &query.to), ("prefix", &query.prefix)] {
         bound.as_deref().map_or(Ok(()), |bound| check_key(name, bound))?;
@@ -122,7 +122,7 @@ async fn query_records(
     let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
     let parameters = [Some(at.tenant.as_str()), Some(&at.table), query.from.as_deref(), query.to.as_deref()];
     let others = [query.prefix.as_deref(), query.fields.as_deref(), query.filter.as_deref(), query.order.as_deref()];
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "records/2", &[parameters, others].concat());
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "records/2", &[parameters, others].concat());
     let range = KeyRange {
         after: seal.open(query.page_token.as_deref())?,
         limit: page_limit(query.limit)?,
@@ -134,8 +134,8 @@ async fn query_records(
     };
     let read = topic.query(&who, &at.tenant, &at.table, &range, &options).await?;
     let next_page_token = read.value.more.map(|after| seal.seal(&after));
-    let mut response = page(&RecordList { records: read.value.records, next_page_token })?;
-    response.headers_mut().insert(SESSION, header(&read.token)?);
+    let mut response = record_page(&RecordList { records: read.value.records, next_page_token })?;
+    response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
 }
 
@@ -148,10 +148,10 @@ async fn query_records(
     responses((status = 200, body = LookupResult, headers(("Holdfast-Session" = String)))))]
 async fn lookup_records(
     topic: State<Records>,
-    who: Who,
-    at: InTable,
+    who: Requester,
+    at: TablePath,
     Query(query): Query<LookupQuery>,
-    head: ReadHead,
+    head: ReadHeaders,
     body: Json<Lookup>,
 ) -> ApiResult<Response> {
     let keys = body.value.keys;
@@ -162,6 +162,6 @@ async fn lookup_records(
     let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
     let read = topic.lookup(&who, &at.tenant, &at.table, keys, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;
-    response.headers_mut().insert(SESSION, header(&read.token)?);
+    response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
 }

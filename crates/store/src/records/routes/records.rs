@@ -3,15 +3,15 @@
 use crate::records::Records;
 use crate::types::{Change, Durable, Level, Patch, PutBody, ReadOptions, ValueForm, Written};
 use api::ApiResult;
-use api::extract::{At, InTable, Json, NoQuery, Query, State, check_new_key};
+use api::extract::{Json, NoQuery, Query, RecordPath, State, TablePath, check_new_key};
 use api::headers::{
-    KnownHeaderDoc, PREFERENCE_APPLIED, PreconditionDoc, REPLAYED, ReadHead, ReadHeaderDoc, SESSION, WriteHead,
-    WriteHeaderDoc, WriteHeaders,
+    IfNoneMatchHeaderDoc, PREFERENCE_APPLIED, PreconditionDoc, REPLAYED, ReadHeaderDoc, ReadHeaders,
+    RecordWriteHeaders, SESSION, WriteHeaderDoc, WriteHeaders,
 };
 use api::openapi::parameters::{RecordDoc, TableDoc, TenantDoc};
 use api::problem::Problem;
-use api::response::{empty, header, json, quoted};
-use api::types::Who;
+use api::response::{empty, etag_header, header_value, json};
+use api::types::Requester;
 use api::types::{Etag, Precondition, RecordAt, RecordView};
 use axum::response::Response;
 use http::header::{ETAG, LOCATION};
@@ -49,7 +49,7 @@ pub(crate) struct ReadQuery {
     values: Option<ValueForm>,
     /// Return the record as it was at this time in this region: RFC 3339, or milliseconds since 1970 UTC. The table
     /// must keep earlier versions.
-    #[serde(default, deserialize_with = "api::number::optional_time")]
+    #[serde(default, deserialize_with = "api::number::optional_timestamp")]
     #[param(value_type = Option<String>, example = "2026-12-18T01:00:00Z")]
     at: Option<u64>,
 }
@@ -109,26 +109,26 @@ pub(crate) fn read_options(
 ///
 /// The audit log has the read a moment after the response, and before it that the session reads this table.
 #[utoipa::path(get, path = "/v1/tenants/{tenant}/tables/{table}/records/{key}", tag = "records",
-    params(TenantDoc, TableDoc, RecordDoc, ReadQuery, ReadHeaderDoc, KnownHeaderDoc),
+    params(TenantDoc, TableDoc, RecordDoc, ReadQuery, ReadHeaderDoc, IfNoneMatchHeaderDoc),
     responses((status = 200, body = RecordView, headers(("ETag" = String), ("Holdfast-Session" = String))),
         (status = 304)))]
 async fn get_record(
     topic: State<Records>,
-    who: Who,
-    At(at): At,
+    who: Requester,
+    RecordPath(at): RecordPath,
     Query(query): Query<ReadQuery>,
-    head: ReadHead,
+    head: ReadHeaders,
 ) -> ApiResult<Response> {
     let options = read_options(query.level, query.fields.as_deref(), query.values, head.token)?;
     let options = ReadOptions { at_ms: query.at, ..options };
     let read = topic.get_record(&who, &at, &options).await?;
     let etag = &read.value.etag;
-    let mut response = match head.conditions.is_known(etag)? {
+    let mut response = match head.conditions.is_not_modified(etag)? {
         true => empty(StatusCode::NOT_MODIFIED),
         false => json(StatusCode::OK, &read.value)?,
     };
-    response.headers_mut().insert(ETAG, quoted(etag)?);
-    response.headers_mut().insert(SESSION, header(&read.token)?);
+    response.headers_mut().insert(ETAG, etag_header(etag)?);
+    response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
 }
 
@@ -141,14 +141,14 @@ async fn get_record(
         (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn insert_record(
     topic: State<Records>,
-    who: Who,
-    at: InTable,
+    who: Requester,
+    at: TablePath,
     _: NoQuery,
     headers: WriteHeaders,
     body: Json<PutBody>,
 ) -> ApiResult<Response> {
     let at = RecordAt { tenant: at.tenant, table: at.table, key: String::new() };
-    let head = WriteHead { precondition: Precondition::Unstated, headers };
+    let head = RecordWriteHeaders { precondition: Precondition::Unstated, headers };
     write(&topic, &who, &at, "POST", Change::Insert(body.value.fields), head, &body.bytes).await
 }
 
@@ -161,14 +161,14 @@ async fn insert_record(
         (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn put_record(
     topic: State<Records>,
-    who: Who,
-    At(at): At,
+    who: Requester,
+    RecordPath(at): RecordPath,
     Query(query): Query<WriteQuery>,
-    head: WriteHead,
+    head: RecordWriteHeaders,
     body: Json<PutBody>,
 ) -> ApiResult<Response> {
     check_new_key("key", &at.key, &head.precondition)?;
-    let head = WriteHead { precondition: head.precondition.and(query.condition), ..head };
+    let head = RecordWriteHeaders { precondition: head.precondition.and(query.condition), ..head };
     write(&topic, &who, &at, "PUT", Change::Put(body.value.fields), head, &body.bytes).await
 }
 
@@ -181,10 +181,10 @@ async fn put_record(
         (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn patch_record(
     topic: State<Records>,
-    who: Who,
-    At(at): At,
+    who: Requester,
+    RecordPath(at): RecordPath,
     _: NoQuery,
-    head: WriteHead,
+    head: RecordWriteHeaders,
     body: Json<Patch>,
 ) -> ApiResult<Response> {
     if body.value.create {
@@ -202,18 +202,18 @@ async fn patch_record(
     responses((status = 204), (status = 202, description = "Durable in this region only, so far", body = WriteView)))]
 async fn delete_record(
     topic: State<Records>,
-    who: Who,
-    At(at): At,
+    who: Requester,
+    RecordPath(at): RecordPath,
     Query(query): Query<WriteQuery>,
-    head: WriteHead,
+    head: RecordWriteHeaders,
 ) -> ApiResult<Response> {
-    let head = WriteHead { precondition: head.precondition.and(query.condition), ..head };
+    let head = RecordWriteHeaders { precondition: head.precondition.and(query.condition), ..head };
     require_precondition(&head)?;
     write(&topic, &who, &at, "DELETE", Change::Delete, head, &[]).await
 }
 
 /// Refuses changes without a precondition, because they could overwrite changes that the client has not seen.
-fn require_precondition(head: &WriteHead) -> Result<(), Problem> {
+fn require_precondition(head: &RecordWriteHeaders) -> Result<(), Problem> {
     match head.precondition {
         Precondition::Unstated => Err(Problem::PreconditionMissing),
         _ => Ok(()),
@@ -233,15 +233,15 @@ pub(crate) fn check_patch(at: &str, patch: &Patch) -> Result<(), Problem> {
 
 async fn write(
     topic: &Records,
-    who: &Who,
+    who: &Requester,
     at: &RecordAt,
     method: &'static str,
     change: Change,
-    head: WriteHead,
+    head: RecordWriteHeaders,
     body: &[u8],
 ) -> ApiResult<Response> {
     check_integers(body)?;
-    let options = head.headers.options(method, &[&at.tenant, &at.table, &at.key], &head.precondition, body);
+    let options = head.headers.into_options(method, &[&at.tenant, &at.table, &at.key], &head.precondition, body);
     let deleted = change == Change::Delete;
     let written = topic.write_record(who, at, change, head.precondition, &options).await?;
     written_response(&at.tenant, written, deleted)
@@ -269,7 +269,7 @@ fn written_response(tenant: &str, written: Written, deleted: bool) -> ApiResult<
         response.headers_mut().insert(PREFERENCE_APPLIED, HeaderValue::from_static("return=representation"));
     }
     if let Some(etag) = &written.etag {
-        response.headers_mut().insert(ETAG, quoted(etag)?);
+        response.headers_mut().insert(ETAG, etag_header(etag)?);
     }
     add_write_headers(&mut response, tenant, written.durable, &written.token, written.replayed)?;
     Ok(response)
@@ -284,10 +284,10 @@ pub(crate) fn add_write_headers(
     replayed: bool,
 ) -> Result<(), Problem> {
     let headers = response.headers_mut();
-    headers.insert(SESSION, header(token)?);
+    headers.insert(SESSION, header_value(token)?);
     if durable == Durable::Locally {
         // The token is sent in `Holdfast-Session` and not in the URL, because proxies log URLs.
-        headers.insert(LOCATION, header(&format!("/v1/tenants/{tenant}/durability"))?);
+        headers.insert(LOCATION, header_value(&format!("/v1/tenants/{tenant}/durability"))?);
     }
     if replayed {
         headers.insert(REPLAYED, HeaderValue::from_static("true"));

@@ -2,11 +2,11 @@
 
 use crate::records::Records;
 use crate::types::{ReadOptions, SqlQuery, SqlResult, ValueForm};
-use api::extract::{InTenant, Json, Query, State};
-use api::headers::{INTERNAL, ReadHead, ReadHeaderDoc, SESSION};
+use api::extract::{Json, Query, State, TenantPath};
+use api::headers::{INTERNAL, ReadHeaderDoc, ReadHeaders, SESSION};
 use api::openapi::parameters::TenantDoc;
-use api::response::{header, json, raw};
-use api::types::Who;
+use api::response::{header_value, json, raw};
+use api::types::Requester;
 use api::{ApiResult, Problem};
 use axum::response::Response;
 use axum::routing::post;
@@ -42,16 +42,16 @@ pub(crate) struct SqlParameters {
     responses((status = 200, body = SqlResult, headers(("Holdfast-Session" = String)))))]
 async fn run_sql(
     topic: State<Records>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     Query(query): Query<SqlParameters>,
-    head: ReadHead,
+    head: ReadHeaders,
     body: Json<SqlQuery>,
 ) -> ApiResult<Response> {
     let options = ReadOptions { token: head.token, values: query.values.unwrap_or_default(), ..ReadOptions::default() };
     let read = topic.sql(&who, &tenant, &body.value, &options).await?;
     let mut response = json(StatusCode::OK, &read.value)?;
-    response.headers_mut().insert(SESSION, header(&read.token)?);
+    response.headers_mut().insert(SESSION, header_value(&read.token)?);
     Ok(response)
 }
 
@@ -60,9 +60,9 @@ async fn run_sql(
 async fn run_port_sql(
     topic: State<Records>,
     headers: HeaderMap,
-    who: Who,
-    InTenant(tenant): InTenant,
-    head: ReadHead,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
+    head: ReadHeaders,
     body: Json<Statement>,
 ) -> ApiResult<Response> {
     if !headers.contains_key(INTERNAL) {
@@ -71,6 +71,6 @@ async fn run_port_sql(
     let tag = topic.port_tag(&who, &tenant).await?;
     let result = topic.port_sql(&who, &tenant, body.value, head.token.as_deref()).await?;
     let mut response = raw(StatusCode::OK, "application/octet-stream", result.into_body().into());
-    response.headers_mut().insert(http::header::ETAG, header(&tag)?);
+    response.headers_mut().insert(http::header::ETAG, header_value(&tag)?);
     Ok(response)
 }

@@ -7,14 +7,14 @@ use crate::types::{
     Change, Comparison, ConflictList, DurabilityView, Durable, Operation, OperationResult, Patch, ValueForm,
 };
 use api::ApiResult;
-use api::extract::{InTenant, Json, NoQuery, Query, State, check_key, check_new_key};
-use api::headers::{Conditions, ReadHead, SESSION, TokenHeaderDoc, WriteHeaderDoc, WriteHeaders};
-use api::list::{page, seal_next};
+use api::extract::{Json, NoQuery, Query, State, TenantPath, check_key, check_new_key};
+use api::headers::{ConditionalHeaders, ReadHeaders, SESSION, TokenHeaderDoc, WriteHeaderDoc, WriteHeaders};
+use api::list::{parse_page, seal_next_position};
 use api::openapi::parameters::TenantDoc;
-use api::page::Seal;
+use api::page::PageSealer;
 use api::problem::Problem;
-use api::response::{header, json};
-use api::types::{Etag, Fields, Precondition, Who};
+use api::response::{header_value, json};
+use api::types::{Etag, Fields, Precondition, Requester};
 use axum::response::Response;
 use http::StatusCode;
 use model::limit::TRANSACTION_OPERATIONS_MAX;
@@ -84,7 +84,7 @@ pub(crate) enum OperationBody {
         #[serde(default)]
         #[schema(value_type = BTreeMap<String, Value>)]
         set: Fields,
-        #[serde(default, deserialize_with = "api::number::wholes")]
+        #[serde(default, deserialize_with = "api::number::integer_map")]
         increment: BTreeMap<String, i64>,
         #[schema(pattern = r#"^(\*|[!#-~]{1,128})$"#)]
         if_match: Option<String>,
@@ -251,14 +251,14 @@ impl OperationBody {
         (status = 202, description = "Durable in this region only, so far", body = TransactionView)))]
 async fn transact(
     topic: State<Records>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     Query(query): Query<TransactionQuery>,
     headers: WriteHeaders,
-    conditions: Conditions,
+    conditions: ConditionalHeaders,
     body: Json<Transaction>,
 ) -> ApiResult<Response> {
-    if conditions.are_stated() {
+    if conditions.has_condition() {
         return Err(Problem::malformed("a transaction has no If-Match or If-None-Match: its operations have theirs"));
     }
     let count = body.value.operations.len();
@@ -269,7 +269,7 @@ async fn transact(
     let operations = body.value.operations.into_iter().enumerate().map(|(index, operation)| operation.read(index));
     let operations = operations.collect::<Result<Vec<_>, _>>()?;
     check_integers(&body.bytes)?;
-    let mut options = headers.options("POST", &[&tenant, "transactions"], &Precondition::Unstated, &body.bytes);
+    let mut options = headers.into_options("POST", &[&tenant, "transactions"], &Precondition::Unstated, &body.bytes);
     let mode = match (query.dry_run, query.compare) {
         (Some(true), _) => Mode::DryRun,
         (_, Some(true)) => Mode::Compared,
@@ -313,15 +313,15 @@ pub(crate) struct ConflictQuery {
     responses((status = 200, body = ConflictList)))]
 async fn conflicts(
     topic: State<Records>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     Query(query): Query<ConflictQuery>,
 ) -> ApiResult<Response> {
-    let seal = Seal::new(topic.node.page_secrets(), &who.session, "conflicts/2", &[Some(&tenant)]);
-    let page = page(&seal, query.limit, query.page_token.as_deref())?;
+    let seal = PageSealer::new(topic.node.page_secrets(), &who.session, "conflicts/2", &[Some(&tenant)]);
+    let page = parse_page(&seal, query.limit, query.page_token.as_deref())?;
     let values = query.values.unwrap_or_default();
     let mut list = topic.conflicts(&who, &tenant, &page, values).await?;
-    seal_next(&seal, &mut list.next);
+    seal_next_position(&seal, &mut list.next);
     json(StatusCode::OK, &list)
 }
 
@@ -332,14 +332,14 @@ async fn conflicts(
     responses((status = 200, body = DurabilityView)))]
 async fn durability(
     topic: State<Records>,
-    who: Who,
-    InTenant(tenant): InTenant,
+    who: Requester,
+    TenantPath(tenant): TenantPath,
     _: NoQuery,
-    head: ReadHead,
+    head: ReadHeaders,
 ) -> ApiResult<Response> {
     let token = head.token.ok_or_else(|| Problem::invalid("Holdfast-Session", "a write's consistency token"))?;
     let view = topic.durability(&who, &tenant, &token).await?;
     let mut response = json(StatusCode::OK, &view)?;
-    response.headers_mut().insert(SESSION, header(&token)?);
+    response.headers_mut().insert(SESSION, header_value(&token)?);
     Ok(response)
 }

@@ -5,7 +5,7 @@ use crate::records::Records;
 use crate::records::validity::Validity;
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use model::codec::encode;
 use model::sensitive::Masker;
@@ -20,7 +20,7 @@ use std::time::Duration;
 impl Records {
     pub async fn port_sql(
         &self,
-        who: &Who,
+        who: &Requester,
         tenant: &str,
         statement: Statement,
         token: Option<&str>,
@@ -44,7 +44,7 @@ impl Records {
 
     /// Returns a digest of the fields that the session may read, and of the erasures and restrictions of their tables.
     /// The rest of a result is sent only while it stays the same.
-    pub async fn port_tag(&self, who: &Who, tenant: &str) -> ApiResult<String> {
+    pub async fn port_tag(&self, who: &Requester, tenant: &str) -> ApiResult<String> {
         let tenant = self.node.own_tenant(who, tenant).await?;
         let control = self.node.control();
         let capability = self.node.capability(&who.session);
@@ -58,7 +58,7 @@ impl Records {
     }
 
     /// Returns the tables and fields that the session may read. The audit log has it like a list of the tables.
-    pub(super) async fn catalog(&self, who: &Who, tenant: &Tenant) -> ApiResult<Vec<CatalogTable>> {
+    pub(super) async fn catalog(&self, who: &Requester, tenant: &Tenant) -> ApiResult<Vec<CatalogTable>> {
         self.node.viewed(who, &format!("tenants/{}/tables", tenant.name)).await?;
         let capability = self.node.capability(&self.node.verified(&who.caller).await?);
         let readable = |table: &Table| {
@@ -73,7 +73,7 @@ impl Records {
     }
 }
 
-fn with_limits(who: &Who, tenant: &Tenant, statement: Statement) -> ApiResult<Query> {
+fn with_limits(who: &Requester, tenant: &Tenant, statement: Statement) -> ApiResult<Query> {
     let Statement { sql, parameters, time_zone, timeout_ms, session } = statement;
     if sql.len() > port::SQL_BYTES_MAX {
         return Err(Problem::TooLarge { max_bytes: port::SQL_BYTES_MAX as u64 });

@@ -6,7 +6,7 @@ use crate::retention::{Located, Retention, Wanted};
 use crate::types::{ErasedRecordings as RecordingsView, RetainedVersion};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use futures::future::try_join_all;
 use identity::Action;
 use machine::control::Control;
@@ -27,7 +27,7 @@ impl Retention {
     /// Returns at most `limit` of the wanted versions in a bucket that the session may read, and audits them as a list.
     pub async fn find_recordings(
         &self,
-        who: &Who,
+        who: &Requester,
         (tenant, name): (&str, &str),
         wanted: &Wanted,
         limit: usize,

@@ -10,7 +10,7 @@ use crate::retention::{Retention, buckets};
 use crate::types::{ErasedRegion, ErasedTable, ErasureList, ErasureView, NewErasure, TenantView, VerificationView};
 use api::ApiResult;
 use api::problem::Problem;
-use api::types::Who;
+use api::types::Requester;
 use identity::Action;
 use machine::control::destroy::Discarded;
 use machine::control::erasure::{ErasedRecordings, Erasure, ErasureChange, Subject};
@@ -36,7 +36,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Retention {
     /// Deletes a tenant: nobody sees it any more, and later its data is erased.
-    pub async fn delete_tenant(&self, who: &Who, name: &str) -> ApiResult<ErasureView> {
+    pub async fn delete_tenant(&self, who: &Requester, name: &str) -> ApiResult<ErasureView> {
         let resource = format!("tenants/{name}");
         self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let found =
@@ -53,7 +53,7 @@ impl Retention {
     }
 
     /// Restores a deleted tenant during its grace period.
-    pub async fn restore_tenant(&self, who: &Who, name: &str) -> ApiResult<TenantView> {
+    pub async fn restore_tenant(&self, who: &Requester, name: &str) -> ApiResult<TenantView> {
         let resource = format!("tenants/{name}");
         self.node.permit(who, Action::TenantManage, TenantId::PLATFORM, &resource).await?;
         let control = self.node.control();
@@ -68,7 +68,7 @@ impl Retention {
         }
     }
 
-    pub async fn erase(&self, who: &Who, name: &str, request: NewErasure) -> ApiResult<ErasureView> {
+    pub async fn erase(&self, who: &Requester, name: &str, request: NewErasure) -> ApiResult<ErasureView> {
         let owner = self.node.own_tenant(who, name).await?;
         let resource = format!("tenants/{name}/erasures");
         self.node.permit(who, Action::TableManage, owner.id, &resource).await?;
@@ -147,7 +147,7 @@ impl Retention {
     }
 
     /// Lists the erasures that the session may see, newest first.
-    pub async fn erasures(&self, who: &Who) -> ApiResult<ErasureList> {
+    pub async fn erasures(&self, who: &Requester) -> ApiResult<ErasureList> {
         let is_of_platform = who.session.tenant() == TenantId::PLATFORM;
         let action = if is_of_platform { Action::TenantManage } else { Action::TableManage };
         self.node.permit(who, action, who.session.tenant(), "erasures").await?;

@@ -11,37 +11,40 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-/// Receives the body if the handler drops it before its end. [`Drain::finish`] reads it after the handler has returned.
+/// Receives the body if the handler drops it before its end. [`BodyDrain::finish`] reads it after the handler has returned.
 #[derive(Clone, Default)]
-pub(crate) struct Drain(Arc<Mutex<Option<Unread>>>);
+pub(crate) struct BodyDrain(Arc<Mutex<Option<UnreadBody>>>);
 
 /// A body that was not read to its end.
-struct Unread {
+struct UnreadBody {
     body: Incoming,
     /// Whether the client waits for `100 Continue` before it sends the body (`Expect: 100-continue`).
     awaits_continue: bool,
 }
 
-/// The body as the handler sees it. When dropped, it hands its unread part to the [`Drain`].
-pub(crate) struct Tracked {
-    unread: Option<Unread>,
-    drain: Drain,
+/// The body as the handler sees it. When dropped, it hands its unread part to the [`BodyDrain`].
+pub(crate) struct TrackedBody {
+    unread: Option<UnreadBody>,
+    drain: BodyDrain,
 }
 
-impl Drain {
-    pub(crate) fn track(&self, body: Incoming, headers: &HeaderMap) -> Tracked {
-        Tracked { unread: Some(Unread { body, awaits_continue: headers.contains_key(EXPECT) }), drain: self.clone() }
+impl BodyDrain {
+    pub(crate) fn track(&self, body: Incoming, headers: &HeaderMap) -> TrackedBody {
+        TrackedBody {
+            unread: Some(UnreadBody { body, awaits_continue: headers.contains_key(EXPECT) }),
+            drain: self.clone(),
+        }
     }
 
     /// Discards the unread part, if any. Returns false if it is too large, takes too long, or was never sent.
     pub(crate) async fn finish(&self) -> bool {
         let unread = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let Some(Unread { body, awaits_continue }) = unread else { return true };
+        let Some(UnreadBody { body, awaits_continue }) = unread else { return true };
         if awaits_continue || body.size_hint().lower() > BODY_BYTES_MAX as u64 {
             return false;
         }
         let mut body = Limited::new(body, BODY_BYTES_MAX);
-        let all = async {
+        let discard_all = async {
             while let Some(frame) = body.frame().await {
                 if frame.is_err() {
                     return false;
@@ -49,11 +52,11 @@ impl Drain {
             }
             true
         };
-        tokio::time::timeout(DRAIN_TIME_MAX, all).await.unwrap_or(false)
+        tokio::time::timeout(DRAIN_TIME_MAX, discard_all).await.unwrap_or(false)
     }
 }
 
-impl HttpBody for Tracked {
+impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -80,7 +83,7 @@ impl HttpBody for Tracked {
     }
 }
 
-impl Drop for Tracked {
+impl Drop for TrackedBody {
     fn drop(&mut self) {
         let unread = self.unread.take().filter(|unread| !unread.body.is_end_stream());
         *self.drain.0.lock().unwrap_or_else(PoisonError::into_inner) = unread;

@@ -18,7 +18,8 @@ const INLINE_BYTES_MAX: usize = 32 * 1024;
 
 /// Whether a request's body is compressed with gzip. Refuses other encodings.
 pub(crate) fn is_compressed(headers: &HeaderMap) -> Result<bool, Problem> {
-    let mut codings = headers.get_all(CONTENT_ENCODING).iter().flat_map(|value| value.as_bytes().split(|b| *b == b','));
+    let mut codings =
+        headers.get_all(CONTENT_ENCODING).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     codings.try_fold(false, |is_compressed, coding| match coding.trim_ascii() {
         b"" => Ok(is_compressed),
         coding if coding.eq_ignore_ascii_case(b"identity") => Ok(is_compressed),
@@ -33,32 +34,32 @@ fn is_gzip(coding: &[u8]) -> bool {
 
 /// Decompresses a body. Stops as soon as it exceeds the size limit.
 pub(crate) fn decompress(compressed: &[u8], bytes_max: usize) -> Result<Bytes, Problem> {
-    let mut plain = Vec::new();
-    let read = MultiGzDecoder::new(compressed).take(bytes_max as u64 + 1).read_to_end(&mut plain);
-    if plain.len() > bytes_max {
+    let mut uncompressed = Vec::new();
+    let result = MultiGzDecoder::new(compressed).take(bytes_max as u64 + 1).read_to_end(&mut uncompressed);
+    if uncompressed.len() > bytes_max {
         return Err(Problem::TooLarge { max_bytes: bytes_max as u64 });
     }
-    read.map_err(|error| Problem::malformed(format!("the body is not valid gzip: {error}")))?;
-    Ok(plain.into())
+    result.map_err(|error| Problem::malformed(format!("the body is not valid gzip: {error}")))?;
+    Ok(uncompressed.into())
 }
 
 /// Whether a client accepts gzip (RFC 9110, section 12.5.3), by name or by `*`. An entry by name takes precedence.
 pub(crate) fn accepts_gzip(headers: &HeaderMap) -> bool {
     let lines = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
-    let mut named = None;
-    let mut any = None;
+    let mut gzip_accepted = None;
+    let mut wildcard_accepted = None;
     for element in lines.flat_map(|line| line.split(',')) {
         let mut parts = element.split(';').map(str::trim);
         let coding = parts.next().unwrap_or_default();
         let weight = parts.find_map(|part| part.strip_prefix("q=").or_else(|| part.strip_prefix("Q=")));
-        let is_wanted = weight.is_none_or(|weight| weight.parse::<f32>().is_ok_and(|weight| weight > 0.0));
+        let is_accepted = weight.is_none_or(|weight| weight.parse::<f32>().is_ok_and(|weight| weight > 0.0));
         if is_gzip(coding.as_bytes()) {
-            named = Some(is_wanted);
+            gzip_accepted = Some(is_accepted);
         } else if coding == "*" {
-            any = Some(is_wanted);
+            wildcard_accepted = Some(is_accepted);
         }
     }
-    named.or(any).unwrap_or(false)
+    gzip_accepted.or(wildcard_accepted).unwrap_or(false)
 }
 
 /// Compresses a response, unless it is small, binary or sent in ranges. The `ETag` stays the same: it names a version
@@ -72,16 +73,16 @@ pub(crate) async fn compress(response: Response) -> Response {
     }
     let (mut head, body) = response.into_parts();
     // The body is already in memory, so that collecting it cannot fail.
-    let plain = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-    let compressed = if plain.len() <= INLINE_BYTES_MAX {
-        gzip(&plain)
+    let uncompressed = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+    let compressed = if uncompressed.len() <= INLINE_BYTES_MAX {
+        gzip(&uncompressed)
     } else {
-        let plain = plain.clone();
-        tokio::task::spawn_blocking(move || gzip(&plain)).await.unwrap_or_default()
+        let uncompressed = uncompressed.clone();
+        tokio::task::spawn_blocking(move || gzip(&uncompressed)).await.unwrap_or_default()
     };
     head.headers.append(VARY, HeaderValue::from_static("accept-encoding"));
     if compressed.is_empty() {
-        return Response::from_parts(head, Body::from(plain));
+        return Response::from_parts(head, Body::from(uncompressed));
     }
     head.headers.remove(CONTENT_LENGTH);
     head.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
@@ -89,9 +90,9 @@ pub(crate) async fn compress(response: Response) -> Response {
 }
 
 /// Compresses bytes. Returns an empty vector on failure.
-fn gzip(plain: &[u8]) -> Vec<u8> {
-    let mut encoder = GzEncoder::new(Vec::with_capacity(plain.len() / 4), Compression::fast());
-    encoder.write_all(plain).and_then(|()| encoder.finish()).unwrap_or_default()
+fn gzip(uncompressed: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::with_capacity(uncompressed.len() / 4), Compression::fast());
+    encoder.write_all(uncompressed).and_then(|()| encoder.finish()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -99,8 +100,8 @@ mod tests {
     use super::*;
     use crate::limit::BODY_BYTES_MAX;
 
-    fn decompress(packed: &[u8]) -> Result<Bytes, Problem> {
-        super::decompress(packed, BODY_BYTES_MAX)
+    fn decompress(compressed: &[u8]) -> Result<Bytes, Problem> {
+        super::decompress(compressed, BODY_BYTES_MAX)
     }
 
     fn headers(name: http::HeaderName, lines: &[&str]) -> HeaderMap {
@@ -108,35 +109,38 @@ mod tests {
     }
 
     #[test]
-    fn gzip_is_sent_to_those_who_take_it() {
-        let takes = |lines: &[&str]| accepts_gzip(&headers(ACCEPT_ENCODING, lines));
-        for yes in ["gzip", "deflate, gzip;q=1.0, *;q=0.5", "GZIP", "*", "br;q=1, x-gzip; q=0.1", "gzip, *;q=0"] {
-            assert!(takes(&[yes]), "{yes}");
+    fn accept_encoding_selects_gzip() {
+        let accepts = |lines: &[&str]| accepts_gzip(&headers(ACCEPT_ENCODING, lines));
+        for accepted in ["gzip", "deflate, gzip;q=1.0, *;q=0.5", "GZIP", "*", "br;q=1, x-gzip; q=0.1", "gzip, *;q=0"] {
+            assert!(accepts(&[accepted]), "{accepted}");
         }
-        for no in ["", "identity", "gzip;q=0", "gzip; q=0.000, *", "br", "*;q=0", "gzip;q=much"] {
-            assert!(!takes(&[no]), "{no}");
+        for rejected in ["", "identity", "gzip;q=0", "gzip; q=0.000, *", "br", "*;q=0", "gzip;q=much"] {
+            assert!(!accepts(&[rejected]), "{rejected}");
         }
-        assert!(takes(&["br", "gzip"]) && !takes(&[]));
+        assert!(accepts(&["br", "gzip"]) && !accepts(&[]));
     }
 
     #[test]
-    fn one_layer_of_gzip_is_known() {
-        let packed = |lines: &[&str]| is_compressed(&headers(CONTENT_ENCODING, lines));
-        assert_eq!([packed(&[]), packed(&["identity"]), packed(&[""])], [Ok(false), Ok(false), Ok(false)]);
-        assert_eq!([packed(&["gzip"]), packed(&["identity, X-GZIP"])], [Ok(true), Ok(true)]);
+    fn only_single_gzip_encoding_is_supported() {
+        let parse_encoding = |lines: &[&str]| is_compressed(&headers(CONTENT_ENCODING, lines));
+        assert_eq!(
+            [parse_encoding(&[]), parse_encoding(&["identity"]), parse_encoding(&[""])],
+            [Ok(false), Ok(false), Ok(false)]
+        );
+        assert_eq!([parse_encoding(&["gzip"]), parse_encoding(&["identity, X-GZIP"])], [Ok(true), Ok(true)]);
         for unknown in [&["br"][..], &["gzip, gzip"], &["gzip", "gzip"], &["zstd"], &["deflate"]] {
-            assert_eq!(packed(unknown), Err(Problem::UnsupportedCoding), "{unknown:?}");
+            assert_eq!(parse_encoding(unknown), Err(Problem::UnsupportedCoding), "{unknown:?}");
         }
     }
 
     #[test]
-    fn a_body_is_unpacked_within_its_bound() {
+    fn decompress_enforces_size_limit() {
         let text = b"{\"fields\":{}}".repeat(100);
         assert_eq!(decompress(&gzip(&text)), Ok(text.clone().into()));
-        let twice = [gzip(&text), gzip(&text)].concat();
-        assert_eq!(decompress(&twice).unwrap().len(), 2 * text.len(), "members follow each other");
-        let edge = vec![b' '; BODY_BYTES_MAX];
-        assert_eq!(decompress(&gzip(&edge)).unwrap().len(), BODY_BYTES_MAX);
+        let two_members = [gzip(&text), gzip(&text)].concat();
+        assert_eq!(decompress(&two_members).unwrap().len(), 2 * text.len(), "members follow each other");
+        let largest = vec![b' '; BODY_BYTES_MAX];
+        assert_eq!(decompress(&gzip(&largest)).unwrap().len(), BODY_BYTES_MAX);
         let bomb = gzip(&vec![0; 64 * BODY_BYTES_MAX]);
         assert!(bomb.len() < BODY_BYTES_MAX);
         assert_eq!(decompress(&bomb), Err(Problem::TooLarge { max_bytes: BODY_BYTES_MAX as u64 }));
